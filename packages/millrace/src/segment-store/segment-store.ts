@@ -70,7 +70,7 @@ export class SegmentStore {
   /** Called when `admission` may have changed. */
   onRoom: () => void = () => undefined
   readonly #parts: SegmentStoreParts
-  /** By the names of segments that were asked for. Each read asks, and the hash of a name takes long. */
+  /** By the names of segments that were asked for. Each read asks, and the hash of a name takes long. Begins anew after deletions. */
   readonly #containerOf = new Map<string, Container>()
   #closed = false
   #onFull: () => void = () => undefined
@@ -217,6 +217,7 @@ export class SegmentStore {
       FREE_FILES_DELAY_MS,
       () => {
         this.#freeFilesTimer = undefined
+        this.#containerOf.clear()
         this.freeFiles()
       },
       { weak: true },

@@ -212,7 +212,7 @@ async function start(options: ServerOptions): Promise<Server> {
     closing.push(() => store.close())
     for (const { id, failure } of store.containers)
       if (failure !== undefined) onEvent({ kind: 'container-shut', container: id, error: failure })
-    const readers = new ReaderWatch(host, new Locations(async () => STORE_ADDRESS))
+    const readers = new ReaderWatch(host, new Locations(STORE_ADDRESS))
     const segmentServer = await startSegmentServer({
       host,
       store,
@@ -223,7 +223,7 @@ async function start(options: ServerOptions): Promise<Server> {
     })
     closing.push(() => segmentServer.close())
     closing.push(async () => readers.close())
-    const segments = createSegmentCalls({ host, locate: async () => STORE_ADDRESS })
+    const segments = createSegmentCalls({ host, locate: STORE_ADDRESS })
     closing.push(() => segments.close())
     const controller = startController({ options, host, store, segments, front, onEvent })
     closing.push(() => closeController({ clock: host.clock, store, segments, controller }))

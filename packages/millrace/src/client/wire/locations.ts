@@ -11,23 +11,26 @@ const ENTRIES_MAX = 10_000
 export type Locate = (segment: string, options: Wait) => Promise<Address>
 
 export class Locations {
-  readonly #locate: Locate
+  readonly #locate: Locate | Address
   /** By the name that `locatedBy` returns, the oldest entry first. */
   readonly #known = new Map<string, Address>()
   /** A thousand writers that begin at once share one question for each segment. */
   readonly #asking = new Map<string, { readonly answer: Promise<Address>; readonly signal: Wait['signal'] }>()
 
-  constructor(locate: Locate) {
+  /** With an address, one store has all segments, and there is nothing to remember. */
+  constructor(locate: Locate | Address) {
     this.#locate = locate
   }
 
   async find(segment: string, options: Wait = {}): Promise<Address> {
+    const locate = this.#locate
+    if (typeof locate !== 'function') return locate
     const name = locatedBy(segment)
     for (;;) {
       const known = this.#known.get(name)
       if (known !== undefined) return known
       const question = this.#asking.get(name)
-      if (question === undefined) return this.#ask(name, options)
+      if (question === undefined) return this.#ask(locate, name, options)
       const address = await question.answer.catch((error: unknown) => {
         // Whoever has asked no longer wants to know.
         if (question.signal?.aborted === true && options.signal?.aborted !== true) return undefined
@@ -37,8 +40,8 @@ export class Locations {
     }
   }
 
-  async #ask(name: string, { signal }: Wait): Promise<Address> {
-    const question = { answer: this.#locate(name, { signal }), signal }
+  async #ask(locate: Locate, name: string, { signal }: Wait): Promise<Address> {
+    const question = { answer: locate(name, { signal }), signal }
     this.#asking.set(name, question)
     try {
       const address = await question.answer

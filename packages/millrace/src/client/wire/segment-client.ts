@@ -3,7 +3,7 @@ import { type Address, type Host, NetworkError } from '../../base/host.ts'
 import { Backoff } from '../../base/waiting.ts'
 import { attributeOfQuestion } from '../../protocol/segment-index.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
-import { Locations } from './locations.ts'
+import { type Locate, Locations } from './locations.ts'
 import {
   type SegmentCalls,
   SegmentError,
@@ -25,14 +25,14 @@ const VERSION_ABSENT = -1
 
 export interface SegmentClientOptions {
   readonly host: Host
-  /** Finds the store of a segment. If it rejects, the call rejects with the same error. */
-  locate(segment: string, options: Wait): Promise<Address>
+  /** The only store, or what finds the store of a segment. If that rejects, the call rejects with the same error. */
+  readonly locate: Locate | Address
 }
 
 /** Connects when the first call is made. */
 export function createSegmentCalls(options: SegmentClientOptions): SegmentCalls & { close(): Promise<void> } {
   const { host } = options
-  const locations = new Locations((segment, wait) => options.locate(segment, wait))
+  const locations = new Locations(options.locate)
   const pool = new StorePool(host)
   return { ...segmentCalls({ host, locations, pool }), close: async () => pool.close() }
 }

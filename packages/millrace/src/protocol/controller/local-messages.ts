@@ -23,8 +23,16 @@ export type LocalFrame =
 /** Far above the largest answer, a listing page or the segments of one epoch. */
 const FRAME_BYTES_MAX = 64 * 1024 * 1024
 
+export function textOfMessage(message: object): string {
+  return JSON.stringify(message, tag)
+}
+
+export function messageOfText(text: string): object {
+  return JSON.parse(text, untag) as object
+}
+
 export function encodeLocalFrame(frame: LocalFrame): Buffer {
-  const json = JSON.stringify(frame, tag)
+  const json = textOfMessage(frame)
   const length = Buffer.byteLength(json)
   const bytes = Buffer.allocUnsafe(4 + length)
   bytes.writeUInt32BE(length)
@@ -48,7 +56,7 @@ export class LocalFrameReader {
           `A frame of ${length} bytes, at most ${FRAME_BYTES_MAX} are accepted`,
         )
       if (rest.length < 4 + length) break
-      frames.push(JSON.parse(rest.toString('utf8', 4, 4 + length), untag) as LocalFrame)
+      frames.push(messageOfText(rest.toString('utf8', 4, 4 + length)) as LocalFrame)
       rest = rest.subarray(4 + length)
     }
     this.#rest = Buffer.from(rest)

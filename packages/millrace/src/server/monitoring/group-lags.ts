@@ -96,7 +96,7 @@ export class GroupLags {
     const connections = {
       host,
       pool: new StorePool(host),
-      locations: new Locations(async () => STORE_ADDRESS),
+      locations: new Locations(STORE_ADDRESS),
     }
     return { ...connections, segments: segmentCalls(connections), controller, groups: new Map() }
   }
