@@ -1,7 +1,7 @@
 /** Asks the table of rights before each call to the controller, and gives out tokens for the segment store. */
 import type { Address, Clock } from '../base/host.ts'
 import { showRight } from '../protocol/access/access-list.ts'
-import type { RefusedRequest } from '../protocol/access/claims.ts'
+import type { AuditedRequest } from '../protocol/access/claims.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import {
   EVERYTHING,
@@ -25,10 +25,8 @@ import {
 } from '../protocol/controller/service.ts'
 import type { DelegationTokens } from './delegation-tokens.ts'
 
-/** What somebody was not allowed to do, or has changed. */
-export interface AuditEvent extends RefusedRequest {
+export interface AuditEvent extends AuditedRequest {
   readonly from: Address | undefined
-  readonly outcome: 'refused' | 'done' | 'failed'
 }
 
 export interface GuardOptions {

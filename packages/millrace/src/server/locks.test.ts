@@ -123,6 +123,42 @@ test('programs go on although their tokens end every few minutes', () => workFor
 
 test('programs go on although what proves who they are ends every minute', () => workForLong(MINUTE))
 
+test('what a client does to the segments of a stream without the controller is recorded, the same change once a second', async () => {
+  await simulate('changes', async (world) => {
+    const locked = await lockedServer(world, { admin: FULL, shop: SHOP })
+    const orders = locked.connect('admin').stream<string>('shop/orders', { key: null })
+    await orders.create({ scaling: { segments: 1 } })
+    await orders.write('an order')
+    const { delegationToken } = await locked
+      .controllerFor('shop')
+      .getDelegationToken({ scope: 'shop', stream: 'orders' })
+    const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
+    const request = { requestId: requestIdOf(1), segment: 'shop/orders/0.#epoch.0', delegationToken }
+    const truncate = (truncationOffset: number): Promise<unknown> =>
+      client.call({ kind: 'truncate-segment', ...request, truncationOffset }, 'segment-truncated')
+    const { segment: part } = await client.call(
+      {
+        kind: 'create-transient-segment',
+        ...request,
+        parentSegment: request.segment,
+        writerId: 'w'.repeat(16),
+      },
+      'segment-created',
+    )
+    await client.call({ kind: 'delete-segment', ...request, segment: part }, 'segment-deleted')
+    for (let offset = 1; offset <= 5; offset++) await truncate(offset)
+    await world.sleep(2000)
+    await truncate(6)
+    await client.call({ kind: 'delete-segment', ...request }, 'segment-deleted')
+    await client.call({ kind: 'seal-segment', ...request }, 'no-such-segment')
+    deepStrictEqual(
+      locked.audit.filter((line) => line.includes('segment')),
+      ['shop truncate-segment done', 'shop truncate-segment done', 'shop delete-segment done'],
+    )
+    await locked.close()
+  })
+})
+
 test('a connection without a valid token is closed after a while, and one that has shown one stays', async () => {
   await simulate('strangers', async (world) => {
     const locked = await lockedServer(world, { admin: FULL })

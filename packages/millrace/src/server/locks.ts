@@ -6,7 +6,7 @@ import type { Clock, Connection, Host, Timer } from '../base/host.ts'
 import { DelegationTokens } from '../access/delegation-tokens.ts'
 import { admitCallers, type AuditEvent, endTokensOfDeleted, guardCalls } from '../access/guarded-calls.ts'
 import type { OpenLogins } from '../access/identity.ts'
-import type { RefusedRequest } from '../protocol/access/claims.ts'
+import type { AuditedRequest } from '../protocol/access/claims.ts'
 import type { Admit, ControllerService, Identify } from '../protocol/controller/service.ts'
 import type { SegmentServer } from '../segment-store/wire/segment-server.ts'
 
@@ -27,6 +27,8 @@ export class Locks {
   readonly #clock: Clock
   readonly #logins: OpenLogins
   readonly #onAudit: (event: AuditEvent) => void
+  /** Since the last check. A client can truncate a segment a hundred thousand times a second, which would crowd out the lines of others. */
+  readonly #recentChanges = new Set<string>()
   #segmentServer: SegmentServer | undefined
   #timer: Timer | undefined
 
@@ -67,9 +69,15 @@ export class Locks {
 
   /** Serves a connection to the port of the segment store. */
   take(connection: Connection): void {
-    const onRefused = (refused: RefusedRequest): void =>
-      this.#onAudit({ ...refused, from: connection.remote, outcome: 'refused' })
-    this.#segmentServer?.take(connection, this.tokens, onRefused)
+    const onAudit = (request: AuditedRequest): void => {
+      if (request.outcome === 'done') {
+        const change = JSON.stringify(request)
+        if (this.#recentChanges.has(change)) return
+        this.#recentChanges.add(change)
+      }
+      this.#onAudit({ ...request, from: connection.remote })
+    }
+    this.#segmentServer?.take(connection, this.tokens, onAudit)
   }
 
   /** From now on, clients of the segment server whose tokens end have to show others. */
@@ -92,6 +100,7 @@ export class Locks {
 
   #check(): void {
     this.#timer?.cancel()
+    this.#recentChanges.clear()
     if (this.#segmentServer === undefined || !this.tokens.areNeeded) return
     this.#segmentServer.checkTokens()
     this.#timer = this.#clock.setTimer(CHECK_MS, () => this.#check(), { weak: true })

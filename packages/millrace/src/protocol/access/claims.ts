@@ -16,10 +16,11 @@ export interface TokenCheck {
   check(token: string): Claim | 'ended' | 'refused'
 }
 
-/** What a client of the segment store was not allowed to do. */
-export interface RefusedRequest {
+/** What a client was not allowed to do, or has changed. */
+export interface AuditedRequest {
   /** Undefined if the client has shown no token that was ever given out. */
   readonly who: string | undefined
   readonly call: string
   readonly resource: string
+  readonly outcome: 'refused' | 'done' | 'failed'
 }

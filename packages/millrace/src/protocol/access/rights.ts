@@ -6,7 +6,7 @@
 import type { StreamInfo } from '../controller/messages.ts'
 import { AccessOperation } from '../controller/messages.ts'
 import type { ControllerService, RpcName } from '../controller/service.ts'
-import { groupOfStream, isMarkStream } from '../names.ts'
+import { groupOfStream, isMarkStream, userStreamOf } from '../names.ts'
 import type { AnyMessage, CommandKind, Message } from '../wire/commands.ts'
 import {
   EVERYTHING,
@@ -189,6 +189,18 @@ export function* rightsOfRequest(message: RequestWithToken): Generator<Right, vo
   const segments = segmentsOf(message)
   if (segments.length === 0 || use === 'create') return yield ADMINISTRATION
   for (const segment of segments) yield rightOnSegment(segment, use)
+}
+
+/**
+ * Whether a request does to a stream what is otherwise asked of the controller, as Java's byte streams do. What clients do with the segments of
+ * transactions, large events and groups is part of writing and reading.
+ */
+export function changesStream(message: RequestWithToken): boolean {
+  const use = USES[message.kind]
+  if (use === 'read' || use === 'write') return false
+  // The target of a merge only gets events; its sources are gone.
+  const changed = segmentsOf(message).slice('target' in message ? 1 : 0)
+  return changed.some((segment) => userStreamOf(segment) !== undefined)
 }
 
 /** The segments that a message names. The container of the first one answers. */

@@ -3,9 +3,9 @@
  * shows a token for what it wants. A token is checked once for each connection.
  */
 import { showRight } from '../../protocol/access/access-list.ts'
-import type { Claim, RefusedRequest, TokenCheck } from '../../protocol/access/claims.ts'
+import type { AuditedRequest, Claim, TokenCheck } from '../../protocol/access/claims.ts'
 import { includes, type Right } from '../../protocol/access/resources.ts'
-import { needsToken, rightsOfRequest, segmentsOf } from '../../protocol/access/rights.ts'
+import { changesStream, needsToken, rightsOfRequest, segmentsOf } from '../../protocol/access/rights.ts'
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 
@@ -15,24 +15,34 @@ const ENDED = 1
 
 const CLAIMS_MAX = 100
 
+const CHANGES_MADE: ReadonlySet<AnyMessage['kind']> = new Set([
+  'segment-created',
+  'segment-sealed',
+  'segment-truncated',
+  'segment-deleted',
+  'segment-policy-updated',
+  'segments-merged',
+  'segments-batch-merged',
+])
+
 export class Admission {
   /** Undefined: whoever reaches the connection may do everything else. */
   readonly #tokens: TokenCheck | undefined
   /** By token. */
   readonly #claims = new Map<string, Claim>()
   #user: string | undefined
-  readonly #onRefused: ((refused: RefusedRequest) => void) | undefined
+  readonly #onAudit: ((request: AuditedRequest) => void) | undefined
   #onKnown: ((user?: string) => void) | undefined
   readonly #isOpen = (): boolean => this.#tokens?.areNeeded !== true
 
   /** `onKnown` is called as soon as the client has shown a good token, or when it need not. */
   constructor(
     tokens?: TokenCheck,
-    onRefused?: (refused: RefusedRequest) => void,
+    onAudit?: (request: AuditedRequest) => void,
     onKnown?: (user?: string) => void,
   ) {
     this.#tokens = tokens
-    this.#onRefused = onRefused
+    this.#onAudit = onAudit
     if (this.#isOpen()) onKnown?.()
     else this.#onKnown = onKnown
   }
@@ -54,12 +64,12 @@ export class Admission {
 
   /** The reply to a request that is not allowed; undefined for any other message. */
   refusalOf(message: AnyMessage): AnyMessage | undefined {
-    return this.#refusalOf(message, this.#onRefused)
+    return this.#refusalOf(message, this.#onAudit)
   }
 
   #refusalOf(
     message: AnyMessage,
-    onRefused: ((refused: RefusedRequest) => void) | undefined,
+    onAudit: ((request: AuditedRequest) => void) | undefined,
   ): AnyMessage | undefined {
     if (!needsToken(message)) return undefined
     const { requestId, delegationToken } = message
@@ -78,8 +88,16 @@ export class Admission {
     if (missing === undefined) return undefined
     const { resource } = missing
     const who = claim === 'refused' ? undefined : claim.name
-    onRefused?.({ who, call: message.kind, resource })
+    onAudit?.({ who, call: message.kind, resource, outcome: 'refused' })
     return refusal(REFUSED, `it does not have the right to ${showRight(missing)}`)
+  }
+
+  /** Hears the answer to a request that was allowed. Whoever may write can also destroy events here, without asking the controller. */
+  noteAnswer(message: AnyMessage, answer: AnyMessage): void {
+    if (!CHANGES_MADE.has(answer.kind) || !needsToken(message) || !changesStream(message)) return
+    const claim = this.#claims.get(message.delegationToken)
+    if (claim === undefined) return
+    this.#onAudit?.({ who: claim.name, call: message.kind, resource: claim.resource, outcome: 'done' })
   }
 
   /** Tells a writer or a read that was admitted with this token whether it may go on. */

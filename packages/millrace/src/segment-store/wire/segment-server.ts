@@ -3,7 +3,7 @@ import { ConnectionMemory } from '../../base/sharing/connection-memory.ts'
 import type { Address, Connection, Host } from '../../base/host.ts'
 import { Shares } from '../../base/sharing/shares.ts'
 import { UNTAKEN_REPLIES_BYTES_MAX, WRITER_SESSIONS_BYTES_MAX } from '../limits.ts'
-import type { RefusedRequest, TokenCheck } from '../../protocol/access/claims.ts'
+import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { Admission } from './admission.ts'
 import { LoopShares } from './loop-shares.ts'
@@ -33,7 +33,7 @@ export interface SegmentServer {
    * Serves a connection from outside the process. Unlike those to `inside`, it cannot reach the system scope, and with `tokens` its requests have to
    * show one.
    */
-  take(connection: Connection, tokens?: TokenCheck, onRefused?: (refused: RefusedRequest) => void): void
+  take(connection: Connection, tokens?: TokenCheck, onAudit?: (request: AuditedRequest) => void): void
   /** Closes the connections of clients that rely on tokens which have ended, or have not shown any for long. */
   checkTokens(): void
   /** Accepts no more connections, and closes the open ones once their replies are sent. */
@@ -103,8 +103,8 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
         unfinishedBytes: group.unfinished.bytes,
       }
     },
-    take: (connection, tokens, onRefused) =>
-      serve(connection, new Admission(tokens, onRefused, (user) => connection.setKnown?.(user))),
+    take: (connection, tokens, onAudit) =>
+      serve(connection, new Admission(tokens, onAudit, (user) => connection.setKnown?.(user))),
     checkTokens() {
       for (const connection of connections) connection.checkToken()
     },

@@ -542,7 +542,10 @@ export class ServerConnection implements ClientConnection {
       if (shortage !== undefined) return this.reply(memoryFullReply(requestId, segment, shortage))
       const answer =
         answerSegmentRequest(this, container, message) ?? answerTableRequest(this, container, message)
-      if (answer !== undefined) return this.answer(container, answer)
+      if (answer !== undefined) {
+        this.#admission?.noteAnswer(message, answer)
+        return this.answer(container, answer)
+      }
     }
     this.reply(unsupportedReply(requestId, message.kind))
   }
