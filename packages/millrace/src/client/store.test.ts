@@ -125,7 +125,7 @@ test(
 )
 
 test(
-  'an event is printed and sent on with its key and pointer, and one without a usable key is delivered, too',
+  'an event is printed, copied and sent on with its key and pointer, and one without a usable key is delivered, too',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     await orders.write(order(1))
@@ -134,6 +134,7 @@ test(
       strictEqual(key, order(1).customer)
       match(pointer, /^shop\/orders\/0\.#epoch\.0:0-\d+$/)
       deepStrictEqual(JSON.parse(JSON.stringify(event)), { value: order(1), key, pointer })
+      deepStrictEqual({ ...event }, { value: order(1), key, pointer })
       match(inspect(event), /key: '.*pointer: 'shop/s)
     }
     const others = store.stream<Order>('shop/orders', {

@@ -15,6 +15,39 @@ export function showEventPointer({ segment, offset, lengthBytes }: EventPointer)
   return `${segment}:${offset}-${lengthBytes}`
 }
 
+const LOW = 1000
+const LOW_DIGITS = Array.from({ length: LOW }, (_, low) => String(low).padStart(3, '0'))
+
+/**
+ * Shows the pointers of events that follow each other in a segment. Each event that is read gets one, and turning its numbers into digits would
+ * make reading small events a third slower. Neighbours differ only in their last digits, so the rest is made once.
+ */
+export class EventPointers {
+  readonly #segment: string
+  #high = -1
+  #start = ''
+  #lengthBytes = -1
+  #end = ''
+
+  constructor(segment: string) {
+    this.#segment = segment
+  }
+
+  show(offset: number, lengthBytes: number): string {
+    const high = Math.floor(offset / LOW)
+    if (high === 0) return showEventPointer({ segment: this.#segment, offset, lengthBytes })
+    if (high !== this.#high) {
+      this.#high = high
+      this.#start = `${this.#segment}:${high}`
+    }
+    if (lengthBytes !== this.#lengthBytes) {
+      this.#lengthBytes = lengthBytes
+      this.#end = `-${lengthBytes}`
+    }
+    return this.#start + LOW_DIGITS[offset - high * LOW]! + this.#end
+  }
+}
+
 export function parseEventPointer(text: string): EventPointer {
   const match = /^(.{1,1000}):(\d{1,16})-(\d{1,10})$/.exec(text)
   const offset = Number(match?.[2])

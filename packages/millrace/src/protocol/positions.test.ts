@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import fc from 'fast-check'
-import { parseEventPointer, showEventPointer } from './event-pointer.ts'
+import { EventPointers, parseEventPointer, showEventPointer } from './event-pointer.ts'
 import { segmentIdOfName } from './names.ts'
 import { ProtocolError } from './protocol-error.ts'
 import {
@@ -90,6 +90,17 @@ test('decompressing a stream cut stops at a limit', () => {
 test('a stream cut without segments has a text form, too', () => {
   const cut = { scope: 'a', stream: 'b', positions: new Map<bigint, number>() }
   deepStrictEqual(parseStreamCut(showStreamCut(cut)), cut)
+})
+
+test('the pointers of events that follow each other are the same as each by itself', () => {
+  const segment = 'shop/orders/7.#epoch.3'
+  const pointers = new EventPointers(segment)
+  for (const first of [0, 990, 2 ** 32 - 3000, Number.MAX_SAFE_INTEGER - 20_000])
+    for (let offset = first, nth = 0; offset < first + 10_000; nth++) {
+      const lengthBytes = [10, 10, 9, 1000, 71][nth % 5]!
+      strictEqual(pointers.show(offset, lengthBytes), showEventPointer({ segment, offset, lengthBytes }))
+      offset += lengthBytes
+    }
 })
 
 test('parsing a malformed event pointer fails', () => {

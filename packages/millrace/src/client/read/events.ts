@@ -1,5 +1,5 @@
 /** Decodes the events that programs receive, one by one, from the batches that segment readers deliver. */
-import { showEventPointer } from '../../protocol/event-pointer.ts'
+import { EventPointers } from '../../protocol/event-pointer.ts'
 import { decodeFailed } from '../errors.ts'
 import { EVENT_HEADER_BYTES } from '../write/event-queue.ts'
 import { isUnusableSchema } from '../schema.ts'
@@ -47,11 +47,13 @@ export interface EventForm<T> {
 export class EventCursor<T> {
   readonly #form: EventForm<T>
   readonly #batch: EventBatch
+  readonly #pointers: EventPointers
   #position = 0
 
   constructor(form: EventForm<T>, batch: EventBatch) {
     this.#form = form
     this.#batch = batch
+    this.#pointers = new EventPointers(batch.segment)
   }
 
   get done(): boolean {
@@ -84,8 +86,7 @@ export class EventCursor<T> {
   }
 
   pointerTo(start: number, end: number): string {
-    const { segment, offset } = this.#batch
-    return showEventPointer({ segment, offset: offset + start, lengthBytes: end - start })
+    return this.#pointers.show(this.#batch.offset + start, end - start)
   }
 
   /** The program has processed the batch up to `end`; by default, every event that `next` has returned or thrown. */
@@ -94,39 +95,22 @@ export class EventCursor<T> {
   }
 }
 
-/** Computes `key` and `pointer` only when asked, since most programs use neither or one. What prints the event asks for both. */
 class StoredEvent<T> implements Event<T> {
   readonly value: T
+  readonly key: string | undefined
+  readonly pointer: string
   readonly #cursor: EventCursor<T>
-  readonly #start: number
   readonly #end: number
 
   constructor(value: T, cursor: EventCursor<T>, start: number, end: number) {
     this.value = value
+    this.key = cursor.keyOf(value)
+    this.pointer = cursor.pointerTo(start, end)
     this.#cursor = cursor
-    this.#start = start
     this.#end = end
-  }
-
-  get key(): string | undefined {
-    return this.#cursor.keyOf(this.value)
-  }
-
-  get pointer(): string {
-    return this.#cursor.pointerTo(this.#start, this.#end)
   }
 
   ack(): void {
     this.#cursor.ack(this.#end)
-  }
-
-  toJSON(): Pick<Event<T>, 'value' | 'key' | 'pointer'> {
-    const { value, key, pointer } = this
-    return { value, key, pointer }
-  }
-
-  /** For `console.log`. */
-  [Symbol.for('nodejs.util.inspect.custom')](): object {
-    return this.toJSON()
   }
 }
