@@ -65,6 +65,8 @@ export interface ErrorDetails {
   readonly issues?: readonly ValueIssue[] | undefined
   /** The limit that was exceeded. */
   readonly bytesMax?: number | undefined
+  /** How many values of a `writeAll` were stored, although it failed. */
+  readonly written?: number | undefined
   readonly cause?: unknown
 }
 
@@ -80,11 +82,12 @@ export class MillraceError extends Error {
   declare readonly pointer?: string
   declare readonly issues?: readonly ValueIssue[]
   declare readonly bytesMax?: number
+  declare readonly written?: number
 
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause })
     this.code = code
-    this.retryable = RETRYABLE[code]
+    this.retryable = RETRYABLE[code] && details.written === undefined
     if (details.stream !== undefined) this.stream = details.stream
     if (details.group !== undefined) this.group = details.group
     if (details.segment !== undefined) this.segment = details.segment
@@ -92,6 +95,7 @@ export class MillraceError extends Error {
     if (details.pointer !== undefined) this.pointer = details.pointer
     if (details.issues !== undefined) this.issues = details.issues
     if (details.bytesMax !== undefined) this.bytesMax = details.bytesMax
+    if (details.written !== undefined) this.written = details.written
   }
 }
 
@@ -102,6 +106,11 @@ export function isMillraceError(error: unknown): error is MillraceError {
 
 export function invalidArgument(problem: string, cause?: unknown): MillraceError {
   return new MillraceError('invalid-argument', problem, { cause })
+}
+
+export function partlyWritten(failure: MillraceError, stream: string, written: number): MillraceError {
+  const problem = `${written} of the values were written to ${stream}, and the same call would write them again; a transaction writes all or none. The others failed: ${failure.message}`
+  return new MillraceError(failure.code, problem, { stream, written, cause: failure })
 }
 
 export function invalidValue(stream: string, issues: readonly ValueIssue[], cause?: unknown): MillraceError {

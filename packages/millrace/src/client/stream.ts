@@ -21,7 +21,15 @@ import {
 } from './read/cuts.ts'
 import { type Place, timeOf, writtenPlace } from './read/places.ts'
 import { cutAtTime } from './read/time-cut.ts'
-import { asMillraceError, invalidArgument, MillraceError, streamNotFound, streamSealed } from './errors.ts'
+import {
+  asMillraceError,
+  invalidArgument,
+  isMillraceError,
+  MillraceError,
+  partlyWritten,
+  streamNotFound,
+  streamSealed,
+} from './errors.ts'
 import { EventPusher, type WriteOptions } from './write/event-pusher.ts'
 import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
@@ -86,6 +94,10 @@ export interface Stream<T = Json> {
   readonly name: string
   /** Resolves when the event is durable. If the signal aborts, the event may still become durable. */
   write(value: T, options?: Wait & WriteOptions): Promise<void>
+  /**
+   * Resolves when all events are durable. If it rejects, some of them may be: those before an invalid value, or those for which the disk still had
+   * room. Such an error is never `retryable`. Use a transaction to write all or none.
+   */
   writeAll(values: Iterable<T>, options?: Wait): Promise<void>
   /** With more than `bytesMax` bytes that are not durable yet, `push` asks the program to wait. */
   writer(options?: { bytesMax?: number | undefined }): Writer<T>
@@ -194,15 +206,22 @@ export class StreamHandle<T> implements Stream<T> {
       checkValues(values)
       signal?.throwIfAborted()
       const completion = new Completion()
-      let sink = this.#sharedSink()
-      for (const value of values) {
-        // The pool may have closed the sink while it was idle.
-        if (sink.closed) sink = this.#sharedSink()
-        const turn = this.#pusher.pushInTurn(sink, value, { signal, awaitsRoom: true }, completion)
-        if (turn !== undefined) await turn
-        if (completion.error !== undefined) break
+      try {
+        let sink = this.#sharedSink()
+        for (const value of values) {
+          // The pool may have closed the sink while it was idle.
+          if (sink.closed) sink = this.#sharedSink()
+          const turn = this.#pusher.pushInTurn(sink, value, { signal, awaitsRoom: true }, completion)
+          if (turn !== undefined) await turn
+          if (completion.error !== undefined) break
+        }
+        await orAborted(completion.done(), signal)
+      } catch (error) {
+        const failure = asMillraceError(error, this.name)
+        if (!isMillraceError(failure) || !failure.retryable) throw failure
+        const written = await orAborted(completion.stored(), signal)
+        throw written === 0 ? failure : partlyWritten(failure, this.name, written)
       }
-      await orAborted(completion.done(), signal)
     })
   }
 

@@ -6,8 +6,10 @@ import { assert } from '../../base/assert.ts'
 
 export class Completion {
   #pending = 0
+  #stored = 0
   #error: Error | undefined
   #waiters: { resolve: () => void; reject: (error: Error) => void }[] = []
+  #onSettled: (() => void) | undefined
   readonly #onFailed: ((error: Error) => void) | undefined
 
   /** `onFailed` is called as soon as an event fails. */
@@ -31,9 +33,20 @@ export class Completion {
   }
 
   succeed(events: number): void {
+    this.#stored += events
+    this.#settle(events)
+  }
+
+  /** An event was added once more, by another queue. */
+  noteMoved(): void {
+    this.#settle(1)
+  }
+
+  #settle(events: number): void {
     this.#pending -= events
     assert(this.#pending >= 0, 'An event is settled once')
     if (this.#pending > 0) return
+    this.#onSettled?.()
     for (const { resolve } of this.#waiters.splice(0)) resolve()
   }
 
@@ -41,7 +54,15 @@ export class Completion {
     this.#error ??= error
     this.#onFailed?.(error)
     for (const { reject } of this.#waiters.splice(0)) reject(this.#error)
-    this.succeed(events)
+    this.#settle(events)
+  }
+
+  /** Resolves with the number of durable events when none is pending, also after a failure. For one caller. */
+  stored(): Promise<number> {
+    return new Promise((resolve) => {
+      this.#onSettled = () => resolve(this.#stored)
+      if (this.settled) this.#onSettled()
+    })
   }
 
   /** Resolves as soon as no event is pending, also counting those added meanwhile. Rejects with the first failure. */

@@ -167,8 +167,7 @@ export class EventQueue {
         at = eventStart + slab.bytes.readInt32BE(at + 4)
         const completion = this.#completions[number & mask]!
         each(slab.bytes.subarray(eventStart, at), this.#hashes[number & mask]!, completion)
-        // `each` has pushed the event elsewhere, so its completion goes on waiting.
-        completion.succeed(1)
+        completion.noteMoved()
       }
       slab.unpin()
     }

@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Address, Host } from '../../base/host.ts'
-import { isMillraceError } from '../../client/errors.ts'
+import { isMillraceError, type MillraceError } from '../../client/errors.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
@@ -222,6 +222,24 @@ test('no event is refused that is stored, while the disk fills up', async () => 
       await store.close()
       await server.close()
     })
+})
+
+test('many values of which only some find room are counted, and nobody is told to write all of them again', async () => {
+  await simulate('partly', async (world) => {
+    const node = world.node('server')
+    const { server, store } = await openOn(node)
+    const stream = streamOf(store, 'orders')
+    await stream.create({ scaling: { segments: 4 } })
+    node.disk.capacityBytes = node.disk.usedBytes + 4 * MB
+    const values = Array.from({ length: 10_000 }, (_, nth) => String(nth).padEnd(2000))
+    const failure = (await stream.writeAll(values).catch((error: unknown) => error)) as MillraceError
+    const { length } = await readAll(stream)
+    deepStrictEqual([failure.code, failure.retryable, failure.written], ['disk-full', false, length])
+    await fillForGood(world, stream)
+    await rejects(stream.writeAll(values), { code: 'disk-full', retryable: true })
+    await store.close()
+    await server.close()
+  })
 })
 
 test('a transaction that lacks an event for want of room cannot be committed, also by two calls at once', async () => {
