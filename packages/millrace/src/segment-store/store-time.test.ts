@@ -38,6 +38,16 @@ class Scene {
     this.start()
   }
 
+  /** The machine is off meanwhile, so it cannot tell for how long. */
+  async reboot(afterMs: number, { aheadMs = 0 } = {}): Promise<void> {
+    const node = this.#world.node('a')
+    node.crash({ power: true })
+    await this.pass(afterMs)
+    node.restart()
+    this.jump(aheadMs)
+    this.start()
+  }
+
   async pass(ms: number): Promise<void> {
     await this.#world.sleep(ms)
   }
@@ -110,15 +120,22 @@ play('events do not grow old by a jump of the clock, whatever happens later', as
   strictEqual(scene.events.length, 1)
 })
 
-play('time in which no process ran counts once the clock has gone on for an hour', async (scene) => {
+play('time in which no process ran counts at once if the machine has seen it pass', async (scene) => {
   const arrivedMs = scene.arrive()
   await scene.restart(8 * DAY)
+  strictEqual(scene.ageOf(arrivedMs), 8 * DAY)
+  deepStrictEqual(scene.events, [])
+})
+
+play('time in which the machine was off counts once the clock has gone on for an hour', async (scene) => {
+  const arrivedMs = scene.arrive()
+  await scene.reboot(8 * DAY)
   deepStrictEqual(scene.events, [{ kind: 'clock-doubted', byMs: 8 * DAY, waitMs: HOUR }])
   strictEqual(scene.time.soonest(WEEK), HOUR)
   await scene.pass(HOUR / 2)
   strictEqual(scene.ageOf(arrivedMs), HOUR / 2)
   scene.arrive()
-  await scene.restart(2 * MINUTE)
+  await scene.reboot(2 * MINUTE)
   await scene.pass(HOUR / 2 - MINUTE)
   strictEqual(scene.ageOf(arrivedMs), HOUR - MINUTE)
   await scene.pass(2 * MINUTE)
@@ -137,17 +154,30 @@ play('a wrong clock that is corrected within the hour has no effect', async (sce
   strictEqual(scene.ageOf(lateMs), DAY + HOUR / 2)
 })
 
-play('a program that runs for ten minutes a day sees events grow old some days later', async (scene) => {
+play(
+  'a program that runs for a second a day, each time on a new machine, sees events grow old three days later',
+  async (scene) => {
+    const arrivedMs = scene.arrive()
+    const days: number[] = []
+    for (let day = 1; day <= 8; day++) {
+      await scene.pass(1000)
+      scene.arrive()
+      await scene.reboot(DAY - 1000)
+      scene.arrive()
+      days.push(Math.floor(scene.ageOf(arrivedMs) / DAY))
+    }
+    deepStrictEqual(days, [0, 0, 0, 1, 2, 3, 4, 5])
+  },
+)
+
+play('many starts with a wrong clock within the hour do not make it right', async (scene) => {
   const arrivedMs = scene.arrive()
-  const days: number[] = []
-  for (let day = 1; day <= 14; day++) {
-    await scene.pass(10 * MINUTE)
+  for (let start = 0; start < 10; start++) {
+    await scene.reboot(5 * MINUTE, { aheadMs: YEAR })
+    await scene.pass(1000)
     scene.arrive()
-    await scene.restart(DAY - 10 * MINUTE)
-    scene.arrive()
-    days.push(Math.floor(scene.ageOf(arrivedMs) / DAY))
   }
-  deepStrictEqual(days, [0, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8])
+  strictEqual(scene.ageOf(arrivedMs), 0)
 })
 
 play('events grow old on a machine whose clock starts in 1970 again and again', async (scene) => {

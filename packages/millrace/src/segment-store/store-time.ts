@@ -5,8 +5,9 @@
  * The time of the store is that of the wall clock, but never goes back: while the wall clock is behind, it goes on as the machine's own
  * does, which nobody can set. When it leaps ahead, that is remembered, and what lies before the leap does not grow old by it.
  *
- * Nobody sees time pass while no process runs. So a pause between two processes is a leap, too, which is doubted at first: if the clock goes on
- * as it should for an hour, in one process or several, the time has passed after all.
+ * While no process runs, only the machine sees time pass. Unless its own time confirms a pause between two processes, that is a leap, too, which is
+ * doubted at first. The time has passed after all if the clock goes on as it should for an hour, in one process or several. Programs may run for only a second
+ * a day, so it is also enough that three more starts, over an hour at least, find the clock going on.
  *
  * A container stores the leaps before any operation that comes after them (container.ts), so no crash can make them forgotten.
  */
@@ -18,11 +19,15 @@ export interface Leap {
   readonly byMs: number
   /** Whether the time may have passed. */
   readonly isDoubted: boolean
+  /** How many starts after further pauses have followed. */
+  readonly starts?: number
 }
 
 /** What the next process has to know. */
 interface TimeRecord {
   readonly knownMs: number
+  /** What the machine's own time was then. */
+  readonly machineMs?: number
   /** The wall clock was behind. So nobody knows how much of the time until its next right one had passed before. */
   readonly isAhead?: boolean
   /** The oldest first. */
@@ -55,6 +60,7 @@ const JUMP_MS_MIN = MINUTE_MS
 /** A look at the time of the machine costs too much for each append. */
 const NOTICED_MS_MIN = 1000
 const DOUBT_MS = HOUR_MS
+const DOUBT_STARTS = 3
 const TOLD_MS_MIN = DAY_MS
 /** A process has seen as much time as its latest record says. An idle store writes none in its first minutes, and ever fewer later. */
 const RECORDED_MS_MIN = 15 * MINUTE_MS
@@ -103,9 +109,16 @@ export class StoreTime {
     this.#leaps = known.leaps
     this.#leapTo(lastMs, { byMs: lastMs - seenUntilMs, isDoubted: false })
     const isSeen = isNew || known.isAhead === true
-    const byMs = this.#goOn(Math.max(seenUntilMs, lastMs), { isSeen })
+    const confirmedMs = isSeen ? 0 : this.#confirmedMs(known)
+    const byMs = this.#goOn(Math.max(seenUntilMs, lastMs, confirmedMs), { isSeen })
     this.#startedMs = this.now()
     if (!isSeen && byMs > TOLD_MS_MIN) this.#onEvent({ kind: 'clock-doubted', byMs, waitMs: DOUBT_MS })
+  }
+
+  /** The wall clock, if it has gone on as far as the time of the machine since the record. On another machine, or after a boot, they differ. */
+  #confirmedMs({ knownMs, machineMs = Number.NaN }: TimeRecord): number {
+    const now = this.#look()
+    return Math.abs(now.wallMs - knownMs - (now.machineMs - machineMs)) <= JUMP_MS_MIN ? now.wallMs : 0
   }
 
   now(): number {
@@ -121,6 +134,7 @@ export class StoreTime {
     if (this.#startedMs === undefined) return undefined
     return (this.#record ??= writeRecord({
       knownMs: this.now(),
+      machineMs: Math.round(this.#machineMs()),
       isAhead: this.#aheadMs > 0 || this.now() < EARLIEST_MS,
       leaps: this.#leaps,
     }))
@@ -184,8 +198,11 @@ export class StoreTime {
   /** Believes what was doubted for long enough. */
   #settle(): void {
     // It may have jumped meanwhile.
-    this.now()
-    const left = this.#leaps.filter(({ atMs, isDoubted }) => !isDoubted || this.#seenSince(atMs) < DOUBT_MS)
+    const nowMs = this.now()
+    const left = this.#leaps.filter(
+      ({ atMs, isDoubted, starts = 0 }) =>
+        !isDoubted || (starts < DOUBT_STARTS ? this.#seenSince(atMs) : nowMs - atMs) < DOUBT_MS,
+    )
     if (left.length === this.#leaps.length) return
     this.#leaps = left
     this.#record = undefined
@@ -218,6 +235,7 @@ export class StoreTime {
     this.#record = undefined
     // A clock that does not go on as it should proves that it was wrong before, or is now.
     if (isSeen || isBehind) this.#leaps = this.#leaps.map((leap) => ({ ...leap, isDoubted: false }))
+    else if (-behindMs > JUMP_MS_MIN) this.#leaps = this.#leaps.map(afterStart)
     this.#leapTo(wallMs, { byMs: -behindMs, isDoubted: !isSeen })
     return Math.max(0, -behindMs)
   }
@@ -225,6 +243,10 @@ export class StoreTime {
   #leapTo(atMs: number, { byMs, isDoubted }: Omit<Leap, 'atMs'>): void {
     if (byMs > JUMP_MS_MIN) this.#leaps = joined([...this.#leaps, { atMs, byMs, isDoubted }])
   }
+}
+
+function afterStart(leap: Leap): Leap {
+  return leap.isDoubted ? { ...leap, starts: (leap.starts ?? 0) + 1 } : leap
 }
 
 /**

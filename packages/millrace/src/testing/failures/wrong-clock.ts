@@ -99,7 +99,7 @@ class Machine {
     if (this.#wrongMs < 0 && this.#node.host.clock.now() > DAY_MS) this.#setClock(0)
     await this.#write()
     if (random.chance(0.2)) this.#log.checkpoint()
-    this.#node.crash()
+    this.#node.crash({ power: random.chance(0.7) })
   }
 
   #segmentOf(name: string): Segment {

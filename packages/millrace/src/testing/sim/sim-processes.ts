@@ -1,24 +1,30 @@
 import type { Processes } from '../../base/host.ts'
 import type { SimProcess } from './sim-clock.ts'
 
+/** A machine has another one after each power cut. */
+interface Boot {
+  readonly atMs: number
+}
+
 interface Entry {
   readonly process: SimProcess
-  /** How often its machine had lost power when the process started. */
-  readonly boot: number
+  readonly boot: Boot
   readonly running: Set<string>
 }
 
 /** All processes of a world, also those that have ended. Each sees those of its own machine since that was switched on. */
 export class SimProcesses {
   readonly #entries: Entry[] = []
-  readonly #boots = new Map<string, number>()
+  readonly #boots = new Map<string, Boot>()
 
-  attach(process: SimProcess, machineMs: () => number): Processes {
-    const self = { process, boot: this.#bootOf(process.machine), running: new Set<string>() }
+  attach(process: SimProcess, nowMs: () => number): Processes {
+    const boot = this.#boots.get(process.machine) ?? { atMs: nowMs() }
+    this.#boots.set(process.machine, boot)
+    const self = { process, boot, running: new Set<string>() }
     const index = this.#entries.push(self) - 1
     let runs = 0
     return {
-      machineMs,
+      machineMs: () => nowMs() - boot.atMs,
       begin: () => {
         const name = `sim.${index}.${++runs}`
         self.running.add(name)
@@ -35,10 +41,6 @@ export class SimProcesses {
   }
 
   losePower(machine: string): void {
-    this.#boots.set(machine, this.#bootOf(machine) + 1)
-  }
-
-  #bootOf(machine: string): number {
-    return this.#boots.get(machine) ?? 0
+    this.#boots.delete(machine)
   }
 }
