@@ -15,7 +15,7 @@ import { dirname, resolve } from 'node:path'
 import { assert } from '../assert.ts'
 import { type Disk, DiskError, type DiskErrorCode, type File } from '../host.ts'
 import { useReservedFile } from './file-room.ts'
-import { lockDirectory } from './lock.ts'
+import { lockDirectory, OTHER_OWNER } from './lock.ts'
 
 const { O_CREAT, O_DIRECTORY, O_DSYNC, O_EXCL, O_RDONLY, O_RDWR } = fs.constants
 
@@ -282,7 +282,6 @@ async function open(path: string, flags: number): Promise<number> {
   }
 }
 
-/** Turns a callback of node:fs into a promise that rejects with a DiskError. */
 /**
  * Resolves with the topmost directory that was created, if any was. Node's own recursion never ends where a directory is there but takes no new
  * ones, such as /proc.
@@ -316,6 +315,7 @@ function unlessDirectory(path: string): (error: unknown) => Promise<void> {
   }
 }
 
+/** Turns a callback of node:fs into a promise that rejects with a DiskError. */
 function attempt<T>(
   path: string,
   action: string,
@@ -343,6 +343,6 @@ function diskError(path: string, action: string, error: NodeJS.ErrnoException): 
   const advice = hasTooManyFiles(error.code)
     ? 'allow this process more open files'
     : 'free space on its volume'
-  const remedy = code === 'full' ? `; ${advice}` : ''
+  const remedy = code === 'full' ? `; ${advice}` : error.code === 'EACCES' ? `. ${OTHER_OWNER}` : ''
   return new DiskError(code, path, `Cannot ${action} ${path}: ${error.message}${remedy}`, { cause: error })
 }

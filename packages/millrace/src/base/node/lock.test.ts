@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { chown, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -21,6 +21,19 @@ test('the lock of a killed process can be taken at once, twenty times in a row',
     match(await next.ask('lock'), /^done/)
     last = next
   }
+})
+
+test('root does not take a directory that another user has used, and leaves nothing there', async (t) => {
+  const directory = await makeDirectory(t)
+  await (await lockDirectory(directory, 'its user')).release()
+  if (process.geteuid!() === 0) await chown(join(directory, 'lock'), 65_534, 65_534)
+  else t.mock.method(process as { geteuid(): number }, 'geteuid', () => 0)
+  for (let times = 0; times < 2; times++)
+    await rejects(lockDirectory(directory, 'root'), {
+      code: 'io',
+      message: /belongs to the user \d+.*sudo -u/,
+    })
+  deepStrictEqual(await readdir(directory), ['lock'])
 })
 
 test('of two processes that start together exactly one gets the lock, twenty times in a row', async (t) => {

@@ -42,6 +42,9 @@ import { noteGone, processName } from './processes.ts'
 import { nodeRandom } from './random.ts'
 import { sleep } from '../waiting.ts'
 
+export const OTHER_OWNER =
+  'If it belongs to another user, do this as that one, or change the owner with chown -R'
+
 // SQLite's result codes.
 const BUSY = 5
 const READ_ONLY = 8
@@ -78,6 +81,11 @@ function tryLock(directory: string, holder: string): Lock | undefined {
   const database = lockDatabase(directory)
   if (database === undefined) return undefined
   const path = join(directory, 'lock')
+  const refusal = refusalOfRoot(directory, path)
+  if (refusal !== undefined) {
+    database.close()
+    throw refusal
+  }
   const identity = identify(path)
   const holderPath = join(directory, 'lock-holder')
   const holderFile = openLocked(holderPath)
@@ -109,6 +117,17 @@ function tryLock(directory: string, holder: string): Lock | undefined {
       database.close()
     },
   }
+}
+
+/** Root can write anywhere, but the files that it would leave shut out the user who has written there so far. */
+function refusalOfRoot(directory: string, lockPath: string): DiskError | undefined {
+  if (process.geteuid?.() !== 0) return undefined
+  const { uid = 0 } = statSync(lockPath, { throwIfNoEntry: false }) ?? {}
+  if (uid === 0) return undefined
+  const message =
+    `${directory} belongs to the user ${uid}, who could not use what root writes there, so nothing was done. Do it as that user ` +
+    `(sudo -u '#${uid}'), or while a server of that user has the store open. To take it over for good: chown -R root ${directory}`
+  return new DiskError('io', directory, message)
 }
 
 /**
@@ -199,7 +218,7 @@ function lockDatabase(directory: string): Sqlite.DatabaseSync | undefined {
       throw new DiskError(
         result === READ_ONLY ? 'read-only' : 'io',
         path,
-        `Cannot open ${path} to lock ${directory}: it must be writable`,
+        `Cannot open ${path} to lock ${directory}: it must be writable. ${OTHER_OWNER}`,
         { cause: error },
       )
     throw new DiskError('io', path, `Cannot lock ${directory}: ${String(error)}`, { cause: error })
