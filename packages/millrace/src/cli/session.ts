@@ -107,25 +107,27 @@ export function checkStore(data: string): void {
 
 async function openData(data: string, note: ServerOption['note']): Promise<Embedded> {
   checkStore(data)
-  const [{ openFolder }, { readHolder }] = await Promise.all([
-    import('../open.ts'),
-    import('../base/node/lock.ts'),
-  ])
+  const { openFolder } = await import('../open.ts')
   const folder = await openFolder(data)
-  if (folder.server === undefined)
-    await untilAnswered(folder, () =>
-      note?.(`${data} is in use by ${readHolder(data)}, which does not answer. Waiting for it`),
-    )
+  if (folder.server !== undefined) return folder
+  const controller = folder.connectController()
+  await tellOfSilence(data, controller.getControllerServerList({}), note).catch(() => undefined)
+  await controller.close()
   return folder
 }
 
-/** A program that computes, or stands in a debugger, answers nobody: then `tell` is called. */
-async function untilAnswered(folder: Embedded, tell: () => void): Promise<void> {
-  const timer = setTimeout(tell, SILENCE_MS)
-  const controller = folder.connectController()
-  await controller.getControllerServerList({}).catch(() => undefined)
-  clearTimeout(timer)
-  await controller.close()
+/** Waits for an answer of the process that has the folder open. One that computes, or stands in a debugger, answers nobody. */
+export async function tellOfSilence<T>(
+  data: string,
+  answer: Promise<T>,
+  note: ServerOption['note'],
+): Promise<T> {
+  const tell = async (): Promise<void> => {
+    const { readHolder } = await import('../base/node/lock.ts')
+    note?.(`${data} is in use by ${readHolder(data)}, which does not answer. Waiting for it`)
+  }
+  const timer = setTimeout(() => void tell(), SILENCE_MS)
+  return answer.finally(() => clearTimeout(timer))
 }
 
 /**

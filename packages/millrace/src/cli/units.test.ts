@@ -23,6 +23,7 @@ test('sizes have units that are powers of 1024', () => {
 
 test('a place is a word, a time or a cut', () => {
   strictEqual(parsePlace('tail'), 'tail')
+  throws(() => parsePlace('2026-02-31'))
   deepStrictEqual(parsePlace('10m'), { agoMs: 600_000 })
   deepStrictEqual(parsePlace('2026-12-17'), new Date('2026-12-17T00:00'))
   deepStrictEqual(parsePlace('2026-12-17T12:00'), new Date('2026-12-17T12:00'))

@@ -20,12 +20,19 @@ export const PLACES = 'head, tail, a time (10m ago is 10m; 2026-12-17T12:00) or 
 const DATE = /^\d{4}-\d\d-\d\d$/
 const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?$/
 
+/** NaN for anything else, also for the 31st of February, which `Date` takes for a day in March. */
+function readTime(text: string): number {
+  const time = DATE.test(text) ? `${text}T00:00` : text
+  const isDay = new Date(time.slice(0, 10)).getUTCDate() === Number(time.slice(8, 10))
+  return TIME.test(time) && isDay ? Date.parse(time) : Number.NaN
+}
+
 /** A span is taken for a time that long ago, and a time without a zone for one where the command runs. */
 export function parsePlace(text: string): Place {
   const agoMs = readSpan(text)
   if (!Number.isNaN(agoMs)) return { agoMs }
-  const time = DATE.test(text) ? `${text}T00:00` : text
-  if (TIME.test(time) && !Number.isNaN(Date.parse(time))) return new Date(time)
+  const ms = readTime(text)
+  if (!Number.isNaN(ms)) return new Date(ms)
   if (['head', 'tail'].includes(text) || looksLikeStreamCut(text)) return text
   throw new InvalidArgumentError(`It must be ${PLACES}.`)
 }
@@ -33,8 +40,7 @@ export function parsePlace(text: string): Place {
 /** When something ends, in milliseconds since 1970. */
 export function parseEnd(text: string): number {
   const spanMs = readSpan(text)
-  const time = DATE.test(text) ? `${text}T00:00` : text
-  const endMs = Number.isNaN(spanMs) ? Date.parse(time) : Date.now() + spanMs
+  const endMs = Number.isNaN(spanMs) ? readTime(text) : Date.now() + spanMs
   if (endMs > Date.now()) return endMs
   throw new InvalidArgumentError(
     'It must be a span from now, such as 90d, or a date to come, such as 2027-12-31.',

@@ -72,7 +72,7 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
   if (names.includes('log'))
     throw new LogError(
       'damaged',
-      `${directory} holds a log, but the file ${directory}/${IDENTITY_NAME} that says whose it is is missing; put it back, or choose another directory`,
+      `${directory} holds a log, but the file ${directory}/${IDENTITY_NAME} that says whose it is is missing; put it back, or choose another directory. If a restore was cut short there, empty the directory and restore again`,
       { path: `${directory}/${IDENTITY_NAME}` },
     )
   if (options.mustExist === true) throw noStore(directory)

@@ -11,7 +11,11 @@ import { JOIN_MS_MAX, RETRY_MS } from './socket-files.ts'
 
 export { restoreStore } from '../segment-store/backup/restore-store.ts'
 
-export type BackupOptions = Omit<CopyStoreOptions, 'held' | 'host'> & Pick<ServerOptions, 'host'>
+export type BackupOptions = Omit<CopyStoreOptions, 'held' | 'host'> &
+  Pick<ServerOptions, 'host'> & {
+    /** Waits for the process that has the store open, which may take long. */
+    readonly whileAsking?: <T>(answer: Promise<T>) => Promise<T>
+  }
 
 /** So often a backup begins anew because the process that held the files has ended or closed the store. */
 const TRIES_MAX = 5
@@ -31,7 +35,8 @@ export async function backUp(options: BackupOptions): Promise<CopiedStore> {
   for (let tries = 1; ; ) {
     signal?.throwIfAborted()
     try {
-      const elsewhere = await heldElsewhere(host, from, signal)
+      const answer = heldElsewhere(host, from, signal)
+      const elsewhere = await (options.whileAsking?.(answer) ?? answer)
       if (elsewhere === undefined) return await backUpAlone(options)
       const { held, lost, noteProgress } = elsewhere
       const onProgress: BackupOptions['onProgress'] = (progress) => {

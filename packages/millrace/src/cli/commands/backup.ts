@@ -1,9 +1,9 @@
 /** `millrace backup` and `millrace restore`. */
-import { Command, Option } from 'commander'
+import { Command } from 'commander'
 import { nodeHost } from '../../base/node/host.ts'
-import { SETTINGS } from '../../server/config.ts'
+import { addDataOption } from '../data-option.ts'
 import { CommandError, Exit } from '../exit.ts'
-import { checkStore } from '../session.ts'
+import { checkStore, tellOfSilence } from '../session.ts'
 import { showBytes } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
 
@@ -39,8 +39,10 @@ export function backupCommand(terminal: Terminal): Command {
       checkStore(from)
       const { backUp } = await import('../../server/backup.ts')
       const onDamage = (error: Error): void => terminal.note(`Warning: ${error.message}`)
+      const whileAsking = <T>(answer: Promise<T>): Promise<T> =>
+        tellOfSilence(from, answer, (text) => terminal.note(text))
       const copied = await copying(terminal, (shown) =>
-        backUp({ host: nodeHost(), from, to, onDamage, ...shown }),
+        backUp({ host: nodeHost(), from, to, onDamage, whileAsking, ...shown }),
       )
       const { bytes, copiedBytes } = copied
       const text = `${to} has a backup of ${from}: ${showBytes(bytes)}, of which ${showBytes(copiedBytes)} were new`
@@ -74,10 +76,7 @@ export function restoreCommand(terminal: Terminal): Command {
 }
 
 function addOptions(command: Command, help: string): Command {
-  const { env, fallback } = SETTINGS.data
-  return command
-    .addOption(new Option('--data <dir>', help).env(env).default(fallback))
-    .option('--json', 'print JSON')
+  return addDataOption(command, help).option('--json', 'print JSON')
 }
 
 interface Shown {

@@ -1,8 +1,8 @@
 /** `millrace upgrade`. */
-import { Command, Option } from 'commander'
+import { Command } from 'commander'
 import { nodeHost } from '../../base/node/host.ts'
 import { upgradeStore } from '../../server/upgrade.ts'
-import { SETTINGS } from '../../server/config.ts'
+import { addDataOption } from '../data-option.ts'
 import { checkStore } from '../session.ts'
 import type { Terminal } from '../terminal.ts'
 
@@ -14,10 +14,8 @@ Example:
   millrace upgrade --finish --data /var/lib/millrace`
 
 export function upgradeCommand(terminal: Terminal): Command {
-  const { env, fallback } = SETTINGS.data
-  return new Command('upgrade')
+  return addDataOption(new Command('upgrade'), 'folder of the store')
     .description('say which format a store has, and give it the newest one')
-    .addOption(new Option('--data <dir>', 'folder of the store').env(env).default(fallback))
     .option('--finish', 'give it the newest one')
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)

@@ -40,7 +40,11 @@ export async function restoreStore(options: RestoreStoreOptions): Promise<Restor
   const { host, from, to } = options
   const { disk } = host
   if (!(await isEmpty(disk, to)))
-    throw new DiskError('exists', to, `${to} is not empty, so nothing was restored. Choose an empty folder`)
+    throw new DiskError(
+      'exists',
+      to,
+      `${to} is not empty, so nothing was restored. Choose an empty folder, or empty this one if it has only what an interrupted restore left`,
+    )
   await readComplete(disk, from)
   // The next backup would remove files that are still to be read.
   const lock = await disk.lock(from, 'somebody who restores it').catch((error: unknown) => {

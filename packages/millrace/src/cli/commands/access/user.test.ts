@@ -225,3 +225,20 @@ test(
     equal((await run('user grant eve read shop')).status, 4)
   }),
 )
+
+test('users are added where the server with the same configuration looks for them', () =>
+  inDirectory(async (directory) => {
+    const config = join(directory, 'config.json')
+    const [data, users] = [join(directory, 'data'), join(directory, 'people')]
+    for (const [settings, file] of [
+      [{ data }, join(data, 'users')],
+      [{ data, users }, users],
+    ] as const) {
+      await writeFile(config, JSON.stringify(settings))
+      await using command = new CommandProcess(['user', 'add', 'alice', '--generate'], {
+        MILLRACE_CONFIG: config,
+      })
+      equal(await command.end(), 0)
+      match(await readFile(file, 'utf8'), /^alice:/m)
+    }
+  }))

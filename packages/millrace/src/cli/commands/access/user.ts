@@ -17,14 +17,14 @@ A server asks who calls as soon as there is a user. Changes take effect within s
 
 Examples:
   millrace user add alice
-  millrace user grant alice read shop/orders
+  millrace user grant alice read shop/orders shop/group:reports
   millrace user grant bob update shop
   millrace user grant carol update '*'
   millrace user grant @billing read shop/orders
 
-Who may read may do so in groups, too. Who may update may also read, write, and change or delete what is there. A place is
-scope/stream, or scope for all in it, or '*' for everything; names may have a *. @billing stands for everybody who has the
-group billing in your company's login, see --oidc-issuer of \`millrace serve\`.`
+Who may update may also read, write, and change or delete what is there. A place is
+scope/stream, or scope/group:name for a reader group, or scope for all in it, or '*' for everything; names may have a *.
+@billing stands for everybody who has the group billing in your company's login, see --oidc-issuer of \`millrace serve\`.`
 
 interface PasswordOptions extends UsersOptions {
   readonly passwordStdin?: boolean

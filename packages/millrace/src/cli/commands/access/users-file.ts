@@ -19,6 +19,7 @@ import { AUTHORIZATION } from '../../../protocol/controller/service.ts'
 import { socketFiles } from '../../../server/socket-files.ts'
 import { type Entry, parseUsers, type Users } from '../../../access/users.ts'
 import { SETTINGS } from '../../../server/config.ts'
+import { addDataOption } from '../../data-option.ts'
 import { CommandError, codeOf, Exit } from '../../exit.ts'
 
 export interface UsersOptions {
@@ -34,14 +35,10 @@ export function addUsersVerb(
   args: readonly string[],
   description: string,
 ): Command {
-  const { env, fallback } = SETTINGS.data
   const verb = new Command(name).description(description)
   for (const argument of args) verb.argument(argument)
   noun.addCommand(verb)
-  return verb
-    .addOption(
-      new Option('--data <dir>', 'folder of the store, whose users it changes').env(env).default(fallback),
-    )
+  return addDataOption(verb, 'folder of the store, whose users it changes')
     .addOption(
       new Option('--users <file>', 'the file of users, if it is not the file users in that folder').env(
         SETTINGS.users.env,

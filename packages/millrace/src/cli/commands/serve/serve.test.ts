@@ -72,12 +72,19 @@ test('a command says for whom it waits if the process that has the folder open d
     const { server } = await serveProcess(data)
     await using _ = server
     const goOn = (): void => void server.child.kill('SIGCONT')
-    server.child.kill('SIGSTOP')
-    const late = setTimeout(goOn, 20_000)
-    const { status, stderr } = await millrace(['stream', 'list', '--data', data], { onNote: goOn })
-    clearTimeout(late)
-    match(stderr, new RegExp(`process ${server.child.pid} on .* does not answer`))
-    strictEqual(status, 0)
+    await inDirectory(async (backup) => {
+      for (const command of [
+        ['stream', 'list'],
+        ['backup', backup],
+      ]) {
+        server.child.kill('SIGSTOP')
+        const late = setTimeout(goOn, 20_000)
+        const { status, stderr } = await millrace([...command, '--data', data], { onNote: goOn })
+        clearTimeout(late)
+        match(stderr, new RegExp(`process ${server.child.pid} on .* does not answer`))
+        strictEqual(status, 0)
+      }
+    })
   }))
 
 test('a command goes on, and says so, when the process that had the folder open ends', () =>

@@ -1,0 +1,16 @@
+/** The option of commands that work on the folder of a server, and so have to find the same one as `millrace serve`. */
+import { type Command, Option } from 'commander'
+import { readConfig, SETTINGS } from '../server/config.ts'
+
+export function addDataOption(command: Command, help: string): Command {
+  const { env, fallback } = SETTINGS.data
+  return command
+    .addOption(new Option('--data <dir>', help).env(env).default(fallback))
+    .hook('preAction', () => {
+      if (process.env['MILLRACE_CONFIG'] === undefined || command.getOptionValueSource('data') === 'cli')
+        return
+      const { data, users } = readConfig({ flags: {}, env: process.env })
+      command.setOptionValue('data', data)
+      command.setOptionValue('users', command.getOptionValue('users') ?? users)
+    })
+}
