@@ -155,6 +155,11 @@ export function streamNotFound(stream: string): MillraceError {
   return new MillraceError('stream-not-found', `There is no stream ${stream}`, { stream })
 }
 
+export function streamReplaced(stream: string): MillraceError {
+  const problem = `The stream ${stream} that this reader or its cut belongs to was deleted. Another one has its name now: read that from the head`
+  return new MillraceError('stream-not-found', problem, { stream })
+}
+
 export function streamSealed(stream: string): MillraceError {
   return new MillraceError('stream-sealed', `${stream} is sealed and takes no more events`, { stream })
 }

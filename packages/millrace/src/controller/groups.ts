@@ -1,6 +1,10 @@
 /** Creates, changes and deletes reader groups: their records, their state streams and their subscriptions to streams. */
 import { unreachable } from '../base/assert.ts'
-import type { ReaderGroupConfiguration, StreamCut } from '../protocol/controller/messages.ts'
+import {
+  GroupRetention,
+  type ReaderGroupConfiguration,
+  type StreamCut,
+} from '../protocol/controller/messages.ts'
 import { groupStreamOf, parseScopedName, scopedName, type StreamName } from '../protocol/names.ts'
 import { type GroupRecord, subscriptionsOf, updateGroup } from './group-record.ts'
 import type { KeyedQueue } from '../base/sharing/queues.ts'
@@ -162,12 +166,15 @@ export class Groups {
   async #subscribe(key: GroupKey, config: ReaderGroupConfiguration): Promise<void> {
     const { readerGroupId: groupId, generation } = config
     const name = scopedName(key.scope, key.group)
+    const releases = config.retentionType === GroupRetention.MANUAL
     for (const stream of subscriptionsOf(config)) {
       const isOf = ({ streamInfo }: StreamCut): boolean =>
         scopedName(streamInfo.scope, streamInfo.stream) === stream
       const start = config.startingStreamCuts.find(isOf)?.cut
       const cut = start === undefined || start.size === 0 ? undefined : start
-      await this.#change(stream, (subscribers) => subscribers.add({ name, groupId, generation, cut }))
+      await this.#change(stream, (subscribers) =>
+        subscribers.add({ name, groupId, generation, cut }, { releases }),
+      )
     }
   }
 

@@ -32,7 +32,7 @@ import { markedReader } from './reader/reader-id.ts'
 import { type GroupSegment, handOut, type HandoutParts } from './handout.ts'
 import { GroupSource, type GroupSourceParts } from './reader/source.ts'
 import { boundsAt } from './reader/reading-bounds.ts'
-import { followConfig, resetGroup } from './reset.ts'
+import { follow, followConfig, resetGroup } from './reset.ts'
 import { isReplaced } from './state/finished.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
@@ -66,6 +66,8 @@ export interface Group<T> {
    * out the others again when the program has ended. An iteration shares the segments with the readers of the group.
    */
   segments(options?: GroupSegmentsOptions): AsyncIterable<GroupSegment>
+  /** Creates the group unless it exists, which otherwise its first reader does. Only then does it have its place, and retention waits for it. */
+  create(options?: Wait): Promise<void>
   /** A position in the stream with all acknowledged events before it and all others after it. Waits for all readers to report. */
   checkpoint(options?: Wait & { name?: string | undefined }): Promise<Checkpoint>
   /** Moves the group to another position, from which all its readers continue. */
@@ -133,9 +135,13 @@ export class GroupHandle<T> implements Group<T> {
     return handOut({ identity: this.#identity, open }, options)
   }
 
+  create({ signal }: Wait = {}): Promise<void> {
+    return this.#call(signal, async () => void (await this.#state({ create: true })))
+  }
+
   checkpoint(options: Wait & { name?: string | undefined } = {}): Promise<Checkpoint> {
     return this.#call(options.signal, async () => {
-      const group = await this.#access.open({ create: false })
+      const group = await this.#state({ create: false })
       return takeCheckpoint(this.#identity, group, options)
     })
   }
@@ -149,7 +155,7 @@ export class GroupHandle<T> implements Group<T> {
 
   lag(options: Wait = {}): Promise<Lag> {
     return this.#call(options.signal, async () => {
-      const group = await this.#access.open({ create: false })
+      const group = await this.#state({ create: false })
       await removeDead(this.#identity, group)
       return lagOf(this.#identity, group.state, options)
     })
@@ -158,12 +164,21 @@ export class GroupHandle<T> implements Group<T> {
   release(before: Checkpoint | Place): Promise<void> {
     return this.#call(undefined, async () => {
       const cut = (await this.#cutOf(before)) ?? (await this.#parts.cutOf('head', {}))
-      await releaseEvents(this.#identity, await this.#access.open({ create: false }), cut)
+      await releaseEvents(this.#identity, await this.#state({ create: false }), cut)
     })
   }
 
   delete(): Promise<void> {
     return this.#call(undefined, () => this.#delete())
+  }
+
+  /** Finishes a reset that the controller has stored. Programs that end within a second would leave it to a later one, which would read their events again. */
+  async #state(options: { create: boolean }): Promise<GroupSynchronizer> {
+    const group = await this.#access.open(options)
+    if (!group.state.updatingConfig) return group
+    await follow(this.#identity, group)
+    // Rejects if the group now reads other streams.
+    return this.#access.open(options)
   }
 
   #checkedId({ id = showUuid(randomUuid(this.#identity.context.host.random)) }: GroupReadOptions): string {
@@ -179,7 +194,7 @@ export class GroupHandle<T> implements Group<T> {
   ): Promise<GroupSource> {
     const { metadata } = this.#identity
     const { until, whole } = options
-    const group = await orAborted(this.#access.open({ create: true }), signal)
+    const group = await orAborted(this.#state({ create: true }), signal)
     while (!(await this.#restartIfDone(group, signal)));
     const breaks = whole?.breaks ?? new Map<bigint, number>()
     const cut = until === undefined ? undefined : await this.#parts.cutOf(until, { signal, breaks })

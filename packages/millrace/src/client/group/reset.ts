@@ -64,7 +64,7 @@ export async function followConfig(identity: GroupIdentity, group: GroupSynchron
 }
 
 /** Starts the group over if the controller has a later configuration than the state. Returns the controller's. */
-async function follow(identity: GroupIdentity, group: GroupSynchronizer): Promise<GroupConfig> {
+export async function follow(identity: GroupIdentity, group: GroupSynchronizer): Promise<GroupConfig> {
   const config = await configOf(identity)
   if (config === undefined) throw groupNotFound(identity.name)
   await startOver(identity, group, config)

@@ -12,7 +12,7 @@ async function oldEvents(store: TestStore, keeps?: Kept): Promise<Stream<number>
   const stream = store.stream<number>('shop/ticks', { key: String })
   await stream.create({ retention: { ageMs: LIMIT, ageMsMax: 3 * LIMIT } })
   // The group is there before the events.
-  for await (const _ of stream.group('slow', { keeps }).reader({ until: 'tail' }));
+  await stream.group('slow', { keeps }).create()
   await stream.writeAll([1, 2, 3])
   await store.clock.advance(2 * LIMIT)
   return stream
@@ -93,6 +93,21 @@ test('a group that begins again keeps the events that it will read again', async
   await group.reset('head')
   await store.clock.advance(LIMIT)
   deepStrictEqual((await left(stream)).slice(-2), [4, 5])
+})
+
+test('a reset releases nothing that the program has not released', async () => {
+  await using store = await testStore()
+  const stream = await oldEvents(store, 'unreleased')
+  const group = stream.group('slow')
+  const beforeFour = await stream.cut('tail')
+  await stream.write(4)
+  await group.reset('tail')
+  await store.clock.advance(MINUTE)
+  deepStrictEqual(await left(stream), [1, 2, 3, 4])
+  await group.release(beforeFour)
+  await group.reset('tail')
+  await store.clock.advance(2 * LIMIT)
+  deepStrictEqual(await left(stream), [4])
 })
 
 test('a group goes on holding back retention when its stream is deleted and created again', async () => {

@@ -2,7 +2,7 @@
  * Reads all segments of a stream outside any group, from one cut on and, if given, up to another. Events of one key come in
  * order: a segment is read only after all its predecessors have been read to their ends.
  */
-import { streamNotFound } from '../errors.ts'
+import { streamReplaced } from '../errors.ts'
 import type { Claim, EventBatch } from './events.ts'
 import type { EventSource } from './reader.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
@@ -165,7 +165,7 @@ export class StreamSource implements EventSource {
     if (this.#part?.limits.has(id) === true) return
     const following = await this.#metadata.awaitSuccessors(id, { host: this.#parts.host, signal })
     if (following === 'sealed') return
-    if (following === 'replaced') throw streamNotFound(this.#metadata.stream)
+    if (following === 'replaced') throw streamReplaced(this.#metadata.stream)
     if (following === 'forgotten') return this.#readFromHead(id, signal)
     if (this.#from?.has(id) === true) await this.#skipPassed(signal)
     this.#reading.delete(id)

@@ -53,6 +53,19 @@ test('the search goes on behind segments of which all events are older', async (
   deepStrictEqual(await since(stream, head, 99_000), { 1: 10, 2: 10 })
 })
 
+test('a segment that the head has passed stays passed', async () => {
+  const stream = await searched({
+    0: { endMs: 10_000 },
+    1: { endMs: 30_000 },
+    2: { endMs: 50_000, before: [0n, 1n] },
+  })
+  const head = new Map([
+    [0n, -1],
+    [1n, 2],
+  ])
+  deepStrictEqual(await since(stream, head, 0), { 0: -1, 1: 2 })
+})
+
 test('segments that were merged with one that has newer events stay in the cut', async () => {
   const stream = await searched({
     0: { endMs: 10_000 },

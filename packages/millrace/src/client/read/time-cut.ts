@@ -70,7 +70,9 @@ export async function cutSince(
     const found = ids.map(async (id, index) => {
       const start = starts[index]
       if (start === undefined) return false
-      cut.set(id, Math.max(start.offset, head.get(id) ?? 0))
+      const first = head.get(id) ?? 0
+      // Below 0 stands for the end of the segment.
+      cut.set(id, first < 0 ? first : Math.max(start.offset, first))
       if (start.isPassed) passed.set(id, await stream.successors(id, wait))
       return true
     })

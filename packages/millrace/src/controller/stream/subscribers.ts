@@ -10,7 +10,7 @@ import type { StreamName } from '../../protocol/names.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { type RecordKey, RecordCache, Records } from '../records/records.ts'
 import { unlessDamaged } from '../records/spare-tables.ts'
-import { cutOf, frontierOf, isBefore } from './cut.ts'
+import { cutOf, earlierOf, type Frontier, frontierOf, isBefore } from './cut.ts'
 import { firstNumber, type History } from './history.ts'
 import { refuse, type Refused } from './refusal.ts'
 
@@ -155,14 +155,27 @@ export class StreamSubscribers {
     return (await this.all()).map(({ name }) => name).toSorted()
   }
 
-  /** `cut` is where the group starts. It starts there again with each new generation. */
-  add({ cut, ...group }: Subscriber): Promise<void> {
-    const start = cut === undefined || this.#stream === undefined ? undefined : frontierOf(this.#stream, cut)
-    const added = { ...group, cut: start === undefined || 'refused' in start ? undefined : cutOf(start) }
+  /**
+   * `cut` is where the group starts. It starts there again with each new generation. If it `releases` events only by saying so, that gives up none
+   * which were kept for it.
+   */
+  add(
+    { cut, ...group }: Subscriber,
+    { releases = false }: { readonly releases?: boolean } = {},
+  ): Promise<void> {
+    const start = this.#frontierOf(cut)
     return this.#update(group.name, (known) => {
-      const isKnown = known?.groupId === group.groupId && known.generation >= group.generation
-      return isKnown ? known : added
+      const isSame = known?.groupId === group.groupId
+      if (isSame && known.generation >= group.generation) return known
+      const before = isSame && releases ? this.#frontierOf(known.cut) : start
+      return { ...group, cut: start && before && cutOf(before === start ? start : earlierOf(before, start)) }
     })
+  }
+
+  /** Undefined where nothing but the head of the stream is known. */
+  #frontierOf(cut: CutMap | undefined): Frontier | undefined {
+    const found = cut === undefined || this.#stream === undefined ? undefined : frontierOf(this.#stream, cut)
+    return found === undefined || 'refused' in found ? undefined : found
   }
 
   async remove(name: string): Promise<void> {
