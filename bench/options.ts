@@ -17,6 +17,7 @@ const PARTS = [
   'P11',
   'P12',
   'transactions',
+  'retention',
   'start',
   'open',
   'idle',

@@ -10,6 +10,7 @@ import { measureIdle } from './idle.ts'
 import { measureMemory } from './memory.ts'
 import { measureOpening } from './opening.ts'
 import { measureRestart } from './restart.ts'
+import { measureRetention } from './retention.ts'
 import { runWorkloads } from './runs.ts'
 import { measureSegments } from './segments.ts'
 import { measureStart } from './start.ts'
@@ -24,6 +25,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   P11: measureElasticity,
   P12: measureRestart,
   transactions: measureTransactions,
+  retention: measureRetention,
   crash: measureCrash,
   start: measureStart,
   open: measureOpening,
