@@ -1,4 +1,4 @@
-import { ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/deferred.ts'
 import { type Disk, DiskError } from '../../base/host.ts'
@@ -54,6 +54,26 @@ test('a full volume may refuse any call: the log waits, loses nothing, and goes 
       }
     })
   }
+})
+
+test('a log that is closed while its writes find no room touches no file afterwards', async () => {
+  for (let seed = 0; seed < 20; seed++)
+    await simulate(`closed ${seed}`, async (world) => {
+      const node = world.node('a')
+      node.disk.copyOnWrite = true
+      const store = new LogStore(1)
+      await store.open(node.host)
+      const container = store.containers[0]!
+      await putDurably(container, { lengths: [100] })
+      await world.sleep(1000)
+      node.disk.inject({ action: 'write', code: 'full' })
+      for (let nth = 0; nth < 2; nth++) {
+        putDurably(container, { lengths: [3000] }).catch(() => undefined)
+        await world.sleep(world.random.exponential(1))
+      }
+      await store.log.close()
+      deepStrictEqual(node.held, [])
+    })
 })
 
 /** Makes calls fail as on a full volume. Resolves when there is room again. */

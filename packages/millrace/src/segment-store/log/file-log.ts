@@ -383,6 +383,7 @@ class FileLog implements DurableLog {
       this.#writer.fail(error)
     }
     this.#closed = reason
+    await this.#writer.settle()
     this.#files.stop()
     await this.#preparer.stop()
     await this.#checkpoints.settle()

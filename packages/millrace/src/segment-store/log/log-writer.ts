@@ -86,6 +86,7 @@ export class LogWriter {
   /** Those that even the reserve and the rest of their file have no room for. */
   #writesStuck = 0
   readonly #stopping = new AbortController()
+  readonly #puts = new Set<Promise<void>>()
   #syncs = 0
   #frames = 0
   #frameBytes = 0
@@ -216,6 +217,11 @@ export class LogWriter {
     if (await this.#put(batch, 0)) this.#syncs++
   }
 
+  /** Resolves when no write is under way. After a failure one may go on, and must not reach files that the next process has taken over. */
+  async settle(): Promise<void> {
+    await Promise.all(this.#puts)
+  }
+
   get #refusal(): LogError | undefined {
     return this.#failure ?? this.#closing
   }
@@ -323,10 +329,12 @@ export class LogWriter {
     batch.end(this.#encodeMark({ last: false }))
     this.#notedThrough = this.#durableThrough
     file.writesRunning++
-    this.#put(batch, slot).then(
+    const put = this.#put(batch, slot).then(
       (isWritten) => (isWritten ? this.#onSynced(batch, slot) : this.fail(this.#closing)),
       (error: unknown) => this.fail(error),
     )
+    this.#puts.add(put)
+    void put.then(() => this.#puts.delete(put))
     this.#options.preparer.prepare(0)
   }
 

@@ -92,6 +92,7 @@ class Lives {
       await this.#work()
       if (random.chance(0.3)) await this.#rest()
       else if (random.chance(0.2)) await this.#close()
+      else if (random.chance(0.2)) await this.#closeWithoutRoom()
       else await this.#beginChanges()
       this.#crash()
     }
@@ -144,8 +145,24 @@ class Lives {
 
   async #close(): Promise<void> {
     await this.#store.close()
+    // The next process may have the files already.
+    deepStrictEqual(
+      this.#node.held.filter((what) => /disk-(write|truncate|remove|rename)/.test(what)),
+      [],
+    )
     await this.#world.sleep(1000)
     deepStrictEqual(this.#node.held, [])
+  }
+
+  /** Another program takes every byte, while writes are under way. */
+  async #closeWithoutRoom(): Promise<void> {
+    const end = this.#disk.inject({ action: 'write', code: 'full' })
+    for (let changes = 0; changes < 4; changes++) {
+      this.#useContainer()
+      await this.#world.sleep(this.#world.random.exponential(0.3))
+    }
+    await this.#close()
+    end()
   }
 
   #crash(): void {
