@@ -356,12 +356,12 @@ test(
     1,
     async ({ orders, stateOf, world }) => {
       const locations = new Locations(async () => ({ host: 'server', port: 12_345 }))
-      const watch = new ReaderWatch(world.node('server').host, locations, 10_000)
+      const watch = new ReaderWatch(world.node('server').host, locations, 60_000)
       const line = { isAnswered: async () => true }
       const states = []
       for (const [group, count] of [
         ['small', 2],
-        ['large', 18],
+        ['large', 118],
         ['last', 2],
       ] as const) {
         const reader = run(orders.group(group).reader())
@@ -382,8 +382,41 @@ test(
       for (const state of states) await state.fetch()
       deepStrictEqual(
         states.map(({ state }) => state.readers.length),
-        [0, 18, 0],
+        [0, 118, 0],
       )
+      watch.close()
+    },
+    { watchesReaders: false },
+  ),
+)
+
+test(
+  'thousands of groups in one scope leave room for those of others',
+  groupScene(
+    1,
+    async ({ orders, stateOf, world }) => {
+      let asked = 0
+      const locations = new Locations(async () => (asked++, { host: 'server', port: 12_345 }))
+      const watch = new ReaderWatch(world.node('server').host, locations)
+      const updates = [{ kind: 'add-reader', reader: 'java' }] as const
+      const payload = encodeGroupChange({ kind: 'updates', updates })
+      const header = Buffer.alloc(8)
+      header.writeInt32BE(payload.length, 4)
+      const write = (segment: string): { isAnswered(): Promise<boolean> } => {
+        const line = { isAnswered: async () => true }
+        watch.wrote(line, { segment, events: [header, payload], isOvertaken: false })
+        return line
+      }
+      for (let nth = 0; nth < 5000; nth++) write(`greedy/_RG${nth}/0.#epoch.0`)
+      await world.sleep(1000)
+      strictEqual(asked, 3072)
+      await orders.group('billing').create()
+      const state = await stateOf('shop/billing')
+      await state.write(() => updates)
+      watch.closed(write('shop/_RGbilling/0.#epoch.0'), 'client')
+      await world.sleep(60_000)
+      await state.fetch()
+      deepStrictEqual(state.state.readers, [])
       watch.close()
     },
     { watchesReaders: false },

@@ -16,12 +16,14 @@
  * - The group is large: this writes for all of its readers every second, so that their own writes are few. They would be in each other's way,
  *   above all if the readers are far away.
  * - The group has more readers than any real one, or something else in its state, or takes the most memory when there is too little: this
- *   ignores it for 5 minutes. Its readers depend on each other then, as with Pravega's server.
+ *   ignores it for 5 minutes. Its readers depend on each other then, as with Pravega's server. So do those of further groups in a scope that
+ *   has thousands in use.
  * - One of Java's readers has not written since the server started, or since a group is in use again: it also gets 5 minutes. Only other readers
  *   see whether one of this client's has died then.
  */
 import { ByteBudget } from '../base/sharing/byte-budget.ts'
 import { ConnectionMemory } from '../base/sharing/connection-memory.ts'
+import { Shares } from '../base/sharing/shares.ts'
 import type { Connection, Host, Timer } from '../base/host.ts'
 import { MUTE_MS_MAX, removalOf, SILENT_MS, SMALL_GROUP } from '../client/group/reader/heartbeats.ts'
 import { GroupLog } from '../client/group/state/log.ts'
@@ -46,9 +48,13 @@ const ROUND_MS = 1000
 const READERS_MAX = 1000
 /** So many events of one write are looked at, and so many updates. A client writes for one of its readers at a time. */
 const UPDATES_MAX = 1000
-/** For all groups. Beyond it, the one with the most readers is ignored. */
+/** Also those that are ignored, or were left lately. One scope gets a share of them. */
+const GROUPS_MAX = 4096
+/** For all groups. Beyond it, the largest one of the scope that takes the most is ignored. */
 const BYTES_MAX = 32 * 1024 * 1024
 const READER_BYTES = 500
+/** A connection to the segment store, at both of its ends. */
+const ACCESS_BYTES = 16 * 1024
 /** For changes of all groups that have been read and not been applied yet. */
 const CHANGE_BYTES_MAX = 16 * 1024 * 1024
 const EVENT_HEADER_BYTES = 8
@@ -83,6 +89,7 @@ interface Present {
 
 interface WatchedGroup {
   readonly segment: string
+  readonly scope: string
   readonly readers: Map<string, Present>
   /** Since when it has several readers of this client. Before, they had nobody to write for. */
   sharedMs: number | undefined
@@ -112,6 +119,7 @@ export class ReaderWatch {
   readonly #locations: Locations
   /** By the segment that holds their state. */
   readonly #groups = new Map<string, WatchedGroup>()
+  readonly #groupsOfScopes = new Shares<string>(GROUPS_MAX)
   readonly #lines = new Map<Line, Set<Present>>()
   readonly #memory: ConnectionMemory<WatchedGroup>
   readonly #changes = new ByteBudget({ bytesMax: CHANGE_BYTES_MAX })
@@ -122,7 +130,11 @@ export class ReaderWatch {
   constructor(host: Host, locations: Locations, bytesMax: number = BYTES_MAX) {
     this.#host = host
     this.#locations = locations
-    this.#memory = new ConnectionMemory({ bytesMax, disconnect: (group) => this.#ignore(group) })
+    this.#memory = new ConnectionMemory({
+      bytesMax,
+      userOf: ({ scope }) => scope,
+      disconnect: (group) => this.#ignore(group),
+    })
   }
 
   wrote(line: Line, { segment, events, isOvertaken }: GroupWrite): void {
@@ -187,12 +199,14 @@ export class ReaderWatch {
   ): void {
     const known = this.#groups.get(segment)
     const group = known ?? newGroup(segment, this.#host.clock.monotonicMs())
+    if (known === undefined && !this.#groupsOfScopes.mayTakeMore(group.scope)) return
     const before = group.readers.get(reader)
     // One that has come back is another one for whoever wants to remove it.
     const present = before?.line === undefined ? newPresent(group, reader) : before
     const ofLine = this.#lines.get(line) ?? new Set()
     if (!ofLine.has(present) && ofLine.size >= READERS_MAX)
       return before === undefined ? undefined : this.#forget(before)
+    if (known === undefined) this.#groupsOfScopes.take(group.scope, 1)
     this.#groups.set(segment, group)
     group.readers.set(reader, present)
     if (present.line !== line && present.line !== undefined) this.#lines.get(present.line)?.delete(present)
@@ -238,7 +252,10 @@ export class ReaderWatch {
 
   #count(group: WatchedGroup): void {
     const before = group.bytes
-    group.bytes = (group.readers.size + (group.access?.roster.size ?? 0)) * READER_BYTES
+    const { readers, access } = group
+    group.bytes =
+      readers.size * READER_BYTES +
+      (access === undefined ? 0 : ACCESS_BYTES + access.roster.size * READER_BYTES)
     this.#memory.add(group, group.bytes - before)
   }
 
@@ -284,7 +301,7 @@ export class ReaderWatch {
     }
     if (group.readers.size === 0) {
       if (nowMs < group.sinceMs + MUTE_MS_MAX) this.#wake(group, group.sinceMs + MUTE_MS_MAX)
-      else this.#groups.delete(group.segment)
+      else if (this.#groups.delete(group.segment)) this.#groupsOfScopes.take(group.scope, -1)
     }
     if (lost.length === 0) return
     const areRemoved = await this.#update(group, (readers) =>
@@ -410,6 +427,7 @@ function newPresent(group: WatchedGroup, reader: string): Present {
 function newGroup(segment: string, nowMs: number): WatchedGroup {
   return {
     segment,
+    scope: parseSegmentName(segment).scope,
     readers: new Map(),
     sharedMs: undefined,
     isHelped: false,

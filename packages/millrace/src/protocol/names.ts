@@ -73,11 +73,6 @@ export function groupOfStream(stream: string): string | undefined {
   return stream.startsWith(GROUP_PREFIX) ? stream.slice(GROUP_PREFIX.length) : undefined
 }
 
-/** Whether a segment holds the state of a reader group. */
-export function isGroupState(segment: string): boolean {
-  return segment.includes(`/${GROUP_PREFIX}`)
-}
-
 /** The stream that holds the watermarks of `stream`. */
 export function markStreamOf(stream: string): string {
   return MARK_PREFIX + stream

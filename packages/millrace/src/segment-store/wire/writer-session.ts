@@ -4,7 +4,7 @@
  */
 import { Fifo } from '../../base/sharing/queues.ts'
 import { encodeDataAppended } from '../../protocol/wire/bulk.ts'
-import { isGroupState } from '../../protocol/names.ts'
+import { groupOfSegment } from '../../protocol/names.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import type { Container, Waiting } from '../container/container.ts'
 import type { AppendRequest, Refusal } from '../state/requests.ts'
@@ -73,7 +73,7 @@ export class WriterSession implements Waiting {
     this.#connection = connection
     this.writerId = options.writerId
     this.segment = options.segment
-    this.isOfGroup = isGroupState(options.segment.name)
+    this.isOfGroup = groupOfSegment(options.segment.name) !== undefined
     this.container = options.container
     this.#sealedBefore = options.segment.sealed
     this.#acknowledged = options.lastEventNumber
