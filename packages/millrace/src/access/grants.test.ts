@@ -54,6 +54,13 @@ test('names with a * lead to nothing else', () => {
   deepEqual(revoke(list, '*/orders'), granted('read sh*/cart*', 'read s*/group:team'))
 })
 
+test('a scope whose name goes on after a * cannot be granted, since it would fit streams of all others', () => {
+  for (const place of ['*-dev', 'a*b*']) throws(() => entriesFor(place, 'read'), /in other scopes/)
+  equal(permissionOn(granted('read *-dev/*'), 'prn::/scope:bank/stream:keys-dev'), undefined)
+  const written = ['prn::/scope:*-dev,READ', 'prn::/scope:.*,READ']
+  deepEqual(showGrants(parseAccessList(written.join(';'))), written)
+})
+
 test('grants add up, in any order', () => {
   const grants = ['read shop', 'update shop/orders', 'read shop/orders', 'update other/*']
   for (const order of [grants, grants.toReversed()]) {

@@ -22,13 +22,20 @@ export function entriesFor(place: string, permission: Permission): AccessList {
       'malformed',
       `'${place}' is no place: use scope/stream, scope/group:name, scope for all in it, or '*'`,
     )
-  if (place.includes('.*'))
-    throw new ProtocolError('malformed', `'${place}' cannot be granted: access lists take '.*' for '*'`)
+  const problem = problemOfStars(place)
+  if (problem !== undefined) throw new ProtocolError('malformed', `'${place}' cannot be granted: ${problem}`)
   const within = `prn::/scope:${scope}`
   if (name === undefined) return [within, `${within}/*`].map((pattern) => ({ pattern, permission }))
   const entries: AccessList = [{ pattern: `${within}/${KINDS[kind]}:${name}`, permission }]
   // To see the scope. A * at its end would fit all that is in it, too.
   return scope.includes('*') ? entries : [...entries, { pattern: within, permission: 'read' }]
+}
+
+/** In an access list a `*` fits any characters, also those of the names within a scope. */
+function problemOfStars(place: string): string | undefined {
+  if (place.includes('.*')) return "access lists take '.*' for '*'"
+  if (place.includes('/') || !/\*[^*]/.test(place)) return undefined
+  return `it would also fit streams of such names in other scopes. '${place}/*' stands for the streams of these scopes`
 }
 
 /**
@@ -91,5 +98,6 @@ function permissionIn(list: AccessList, entry: AccessEntry | undefined): Permiss
 /** All entries of the grant that this one may come from. */
 function entriesWith({ pattern, permission }: AccessEntry): AccessList {
   const place = placeOf(pattern)
-  return place === undefined || permission === undefined ? [] : entriesFor(place, permission)
+  if (place === undefined || problemOfStars(place) !== undefined) return []
+  return permission === undefined ? [] : entriesFor(place, permission)
 }

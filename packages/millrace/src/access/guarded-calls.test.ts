@@ -188,3 +188,16 @@ test('whoever is refused hears what is missing, and every refusal and change is 
     { who: undefined, from: remoteAddress, call: 'getStreamConfiguration', resource: '', outcome: 'refused' },
   ])
 })
+
+test('a change whose caller did not wait for it is not recorded as one that failed', async () => {
+  const outcomes: string[] = []
+  const guarded = guardCalls({
+    clock,
+    service: serviceOf(() => Promise.reject(new Error('No answer'))),
+    tokens: new DelegationTokens(nodeHost(), () => true),
+    onAudit: ({ outcome }) => void outcomes.push(outcome),
+  })
+  for (const signal of [AbortSignal.abort(), undefined])
+    await rejects(guarded.deleteStream(streamInfo, { identity: PEOPLE['owner'], signal }))
+  deepEqual(outcomes, ['unknown', 'failed'])
+})

@@ -87,7 +87,8 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
         delegationToken: tokens.issue(right, { name: identity.name, holder, untilMs: identity.untilMs, seq }),
       }
     } catch (error) {
-      if (AUDITED.test(rpc)) audit('failed')
+      // The work goes on when its caller no longer waits.
+      if (AUDITED.test(rpc)) audit(context.signal?.aborted === true ? 'unknown' : 'failed')
       throw error
     }
   })

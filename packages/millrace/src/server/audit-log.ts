@@ -40,6 +40,8 @@ const OTHERS = 'several others'
 /** What a caller claims to be, and asks for, may be long. */
 const WHO_LENGTH_MAX = 100
 const RESOURCE_LENGTH_MAX = 200
+/** Nothing that exists has a longer name. */
+const NAME_LENGTH_MAX = 600
 
 interface Merged {
   readonly line: AuditLine
@@ -70,7 +72,8 @@ export class AuditLog {
   }
 
   add(event: AuditEvent): void {
-    if (event.outcome === 'done') return this.#write(this.#lineOf(event))
+    if (event.outcome === 'done' || event.outcome === 'unknown')
+      return this.#write(this.#lineOf({ ...event, resource: cut(event.resource, NAME_LENGTH_MAX) }))
     const who = event.who === undefined ? undefined : cut(event.who, WHO_LENGTH_MAX)
     const line = this.#lineOf({ ...event, who, resource: cut(event.resource, RESOURCE_LENGTH_MAX) })
     if (this.#timer !== undefined) return this.#merge(line)

@@ -149,11 +149,18 @@ test('what a client does to the segments of a stream without the controller is r
     for (let offset = 1; offset <= 5; offset++) await truncate(offset)
     await world.sleep(2000)
     await truncate(6)
+    const sources = [request.segment]
+    await client.call({ kind: 'merge-segments-batch', ...request, target: part, sources }, 'no-such-segment')
     await client.call({ kind: 'delete-segment', ...request }, 'segment-deleted')
     await client.call({ kind: 'seal-segment', ...request }, 'no-such-segment')
     deepStrictEqual(
       locked.audit.filter((line) => line.includes('segment')),
-      ['shop truncate-segment done', 'shop truncate-segment done', 'shop delete-segment done'],
+      [
+        'shop truncate-segment done',
+        'shop truncate-segment done',
+        'shop merge-segments-batch unknown',
+        'shop delete-segment done',
+      ],
     )
     await locked.close()
   })

@@ -70,7 +70,7 @@ export class Locks {
   /** Serves a connection to the port of the segment store. */
   take(connection: Connection): void {
     const onAudit = (request: AuditedRequest): void => {
-      if (request.outcome === 'done') {
+      if (request.outcome !== 'refused') {
         const change = JSON.stringify(request)
         if (this.#recentChanges.has(change)) return
         this.#recentChanges.add(change)

@@ -22,5 +22,6 @@ export interface AuditedRequest {
   readonly who: string | undefined
   readonly call: string
   readonly resource: string
-  readonly outcome: 'refused' | 'done' | 'failed'
+  /** `unknown`: something may have changed, although the caller was not told of a success. */
+  readonly outcome: 'refused' | 'done' | 'failed' | 'unknown'
 }

@@ -94,10 +94,14 @@ export class Admission {
 
   /** Hears the answer to a request that was allowed. Whoever may write can also destroy events here, without asking the controller. */
   noteAnswer(message: AnyMessage, answer: AnyMessage): void {
-    if (!CHANGES_MADE.has(answer.kind) || !needsToken(message) || !changesStream(message)) return
+    const isDone = CHANGES_MADE.has(answer.kind)
+    // The merges before the one that failed are made.
+    if (!isDone && message.kind !== 'merge-segments-batch') return
+    if (!needsToken(message) || !changesStream(message)) return
     const claim = this.#claims.get(message.delegationToken)
     if (claim === undefined) return
-    this.#onAudit?.({ who: claim.name, call: message.kind, resource: claim.resource, outcome: 'done' })
+    const outcome = isDone ? 'done' : 'unknown'
+    this.#onAudit?.({ who: claim.name, call: message.kind, resource: claim.resource, outcome })
   }
 
   /** Tells a writer or a read that was admitted with this token whether it may go on. */
