@@ -97,6 +97,7 @@ export class SegmentStore {
       durable: () => this.#durable(),
     })
     this.#dropTransients()
+    if (this.time.isInDoubt) this.#keepTime()
     this.#passTime()
   }
 
@@ -243,13 +244,17 @@ export class SegmentStore {
     })
   }
 
+  /** The other containers follow with their next operation. */
+  #keepTime(): void {
+    this.containers
+      .find((container) => container.failure === undefined && container.segmentCount > 0)
+      ?.keepTime()
+  }
+
   #passTime(): void {
     for (const container of this.containers) container.forgetWriters()
     const again = (): void => {
-      // The other containers follow with their next operation.
-      this.containers
-        .find((container) => container.failure === undefined && container.segmentCount > 0)
-        ?.keepTime()
+      this.#keepTime()
       this.#passTime()
     }
     this.#timeTimer = this.host.clock.setTimer(this.time.renewRecord(), again, { weak: true })

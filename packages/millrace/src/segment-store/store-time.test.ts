@@ -127,6 +127,18 @@ play('time in which no process ran counts at once if the machine has seen it pas
   deepStrictEqual(scene.events, [])
 })
 
+play('pauses that the machine has seen count also after the clock was ahead once', async (scene) => {
+  scene.jump(YEAR)
+  scene.arrive()
+  scene.jump(-YEAR)
+  const arrivedMs = scene.arrive()
+  for (let day = 0; day < 3; day++) {
+    await scene.restart(DAY)
+    scene.arrive()
+  }
+  strictEqual(scene.ageOf(arrivedMs), 3 * DAY)
+})
+
 play('time in which the machine was off counts once the clock has gone on for an hour', async (scene) => {
   const arrivedMs = scene.arrive()
   await scene.reboot(8 * DAY)

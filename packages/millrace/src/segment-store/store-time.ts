@@ -26,7 +26,8 @@ export interface Leap {
 /** What the next process has to know. */
 interface TimeRecord {
   readonly knownMs: number
-  /** What the machine's own time was then. */
+  /** What the wall clock and the machine's own time were then. */
+  readonly wallMs?: number
   readonly machineMs?: number
   /** The wall clock was behind. So nobody knows how much of the time until its next right one had passed before. */
   readonly isAhead?: boolean
@@ -109,16 +110,21 @@ export class StoreTime {
     this.#leaps = known.leaps
     this.#leapTo(lastMs, { byMs: lastMs - seenUntilMs, isDoubted: false })
     const isSeen = isNew || known.isAhead === true
-    const confirmedMs = isSeen ? 0 : this.#confirmedMs(known)
-    const byMs = this.#goOn(Math.max(seenUntilMs, lastMs, confirmedMs), { isSeen })
+    const byMs = this.#goOn(Math.max(seenUntilMs, lastMs, this.#confirmedMs(known)), { isSeen })
     this.#startedMs = this.now()
     if (!isSeen && byMs > TOLD_MS_MIN) this.#onEvent({ kind: 'clock-doubted', byMs, waitMs: DOUBT_MS })
   }
 
-  /** The wall clock, if it has gone on as far as the time of the machine since the record. On another machine, or after a boot, they differ. */
-  #confirmedMs({ knownMs, machineMs = Number.NaN }: TimeRecord): number {
+  /** The present time, if the wall clock has gone on as far as the time of the machine since the record. On another machine, or after a boot, they differ. */
+  #confirmedMs({ knownMs, wallMs = knownMs, machineMs = Number.NaN }: TimeRecord): number {
     const now = this.#look()
-    return Math.abs(now.wallMs - knownMs - (now.machineMs - machineMs)) <= JUMP_MS_MIN ? now.wallMs : 0
+    const passedMs = now.wallMs - wallMs
+    return Math.abs(passedMs - (now.machineMs - machineMs)) <= JUMP_MS_MIN ? knownMs + passedMs : 0
+  }
+
+  /** Whether time may have passed that does not count yet. The next start has to know of this one then. */
+  get isInDoubt(): boolean {
+    return this.#leaps.some(({ isDoubted }) => isDoubted)
   }
 
   now(): number {
@@ -134,6 +140,7 @@ export class StoreTime {
     if (this.#startedMs === undefined) return undefined
     return (this.#record ??= writeRecord({
       knownMs: this.now(),
+      wallMs: this.#clock.now(),
       machineMs: Math.round(this.#machineMs()),
       isAhead: this.#aheadMs > 0 || this.now() < EARLIEST_MS,
       leaps: this.#leaps,

@@ -178,12 +178,15 @@ export class Retainer {
   async #watchRemembered(): Promise<void> {
     const { clock, retained } = this.#parts
     let delayMs = 0
-    for await (const page of retained.list())
-      for (const { scope, stream, fromMs = 0 } of page) {
+    for await (const page of retained.list()) {
+      // A program that runs only for moments must not come to the same few streams each time.
+      const first = Math.floor(clock.now()) % page.length
+      for (const { scope, stream, fromMs = 0 } of [...page.slice(first), ...page.slice(0, first)]) {
         if (this.#closing.signal.aborted) return
         const watched = this.#watch({ scope, stream })
         this.#lookIn(watched, Math.max(fromMs - clock.now(), (delayMs += START_PAUSE_MS)))
       }
+    }
   }
 
   /** Looks through all streams, once in the life of a store. */

@@ -1,6 +1,9 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import type { Store } from '../../client/store.ts'
+import { embed } from '../../embedded.ts'
 import { simulate } from '../sim/simulate.ts'
+import type { World } from '../sim/world.ts'
 import { MemoryLog } from '../stores/memory-log.ts'
 import { memoryStore } from '../stores/memory-store.ts'
 import { appendTo, WRITER_ID } from '../stores/segments.ts'
@@ -74,4 +77,30 @@ test('a transaction stays open when the server starts again with a clock that is
       await transaction.commit()
       await store.close()
     })
+})
+
+test('programs that only read, for a moment a day on a machine that is off meanwhile, let all streams forget in the end', async () => {
+  const scenario = async (world: World): Promise<void> => {
+    const node = world.node('server')
+    const names = Array.from({ length: 20 }, (_, nth) => `shop/orders${nth}`)
+    const run = async (use: (store: Store) => Promise<unknown>): Promise<void> => {
+      const { store } = await embed({ host: node.host, data: 'data', containers: 1 }, undefined)
+      await use(store)
+      await store.close()
+      node.crash({ power: true })
+      await world.sleep(DAY_MS + world.random.integer(1000))
+      node.restart()
+    }
+    const create = { retention: { ageMs: DAY_MS } }
+    await run((store) => Promise.all(names.map((name) => store.stream(name, { key: null, create }).write(1))))
+    for (let day = 0; day < 30; day++) await run(() => world.sleep(40))
+    await run(async (store) => {
+      const infos = await Promise.all(names.map((name) => store.stream(name, { key: null }).info()))
+      deepStrictEqual(
+        infos.map(({ events }) => events),
+        names.map(() => 0),
+      )
+    })
+  }
+  await simulate('moments', scenario, { limitMs: 40 * DAY_MS })
 })
