@@ -92,7 +92,7 @@ class Lives {
       await this.#work()
       if (random.chance(0.3)) await this.#rest()
       else if (random.chance(0.2)) await this.#close()
-      else if (random.chance(0.2)) await this.#closeWithoutRoom()
+      else if (random.chance(0.25)) await this.#closeWithoutRoom()
       else await this.#beginChanges()
       this.#crash()
     }
