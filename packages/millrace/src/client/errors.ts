@@ -214,6 +214,11 @@ export function groupMismatch(group: string, stream: string, streams: readonly s
   return new MillraceError('group-mismatch', problem, { group, stream })
 }
 
+export function groupKeepsOtherwise(group: string, keeps: string): MillraceError {
+  const problem = `The reader group ${group} was not created with { keeps: '${keeps}' }, and that cannot be changed. Leave it out, or make a new group from a checkpoint of this one`
+  return new MillraceError('group-mismatch', problem, { group })
+}
+
 /** The group can be read, but nothing waits for it. */
 export function groupOfDeletedStream(group: string, stream: string): MillraceError {
   const problem = `${stream} was deleted and created again, and keeps nothing for the reader group ${group} until that is reset`

@@ -38,6 +38,8 @@ test('after a store was restored from an older copy, readers miss no new events 
     await rejects(idsOf(orders.read({ until: cut })), isRefused)
     await rejects(idsOf(orders.group('other', { from: cut }).reader()), isRefused)
     await rejects(reading.over, failsWith('data-loss', /restored/))
+    for (const { segment, data } of copy)
+      deepStrictEqual(segment.data, data, 'The reader has left nothing of what it knew')
     await rejects(ungrouped.over, failsWith('data-loss', /restored/))
     await rejects(billing.reset(checkpoint), isRefused)
     await orders.writeAll(numbered(30, 40))

@@ -1,9 +1,8 @@
 /** `millrace group`: reader groups, including those of Java clients. */
-import { Command } from 'commander'
-import { assert } from '../../base/assert.ts'
+import { Command, Option } from 'commander'
 import type { Lag } from '../../client/group/lag.ts'
 import { type Place, writtenPlace } from '../../client/read/places.ts'
-import type { Stream } from '../../client/stream.ts'
+import type { Kept } from '../../client/group/state/configuration.ts'
 import {
   DeleteReaderGroupStatus,
   ReaderGroupConfigResponse,
@@ -32,6 +31,7 @@ Example:
 
 interface CreateOptions extends VerbOptions {
   readonly from?: Place
+  readonly keeps?: Kept
 }
 
 interface ResetOptions extends VerbOptions {
@@ -42,6 +42,12 @@ export function groupCommand(terminal: Terminal): Command {
   const command = new Command('group').description('create, list, describe, reset and delete reader groups')
   addVerb(command, 'create', [GROUP, '<stream>'], 'create a group that reads a stream')
     .option('--from <place>', `where it starts: ${PLACES} (default: head)`, parsePlace)
+    .addOption(
+      new Option('--keeps <events>', 'what the retention of the stream keeps for it').choices([
+        'unread',
+        'unreleased',
+      ]),
+    )
     .option('--if-not-exists', 'succeed if the group exists already, and leave it unchanged')
     .addHelpText('after', CREATE_HELP)
     .action((name: string, stream: string, options: CreateOptions) =>
@@ -78,29 +84,14 @@ async function create(
   const group = scopedName(scope, name)
   const created = await withStore(options, async (store) => {
     if (await withController(options, (controller) => exists(controller, { scope, name }))) return false
-    await makeGroup(handle(store, scopedName(stream.scope, stream.name)), name, options)
+    const { from, keeps } = options
+    await handle(store, scopedName(stream.scope, stream.name)).group(name, { from, keeps }).create()
     return true
   })
   if (!created && options.ifNotExists !== true)
     throw new CommandError(Exit.failed, `The group ${group} exists already`)
   const text = created ? `Created the group ${group}` : `The group ${group} exists already`
   await terminal.result(options, { group, created }, text)
-}
-
-/** The first reader of a group creates it. This one has nothing to read, so it leaves again at once. */
-async function makeGroup(
-  stream: Stream<Uint8Array>,
-  group: string,
-  { from }: { readonly from?: Place },
-): Promise<void> {
-  const until = await stream.cut('head')
-  const reader = stream.group(group, from === undefined ? {} : { from }).reader({ until })
-  try {
-    for await (const batch of reader.batches())
-      assert(batch.length === 0, 'There is nothing before the head of a stream')
-  } finally {
-    await reader.close()
-  }
 }
 
 async function exists(controller: ControllerService, { scope, name }: ScopedName): Promise<boolean> {

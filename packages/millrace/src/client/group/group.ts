@@ -42,8 +42,8 @@ export interface GroupOptions {
   readonly from?: Place | undefined
   /**
    * Whether the retention of the stream waits for a new group: with `unread` it keeps what the group had not read at its last checkpoint, which
-   * is taken every 30 s, and with `unreleased` what the program has not released. Neither keeps more than the maximum of the policy. An
-   * existing group stays as it was created.
+   * is taken every 30 s, and with `unreleased` what the program has not released. Neither keeps more than the maximum of the policy. This
+   * cannot be changed for an existing group (`group-mismatch`).
    */
   readonly keeps?: Kept | undefined
 }
@@ -93,6 +93,8 @@ export interface GroupParts<T> {
 /** How long a process that has begun a reset may take before readers finish it, and how often they try. */
 const RESET_MS = 1000
 const RESET_RETRY_MS = 10_000
+/** How often they look for one that has arrived after they had given it up. */
+const LATE_RESET_MS = 30_000
 
 export class GroupHandle<T> implements Group<T> {
   readonly #parts: GroupParts<T>
@@ -175,10 +177,10 @@ export class GroupHandle<T> implements Group<T> {
   /** Finishes a reset that the controller has stored. Programs that end within a second would leave it to a later one, which would read their events again. */
   async #state(options: { create: boolean }): Promise<GroupSynchronizer> {
     const group = await this.#access.open(options)
-    if (!group.state.updatingConfig) return group
+    const { revision } = group
     await follow(this.#identity, group)
     // Rejects if the group now reads other streams.
-    return this.#access.open(options)
+    return group.revision === revision ? group : this.#access.open(options)
   }
 
   #checkedId({ id = showUuid(randomUuid(this.#identity.context.host.random)) }: GroupReadOptions): string {
@@ -221,6 +223,7 @@ export class GroupHandle<T> implements Group<T> {
     const { clock } = this.#identity.context.host
     let finishResetMs: number | undefined
     let publishing: Promise<void> | undefined
+    let lookMs = clock.monotonicMs() + LATE_RESET_MS
     return async ({ reported }) => {
       this.#reportSegments(group)
       // The reader must not wait for the controller. If this fails, the next checkpoint will do.
@@ -230,6 +233,12 @@ export class GroupHandle<T> implements Group<T> {
           .finally(() => {
             publishing = undefined
           })
+      if (clock.monotonicMs() >= lookMs) {
+        lookMs = Number.POSITIVE_INFINITY
+        void follow(this.#identity, group)
+          .catch(() => undefined)
+          .finally(() => (lookMs = clock.monotonicMs() + LATE_RESET_MS))
+      }
       if (!group.state.updatingConfig) {
         finishResetMs = undefined
         return

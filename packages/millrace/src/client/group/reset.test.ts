@@ -1,8 +1,11 @@
-import { deepStrictEqual } from 'node:assert/strict'
+import { deepStrictEqual, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
-import { deferred } from '../../base/deferred.ts'
-import { connect, CrashingServer } from '../../testing/product/crashing-server.ts'
+import { testStore } from '../../testing/index.ts'
+import { connect, CONTROLLER, CrashingServer } from '../../testing/product/crashing-server.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
+import { connectLocalController } from '../wire/local-controller.ts'
+import type { Group } from './group.ts'
 
 test('a reset whose program was killed is finished by the next one that uses the group, however briefly', async () => {
   await simulate('killed reset', async (world) => {
@@ -21,21 +24,102 @@ test('a reset whose program was killed is finished by the next one that uses the
       return read
     }
     await run([1, 2])
-    const stored = deferred<void>()
-    const admin = connect(world.node('admin').host, {
-      controller: (controller) => ({
-        ...controller,
-        async updateReaderGroup(request, context) {
-          await controller.updateReaderGroup(request, context)
-          stored.resolve()
-          return new Promise(() => undefined)
-        },
-      }),
-    })
-    void admin.stream('shop/orders', { key: null }).group('billing').reset('head')
-    await stored.promise
-    world.node('admin').crash()
+    resetAndDie(world, { afterMs: 0 })
+    await world.sleep(1000)
     deepStrictEqual(await run([3]), [1, 2, 3])
     deepStrictEqual(await run([4, 5], 3000), [4, 5])
   })
 })
+
+test('a reset that arrives after the readers have given it up takes effect, although its program is gone', async () => {
+  await simulate('late reset', async (world) => {
+    await new CrashingServer(world).start()
+    await using store = connect(world.node('job').host)
+    const orders = store.stream<number>('shop/orders', { key: String })
+    await orders.writeAll([1, 2])
+    const reader = orders.group('billing').reader()
+    const read: number[] = []
+    const reading = (async () => {
+      for await (const { value } of reader) read.push(value)
+    })()
+    await world.sleep(1000)
+    resetAndDie(world, { afterMs: 20_000 })
+    await world.sleep(90_000)
+    deepStrictEqual(read, [1, 2, 1, 2])
+    await reader.close()
+    await reading
+  })
+})
+
+test('a cut that the stream never had is refused before it can harm a group', async () => {
+  await using other = await testStore()
+  await using store = await testStore()
+  const [later, orders] = [other, store].map((one) => one.stream<number>('shop/orders', { key: String }))
+  for (const stream of [later!, orders!])
+    await stream.create({ scaling: { bytesPerSecond: 2 ** 30, segmentsMin: 2 } })
+  const { segments } = (await later!.info()).topology
+  const halves = [
+    { low: 0.5, high: 0.75 },
+    { low: 0.75, high: 1 },
+  ]
+  await later!.scale({ seal: [segments[1]!.id], into: halves })
+  const partlyKnown = await later!.cut('tail')
+  await later!.scale(5)
+  const group = orders!.group('billing', { from: 'tail' })
+  await orders!.write(1)
+  await group.create()
+  await orders!.write(2)
+  for (const cut of [partlyKnown, await later!.cut('tail')]) {
+    await rejects(group.reset(cut), { code: 'invalid-argument' })
+    await rejects(orders!.group('new', { from: cut }).create(), { code: 'invalid-argument' })
+  }
+  deepStrictEqual([(await group.lag()).events, await valuesOf(orders!.group('new'))], [1, [1, 2]])
+  await rejects(orders!.group('billing', { keeps: 'unread' }).create(), { code: 'group-mismatch' })
+})
+
+test('a reset replaces a start that another client has stored, and from which the group cannot go on', async () => {
+  await simulate('useless start', async (world) => {
+    await new CrashingServer(world).start()
+    const { host } = world.node('job')
+    await using store = connect(host)
+    const orders = store.stream<number>('shop/orders', { key: String })
+    await orders.write(1)
+    const group = orders.group('billing')
+    await valuesOf(group)
+    const controller = connectLocalController(host, CONTROLLER)
+    const name = { scope: 'shop', readerGroup: 'billing', readerGroupId: '', generation: 0n }
+    const { config } = await controller.getReaderGroupConfig(name)
+    const cut = new Map([
+      [0n, 0],
+      [(1n << 32n) + 7n, 0],
+    ])
+    const startingStreamCuts = [{ streamInfo: { scope: 'shop', stream: 'orders' }, cut }]
+    await controller.updateReaderGroup({ ...config!, startingStreamCuts })
+    await rejects(valuesOf(group), { code: 'invalid-argument' })
+    await group.reset('head')
+    deepStrictEqual(await valuesOf(group), [1])
+  })
+})
+
+async function valuesOf(group: Group<number>): Promise<number[]> {
+  const values: number[] = []
+  for await (const { value } of group.reader({ until: 'tail' })) values.push(value)
+  return values.toSorted((one, other) => one - other)
+}
+
+/** Resets the group to the head. The program is killed when the controller has stored that. */
+function resetAndDie(world: World, { afterMs }: { afterMs: number }): void {
+  const node = world.node('admin')
+  const admin = connect(node.host, {
+    controller: (controller) => ({
+      ...controller,
+      async updateReaderGroup(request, context) {
+        await world.sleep(afterMs)
+        await controller.updateReaderGroup(request, context)
+        node.crash()
+        return new Promise(() => undefined)
+      },
+    }),
+  })
+  void admin.stream('shop/orders', { key: null }).group('billing').reset('head')
+}

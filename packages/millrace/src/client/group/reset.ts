@@ -4,16 +4,16 @@
  *
  * The process may die between the steps. So it first sets a flag in the state, and readers that see the flag for some time finish
  * the reset from the controller's configuration. If the controller knows of none, the process died before the first step, and they take
- * the flag away.
+ * the flag away. The first step may still arrive after that, so they also ask the controller when they begin, and now and then.
  */
 import { Backoff } from '../../base/waiting.ts'
 import { CreateReaderGroupResponse, UpdateReaderGroupResponse } from '../../protocol/controller/messages.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import { randomUuid, UUID_ZERO } from '../../protocol/uuid.ts'
-import { groupNotFound } from '../errors.ts'
+import { groupNotFound, isMillraceError } from '../errors.ts'
 import type { Cut } from '../metadata/metadata.ts'
 import { configOf, failed, type GroupIdentity } from './state/access.ts'
-import { fromMessage, startingAt, startOf, toMessage } from './state/configuration.ts'
+import { checkStart, fromMessage, startingAt, startOf, toMessage } from './state/configuration.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 
 /** If `to` is undefined, the group starts at the head of the stream, wherever that is by then. */
@@ -24,6 +24,10 @@ export async function resetGroup(
 ): Promise<void> {
   const { context, metadata } = identity
   const backoff = new Backoff(context.host)
+  const startingStreamCuts = startingAt(metadata.stream, to)
+  await checkStart({ ...group.state.config, startingStreamCuts }, metadata)
+  /** A configuration that somebody has stored, and from which no group can start. */
+  let useless: GroupConfig | undefined
   for (;;) {
     await group.fetch()
     const present = group.state.config
@@ -32,13 +36,19 @@ export async function resetGroup(
       return { updates: same ? [{ kind: 'set-updating-config', updating: true }] : [], result: same }
     })
     if (flagged) {
-      const wanted = { ...present, startingStreamCuts: startingAt(metadata.stream, to) }
-      const config = await storeConfig(identity, wanted)
+      const config = await storeConfig(identity, { ...(useless ?? present), startingStreamCuts })
       if (config !== undefined) return startOver(identity, group, config)
       // The controller has a later configuration. If another reset stored it, finish that one and try again. If this reset stored
       // it and the answer was lost, readers may have started over already and must not do so twice.
-      const stored = await follow(identity, group)
-      if (startsAt(stored, metadata.stream, to)) return
+      useless = undefined
+      const stored = await storedConfig(identity)
+      try {
+        await startOver(identity, group, stored)
+        if (startsAt(stored, metadata.stream, to)) return
+      } catch (error) {
+        if (!isMillraceError(error) || error.code !== 'invalid-argument') throw error
+        useless = stored
+      }
     }
     await backoff.wait(context.closing)
   }
@@ -65,9 +75,17 @@ export async function followConfig(identity: GroupIdentity, group: GroupSynchron
 
 /** Starts the group over if the controller has a later configuration than the state. Returns the controller's. */
 export async function follow(identity: GroupIdentity, group: GroupSynchronizer): Promise<GroupConfig> {
+  const config = await storedConfig(identity)
+  const { state } = group
+  // The state of a group from before Pravega 0.9 has no id, and a lower generation than the controller's first one (pravega.md 68).
+  if (state.updatingConfig || state.config.groupId === config.groupId)
+    await startOver(identity, group, config)
+  return config
+}
+
+async function storedConfig(identity: GroupIdentity): Promise<GroupConfig> {
   const config = await configOf(identity)
   if (config === undefined) throw groupNotFound(identity.name)
-  await startOver(identity, group, config)
   return config
 }
 

@@ -159,15 +159,21 @@ test(
   'a commit says so if an event was acknowledged while its reader was leaving the group',
   groupScene(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
-    const reader = ordersOf('worker').group('billing').reader()
-    const { value: event } = await reader[Symbol.asyncIterator]().next()
-    await world.sleep(1000)
     world.network.weather.latencyMs = 5
-    const closed = reader.close().catch(failsWith('unavailable'))
-    await world.sleep(5)
-    event!.ack()
-    await rejects(reader.commit(), failsWith('unavailable'))
-    await closed
-    deepStrictEqual((await idsOf(orders.group('billing').reader({ until: 'tail' }))).length, 3)
+    const outcomes = new Set<boolean>()
+    for (let delayMs = 0; delayMs < 50; delayMs += 2) {
+      const group = `billing${delayMs}`
+      const reader = ordersOf('worker').group(group).reader()
+      const { value: event } = await reader[Symbol.asyncIterator]().next()
+      await world.sleep(1000)
+      const closed = reader.close().catch(failsWith('unavailable'))
+      await world.sleep(delayMs)
+      event!.ack()
+      const isLate = await reader.commit().then(() => false, failsWith('unavailable'))
+      await closed
+      outcomes.add(isLate)
+      deepStrictEqual((await idsOf(orders.group(group).reader({ until: 'tail' }))).length, isLate ? 3 : 2)
+    }
+    deepStrictEqual(outcomes, new Set([false, true]))
   }),
 )

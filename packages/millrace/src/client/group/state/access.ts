@@ -7,11 +7,25 @@ import { ControllerError } from '../../../protocol/controller/service.ts'
 import { groupStreamOf, parseScopedName, segmentNameOfId } from '../../../protocol/names.ts'
 import type { GroupConfig } from '../../../protocol/reader-group/group-config.ts'
 import { randomUuid } from '../../../protocol/uuid.ts'
-import { groupMismatch, groupNotFound, invalidArgument, MillraceError } from '../../errors.ts'
+import {
+  groupKeepsOtherwise,
+  groupMismatch,
+  groupNotFound,
+  invalidArgument,
+  MillraceError,
+} from '../../errors.ts'
 import type { Cut, StreamMetadata } from '../../metadata/metadata.ts'
 import type { StoreContext } from '../../store-context.ts'
 import { segmentCalls } from '../../wire/segment-client.ts'
-import { fromMessage, type Kept, newGroupConfig, startOf, toMessage } from './configuration.ts'
+import {
+  checkStart,
+  fromMessage,
+  type Kept,
+  newGroupConfig,
+  RETENTION,
+  startOf,
+  toMessage,
+} from './configuration.ts'
 import { GroupLog } from './log.ts'
 import { GroupSynchronizer } from './synchronizer.ts'
 
@@ -64,6 +78,8 @@ export class GroupAccess {
     const config = (await configOf(this.#identity)) ?? (create ? await this.#create() : undefined)
     if (config === undefined) throw groupNotFound(name)
     this.#checkStreams(config)
+    if (this.#keeps !== undefined && config.retention !== RETENTION[this.#keeps])
+      throw groupKeepsOtherwise(name, this.#keeps)
     const connections = { ...context, pool: context.groupPool }
     const parts = { ...connections, segments: segmentCalls(connections) }
     const log = new GroupLog(parts, { group: name, segment: await this.#logSegment() })
@@ -80,6 +96,7 @@ export class GroupAccess {
     const id = randomUuid(context.host.random)
     const wanted = { from: await this.#startOfNew(), keeps: this.#keeps }
     const config = newGroupConfig(metadata.stream, wanted, id)
+    await checkStart(config, metadata)
     const response = await context.controller.createReaderGroup(toMessage(name, config))
     const { status, config: stored } = response
     if (status === CreateReaderGroupResponse.SUCCESS && stored !== undefined) return fromMessage(stored)

@@ -4,13 +4,20 @@
  */
 import type { ReaderGroupConfiguration, StreamCut as SentCut } from '../../../protocol/controller/messages.ts'
 import { GroupRetention } from '../../../protocol/controller/messages.ts'
-import { parseScopedName, scopedName, segmentNameOfId } from '../../../protocol/names.ts'
+import {
+  parseScopedName,
+  scopedName,
+  segmentNameOfId,
+  showSegmentId,
+  splitSegmentId,
+} from '../../../protocol/names.ts'
 import { GroupCheckpoints } from '../../../protocol/reader-group/group-checkpoints.ts'
 import type { ConfiguredCuts, GroupConfig } from '../../../protocol/reader-group/group-config.ts'
 import type { CompactGroup, GroupInit } from '../../../protocol/reader-group/group-updates.ts'
 import type { StreamCut } from '../../../protocol/stream-cut.ts'
 import { parseUuid, showUuid } from '../../../protocol/uuid.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
+import { invalidArgument } from '../../errors.ts'
 import { omittedPredecessors, type Passed, passedBy, readersCut } from '../../read/segment-order.ts'
 import type { Cut, StreamMetadata } from '../../metadata/metadata.ts'
 import type { Wait } from '../../wire/segment-calls.ts'
@@ -25,7 +32,10 @@ const READ_TO_END = -1
 /** What the retention of a stream keeps for a group; nothing if it is undefined. */
 export type Kept = 'unread' | 'unreleased'
 
-const RETENTION = { unread: GroupRetention.AUTOMATIC, unreleased: GroupRetention.MANUAL } as const
+export const RETENTION: Readonly<Record<Kept, GroupConfig['retention']>> = {
+  unread: GroupRetention.AUTOMATIC,
+  unreleased: GroupRetention.MANUAL,
+}
 
 /** For a new group that reads one stream, from its head if `from` is undefined. */
 export function newGroupConfig(
@@ -82,6 +92,23 @@ export function fromMessage(message: ReaderGroupConfiguration): GroupConfig {
     startingStreamCuts: cutsFromMessage(message.startingStreamCuts),
     endingStreamCuts: cutsFromMessage(message.endingStreamCuts),
   }
+}
+
+/** Rejects `invalid-argument` unless the stream has the cut at which the group is to start. Once the controller has stored that, all readers would fail. */
+export async function checkStart(config: GroupConfig, metadata: StreamMetadata): Promise<void> {
+  const [first] = config.startingStreamCuts.get(metadata.stream)?.positions.keys() ?? []
+  if (first === undefined) return
+  // Those of an earlier stream of this name have lower numbers, and stand for the head.
+  const isUnknown = (await metadata.after(first, {})) === 'replaced'
+  const current = isUnknown ? await metadata.current() : []
+  if (
+    current.length > 0 &&
+    current.every(({ id }) => splitSegmentId(id).number < splitSegmentId(first).number)
+  )
+    throw invalidArgument(
+      `${metadata.stream} has no segment ${showSegmentId(first)}. Is the cut from another store, or was this one restored from an older copy?`,
+    )
+  await startOf(config, metadata, {})
 }
 
 /** The first state of a group that reads one stream. */

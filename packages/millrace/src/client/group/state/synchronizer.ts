@@ -160,6 +160,8 @@ export class GroupSynchronizer {
   /** For updates that are right whatever others have written meanwhile: nobody can overtake them. */
   writeAnyway(decide: () => readonly GroupUpdate[]): Promise<void> {
     return this.#inTurn(async () => {
+      // Rejects if the store was restored from an older copy, for which they are not right.
+      await this.#fetch()
       await this.#log.appendAnywhere({ kind: 'updates', updates: decide() })
       await this.#fetch()
     })
