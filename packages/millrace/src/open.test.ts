@@ -1,7 +1,10 @@
 import { rejects } from 'node:assert/strict'
 import { once } from 'node:events'
+import { rm } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
+import { join } from 'node:path'
 import { test } from 'node:test'
+import { setTimeout } from 'node:timers/promises'
 import { connect } from './client/connect.ts'
 import { open } from './open.ts'
 import { inDirectory, millrace } from './testing/scenes/command-line.ts'
@@ -44,4 +47,18 @@ test('memory is a number of bytes: a text would mean no limit', () =>
   inDirectory(async (data) => {
     for (const memoryBytesMax of ['64MiB' as never, Number.NaN, 0])
       await rejects(open(data, { memoryBytesMax }), { code: 'invalid-argument', message: /number of bytes/ })
+  }))
+
+test('events are not acknowledged for long once their folder is deleted', () =>
+  inDirectory(async (directory) => {
+    const data = join(directory, 'data')
+    const store = await open(data)
+    const orders = store.stream('shop/orders', { key: null })
+    await orders.write(1)
+    // By then the next file of the log is ready.
+    await setTimeout(500)
+    await rm(data, { recursive: true })
+    await setTimeout(200)
+    await rejects(orders.write(2), { code: 'unavailable', message: /was deleted, moved or replaced/ })
+    await store.close().catch(() => undefined)
   }))

@@ -1,19 +1,46 @@
-import type { Disk, Lock } from '../base/host.ts'
+import type { Clock, Disk, File, Lock } from '../base/host.ts'
+
+/** A check takes a call to the system, and there may be ten thousand writes a second. */
+const WRITES_CHECKED_MS = 100
 
 /**
  * The disk for the holder of a lock. Somebody may delete the locked directory and begin a new store in its place; no call may touch
- * that one. So every call that takes a path first checks that the directory is still the locked one. Open files need no check, as
- * they stay what they are.
+ * that one. So every call that takes a path first checks that the directory is still the locked one. Open files stay what they are, but events
+ * in those of a deleted directory are lost: so durable writes check it, too.
  */
-export function lockedDisk(disk: Disk, lock: Lock): Disk {
+export function lockedDisk(disk: Disk, lock: Lock, clock: Pick<Clock, 'monotonicMs'>): Disk {
   const checked =
     <A extends unknown[], T>(call: (...args: A) => Promise<T>) =>
     async (...args: A): Promise<T> => {
       await lock.check()
       return call(...args)
     }
+  let checkedMs = Number.NEGATIVE_INFINITY
+  const writeChecked = (file: File): File['writeDurable'] => {
+    const write = checked<Parameters<File['writeDurable']>, void>((pieces, position) => {
+      checkedMs = clock.monotonicMs()
+      return file.writeDurable(pieces, position)
+    })
+    return (pieces, position) =>
+      clock.monotonicMs() - checkedMs < WRITES_CHECKED_MS
+        ? file.writeDurable(pieces, position)
+        : write(pieces, position)
+  }
+  const open: Disk['open'] = async (path, mode) => {
+    const file = await disk.open(path, mode)
+    return {
+      path,
+      size: () => file.size(),
+      read: (target, position) => file.read(target, position),
+      write: (pieces, position) => file.write(pieces, position),
+      writeDurable: writeChecked(file),
+      sync: () => file.sync(),
+      truncate: (length) => file.truncate(length),
+      close: () => file.close(),
+    }
+  }
   return {
-    open: checked((path, mode) => disk.open(path, mode)),
+    open: checked(open),
     list: checked((path) => disk.list(path)),
     makeDirectory: checked((path) => disk.makeDirectory(path)),
     rename: checked((from, to) => disk.rename(from, to)),

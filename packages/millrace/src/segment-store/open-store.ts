@@ -61,7 +61,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
   else await disk.makeDirectory(directory)
   let store: SegmentStore | undefined
   const lock = await disk.lock(directory, options.holder ?? 'a Millrace store')
-  const host = { ...options.host, disk: lockedDisk(disk, lock) }
+  const host = { ...options.host, disk: lockedDisk(disk, lock, options.host.clock) }
   try {
     await options.onHeld?.()
     const identity = await openIdentity(host, options)
