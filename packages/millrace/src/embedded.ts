@@ -38,6 +38,8 @@ export interface Embedded {
   readonly server: Server | undefined
   /** Creates a client of the controller, wherever that is. */
   connectController(): ControllerClient
+  /** Gives the folder up if this process holds it, and does not take it again before `during` has ended. */
+  stepBack(during: () => Promise<void>): Promise<void>
 }
 
 /**
@@ -60,6 +62,7 @@ export async function embed(options: EmbedOptions, report: Report | undefined): 
   return {
     store,
     connectController,
+    stepBack: (during) => folder.stepBack(during),
     get server(): Server | undefined {
       return folder.server
     },
@@ -77,6 +80,7 @@ class SharedFolder {
   #leaving: Promise<void> | undefined
   /** Until then this process does not take the folder that another one has asked it for. */
   #waitsUntilMs = 0
+  #stepsBack = 0
   #hasJoined = false
   #closed = false
 
@@ -118,6 +122,16 @@ class SharedFolder {
       this.#holding = undefined
     })
     return this.#holding
+  }
+
+  async stepBack(during: () => Promise<void>): Promise<void> {
+    this.#stepsBack++
+    try {
+      await this.#leave().catch(() => undefined)
+      await during()
+    } finally {
+      this.#stepsBack--
+    }
   }
 
   stats(): EngineStats | undefined {
@@ -192,7 +206,8 @@ class SharedFolder {
       }
       // The store may have been closed meanwhile, and nobody would close its server.
       if (this.#closed) continue
-      if (clock.monotonicMs() >= this.#waitsUntilMs && (await this.#takeOver(signal))) continue
+      const mayTake = this.#stepsBack === 0 && clock.monotonicMs() >= this.#waitsUntilMs
+      if (mayTake && (await this.#takeOver(signal))) continue
       await sleep(clock, RETRY_MS, signal)
     }
   }

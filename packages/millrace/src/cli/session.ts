@@ -101,8 +101,16 @@ export function checkStore(data: string): void {
   }
   throw new CommandError(
     Exit.notFound,
-    `There is no store in ${data}. A program that opens it, or millrace serve --data ${data}, makes one.`,
+    `There is no store in ${data}. A program that opens it, or millrace serve --data ${data}, makes one; millrace restore makes one from a backup.`,
   )
+}
+
+/** A command that was stopped with Ctrl-Z while it holds the folder would stop every program that uses it. Returns what ends this. */
+function leaveWhenStopped(folder: Embedded): () => void {
+  const stop = async (): Promise<void> => void process.kill(process.pid, 'SIGSTOP')
+  const onSignal = (): void => void folder.stepBack(stop)
+  process.on('SIGTSTP', onSignal)
+  return () => void process.off('SIGTSTP', onSignal)
 }
 
 async function openData(data: string, note: ServerOption['note']): Promise<Embedded> {
@@ -141,6 +149,7 @@ export async function withController<T>(
   const { server, data } = options
   if (data !== undefined) {
     const folder = await openData(data, options.note)
+    const stay = leaveWhenStopped(folder)
     const controller = folder.connectController()
     const closing = new AbortController()
     const [{ retryingController }, { nodeHost }] = await Promise.all([
@@ -152,7 +161,7 @@ export async function withController<T>(
     } finally {
       closing.abort()
       await controller.close()
-      await folder.store.close()
+      await folder.store.close().finally(stay)
     }
   }
   const credentials = credentialsFor(server)
@@ -170,17 +179,19 @@ export async function withController<T>(
 /** Runs with a full client. The server must be reachable at first; if it disappears later, the client waits for it. */
 export async function withStore<T>(options: ServerOption, run: (store: Store) => Promise<T>): Promise<T> {
   const { server, data } = options
-  const opening =
-    data === undefined
-      ? connect(server, { tls: readTls(options), credentials: credentialsFor(server) })
-      : openData(data, options.note).then(({ store }) => store)
-  const store = await opening.catch((error: unknown) => {
-    throw data === undefined ? unreachable(error, server) : error
-  })
+  const folder = data === undefined ? undefined : await openData(data, options.note)
+  const stay = folder && leaveWhenStopped(folder)
+  const store =
+    folder?.store ??
+    (await connect(server, { tls: readTls(options), credentials: credentialsFor(server) }).catch(
+      (error: unknown) => {
+        throw unreachable(error, server)
+      },
+    ))
   try {
     return await run(store)
   } finally {
-    await store.close()
+    await store.close().finally(stay)
   }
 }
 

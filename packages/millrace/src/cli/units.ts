@@ -15,14 +15,14 @@ export function parseSize(text: string): number {
 }
 
 /** For the help of options that take a place. */
-export const PLACES = 'head, tail, a time (10m ago is 10m; 2026-12-17T12:00) or a stream cut'
+export const PLACES = 'head, tail, a time (10m for ten minutes ago, or 2026-12-17T12:00) or a stream cut'
 
 const DATE = /^\d{4}-\d\d-\d\d$/
 const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?$/
 
 /** NaN for anything else, also for the 31st of February, which `Date` takes for a day in March. */
 function readTime(text: string): number {
-  const time = DATE.test(text) ? `${text}T00:00` : text
+  const time = DATE.test(text) ? `${text}T00:00` : text.replace(' ', 'T')
   const isDay = new Date(time.slice(0, 10)).getUTCDate() === Number(time.slice(8, 10))
   return TIME.test(time) && isDay ? Date.parse(time) : Number.NaN
 }

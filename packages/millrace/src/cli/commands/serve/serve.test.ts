@@ -5,6 +5,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { resolve } from 'node:path'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
+import { open } from '../../../open.ts'
 import { CommandProcess, inDirectory, millrace, serveProcess } from '../../../testing/scenes/command-line.ts'
 
 test('with --json the server prints its addresses and start time on one line, and SIGTERM ends it with status 0', () =>
@@ -85,6 +86,20 @@ test('a command says for whom it waits if the process that has the folder open d
         strictEqual(status, 0)
       }
     })
+  }))
+
+test('a command that is stopped with Ctrl-Z leaves its folder to others, and goes on afterwards', () =>
+  inDirectory(async (data) => {
+    await (await open(data)).close()
+    await millrace(['write', 'shop/orders', '--data', data], { input: 'before\n' })
+    await using command = new CommandProcess(['read', 'shop/orders', '--follow', '--data', data])
+    strictEqual(await command.line(), 'before')
+    command.child.kill('SIGTSTP')
+    const written = await millrace(['write', 'shop/orders', '--data', data], { input: 'meanwhile\n' })
+    strictEqual(written.status, 0)
+    // It may come to stop only now.
+    using _ = setInterval(() => command.child.kill('SIGCONT'), 100)
+    strictEqual(await command.line(), 'meanwhile')
   }))
 
 test('a command goes on, and says so, when the process that had the folder open ends', () =>
