@@ -159,6 +159,8 @@ export class Groups {
       const { scope, name: stream } = parseScopedName(name)
       const open = await this.#scopes.open(scope)
       if (open === undefined || (await this.#streams.read(open, stream)) === undefined) return false
+      // Its subscribers count there.
+      this.#streams.requireMemory(scope)
     }
     return true
   }

@@ -95,6 +95,33 @@ test('a group that begins again keeps the events that it will read again', async
   deepStrictEqual((await left(stream)).slice(-2), [4, 5])
 })
 
+test('the first events of a stream are deleted within ten seconds of its limit, like all others', async () => {
+  await using store = await testStore()
+  const stream = store.stream<number>('shop/ticks', { key: String })
+  await stream.create({ retention: { ageMs: MINUTE } })
+  await store.clock.advance(MINUTE)
+  await stream.write(1)
+  await store.clock.advance(MINUTE + 10_000)
+  deepStrictEqual(await left(stream), [])
+})
+
+test('each key is kept for the group that is behind with it', async () => {
+  await using store = await testStore()
+  const stream = store.stream<number>('shop/ticks', { key: String })
+  await stream.create({ scaling: { segments: 200 }, retention: { ageMs: LIMIT } })
+  const [slow, fast] = ['slow', 'fast'].map((name) => stream.group(name, { keeps: 'unreleased' }))
+  for (const group of [slow!, fast!]) await group.create()
+  await stream.writeAll([1, 2])
+  await slow!.release('tail')
+  await stream.writeAll([3, 4])
+  await fast!.release('tail')
+  await store.clock.advance(2 * LIMIT)
+  deepStrictEqual(
+    (await left(stream)).toSorted((one, other) => one - other),
+    [3, 4],
+  )
+})
+
 test('a reset releases nothing that the program has not released', async () => {
   await using store = await testStore()
   const stream = await oldEvents(store, 'unreleased')

@@ -173,7 +173,12 @@ export function streamCalls(
     async updateSubscriberStreamCut({ subscriber, generation, readerGroupId, streamCut }) {
       const { streamInfo, cut } = streamCut
       const noted = { name: subscriber, groupId: readerGroupId, generation, cut }
-      return { status: subscriberStatus(await withSubscribers(streamInfo, (all) => all.noteCut(noted))) }
+      const requireMemory = (): void => streams.requireMemory(streamInfo.scope)
+      return {
+        status: subscriberStatus(
+          await withSubscribers(streamInfo, (all) => all.noteCut(noted, requireMemory)),
+        ),
+      }
     },
 
     // There is no access control. Clients that get an empty token do not ask for another one.

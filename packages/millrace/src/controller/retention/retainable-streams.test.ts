@@ -14,8 +14,8 @@ import { simulate } from '../../testing/sim/simulate.ts'
 
 const SEGMENT = 'shop/orders/0.#epoch.0'
 
-test('a group keeps its unread events, even if it is created or begins again while retention is about to delete them', async () => {
-  for (const what of ['created', 'reset'])
+test('events stay if a group is created or begins again, or the limit is taken away, while retention is about to delete them', async () => {
+  for (const what of ['created', 'reset', 'unlimited'])
     await simulate(what, async (world) => {
       const fake = new FakeSegments()
       fake.index = (_, { value }) => value
@@ -58,7 +58,8 @@ test('a group keeps its unread events, even if it is created or begins again whi
         await service.createReaderGroup(group)
         await hasRead(0n)
         change = () => service.updateReaderGroup(group)
-      } else change = () => service.createReaderGroup(group)
+      } else if (what === 'unlimited') change = () => service.updateStream(streamConfig('shop/orders'))
+      else change = () => service.createReaderGroup(group)
       const retentionPolicy = { retentionType: RetentionType.SIZE, retentionParam: 10n, retentionMax: 0n }
       await service.updateStream(streamConfig('shop/orders', { retentionPolicy }))
       await world.sleep(60_000)
@@ -66,7 +67,7 @@ test('a group keeps its unread events, even if it is created or begins again whi
       strictEqual(fake.segments.get(SEGMENT)?.startOffset, 0)
       await hasRead(what === 'reset' ? 1n : 0n)
       await world.sleep(60_000)
-      strictEqual(fake.segments.get(SEGMENT)?.startOffset, 90)
+      strictEqual(fake.segments.get(SEGMENT)?.startOffset, what === 'unlimited' ? 0 : 90)
       await close()
     })
 })

@@ -8,8 +8,9 @@ import { CALLS_AT_ONCE } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
 import { cutOf, type Frontier, frontierOf, isBefore, segmentsBetween, tailFrontier } from '../stream/cut.ts'
 import { currentSegments, firstNumber, successorsOf } from '../stream/history.ts'
-import { headOf, type StreamRecord } from '../stream/life.ts'
-import type { ScopeTable, Streams, SubscriberCuts } from '../stream/streams.ts'
+import { haveSameRetention, headOf, type StreamRecord } from '../stream/life.ts'
+import type { ScopeTable, Streams } from '../stream/streams.ts'
+import type { ReadByAll } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 import { type Decision, decide, type Limits, limitsOf, type NextLook, nextLook } from './decide.ts'
 import { cutsKeeping } from './scope-size.ts'
@@ -184,7 +185,7 @@ class RetainedStream {
 
   /**
    * Truncates at the place that the limits and the subscribers allow. `keeping` finds the newest place that keeps so much. Undefined if a
-   * subscriber has come meanwhile that allows less.
+   * subscriber or a policy has come meanwhile that allows less.
    */
   async #obey(
     limits: Limits,
@@ -196,31 +197,31 @@ class RetainedStream {
       return isBefore(head, placeOf(known, min)) ? undefined : { place: head, isHeld: false }
     })
     if (nothing !== undefined) return { decision: nothing, truncated: false }
-    const read = await this.#controlled.streams.cutsOfSubscribers(this.#open, this.#stream)
-    const max = read.length === 0 || limits.max === Infinity ? undefined : await keeping(limits.max)
-    const decideFor = (known: StreamRecord, cuts: SubscriberCuts): Decision => {
+    const read = await this.#controlled.streams.readByAll(this.#open, this.#stream)
+    const max = read === 'no-subscribers' || limits.max === Infinity ? undefined : await keeping(limits.max)
+    const decideFor = (known: StreamRecord, byAll: ReadByAll): Decision => {
       const head = headOf(known)
       return decide({
         head,
         min: placeOf(known, min),
         max: max === undefined ? head : placeOf(known, max),
-        read: cuts.map((one) => one && placeOf(known, one)),
+        read: byAll === 'no-subscribers' ? [] : [byAll === 'nothing' ? undefined : byAll],
       })
     }
     const decision = await this.#ask((known) => decideFor(known, read))
     const cut = cutOf(decision.place)
-    // Groups may subscribe, or begin again, until the stream is truncated.
-    const isUnread = (known: StreamRecord, cuts: SubscriberCuts): boolean =>
-      isBefore(decideFor(known, cuts).place, placeOf(known, cut))
-    const outcome = await this.truncateAt(cut, isUnread)
-    return outcome === 'unread' ? undefined : { decision, truncated: outcome === 'done' }
+    // Until the stream is truncated, groups may subscribe or begin again, and it may get another policy.
+    const isKept = (known: StreamRecord, byAll: ReadByAll): boolean =>
+      !haveSameRetention(known, this.#record) || isBefore(decideFor(known, byAll).place, placeOf(known, cut))
+    const outcome = await this.truncateAt(cut, isKept)
+    return outcome === 'kept' ? undefined : { decision, truncated: outcome === 'done' }
   }
 
   /** `none` if the stream begins there already, or somebody has changed it meanwhile. */
   async truncateAt(
     cut: Cut,
-    isUnread?: (known: StreamRecord, cuts: SubscriberCuts) => boolean,
-  ): Promise<'done' | 'none' | 'unread'> {
+    isKept?: (known: StreamRecord, byAll: ReadByAll) => boolean,
+  ): Promise<'done' | 'none' | 'kept'> {
     const isNew = await this.#ask((known) => isBefore(headOf(known), placeOf(known, cut)))
     if (!isNew) return 'none'
     const { streams, transactions } = this.#controlled
@@ -229,14 +230,14 @@ class RetainedStream {
       meant: firstNumber(this.#record),
       cut,
       inUseSince: () => transactions.firstEpoch({ scope, stream: this.#stream }),
-      isUnread,
+      isKept,
     })
     if (outcome === 'done') return 'done'
     // Somebody else has truncated, sealed or deleted the stream meanwhile. The next look finds out.
     if (outcome === 'missing') return 'none'
     const { code, reason } = outcome.refused
     if (code === 'backwards-cut' || code === 'sealed') return 'none'
-    if (code === 'unread') return 'unread'
+    if (code === 'kept') return 'kept'
     throw new Error(reason)
   }
 

@@ -278,7 +278,8 @@ export class Retainer {
     const { growth } = watched
     if (growth === undefined || watched.grownBytes <= growth.bytes) return
     watched.growth = undefined
-    this.#lookIn(watched, growth.inMs)
+    // The first bytes may have come that long ago.
+    this.#lookIn(watched, Math.max(0, growth.inMs - GROWTH_MS))
   }
 
   /** An earlier version can have run in between, and stored policies that nobody has remembered. */

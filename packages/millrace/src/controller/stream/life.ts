@@ -184,6 +184,15 @@ export function isMeant(record: StreamRecord, { meant = Infinity }: Meant): bool
   return firstNumber(record) <= meant
 }
 
+export function haveSameRetention(one: StreamRecord, other: StreamRecord): boolean {
+  const [a, b] = [one.settings.retentionPolicy, other.settings.retentionPolicy]
+  return (
+    a?.retentionType === b?.retentionType &&
+    a?.retentionParam === b?.retentionParam &&
+    a?.retentionMax === b?.retentionMax
+  )
+}
+
 /** Whether work remains to be done before the record can change again. */
 export function hasWork(record: StreamRecord): boolean {
   return (

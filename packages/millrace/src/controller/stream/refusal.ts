@@ -14,7 +14,7 @@ export type RefusalCode =
   /** The cut is before one that was accepted earlier. */
   | 'backwards-cut'
   /** A subscriber keeps events before the cut. */
-  | 'unread'
+  | 'kept'
   | 'no-such-subscriber'
   | 'other-generation'
   /** One of the segments to seal is not open, or belongs to another stream. */

@@ -21,6 +21,7 @@ import {
   isMeant,
   isReadable,
   hasWork,
+  haveSameRetention,
   type Meant,
   type Merge,
   newStream,
@@ -44,7 +45,7 @@ import { refuse, type Refused } from './refusal.ts'
 import type { StreamSegment } from './segment.ts'
 import { type ScopeMemory, SegmentMemory } from './segment-memory.ts'
 import { isSpoilt, SegmentWorker } from './segment-worker.ts'
-import type { StreamSubscribers, Subscribers } from './subscribers.ts'
+import type { ReadByAll, StreamSubscribers, Subscribers } from './subscribers.ts'
 import type { Tombstones } from './tombstones.ts'
 import { type Change, Workflow } from '../records/workflow.ts'
 
@@ -61,9 +62,6 @@ export interface StreamKey extends RecordKey {
 
 /** `missing` if there is no such stream. */
 export type StreamOutcome = 'done' | 'missing' | Refused
-
-/** How far the subscribers of a stream have read; undefined for those that have never reported it. */
-export type SubscriberCuts = readonly (CutMap | undefined)[]
 
 /** Transactions that are committed together. */
 export interface Commit extends Roll {
@@ -264,7 +262,7 @@ export class Streams {
 
   /**
    * `inUseSince` returns the first epoch that has unfinished transactions. It is called when no other change is running, and so is
-   * `isUnread`: whether subscribers that have read so far keep events before the cut.
+   * `isKept`: whether the policy, or subscribers that have read so far, keep events before the cut.
    */
   async truncate(
     scope: ScopeTable,
@@ -272,16 +270,16 @@ export class Streams {
     asked: {
       readonly cut: CutMap
       readonly inUseSince: () => number
-      readonly isUnread?: ((record: StreamRecord, read: SubscriberCuts) => boolean) | undefined
+      readonly isKept?: ((record: StreamRecord, read: ReadByAll) => boolean) | undefined
     } & Meant,
   ): Promise<StreamOutcome> {
-    const { inUseSince, isUnread, ...event } = asked
+    const { inUseSince, isKept, ...event } = asked
     const refused = await this.#checkOffsets(scope, stream, event.cut)
     const eventNow = (): StreamEvent => ({ ...event, kind: 'truncate', inUseSince: inUseSince() })
     const problemOf = async (record: StreamRecord): Promise<Refused | undefined> => {
-      if (isUnread?.(record, await this.#cutsOfSubscribers(keyOf(scope, stream), record)) !== true)
-        return undefined
-      return refuse('unread', 'A subscriber has not read what is before the cut')
+      const subscribers = this.#subscribers.of(keyOf(scope, stream), record)
+      if (isKept?.(record, await subscribers.readByAll(this.#clock)) !== true) return undefined
+      return refuse('kept', 'What is before the cut is to be kept')
     }
     return refused ?? this.#change(scope, stream, eventNow, problemOf)
   }
@@ -359,14 +357,11 @@ export class Streams {
     )
   }
 
-  async cutsOfSubscribers(scope: ScopeTable, stream: string): Promise<SubscriberCuts> {
+  async readByAll(scope: ScopeTable, stream: string): Promise<ReadByAll> {
     const key = keyOf(scope, stream)
     const record = await this.#workflow.read(key)
-    return record === undefined ? [] : this.#cutsOfSubscribers(key, record)
-  }
-
-  async #cutsOfSubscribers(key: StreamKey, record: StreamRecord): Promise<SubscriberCuts> {
-    return (await this.#subscribers.of(key, record).all()).map(({ cut }) => cut)
+    if (record === undefined) return 'no-subscribers'
+    return this.#records.ask(key, record, (known) => this.#subscribers.of(key, known).readByAll(this.#clock))
   }
 
   /** Uses the subscribers of a stream, which exists until `use` is done. */
@@ -585,13 +580,7 @@ export class Streams {
 }
 
 function getsOtherRetention(before: StreamRecord, after: StreamRecord): boolean {
-  const [old, policy] = [before.settings.retentionPolicy, after.settings.retentionPolicy]
-  return (
-    policy !== undefined &&
-    (policy.retentionType !== old?.retentionType ||
-      policy.retentionParam !== old.retentionParam ||
-      policy.retentionMax !== old.retentionMax)
-  )
+  return after.settings.retentionPolicy !== undefined && !haveSameRetention(before, after)
 }
 
 /** In no order. */

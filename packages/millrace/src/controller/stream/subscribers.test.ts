@@ -34,7 +34,7 @@ test('each generation of a subscriber begins where its group starts, and so does
   const subscribers = newSubscribers()
   const noted = async (groupId: string, generation: bigint, offset: number): Promise<string> => {
     const cut = cutOf({ 0: offset, 1: offset })
-    const outcome = await subscribers.noteCut({ name: 'a/b', groupId, generation, cut })
+    const outcome = await subscribers.noteCut({ name: 'a/b', groupId, generation, cut }, () => undefined)
     return outcome === 'done' ? outcome : outcome.refused.code
   }
   strictEqual(await noted('x', 0n, 3), 'no-such-subscriber')

@@ -3,7 +3,7 @@
  * so the subscribers of a stream have a table of their own. In the record of the stream they would leave no room for more segments.
  */
 import { assert } from '../../base/assert.ts'
-import type { Random } from '../../base/host.ts'
+import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import type { StreamName } from '../../protocol/names.ts'
@@ -22,6 +22,14 @@ export interface Subscriber {
   /** How far the group has read; undefined until it reports that. */
   readonly cut: CutMap | undefined
 }
+
+/** For each key, how far all subscribers of a stream have read. One that has never reported it has read nothing. */
+export type ReadByAll = Frontier | 'nothing' | 'no-subscribers'
+
+/** Wider cuts take so long that others have a turn after each. */
+const SEGMENTS_PER_TURN = 100
+/** What a subscriber takes with a cut of so many segments was there when its group was created. */
+const SEGMENTS_WITH_GROUP = 16
 
 type NotedCut = Subscriber & { readonly cut: CutMap }
 
@@ -75,7 +83,7 @@ export class Subscribers {
     const known = await unlessDamaged(from.all())
     const subscribers = known ?? (await unlessDamaged(this.#findAll(name))) ?? []
     for (const subscriber of subscribers) {
-      await unlessDamaged(to.add({ ...subscriber, cut: undefined }))
+      await unlessDamaged(to.add(subscriber))
       if (known !== undefined) await from.remove(subscriber.name)
     }
     await from.clear()
@@ -141,14 +149,34 @@ export class StreamSubscribers {
     this.#table = tableOf(key, stream === undefined ? 'next' : firstNumber(stream))
   }
 
+  /** One after the other: the cuts of all of them may take more memory than there is. */
+  async *#each(): AsyncGenerator<Subscriber> {
+    if (this.#empty.has(this.#table)) return
+    const look = this.#empty.look()
+    let isEmpty = true
+    for await (const page of this.#records.list(this.#table, '')) {
+      isEmpty = false
+      for (const { record } of page) yield record
+    }
+    if (isEmpty) this.#empty.add(this.#table, look)
+  }
+
+  /** Without their cuts. */
   async all(): Promise<readonly Subscriber[]> {
     const all: Subscriber[] = []
-    if (this.#empty.has(this.#table)) return all
-    const look = this.#empty.look()
-    for await (const page of this.#records.list(this.#table, ''))
-      all.push(...page.map(({ record }) => record))
-    if (all.length === 0) this.#empty.add(this.#table, look)
+    for await (const subscriber of this.#each()) all.push({ ...subscriber, cut: undefined })
     return all
+  }
+
+  async readByAll(clock: Pick<Clock, 'defer'>): Promise<ReadByAll> {
+    let earliest: Frontier | undefined
+    for await (const { cut } of this.#each()) {
+      const read = this.#frontierOf(cut)
+      if (read === undefined) return 'nothing'
+      earliest = earliest === undefined ? read : earlierOf(earliest, read)
+      if (earliest.length > SEGMENTS_PER_TURN) await new Promise<void>((resolve) => clock.defer(resolve))
+    }
+    return earliest ?? 'no-subscribers'
   }
 
   async names(): Promise<readonly string[]> {
@@ -185,14 +213,16 @@ export class StreamSubscribers {
     await this.clear({ mustBeEmpty: true })
   }
 
-  /** Refuses a cut that is before the previous one. */
-  async noteCut(noted: NotedCut): Promise<'done' | Refused> {
+  /** Refuses a cut that is before the previous one. One that takes no more memory needs none, so that retention can go on to free some. */
+  async noteCut(noted: NotedCut, requireMemory: () => void): Promise<'done' | Refused> {
     const stream = this.#stream
     assert(stream !== undefined, 'Nobody has read a stream that does not exist')
     let outcome: 'done' | Refused = 'done'
     await this.#update(noted.name, (known) => {
       const next = withCut(stream, known, noted)
       outcome = 'refused' in next ? next : 'done'
+      if (outcome === 'done' && noted.cut.size > Math.max(known?.cut?.size ?? 0, SEGMENTS_WITH_GROUP))
+        requireMemory()
       return 'refused' in next ? undefined : next
     })
     return outcome

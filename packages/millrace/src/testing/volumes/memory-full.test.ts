@@ -169,6 +169,23 @@ test('what the controller knows of a scope counts as its memory, and has the sam
   })
 })
 
+test('groups that retention waits for cannot fill the memory by reporting wide cuts, and go on reporting what they have', async () => {
+  await simulate('wide cuts', async (world) => {
+    const server = await serve(world.node('server'))
+    const store = connect(world.node('client').host)
+    const orders = store.stream<string>('greedy/orders', { key: null })
+    await orders.create({ scaling: { segments: 400 } })
+    const groups = Array.from({ length: 2 }, (_, nth) => orders.group(`g${nth}`, { keeps: 'unreleased' }))
+    for (const group of groups) await group.create()
+    await groups[0]!.release('tail')
+    ok(isFull(await failureOf((nth) => store.stream(`greedy/s${nth}`, { key: null }).create())))
+    await rejects(groups[1]!.release('tail'), isFull)
+    await groups[0]!.release('tail')
+    await store.close()
+    await server.close()
+  })
+})
+
 test('streams that are created or changed at the same time take no more memory than one after the other', async () => {
   await simulate('wide streams', async (world) => {
     const server = await serve(world.node('server'))
