@@ -116,3 +116,6 @@ export const MEMORY_BYTES_MIN: number = 16 * 1024 * 1024
 
 /** Segments whose load is measured, about 300 bytes each. When more are busy, the busiest are measured. */
 export const LOADS_MAX = 50_000
+
+/** Segments for the parts of large events that one connection has. A writer of Java's has one at a time. */
+export const TRANSIENTS_MAX = 1024

@@ -4,6 +4,7 @@ import type { Diagnostic } from '../client/diagnostics.ts'
 import { createStore, type Store } from '../client/store.ts'
 import type { Stream } from '../client/stream.ts'
 import { requestIdOf } from '../protocol/wire/request-id.ts'
+import { TRANSIENTS_MAX } from '../segment-store/limits.ts'
 import { lockedServer, SEGMENT_STORE } from '../testing/scenes/locked-server.ts'
 import { WireClient } from '../testing/scenes/wire-client.ts'
 import { simulate } from '../testing/sim/simulate.ts'
@@ -162,6 +163,29 @@ test('what a client does to the segments of a stream without the controller is r
         'shop delete-segment done',
       ],
     )
+    await locked.close()
+  })
+})
+
+test('a connection has only so many large events under way', async () => {
+  await simulate('large events', async (world) => {
+    const locked = await lockedServer(world, { shop: SHOP })
+    await ordersOf(locked.connect('shop')).create({ scaling: { segments: 1 } })
+    const { delegationToken } = await locked
+      .controllerFor('shop')
+      .getDelegationToken({ scope: 'shop', stream: 'orders' })
+    const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
+    const begin = {
+      requestId: requestIdOf(1),
+      writerId: 'w'.repeat(16),
+      parentSegment: 'shop/orders/0.#epoch.0',
+      delegationToken,
+    }
+    for (let nth = 0; nth <= TRANSIENTS_MAX; nth++)
+      await client.call(
+        { kind: 'create-transient-segment', ...begin },
+        nth < TRANSIENTS_MAX ? 'segment-created' : 'error-message',
+      )
     await locked.close()
   })
 })

@@ -43,6 +43,19 @@ test('a segment belongs to its stream, with what will be merged into it', () => 
   ])
 })
 
+test('readers of a group get no segments for large events', () => {
+  const request = {
+    requestId: '',
+    writerId: '',
+    parentSegment: 'shop/_RGteam/0.#epoch.0',
+    delegationToken: '',
+  }
+  deepEqual(
+    [...rightsOfRequest({ kind: 'create-transient-segment', ...request })],
+    [{ resource: 'prn::/scope:shop/reader-group:team', permission: 'update' }],
+  )
+})
+
 test('names that are no segments of a stream are for administrators, and the system scope is for nobody', () => {
   const odd = [
     '/',

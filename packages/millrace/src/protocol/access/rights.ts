@@ -140,7 +140,7 @@ export const CALL_RIGHTS: CallRights = {
 }
 
 /** What a request does with each segment that it names. Clients create streams by the controller: nobody could delete a segment that it does not know. */
-type Use = 'read' | 'write' | 'truncate' | 'change' | 'create'
+type Use = 'read' | 'write' | 'write-large' | 'truncate' | 'change' | 'create'
 
 type KindWithToken = {
   [K in CommandKind]: 'delegationToken' extends keyof Message<K> ? K : never
@@ -159,7 +159,7 @@ const USES: Readonly<Record<KindWithToken, Use>> = {
   'read-table-entries': 'read',
   'read-table-entries-delta': 'read',
   'setup-append': 'write',
-  'create-transient-segment': 'write',
+  'create-transient-segment': 'write-large',
   'update-segment-attribute': 'write',
   'update-table-entries': 'write',
   'remove-table-keys': 'write',
@@ -197,7 +197,7 @@ export function* rightsOfRequest(message: RequestWithToken): Generator<Right, vo
  */
 export function changesStream(message: RequestWithToken): boolean {
   const use = USES[message.kind]
-  if (use === 'read' || use === 'write') return false
+  if (use === 'read' || use === 'write' || use === 'write-large') return false
   // The target of a merge only gets events; its sources are gone.
   const changed = segmentsOf(message).slice('target' in message ? 1 : 0)
   return changed.some((segment) => userStreamOf(segment) !== undefined)
@@ -223,5 +223,5 @@ function rightOnSegment(segment: string, use: Exclude<Use, 'create'>): Right {
 
 /** Readers write the state of their group, and shorten it. */
 function forChanges(name: string, use: Exclude<Use, 'read' | 'create'>): Permission {
-  return groupOfStream(name) !== undefined && use !== 'change' ? 'read' : 'update'
+  return groupOfStream(name) !== undefined && (use === 'write' || use === 'truncate') ? 'read' : 'update'
 }

@@ -25,8 +25,8 @@ export interface ClientConnection {
   refuseShut(container: Container, requestId: string, segment: string): boolean
   /** Notes who writes to the states of reader groups, or cannot, since others were faster. */
   noteGroupWrite(segment: string, events: readonly Uint8Array[], outcome: { isOvertaken: boolean }): void
-  /** Has the segment deleted when the connection is closed. */
-  noteTransient(name: string): void
+  /** Has the segment deleted when the connection is closed. False if it has too many, which would take too long then. */
+  noteTransient(name: string): boolean
   /** Calls `flush` of the session after the current batch of appends has become durable. */
   acknowledgeSoon(session: { flush(): void }): void
   /** Tells a writer or a read whether it may go on with the token that it was admitted with. */

@@ -15,7 +15,7 @@ import type { Container } from '../container/container.ts'
 import { answerOfIndex } from '../state/segment-index.ts'
 import { attributeOf } from '../state/segment.ts'
 import type { Request } from '../state/requests.ts'
-import { ITEMS_MAX, SEGMENT_NAME_BYTES_MAX } from '../limits.ts'
+import { ITEMS_MAX, SEGMENT_NAME_BYTES_MAX, TRANSIENTS_MAX } from '../limits.ts'
 import type { AttributeValue, SegmentType } from '../state/operation.ts'
 import { errorMessage, NULL_ATTRIBUTE, refusalReply, tooManyItems } from './replies.ts'
 import type { ClientConnection } from './client-connection.ts'
@@ -129,7 +129,12 @@ function createTransient(
   const { requestId, parentSegment, writerId } = message
   if (container.find(parentSegment) === undefined) return missing(parentSegment, requestId)
   const name = transientSegmentName(parentSegment, writerId, randomUuid(connection.store.host.random))
-  connection.noteTransient(name)
+  if (!connection.noteTransient(name))
+    return errorMessage(
+      requestId,
+      parentSegment,
+      `A connection may have ${TRANSIENTS_MAX} large events under way`,
+    )
   return change(
     container,
     { kind: 'create', name, type: 'transient', attributes: firstAttributes(connection) },

@@ -26,6 +26,7 @@ import {
   ITEM_BYTES,
   OPERATION_BYTES,
   SMALL_CHANGE_BYTES_MAX,
+  TRANSIENTS_MAX,
   WRITER_SESSION_BYTES,
 } from '../limits.ts'
 import type { SegmentStore } from '../segment-store.ts'
@@ -242,7 +243,7 @@ export class ServerConnection implements ClientConnection {
     if (this.#admission !== undefined) this.#group.groupWriters?.wrote(this, { segment, events, ...outcome })
   }
 
-  noteTransient(name: string): void {
+  noteTransient(name: string): boolean {
     // Most earlier ones are merged by now. Checking two of them for each new one keeps the set small.
     let checks = 2
     for (const earlier of this.#transients) {
@@ -250,7 +251,9 @@ export class ServerConnection implements ClientConnection {
       this.#transients.delete(earlier)
       if (this.store.containerOf(earlier).find(earlier) !== undefined) this.#transients.add(earlier)
     }
+    if (this.#transients.size >= TRANSIENTS_MAX) return false
     this.#transients.add(name)
+    return true
   }
 
   acknowledgeSoon(session: { flush(): void }): void {
