@@ -1,4 +1,4 @@
-/** Who has sent wrong passwords lately, by the address. */
+/** Where wrong passwords have come from lately. */
 import type { Address, Clock } from '../base/host.ts'
 
 const REMEMBERED_MS = 10 * 60_000
@@ -6,18 +6,17 @@ const REMEMBERED_MAX = 10_000
 
 export class FailedAttempts {
   readonly #clock: Clock
-  /** When each region has failed; the last one to fail is last. */
+  /** When each source has failed; the last one to fail is last. */
   readonly #failedAtMs = new Map<string, number>()
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
-  add(from: Address | undefined): void {
+  add(source: string): void {
     const nowMs = this.#clock.monotonicMs()
-    const region = regionOf(from)
-    this.#failedAtMs.delete(region)
-    this.#failedAtMs.set(region, nowMs)
+    this.#failedAtMs.delete(source)
+    this.#failedAtMs.set(source, nowMs)
     for (const [oldest, failedAtMs] of this.#failedAtMs) {
       if (failedAtMs + REMEMBERED_MS > nowMs && this.#failedAtMs.size <= REMEMBERED_MAX) return
       this.#failedAtMs.delete(oldest)
@@ -25,13 +24,17 @@ export class FailedAttempts {
   }
 
   /** Whether there were any from there. */
-  has(from: Address | undefined): boolean {
-    return this.#failedAtMs.has(regionOf(from))
+  has(source: string): boolean {
+    return this.#failedAtMs.has(source)
+  }
+
+  delete(source: string): void {
+    this.#failedAtMs.delete(source)
   }
 }
 
 /** The first 48 bits of an IPv6 address, since many have all that begin with the same ones. All of any other address, which may be written as one of IPv6. */
-function regionOf(from: Address | undefined): string {
+export function regionOf(from: Address | undefined): string {
   const host = from?.host.replace(/^::ffff:(?=\d+\.)/i, '') ?? ''
   if (!host.includes(':') || host.includes('/')) return host
   const [before = '', after] = host.split('::')

@@ -11,14 +11,12 @@ const ATTACK_MS = 30_000
 interface Attack {
   readonly perSecond: number
   from(attempt: number): Address
-  /** Without it, there is nobody whose name is tried. */
-  readonly name?: string
   /** The address of those who send right passwords. Without it, each has one of their own. */
   readonly victims?: string
 }
 
 /** Somebody sends wrong passwords. Meanwhile users send their right ones. */
-async function attack({ perSecond, from, name, victims }: Attack) {
+async function attack({ perSecond, from, victims }: Attack) {
   let hashes = 0
   const outcomes = new Map<Outcome, number>()
   const { value: waitedMs } = await simulate('attack', async (world) => {
@@ -35,8 +33,7 @@ async function attack({ perSecond, from, name, victims }: Attack) {
       })
     const guesses: Promise<unknown>[] = []
     const guess = async (attempt: number): Promise<void> => {
-      const isKnown = name !== undefined
-      const outcome = await ask({ from: from(attempt), name: name ?? `guess-${attempt}`, isKnown }, false)
+      const outcome = await ask({ from: from(attempt), name: `guess-${attempt}`, isKnown: false }, false)
       outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1)
     }
     const attacker = (async () => {
@@ -91,10 +88,26 @@ test('nor with a new address for each guess', async () => {
   }
 })
 
-test('whoever knows the name as well has no more chances than connections', async () => {
-  const from = (attempt: number): Address => ({ host: '10.0.0.7', port: attempt % 5 })
-  const { waitedMs } = await attack({ perSecond: 1000, from, name: 'user-0', victims: '10.0.0.7' })
-  ok(waitedMs[0]! <= 20_000, `${waitedMs}`)
+test('whoever knows the name as well has no more chances than the user elsewhere, on however many connections', async () => {
+  const from = (attempt: number): Address => ({ host: '10.0.0.7', port: attempt })
+  await simulate('typo', async (world) => {
+    const { host } = world.node('server')
+    const turns = new HashTurns(host)
+    const ask = (address: Address, isRight: boolean): Promise<Outcome> =>
+      turns.check({
+        from: address,
+        name: 'alice',
+        isKnown: true,
+        hash: () => sleep(host.clock, HASH_MS).then(() => isRight),
+      })
+    const home = { host: '192.168.0.1', port: 1 }
+    await ask(home, false)
+    const guesses = Array.from({ length: 900 }, (_, attempt) => ask(from(attempt), false))
+    equal(await ask(home, true), 'right')
+    ok(world.nowMs < 10_000, `${world.nowMs}`)
+    turns.close()
+    await Promise.all(guesses)
+  })
 })
 
 test('in a crowd, a name that nobody has waits for as long as one that somebody has', async () => {

@@ -3,7 +3,7 @@
  * passwords keeps nobody else out, however many guesses there are, and even if they come from the same address.
  */
 import type { Address, Clock, Host, Random, Timer } from '../base/host.ts'
-import { FailedAttempts } from './failed-attempts.ts'
+import { FailedAttempts, regionOf } from './failed-attempts.ts'
 
 /** In each of the two queues. */
 const WAITING_MAX = 1000
@@ -25,6 +25,7 @@ export interface Attempt {
 }
 
 interface Waiting extends Attempt {
+  readonly region: string
   resolve(outcome: Outcome): void
   reject(error: unknown): void
 }
@@ -46,12 +47,15 @@ export class HashTurns {
     this.#failed = new FailedAttempts(clock)
   }
 
-  async check(attempt: Attempt): Promise<Outcome> {
-    const queue = this.#failed.has(attempt.from) ? this.#suspects : this.#waiting
-    // Those who guess the password of one user have as many chances as connections, and so has the user.
-    for (const other of queue) if (isSameSource(other, attempt)) return 'busy'
+  /** An attempt that becomes `unwanted` before its turn takes no chance from others. */
+  check(attempt: Attempt, unwanted?: AbortSignal): Promise<Outcome> {
+    const region = regionOf(attempt.from)
     return new Promise((resolve, reject) => {
-      this.#add(queue, { ...attempt, resolve, reject })
+      const one = { ...attempt, region, resolve, reject }
+      unwanted?.addEventListener('abort', () => {
+        if (this.#waiting.delete(one) || this.#suspects.delete(one)) resolve('busy')
+      })
+      this.#add(this.#failed.has(region) ? this.#suspects : this.#waiting, one)
       this.#next()
     })
   }
@@ -67,7 +71,7 @@ export class HashTurns {
   /** Whoever guesses on hundreds of connections at once has them all waiting before the first one is wrong. */
   #moveSuspects(): void {
     for (const one of this.#waiting) {
-      if (!this.#failed.has(one.from)) continue
+      if (!this.#failed.has(one.region)) continue
       this.#waiting.delete(one)
       this.#add(this.#suspects, one)
     }
@@ -101,7 +105,7 @@ export class HashTurns {
     // In the order in which they came, which does not tell whose password was hashed.
     for (const one of answered) {
       const outcome = one === hashed && isRight === true ? 'right' : 'wrong'
-      if (outcome === 'wrong') this.#failed.add(one.from)
+      if (outcome === 'wrong') this.#failed.add(one.region)
       one.resolve(outcome)
     }
     this.#moveSuspects()
@@ -112,18 +116,19 @@ export class HashTurns {
   }
 
   /**
-   * By lot, and each name has the same chance: in any order, somebody could arrange to be always the first. In a crowd, only passwords of users are hashed.
+   * By lot, and each name has the same chance, and for a name each region: in any order, somebody could arrange to be always the first. In a crowd, only passwords of users are hashed.
    * The others hear with one of these that they are wrong, each as likely as if it were one, too: so how long a name waits does not tell whether somebody has it.
    * Only who fills the queue again and again, and compares, might find out names. It is the price for letting their owners in.
    */
   #draw(queue: ReadonlySet<Waiting>): { readonly hashed: Waiting; readonly answered: readonly Waiting[] } {
-    const byName = new Map<string, Waiting[]>()
-    for (const one of queue) {
-      const same = byName.get(one.name)
-      if (same === undefined) byName.set(one.name, [one])
-      else same.push(one)
-    }
-    const drawn = [...byName.values()].map((same) => this.#oneOf(same))
+    const drawnBy = (
+      some: Iterable<Waiting>,
+      field: 'name' | 'region',
+      draw: (same: Waiting[]) => Waiting,
+    ): Waiting[] => [...Map.groupBy(some, (one) => one[field]).values()].map(draw)
+    const drawn = drawnBy(queue, 'name', (same) =>
+      this.#oneOf(drawnBy(same, 'region', (near) => this.#oneOf(near))),
+    )
     if (drawn.length <= CROWD) {
       const hashed = this.#oneOf(drawn)
       return { hashed, answered: [hashed] }
@@ -138,8 +143,4 @@ export class HashTurns {
   #oneOf(some: readonly Waiting[]): Waiting {
     return some[some.length === 1 ? 0 : this.#random.integer(some.length)]!
   }
-}
-
-function isSameSource(one: Attempt, other: Attempt): boolean {
-  return one.name === other.name && one.from?.port === other.from?.port && one.from?.host === other.from?.host
 }

@@ -103,6 +103,7 @@ class FileLogins implements OpenLogins {
     authorization: string | undefined,
     from: Address | undefined,
     peer?: string,
+    signal?: AbortSignal,
   ): Promise<Identity | undefined> {
     if (!this.#isLocked) return undefined
     if (authorization === undefined) {
@@ -120,7 +121,7 @@ class FileLogins implements OpenLogins {
       return identityOfPerson(person, this.#users)
     }
     const claim = parseBasic(authorization)
-    const user = claim === undefined ? 'wrong' : await this.#checks.userOf(claim, from)
+    const user = claim === undefined ? 'wrong' : await this.#checks.userOf(claim, from, signal)
     if (typeof user === 'object') return identityOf(user)
     return this.#refuse({ user: claim?.name, from, reason: user })
   }

@@ -1,4 +1,4 @@
-import { deepEqual, equal } from 'node:assert/strict'
+import { deepEqual, equal, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Deferred, deferred } from '../base/deferred.ts'
 import { World } from '../testing/sim/world.ts'
@@ -57,4 +57,42 @@ test('a password that is replaced while it is hashed lets nobody in', async () =
     await hashes.end(true)
     equal(await asked, 'wrong')
   }
+})
+
+test('whoever guesses a password learns nothing without a hash, even of one that is remembered', async () => {
+  const hashes = new Hashes()
+  hashes.add('alice')
+  const ask = async (password: string, host: string, port = 1): Promise<string> => {
+    const user = await hashes.checks.userOf({ name: 'alice', password }, { host, port })
+    return typeof user === 'object' ? 'right' : user
+  }
+  const first = ask('secret', 'shared')
+  await hashes.end(true)
+  equal(await first, 'right')
+  const guess = ask('one', 'shared', 2)
+  deepEqual([await ask('two', 'shared', 2), await ask('secret', 'shared', 2)], ['busy', 'busy'])
+  // Her own connection goes on, and so do new ones from elsewhere.
+  deepEqual([await ask('secret', 'shared'), await ask('secret', 'home')], ['right', 'right'])
+  let outcome: string | undefined
+  void ask('secret', 'shared', 3).then((one) => (outcome = one))
+  await hashes.end(false)
+  deepEqual([await guess, outcome], ['wrong', undefined])
+  await hashes.end(true)
+  equal(outcome, 'right')
+})
+
+test('a password is not hashed once all calls with it have gone, and they do not wait for it', async () => {
+  const hashes = new Hashes()
+  hashes.add('alice')
+  const ask = (password: string, port: number, signal?: AbortSignal): Promise<unknown> =>
+    hashes.checks.userOf({ name: 'alice', password }, { host: 'home', port }, signal)
+  const leaving = new AbortController()
+  const first = ask('first', 1)
+  const gone = [ask('guess', 2, leaving.signal), ask('shared', 3, leaving.signal)]
+  const staying = ask('shared', 4)
+  leaving.abort(new Error('gone'))
+  for (const call of gone) await rejects(call, /gone/)
+  for (let times = 0; times < 2; times++) await hashes.end(true)
+  await Promise.all([first, staying])
+  equal(hashes.running.length, 0)
 })

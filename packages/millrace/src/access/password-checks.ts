@@ -3,6 +3,8 @@
  */
 import { hash as digestOf } from 'node:crypto'
 import type { Address, Host } from '../base/host.ts'
+import { untilAborted } from '../base/waiting.ts'
+import { FailedAttempts, regionOf } from './failed-attempts.ts'
 import { HashTurns, type Outcome } from './hash-turns.ts'
 import { NO_PASSWORD, type PasswordHash } from './password-hash.ts'
 import type { User } from './users.ts'
@@ -15,6 +17,22 @@ export interface Claim {
   readonly password: string
 }
 
+interface Asked {
+  /** A digest of name and password. */
+  readonly question: string
+  /** The name, and where it is claimed. */
+  readonly onConnection: string
+  readonly inRegion: string
+  readonly isKnown: boolean
+}
+
+type Check = (unwanted: AbortSignal) => Promise<Outcome>
+
+interface Running {
+  readonly callers: Set<(answer: Promise<Outcome>) => void>
+  readonly unwanted: AbortController
+}
+
 export class PasswordChecks {
   readonly #turns: HashTurns
   readonly #users: () => ReadonlyMap<string, User>
@@ -23,11 +41,18 @@ export class PasswordChecks {
   readonly #right = new Remembered()
   /** Apart from the others, which guesses cannot drive out. */
   readonly #wrong = new Remembered()
-  readonly #running = new Map<string, Promise<Outcome>>()
+  /** The question that was right, by `onConnection`. */
+  readonly #proved = new Remembered()
+  /** By `inRegion`. Names that nobody has are left out: they could drive out the others. */
+  readonly #guessed: FailedAttempts
+  /** By `onConnection`. */
+  readonly #waiting = new Map<string, { readonly question: string; calls: number }>()
+  readonly #running = new Map<string, Running>()
 
   /** `users` returns those that there are now, by their names. */
   constructor(host: Pick<Host, 'clock' | 'random'>, users: () => ReadonlyMap<string, User>) {
     this.#turns = new HashTurns(host)
+    this.#guessed = new FailedAttempts(host.clock)
     this.#key = host.random.bytes(32).toString('base64')
     this.#users = users
   }
@@ -37,45 +62,99 @@ export class PasswordChecks {
   }
 
   /** Resolves with why it was refused, if it was. A name that nobody has is as wrong as a password. */
-  async userOf(claim: Claim, from: Address | undefined): Promise<User | Exclude<Outcome, 'right'>> {
+  async userOf(
+    claim: Claim,
+    from: Address | undefined,
+    signal?: AbortSignal,
+  ): Promise<User | Exclude<Outcome, 'right'>> {
     const { name, password } = claim
     const stored = this.#users().get(name)?.password
     // With another stored hash it is another question.
     const question = this.#digest(`${stored?.text}:${name}:${password}`)
-    const outcome = await this.#outcomeOf(question, () => {
-      const isKnown = stored !== undefined
+    const isKnown = stored !== undefined
+    const asked = {
+      question,
+      onConnection: `${from?.host} ${from?.port} ${name}`,
+      inRegion: `${regionOf(from)} ${name}`,
+      isKnown,
+    }
+    const check = (unwanted: AbortSignal): Promise<Outcome> => {
       const hash = stored ?? this.#another(name)
-      return this.#turns.check({
-        from,
-        name,
-        isKnown,
-        hash: async () => (await hash.fits(password)) && isKnown,
-      })
-    })
+      const fits = async (): Promise<boolean> => (await hash.fits(password)) && isKnown
+      return this.#turns.check({ from, name, isKnown, hash: fits }, unwanted)
+    }
+    const outcome = this.#remembered(asked) ?? (await this.#await(asked, check, signal))
     if (outcome !== 'right') return outcome
     // The file may have changed meanwhile.
     const user = this.#users().get(name)
     return user !== undefined && user.password.text === stored?.text ? user : 'wrong'
   }
 
-  /** A program that starts makes many connections with the same password, which share an answer. */
-  #outcomeOf(question: string, ask: () => Promise<Outcome>): Outcome | Promise<Outcome> {
-    if (this.#right.has(question)) return 'right'
-    if (this.#wrong.has(question)) return 'wrong'
-    const running = this.#running.get(question) ?? this.#ask(question, ask)
-    this.#running.set(question, running)
-    return running
+  /**
+   * Where a password is being guessed, the right one has to wait like the wrong ones, unless its connection has proved it: otherwise whoever is not let in
+   * at once could try the next one.
+   */
+  #remembered({ question, onConnection, inRegion }: Asked): Outcome | undefined {
+    if (this.#proved.get(onConnection) === question) return 'right'
+    if (this.#wrong.get(question) !== undefined) return 'wrong'
+    this.#proved.delete(onConnection)
+    if (this.#right.get(question) === undefined || this.#guessed.has(inRegion)) return undefined
+    this.#proved.set(onConnection, question)
+    return 'right'
   }
 
-  async #ask(question: string, ask: () => Promise<Outcome>): Promise<Outcome> {
+  async #await(asked: Asked, check: Check, signal: AbortSignal | undefined): Promise<Outcome> {
+    const { question, onConnection, inRegion } = asked
+    signal?.throwIfAborted()
+    if (asked.isKnown) this.#guessed.add(inRegion)
+    // Those who guess the password of one user have as many chances as connections, and so has the user.
+    const own = this.#waiting.get(onConnection) ?? { question, calls: 0 }
+    if (own.question !== question) return 'busy'
+    this.#waiting.set(onConnection, own)
+    own.calls++
     try {
-      const outcome = await ask()
-      if (outcome === 'right') this.#right.add(question)
-      if (outcome === 'wrong') this.#wrong.add(question)
+      const outcome = await this.#share(question, check, signal)
+      if (outcome === 'right') {
+        this.#proved.set(onConnection, question)
+        this.#guessed.delete(inRegion)
+      }
       return outcome
     } finally {
-      this.#running.delete(question)
+      if (--own.calls === 0) this.#waiting.delete(onConnection)
     }
+  }
+
+  /** A program that starts makes many connections with the same password, which share an answer. Nothing is kept for calls that have gone. */
+  async #share(question: string, check: Check, signal: AbortSignal | undefined): Promise<Outcome> {
+    const { callers, unwanted } = this.#running.get(question) ?? this.#ask(question, check)
+    return untilAborted<Outcome | Promise<Outcome>>(
+      (resolve) => {
+        callers.add(resolve)
+        return () => {
+          callers.delete(resolve)
+          if (callers.size > 0) return
+          this.#running.delete(question)
+          unwanted.abort()
+        }
+      },
+      [signal],
+    )
+  }
+
+  #ask(question: string, check: Check): Running {
+    const running: Running = { callers: new Set(), unwanted: new AbortController() }
+    this.#running.set(question, running)
+    const answer = check(running.unwanted.signal).then((outcome) => {
+      if (outcome === 'right') this.#right.set(question, question)
+      if (outcome === 'wrong') this.#wrong.set(question, question)
+      return outcome
+    })
+    const tell = (): void => {
+      if (this.#running.get(question) === running) this.#running.delete(question)
+      for (const resolve of running.callers) resolve(answer)
+    }
+    answer.then(tell, tell)
+    return running
   }
 
   /** An unknown user takes as long as a known one, and always as long as the same one. */
@@ -89,21 +168,26 @@ export class PasswordChecks {
   }
 }
 
-/** The last questions that had the same answer. */
+/** The last ones that were used. */
 class Remembered {
-  /** The one that was asked last is last. */
-  readonly #questions = new Set<string>()
+  /** The one that was used last is last. */
+  readonly #questions = new Map<string, string>()
 
-  has(question: string): boolean {
-    if (!this.#questions.delete(question)) return false
-    this.#questions.add(question)
-    return true
+  get(key: string): string | undefined {
+    const question = this.#questions.get(key)
+    if (question !== undefined) this.set(key, question)
+    return question
   }
 
-  add(question: string): void {
-    this.#questions.add(question)
+  set(key: string, question: string): void {
+    this.#questions.delete(key)
+    this.#questions.set(key, question)
     if (this.#questions.size <= REMEMBERED_MAX) return
-    const [oldest] = this.#questions
+    const [oldest] = this.#questions.keys()
     this.#questions.delete(oldest!)
+  }
+
+  delete(key: string): void {
+    this.#questions.delete(key)
   }
 }

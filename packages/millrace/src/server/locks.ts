@@ -50,7 +50,7 @@ export class Locks {
     this.#onAudit = onAudit
     this.tokens = new DelegationTokens(host, () => logins.isLocked)
     this.admit = admitCallers({ tokens: this.tokens, onAudit })
-    this.identify = (authorization, from, peer) => logins.identify(authorization, from, peer)
+    this.identify = (...call) => logins.identify(...call)
     this.identifyNeighbour = async (authorization) => {
       if (authorization !== undefined) await logins.refresh()
       return undefined

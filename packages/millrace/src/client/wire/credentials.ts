@@ -26,8 +26,12 @@ export function withCredentials(controller: ControllerClient, source: Credential
 function headerOf(credentials: Credentials): string {
   if (typeof credentials === 'object' && credentials !== null) {
     if ('token' in credentials && isText(credentials.token)) {
-      const { length } = credentials.token
-      if (length <= TOKEN_LENGTH_MAX) return `Bearer ${credentials.token}`
+      // Read from a file, it has a line ending.
+      const token = credentials.token.trim()
+      const { length } = token
+      if (!/^[!-~]+$/.test(token))
+        throw invalidArgument('The token in `credentials` has characters that no token has')
+      if (length <= TOKEN_LENGTH_MAX) return `Bearer ${token}`
       throw invalidArgument(
         `The token in \`credentials\` has ${length} characters, but at most ${TOKEN_LENGTH_MAX} are allowed`,
       )

@@ -136,7 +136,6 @@ async function callOnce(client: grpc.Client, one: OneCall): Promise<object> {
       reject(new NotReadyError(client, readyMsMax))
       call.cancel()
     }
-    const timer = setTimeout(giveUp, readyMsMax)
     const call = client.makeUnaryRequest(
       method.path,
       method.encodeRequest,
@@ -152,6 +151,7 @@ async function callOnce(client: grpc.Client, one: OneCall): Promise<object> {
         else resolve(response)
       },
     )
+    const timer = setTimeout(giveUp, readyMsMax)
     return () => call.cancel()
   }
   return untilAborted(start, [context.signal])

@@ -242,7 +242,12 @@ export class GrpcCall {
 
   async #context(): Promise<CallContext> {
     const { localAddress, remoteAddress, peer, options } = this.#connection
-    const identity = await options.identify?.(this.#headers[AUTHORIZATION], remoteAddress, peer)
+    const identity = await options.identify?.(
+      this.#headers[AUTHORIZATION],
+      remoteAddress,
+      peer,
+      this.#closed.signal,
+    )
     const metadata: Record<string, string> = {}
     for (const [name, value] of Object.entries(this.#headers))
       if (typeof value === 'string' && !name.startsWith(':') && name !== AUTHORIZATION) metadata[name] = value

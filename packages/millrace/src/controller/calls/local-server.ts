@@ -59,7 +59,7 @@ function serveConnection(
     const { local: localAddress, remote: remoteAddress, peer } = connection
     let reply: LocalFrame
     try {
-      const identity = await identify?.(authorization, remoteAddress, peer)
+      const identity = await identify?.(authorization, remoteAddress, peer, abort.signal)
       const context = { localAddress, remoteAddress, identity, metadata, signal: abort.signal }
       const response = await callByName(service, { rpc, request, context })
       reply = { id: frame.id, response }

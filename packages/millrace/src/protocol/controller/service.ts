@@ -112,11 +112,12 @@ export const KEEPS_SCALING = 'millrace-keeps-scaling'
  */
 export const AUTHORIZATION = 'authorization'
 
-/** `peer` is the common name in the certificate of the client, if the server asks for one. */
+/** `peer` is the common name in the certificate of the client, if the server asks for one. `signal` says that the caller has gone. */
 export type Identify = (
   authorization: string | undefined,
   from: Address | undefined,
   peer?: string,
+  signal?: AbortSignal,
 ) => Promise<Identity | undefined>
 
 /**

@@ -32,7 +32,13 @@ export function makeCertificate(
   { name, hosts = [], ...validity }: Validity & { readonly name: string; readonly hosts?: readonly string[] },
 ): Certificate {
   const names = hosts.length === 0 ? [] : [extension(ALTERNATIVE_NAMES, sequence(...hosts.map(hostName)))]
-  return certify(authority, { name, validity, purpose: [...LEAF, ...names] })
+  // Otherwise a client whose name is that of a host could pose as it.
+  const usage = identifier(hosts.length === 0 ? CLIENT_AUTHENTICATION : SERVER_AUTHENTICATION)
+  return certify(authority, {
+    name,
+    validity,
+    purpose: [...LEAF, extension(EXTENDED_KEY_USAGE, sequence(usage)), ...names],
+  })
 }
 
 // Object identifiers in DER, without tag and length.
@@ -80,10 +86,6 @@ const LEAF = [
   extension(BASIC_CONSTRAINTS, sequence(), { isCritical: true }),
   // Signs handshakes.
   extension(KEY_USAGE, bits(Buffer.from([0b1000_0000]), 7), { isCritical: true }),
-  extension(
-    EXTENDED_KEY_USAGE,
-    sequence(identifier(SERVER_AUTHENTICATION), identifier(CLIENT_AUTHENTICATION)),
-  ),
 ]
 
 function hostName(host: string): Buffer {
