@@ -88,6 +88,8 @@ export class Checkpoints {
   #saving: Promise<void> = Promise.resolve()
   readonly #anchor = new SharedRuns(() => this.#writeAnchor())
   #noting: Promise<unknown> = Promise.resolve()
+  /** Those with large tables that have grown, and whose new checkpoint has found no room. */
+  readonly #outgrown = new Set<Entry>()
   /** Those of backups that are being made. */
   readonly #held = new Set<Anchor>()
   /** Checkpoints that are there only for these backups. */
@@ -102,6 +104,19 @@ export class Checkpoints {
   /** The first file that a start would read. */
   get oldestNeeded(): FileNumber {
     return this.#oldestNeeded
+  }
+
+  /**
+   * Whether the room that is left has to be kept for a checkpoint. Otherwise the log would take it, the tables would grow further, and without a
+   * checkpoint no later file can be freed, whatever is deleted.
+   */
+  get awaitRoom(): boolean {
+    if (this.#outgrown.size === 0) return false
+    return [...this.#outgrown].some((entry) => entry.shutAt === undefined && this.#keepsFiles(entry))
+  }
+
+  #keepsFiles(entry: Entry): boolean {
+    return needsReplay(entry) && entry.replay.fileNumber < this.#options.writer.point.fileNumber
   }
 
   add(container: WriterContainer): void {
@@ -133,11 +148,12 @@ export class Checkpoints {
     const { writer, bytesFrom, run } = this.#options
     const entry = this.#entries.get(container)!
     if (this.#isPaused(entry)) return false
-    if (!needsReplay(entry) || entry.replay.fileNumber >= writer.point.fileNumber) return false
+    if (!this.#keepsFiles(entry)) return false
     let bytes = 0
     for (const one of this.#entries.values()) bytes += one.bytes
     return (
       writer.lacksRoom ||
+      this.#outgrown.has(entry) ||
       bytesFrom(entry.replay.fileNumber) >= bytes * LOG_PER_CHECKPOINT ||
       tableBytesOf(entry) - entry.tableBytes > Math.max(freeBytes, run.reserve.bytes) * GROWTH_PER_FREE
     )
@@ -239,6 +255,7 @@ export class Checkpoints {
     const next = { container, number: entry.checkpoint + 1 }
     try {
       const isTwice = await this.#write(next, state, entry)
+      this.#outgrown.delete(entry)
       entry.checkpoint = next.number
       entry.bytes = lengthOf(state)
       entry.tableBytes = tableBytes
@@ -247,7 +264,11 @@ export class Checkpoints {
       await this.#lendToAnchor()
       if (entry.lacksCopy) entry.lacksCopy = !(await this.#writeCopy(next, state))
     } catch (error) {
-      if (isFull(error)) this.#pause(entry, lengthOf(state) / FULL_BYTES_PER_MS)
+      if (isFull(error)) {
+        const isLarge = tableBytes > this.#options.run.reserve.wantedBytes
+        if (isLarge && tableBytes > entry.tableBytes) this.#outgrown.add(entry)
+        this.#pause(entry, lengthOf(state) / FULL_BYTES_PER_MS)
+      }
       throw this.#onFailed(error)
     }
   }

@@ -168,7 +168,10 @@ class FileLog implements DurableLog {
       bytesFrom: (file) => this.#files.bytesFrom(file),
       refusal: () => this.#writer.failure ?? this.#closed,
       onAnchored: () => this.#files.freeUnneeded(),
-      onRetry: () => this.requestCheckpoints(),
+      onRetry: () => {
+        this.requestCheckpoints()
+        if (this.#checkpoints.awaitRoom) settings.onRoom()
+      },
     })
     this.#addFiles(start)
     run.reserve.onChange = () => {
@@ -179,11 +182,12 @@ class FileLog implements DurableLog {
   }
 
   admission(pendingBytes: number, newBytes: number): Admission {
-    return this.#writer.admission(pendingBytes, newBytes)
+    const admission = this.#writer.admission(pendingBytes, newBytes)
+    return admission === 'open' && this.#checkpoints.awaitRoom ? 'full' : admission
   }
 
   get lacksRoom(): boolean {
-    return this.#writer.lacksRoom
+    return this.#writer.lacksRoom || this.#checkpoints.awaitRoom
   }
 
   async room(): Promise<number> {
@@ -385,7 +389,8 @@ class FileLog implements DurableLog {
     this.#closed = reason
     await this.#writer.settle()
     this.#files.stop()
-    await this.#preparer.stop()
+    // The files are closed whatever the disk says.
+    await this.#preparer.stop().catch((error: unknown) => (failure ??= error))
     await this.#checkpoints.settle()
     await this.#reader.close(reason)
     await this.#files.close()

@@ -138,7 +138,7 @@ export class LogWriter {
 
   get lacksRoom(): boolean {
     const { preparer, run } = this.#options
-    return preparer.noSpace || run.reserve.isShort
+    return preparer.noSpace || run.reserve.isShort || this.#writesStuck > 0
   }
 
   /** Something that was accepted waits for room, and the reserve has none. */
@@ -355,7 +355,11 @@ export class LogWriter {
     let attempts = 0
     this.#writesLacking++
     const isWritten = await untilRoom(clock, this.#stopping.signal, async () => {
-      if (++attempts === 2) this.#writesStuck++
+      if (++attempts === 2) {
+        this.#writesStuck++
+        // The reserve may be whole, if even shortening it takes room. Whoever waits for this write has to hear of it all the same.
+        run.reserve.onChange()
+      }
       if (file.position === position + bytes) await file.cut(run.disk, position)
       await write()
     })

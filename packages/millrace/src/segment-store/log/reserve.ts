@@ -53,6 +53,10 @@ export class Reserve {
     return this.#bytes
   }
 
+  get wantedBytes(): number {
+    return this.#wanted
+  }
+
   /** What can be written in its place. */
   get usableBytes(): number {
     return Math.max(0, this.#bytes - this.#startBytes)

@@ -156,13 +156,14 @@ class Lives {
 
   /** Another program takes every byte, while writes are under way. */
   async #closeWithoutRoom(): Promise<void> {
-    const end = this.#disk.inject({ action: 'write', code: 'full' })
+    const others = this.#world.random.pick([[], ['truncate'], ['open']] as const)
+    const ends = ['write' as const, ...others].map((action) => this.#disk.inject({ action, code: 'full' }))
     for (let changes = 0; changes < 4; changes++) {
       this.#useContainer()
       await this.#world.sleep(this.#world.random.exponential(0.3))
     }
     await this.#close()
-    end()
+    for (const end of ends) end()
   }
 
   #crash(): void {

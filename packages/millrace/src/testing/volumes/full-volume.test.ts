@@ -224,6 +224,23 @@ test('no event is refused that is stored, while the disk fills up', async () => 
     })
 })
 
+test('a server closes although its full volume does not even let it shorten the reserve', async () => {
+  for (const action of ['truncate', 'open'] as const)
+    await simulate(action, async (world) => {
+      const node = world.node('server')
+      const { server, store } = await openOn(node)
+      await streamOf(store, 'orders').write('1')
+      await world.sleep(2000)
+      for (const refused of ['write', action] as const) node.disk.inject({ action: refused, code: 'full' })
+      streamOf(store, 'orders')
+        .write('2')
+        .catch(() => undefined)
+      await world.sleep(5000)
+      ok(server.store.lacksRoom)
+      await server.close()
+    })
+})
+
 test('many values of which only some find room are counted, and nobody is told to write all of them again', async () => {
   await simulate('partly', async (world) => {
     const node = world.node('server')
