@@ -1,6 +1,6 @@
 import { rejects } from 'node:assert/strict'
 import { once } from 'node:events'
-import { rm } from 'node:fs/promises'
+import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -47,6 +47,29 @@ test('memory is a number of bytes: a text would mean no limit', () =>
   inDirectory(async (data) => {
     for (const memoryBytesMax of ['64MiB' as never, Number.NaN, 0])
       await rejects(open(data, { memoryBytesMax }), { code: 'invalid-argument', message: /number of bytes/ })
+  }))
+
+test('a store whose log is deleted says so at once, and does not open as an empty one', () =>
+  inDirectory(async (data) => {
+    const store = await open(data)
+    const orders = store.stream('shop/orders', { key: null })
+    await orders.write(1)
+    await setTimeout(500)
+    await rm(join(data, 'log'), { recursive: true })
+    await setTimeout(200)
+    await rejects(orders.write(2), { code: 'unavailable', message: /log was deleted or moved/ })
+    await store.close().catch(() => undefined)
+    await rejects(open(data), { code: 'data-loss', message: /log is missing or empty/ })
+    await rm(join(data, 'store'))
+    await (await open(data)).close()
+    await (await open(data)).close()
+  }))
+
+test('a folder with the logs of a project is not taken for a damaged store', () =>
+  inDirectory(async (data) => {
+    await mkdir(join(data, 'log'))
+    await writeFile(join(data, 'log/app.log'), '')
+    await rejects(open(data), { code: 'invalid-argument', message: /has other files and no store/ })
   }))
 
 test('events are not acknowledged for long once their folder is deleted', () =>

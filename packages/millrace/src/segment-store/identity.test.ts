@@ -119,6 +119,7 @@ test('a log without the identity it belongs to is not taken for a new store', ()
   inWorld(async (world) => {
     const { host } = world.node('a')
     await host.disk.makeDirectory(`${directory}/log`)
+    await (await host.disk.open(`${directory}/log/anchor`, 'create')).close()
     await rejects(open(host), { code: 'damaged' })
     deepStrictEqual(await host.disk.list(directory), ['log'])
   }))

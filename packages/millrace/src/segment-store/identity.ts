@@ -7,15 +7,18 @@
  *     8 bytes  "MILLRACE"     uint32 version     16 bytes store id     uint32 containers     uint32 CRC-32 of all before
  */
 import { crc32 } from 'node:zlib'
-import { DiskError, type Host } from '../base/host.ts'
+import { type Disk, DiskError, type Host } from '../base/host.ts'
 import { CONTAINERS_DEFAULT } from './limits.ts'
 import { type HeldFile, LogError } from './log/durable-log.ts'
 import { type DiskDirectory, readStart } from './log/files.ts'
+import { parseNames } from './log/format/names.ts'
 import { heldTwice, readEither, rewrite, writeTwice } from './log/two-copies.ts'
 
 export const IDENTITY_NAME = 'store'
 /** An empty file. Stores without it are of earlier versions, which asked nobody who they are. */
 export const LOCKED_NAME = 'locked'
+/** An empty file. The store has had a log, so it is no new one if that is gone. */
+const BEGUN_NAME = 'begun'
 const MAGIC = 'MILLRACE'
 /**
  * Raise it with every change of anything in the directory that earlier versions cannot read: files, operations, checkpoints, and the
@@ -28,7 +31,7 @@ const CONTAINERS_MAX = 4096
 
 /** What a new store may find: its lock and sockets, what a first start has left that was cut short, and what belongs to the volume. */
 const MAY_BE_THERE =
-  /^(\..*|lock|lock-holder|locked|store\.new|users(\.new)?|.*\.socket(\.new)?|lost\+found)$/
+  /^(\..*|lock|lock-holder|locked|begun|store\.new|users(\.new)?|.*\.socket(\.new)?|lost\+found)$/
 
 export interface IdentityOptions {
   readonly directory: string
@@ -66,10 +69,16 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
         directory,
         `The store in ${directory} has ${known.containers} containers, which cannot be changed to ${options.containers}. Leave the setting out`,
       )
+    if (names.includes(BEGUN_NAME) && !(await hasLog(host.disk, directory)))
+      throw new LogError(
+        'damaged',
+        `${directory}/log is missing or empty, and with it all events of the store. Put it back or restore a backup. To begin anew, empty ${directory}`,
+        { path: `${directory}/log` },
+      )
     if (version < VERSION) await rewrite({ disk: host.disk, directory }, IDENTITY_NAME, encode(known))
     return known
   }
-  if (names.includes('log'))
+  if (await hasLog(host.disk, directory))
     throw new LogError(
       'damaged',
       `${directory} holds a log, but the file ${directory}/${IDENTITY_NAME} that says whose it is is missing; put it back, or choose another directory. If a restore was cut short there, empty the directory and restore again`,
@@ -84,8 +93,22 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
       `${directory} has other files and no store, for example ${others[0]}. Choose an empty folder, or a new one below it`,
     )
   const identity = { storeId: host.random.bytes(16), containers: options.containers ?? CONTAINERS_DEFAULT }
+  if (names.includes(BEGUN_NAME)) await host.disk.remove(`${directory}/${BEGUN_NAME}`)
   await writeIdentity({ disk: host.disk, directory }, identity)
   return identity
+}
+
+/** Not the folder `log` of somebody's project. */
+async function hasLog(disk: Disk, directory: string): Promise<boolean> {
+  if (!(await disk.list(directory)).includes('log')) return false
+  const { anchor, fileNumbers } = parseNames(await disk.list(`${directory}/log`))
+  return anchor || fileNumbers.length > 0
+}
+
+/** To be called when the log is durable. If the volume is full, a later start does it. */
+export async function noteBegun({ disk, directory }: DiskDirectory): Promise<void> {
+  const file = await disk.open(`${directory}/${BEGUN_NAME}`, 'create').catch(() => undefined)
+  await file?.close().catch(() => undefined)
 }
 
 /** Makes a directory a store. */

@@ -1,4 +1,4 @@
-import type { Clock, Disk, File, Lock } from '../base/host.ts'
+import { type Clock, type Disk, DiskError, type File, type Lock } from '../base/host.ts'
 
 /** A check takes a call to the system, and there may be ten thousand writes a second. */
 const WRITES_CHECKED_MS = 100
@@ -16,16 +16,21 @@ export function lockedDisk(disk: Disk, lock: Lock, clock: Pick<Clock, 'monotonic
       return call(...args)
     }
   let checkedMs = Number.NEGATIVE_INFINITY
-  const writeChecked = (file: File): File['writeDurable'] => {
-    const write = checked<Parameters<File['writeDurable']>, void>((pieces, position) => {
-      checkedMs = clock.monotonicMs()
-      return file.writeDurable(pieces, position)
-    })
-    return (pieces, position) =>
-      clock.monotonicMs() - checkedMs < WRITES_CHECKED_MS
-        ? file.writeDurable(pieces, position)
-        : write(pieces, position)
-  }
+  const writeChecked = checked(async (file: File, pieces: readonly Uint8Array[], position: number) => {
+    checkedMs = clock.monotonicMs()
+    // Beside the write, which takes longer. A folder within the locked one may have been deleted alone.
+    const missing = disk
+      .space(file.path.slice(0, file.path.lastIndexOf('/')))
+      .catch((error: unknown) => error)
+    await file.writeDurable(pieces, position)
+    const found = await missing
+    if (found instanceof DiskError && found.code === 'not-found')
+      throw new DiskError(
+        'io',
+        found.path,
+        `${found.path} was deleted or moved while it was in use, so nothing more is written there`,
+      )
+  })
   const open: Disk['open'] = async (path, mode) => {
     const file = await disk.open(path, mode)
     return {
@@ -33,7 +38,10 @@ export function lockedDisk(disk: Disk, lock: Lock, clock: Pick<Clock, 'monotonic
       size: () => file.size(),
       read: (target, position) => file.read(target, position),
       write: (pieces, position) => file.write(pieces, position),
-      writeDurable: writeChecked(file),
+      writeDurable: (pieces, position) =>
+        clock.monotonicMs() - checkedMs < WRITES_CHECKED_MS
+          ? file.writeDurable(pieces, position)
+          : writeChecked(file, pieces, position),
       sync: () => file.sync(),
       truncate: (length) => file.truncate(length),
       close: () => file.close(),

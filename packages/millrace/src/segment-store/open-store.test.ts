@@ -41,6 +41,8 @@ test('a store whose directory was deleted ends, and leaves a new store in its pl
     const options = { host, directory: DIRECTORY, containers: 1, log: LOG }
     const old = await openSegmentStore(options)
     await append(old, 1, Buffer.alloc(1000))
+    // A call that is under way would fail with words of its own.
+    await world.sleep(10)
     disk.removeTree(DIRECTORY)
     const event = Buffer.from('acknowledged')
     const next = await openSegmentStore(options)

@@ -4,7 +4,7 @@ import { DiskError, type Host } from '../base/host.ts'
 import { lockedDisk } from './locked-disk.ts'
 import { BlockCache } from './container/block-cache.ts'
 import { Container } from './container/container.ts'
-import { noStore, openIdentity } from './identity.ts'
+import { noStore, noteBegun, openIdentity } from './identity.ts'
 import { MEMORY_BYTES_MIN } from './limits.ts'
 import { SegmentLoads } from './load/segment-loads.ts'
 import { LogError } from './log/durable-log.ts'
@@ -127,6 +127,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
     })
     // Programs that end before the log begins its next file would otherwise leave more and more files.
     store.freeFiles()
+    await noteBegun({ disk: host.disk, directory })
     return store
   } catch (error) {
     await lock.release()
