@@ -151,6 +151,27 @@ test('a server gets the folder however many programs would take it', async () =>
   }
 })
 
+test('a process that steps back does not hold the folder meanwhile, also after it has tried in vain to take it', async () => {
+  await simulate(1, async (world) => {
+    const [one, two] = processes(world, 2) as [SimNode, SimNode]
+    const first = await join(one)
+    const second = await join(two)
+    await first.store.close()
+    const lock = await one.host.disk.lock('data', 'a program that starts')
+    const written = second.store.stream<string>('shop/orders', { key: null }).write('here')
+    for (let times = 0; times < 50; times++) {
+      await world.sleep(world.random.exponential(3))
+      await second.stepBack(() => undefined)
+    }
+    await lock.release()
+    await written
+    let isHeld: boolean | undefined
+    await second.stepBack(() => (isHeld = two.held.some((what) => what.includes('lock'))))
+    strictEqual(isHeld, false)
+    await second.store.close()
+  })
+})
+
 test('a program that has joined makes no new store where the folder was deleted', async () => {
   await simulate(1, async (world) => {
     const [one, two] = processes(world, 2) as [SimNode, SimNode]

@@ -38,8 +38,8 @@ export interface Embedded {
   readonly server: Server | undefined
   /** Creates a client of the controller, wherever that is. */
   connectController(): ControllerClient
-  /** Gives the folder up if this process holds it, and does not take it again before `during` has ended. */
-  stepBack(during: () => Promise<void>): Promise<void>
+  /** Gives the folder up if this process holds it, and does not take it again before `during` has returned. */
+  stepBack(during: () => void): Promise<void>
 }
 
 /**
@@ -124,11 +124,11 @@ class SharedFolder {
     return this.#holding
   }
 
-  async stepBack(during: () => Promise<void>): Promise<void> {
+  async stepBack(during: () => void): Promise<void> {
     this.#stepsBack++
     try {
-      await this.#leave().catch(() => undefined)
-      await during()
+      await this.#leave()
+      during()
     } finally {
       this.#stepsBack--
     }
@@ -183,7 +183,7 @@ class SharedFolder {
   }
 
   async #leaveServer(): Promise<void> {
-    await this.#holding
+    await this.#holding?.catch(() => undefined)
     const server = this.#server
     this.#hasJoined = true
     // Its connections break, and are made again to whoever holds the folder then.

@@ -11,6 +11,7 @@ import type { ControllerService } from '../protocol/controller/service.ts'
 import { withCredentials } from '../client/wire/credentials.ts'
 import { CommandError, codeOf, Exit } from './exit.ts'
 import { credentialsFor } from './commands/access/kept-logins.ts'
+import { onSuspend } from './signals.ts'
 
 export interface ServerOption {
   readonly server: string
@@ -105,23 +106,30 @@ export function checkStore(data: string): void {
   )
 }
 
-/** A command that was stopped with Ctrl-Z while it holds the folder would stop every program that uses it. Returns what ends this. */
-function leaveWhenStopped(folder: Embedded): () => void {
-  const stop = async (): Promise<void> => void process.kill(process.pid, 'SIGSTOP')
-  const onSignal = (): void => void folder.stepBack(stop)
-  process.on('SIGTSTP', onSignal)
-  return () => void process.off('SIGTSTP', onSignal)
-}
-
-async function openData(data: string, note: ServerOption['note']): Promise<Embedded> {
+async function withFolder<T>(
+  { data, note }: ServerOption & { readonly data: string },
+  run: (folder: Embedded) => Promise<T>,
+): Promise<T> {
   checkStore(data)
   const { openFolder } = await import('../open.ts')
-  const folder = await openFolder(data)
-  if (folder.server !== undefined) return folder
-  const controller = folder.connectController()
-  await tellOfSilence(data, controller.getControllerServerList({}), note).catch(() => undefined)
-  await controller.close()
-  return folder
+  const opening = openFolder(data)
+  // A command that is stopped while it holds the folder would stop every program that uses it.
+  const end = onSuspend((suspend) => void opening.then((folder) => folder.stepBack(suspend), suspend))
+  try {
+    const folder = await opening
+    try {
+      if (folder.server === undefined) {
+        const controller = folder.connectController()
+        await tellOfSilence(data, controller.getControllerServerList({}), note).catch(() => undefined)
+        await controller.close()
+      }
+      return await run(folder)
+    } finally {
+      await folder.store.close()
+    }
+  } finally {
+    end()
+  }
 }
 
 /** Waits for an answer of the process that has the folder open. One that computes, or stands in a debugger, answers nobody. */
@@ -147,23 +155,21 @@ export async function withController<T>(
   run: (controller: ControllerService) => Promise<T>,
 ): Promise<T> {
   const { server, data } = options
-  if (data !== undefined) {
-    const folder = await openData(data, options.note)
-    const stay = leaveWhenStopped(folder)
-    const controller = folder.connectController()
-    const closing = new AbortController()
-    const [{ retryingController }, { nodeHost }] = await Promise.all([
-      import('../client/wire/retrying-controller.ts'),
-      import('../base/node/host.ts'),
-    ])
-    try {
-      return await run(retryingController({ host: nodeHost(), controller, closing: closing.signal }))
-    } finally {
-      closing.abort()
-      await controller.close()
-      await folder.store.close().finally(stay)
-    }
-  }
+  if (data !== undefined)
+    return withFolder({ ...options, data }, async (folder) => {
+      const controller = folder.connectController()
+      const closing = new AbortController()
+      const [{ retryingController }, { nodeHost }] = await Promise.all([
+        import('../client/wire/retrying-controller.ts'),
+        import('../base/node/host.ts'),
+      ])
+      try {
+        return await run(retryingController({ host: nodeHost(), controller, closing: closing.signal }))
+      } finally {
+        closing.abort()
+        await controller.close()
+      }
+    })
   const credentials = credentialsFor(server)
   const reached = await connectController({ uri: server, tls: readTls(options) })
   const controller = credentials === undefined ? reached : withCredentials(reached, credentials)
@@ -179,19 +185,16 @@ export async function withController<T>(
 /** Runs with a full client. The server must be reachable at first; if it disappears later, the client waits for it. */
 export async function withStore<T>(options: ServerOption, run: (store: Store) => Promise<T>): Promise<T> {
   const { server, data } = options
-  const folder = data === undefined ? undefined : await openData(data, options.note)
-  const stay = folder && leaveWhenStopped(folder)
-  const store =
-    folder?.store ??
-    (await connect(server, { tls: readTls(options), credentials: credentialsFor(server) }).catch(
-      (error: unknown) => {
-        throw unreachable(error, server)
-      },
-    ))
+  if (data !== undefined) return withFolder({ ...options, data }, ({ store }) => run(store))
+  const store = await connect(server, { tls: readTls(options), credentials: credentialsFor(server) }).catch(
+    (error: unknown) => {
+      throw unreachable(error, server)
+    },
+  )
   try {
     return await run(store)
   } finally {
-    await store.close().finally(stay)
+    await store.close()
   }
 }
 

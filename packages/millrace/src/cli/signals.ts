@@ -6,3 +6,10 @@ export function stopSignal(): AbortSignal {
   for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => stopping.abort(signal))
   return stopping.signal
 }
+
+/** After Ctrl-Z the process goes on until it calls `suspend`, which returns after `fg`. Returns what ends this. */
+export function onSuspend(prepare: (suspend: () => void) => void): () => void {
+  const listener = (): void => prepare(() => void process.kill(process.pid, 'SIGSTOP'))
+  process.on('SIGTSTP', listener)
+  return () => void process.off('SIGTSTP', listener)
+}

@@ -5,6 +5,7 @@ import { addDataOption } from '../data-option.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { checkStore, tellOfSilence } from '../session.ts'
 import { showBytes } from '../show.ts'
+import { onSuspend } from '../signals.ts'
 import type { Terminal } from '../terminal.ts'
 
 interface Options {
@@ -42,7 +43,9 @@ export function backupCommand(terminal: Terminal): Command {
       const whileAsking = <T>(answer: Promise<T>): Promise<T> =>
         tellOfSilence(from, answer, (text) => terminal.note(text))
       const copied = await copying(terminal, (shown) =>
-        backUp({ host: nodeHost(), from, to, onDamage, whileAsking, ...shown }),
+        anewIfSuspended(shown.signal, (signal) =>
+          backUp({ host: nodeHost(), from, to, onDamage, whileAsking, ...shown, signal }),
+        ),
       )
       const { bytes, copiedBytes } = copied
       const text = `${to} has a backup of ${from}: ${showBytes(bytes)}, of which ${showBytes(copiedBytes)} were new`
@@ -73,6 +76,29 @@ export function restoreCommand(terminal: Terminal): Command {
         `${to} has the store as it was at ${at}: ${showBytes(bytes)}`,
       )
     })
+}
+
+/** A backup that is stopped with Ctrl-Z must not keep the folder from the programs that use it. */
+async function anewIfSuspended<T>(
+  signal: AbortSignal,
+  copy: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  for (;;) {
+    const suspending = new AbortController()
+    let suspend: (() => void) | undefined
+    const end = onSuspend((now) => {
+      suspend = now
+      suspending.abort()
+    })
+    try {
+      return await copy(AbortSignal.any([signal, suspending.signal]))
+    } catch (error) {
+      if (!suspending.signal.aborted) throw error
+    } finally {
+      end()
+      suspend?.()
+    }
+  }
 }
 
 function addOptions(command: Command, help: string): Command {

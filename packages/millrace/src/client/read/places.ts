@@ -37,7 +37,8 @@ export function writtenPlace(place: Place, nowMs: number): StreamCut {
 function msOf(place: Place, nowMs: number): number {
   if (typeof place === 'string') return msOfDate(place)
   if (typeof place !== 'object' || place === null) return Number.NaN
-  if ('agoMs' in place) return place.agoMs >= 0 ? nowMs - place.agoMs : Number.NaN
+  if ('agoMs' in place)
+    return typeof place.agoMs === 'number' && place.agoMs >= 0 ? nowMs - place.agoMs : Number.NaN
   return 'getTime' in place ? place.getTime() : Number.NaN
 }
 
