@@ -16,3 +16,16 @@ test('events reach a pipe unchanged, but cannot control a terminal', async () =>
   deepStrictEqual(Buffer.from(await printed(false, print)), event)
   strictEqual(await printed(true, print), '\\u001b[2Jall is well\n')
 })
+
+test('Ctrl-Z at a question stops nothing, and the question can still be answered', async (t) => {
+  const kill = t.mock.method(process, 'kill', () => true)
+  const [stdin, stdout, stderr] = [1, 2, 3].map(() => Object.assign(new PassThrough(), { isTTY: true }))
+  const terminal = new Terminal(
+    { stdin: stdin!, stdout: stdout!, stderr: stderr! },
+    () => new AbortController().signal,
+  )
+  const confirmed = terminal.confirm('Delete it?', false)
+  for (const key of ['\u001A', 'y', '\r']) stdin!.write(key)
+  await confirmed
+  strictEqual(kill.mock.callCount(), 0)
+})

@@ -144,6 +144,8 @@ export class Terminal {
     const prompt = createInterface({ input: this.#streams.stdin, output, terminal: true })
     const ended = new AbortController()
     prompt.once('close', () => ended.abort())
+    // Ctrl-Z would stop only this process, not `npx` around it, and the shell would never come back.
+    prompt.on('SIGTSTP', () => undefined)
     try {
       return await prompt.question(question, { signal: ended.signal }).catch(() => undefined)
     } finally {

@@ -18,7 +18,7 @@ export const IDENTITY_NAME = 'store'
 /** An empty file. Stores without it are of earlier versions, which asked nobody who they are. */
 export const LOCKED_NAME = 'locked'
 /** An empty file. The store has had a log, so it is no new one if that is gone. */
-const BEGUN_NAME = 'begun'
+export const BEGUN_NAME = 'begun'
 const MAGIC = 'MILLRACE'
 /**
  * Raise it with every change of anything in the directory that earlier versions cannot read: files, operations, checkpoints, and the

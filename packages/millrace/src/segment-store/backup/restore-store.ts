@@ -3,7 +3,14 @@
  * last: until then no Millrace opens the folder.
  */
 import { type Disk, DiskError, type File, type Host } from '../../base/host.ts'
-import { IDENTITY_NAME, LOCKED_NAME, readIdentity, writeIdentity } from '../identity.ts'
+import {
+  BEGUN_NAME,
+  IDENTITY_NAME,
+  LOCKED_NAME,
+  noteBegun,
+  readIdentity,
+  writeIdentity,
+} from '../identity.ts'
 import { addIndex, adoptCheckpoints, adoptFrames, type Owners } from '../log/adoption.ts'
 import { LogError } from '../log/durable-log.ts'
 import { removeIfThere, sizeOf, withFile } from '../log/files.ts'
@@ -94,7 +101,8 @@ async function restore(
     for (const file of logFiles) await copyFile({ ...options, disk, copier, owners, made }, file)
     await disk.syncDirectory(log.directory)
     await adoptCheckpoints(log, owners)
-    made.push(`${to}/${LOCKED_NAME}`, `${to}/${IDENTITY_NAME}`)
+    made.push(...[BEGUN_NAME, LOCKED_NAME, IDENTITY_NAME].map((name) => `${to}/${name}`))
+    await noteBegun({ disk, directory: to })
     await writeIdentity({ disk, directory: to }, { storeId: owners.after, containers })
     return { atMs, bytes: totalBytes }
   } catch (error) {
