@@ -219,6 +219,11 @@ export function groupKeepsOtherwise(group: string, keeps: string): MillraceError
   return new MillraceError('group-mismatch', problem, { group })
 }
 
+export function groupWasReset(group: string): MillraceError {
+  const problem = `The reader group ${group} was reset meanwhile, so nothing was released: it may read those events again`
+  return new MillraceError('group-mismatch', problem, { group })
+}
+
 /** The group can be read, but nothing waits for it. */
 export function groupOfDeletedStream(group: string, stream: string): MillraceError {
   const problem = `${stream} was deleted and created again, and keeps nothing for the reader group ${group} until that is reset`

@@ -6,7 +6,7 @@ import { isSilentCheckpoint, type Offsets } from '../../protocol/reader-group/gr
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'
-import { groupOfDeletedStream, invalidArgument } from '../errors.ts'
+import { groupOfDeletedStream, groupWasReset, invalidArgument } from '../errors.ts'
 import { showCut, type StreamCut } from '../read/cuts.ts'
 import { omittedPredecessors } from '../read/segment-order.ts'
 import type { Cut } from '../metadata/metadata.ts'
@@ -151,9 +151,10 @@ export async function releaseEvents(
       `${identity.name} keeps nothing until it is released. Only groups that were created with { keeps: 'unreleased' } do`,
     )
   const status = await publishCut(identity, state.config, cut)
-  const { SUCCESS, STREAM_CUT_NOT_VALID, SUBSCRIBER_NOT_FOUND } = UpdateSubscriberStatus
+  const { SUCCESS, STREAM_CUT_NOT_VALID, SUBSCRIBER_NOT_FOUND, GENERATION_MISMATCH } = UpdateSubscriberStatus
   // Pravega's server, and earlier versions of ours, forget the groups of a stream with it.
   if (status === SUBSCRIBER_NOT_FOUND) throw groupOfDeletedStream(identity.name, identity.metadata.stream)
+  if (status === GENERATION_MISMATCH) throw groupWasReset(identity.name)
   // What is before an earlier release is released already.
   if (status !== SUCCESS && status !== STREAM_CUT_NOT_VALID) throw failed(identity.name, 'release events of')
 }

@@ -1,7 +1,7 @@
 import { deepStrictEqual, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { testStore } from '../../testing/index.ts'
-import { connect, CONTROLLER, CrashingServer } from '../../testing/product/crashing-server.ts'
+import { connect, CONTROLLER, CrashingServer, type Planted } from '../../testing/product/crashing-server.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { connectLocalController } from '../wire/local-controller.ts'
@@ -98,6 +98,28 @@ test('a reset replaces a start that another client has stored, and from which th
     await rejects(valuesOf(group), { code: 'invalid-argument' })
     await group.reset('head')
     deepStrictEqual(await valuesOf(group), [1])
+  })
+})
+
+test('a release that a reset overtakes says so', async () => {
+  await simulate('overtaken', async (world) => {
+    await new CrashingServer(world).start()
+    const groupOn = (name: string, planted?: Planted): Group<number> =>
+      connect(world.node(name).host, planted)
+        .stream<number>('shop/orders', { key: null, create: {} })
+        .group('billing', { keeps: 'unreleased' })
+    const operator = groupOn('operator')
+    await operator.create()
+    const worker = groupOn('worker', {
+      controller: (controller) => ({
+        ...controller,
+        async updateSubscriberStreamCut(request, context) {
+          await operator.reset('head')
+          return controller.updateSubscriberStreamCut(request, context)
+        },
+      }),
+    })
+    await rejects(worker.release('tail'), { code: 'group-mismatch', message: /was reset meanwhile/ })
   })
 })
 
