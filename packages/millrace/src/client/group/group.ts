@@ -32,7 +32,7 @@ import { markedReader } from './reader/reader-id.ts'
 import { type GroupSegment, handOut, type HandoutParts } from './handout.ts'
 import { GroupSource, type GroupSourceParts } from './reader/source.ts'
 import { boundsAt } from './reader/reading-bounds.ts'
-import { follow, followConfig, resetGroup } from './reset.ts'
+import { catchUp, finishAbandonedReset, resetGroup } from './reset.ts'
 import { isReplaced } from './state/finished.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
@@ -138,12 +138,12 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   create({ signal }: Wait = {}): Promise<void> {
-    return this.#call(signal, async () => void (await this.#state({ create: true })))
+    return this.#call(signal, async () => void (await this.#caughtUp({ create: true })))
   }
 
   checkpoint(options: Wait & { name?: string | undefined } = {}): Promise<Checkpoint> {
     return this.#call(options.signal, async () => {
-      const group = await this.#state({ create: false })
+      const group = await this.#caughtUp({ create: false })
       return takeCheckpoint(this.#identity, group, options)
     })
   }
@@ -151,13 +151,14 @@ export class GroupHandle<T> implements Group<T> {
   reset(to: Checkpoint | Place): Promise<void> {
     return this.#call(undefined, async () => {
       const cut = await this.#cutOf(to)
+      // Not `#caughtUp`: what the controller has stored may be of no use, and is to be replaced.
       await resetGroup(this.#identity, await this.#access.open({ create: false }), cut)
     })
   }
 
   lag(options: Wait = {}): Promise<Lag> {
     return this.#call(options.signal, async () => {
-      const group = await this.#state({ create: false })
+      const group = await this.#caughtUp({ create: false })
       await removeDead(this.#identity, group)
       return lagOf(this.#identity, group.state, options)
     })
@@ -166,7 +167,7 @@ export class GroupHandle<T> implements Group<T> {
   release(before: Checkpoint | Place): Promise<void> {
     return this.#call(undefined, async () => {
       const cut = (await this.#cutOf(before)) ?? (await this.#parts.cutOf('head', {}))
-      await releaseEvents(this.#identity, await this.#state({ create: false }), cut)
+      await releaseEvents(this.#identity, await this.#caughtUp({ create: false }), cut)
     })
   }
 
@@ -175,12 +176,10 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   /** Finishes a reset that the controller has stored. Programs that end within a second would leave it to a later one, which would read their events again. */
-  async #state(options: { create: boolean }): Promise<GroupSynchronizer> {
+  async #caughtUp(options: { create: boolean }): Promise<GroupSynchronizer> {
     const group = await this.#access.open(options)
-    const { revision } = group
-    await follow(this.#identity, group)
-    // Rejects if the group now reads other streams.
-    return group.revision === revision ? group : this.#access.open(options)
+    await catchUp(this.#identity, group)
+    return group
   }
 
   #checkedId({ id = showUuid(randomUuid(this.#identity.context.host.random)) }: GroupReadOptions): string {
@@ -196,7 +195,7 @@ export class GroupHandle<T> implements Group<T> {
   ): Promise<GroupSource> {
     const { metadata } = this.#identity
     const { until, whole } = options
-    const group = await orAborted(this.#state({ create: true }), signal)
+    const group = await orAborted(this.#caughtUp({ create: true }), signal)
     while (!(await this.#restartIfDone(group, signal)));
     const breaks = whole?.breaks ?? new Map<bigint, number>()
     const cut = until === undefined ? undefined : await this.#parts.cutOf(until, { signal, breaks })
@@ -235,7 +234,7 @@ export class GroupHandle<T> implements Group<T> {
           })
       if (clock.monotonicMs() >= lookMs) {
         lookMs = Number.POSITIVE_INFINITY
-        void follow(this.#identity, group)
+        void catchUp(this.#identity, group)
           .catch(() => undefined)
           .finally(() => (lookMs = clock.monotonicMs() + LATE_RESET_MS))
       }
@@ -246,7 +245,7 @@ export class GroupHandle<T> implements Group<T> {
       finishResetMs ??= clock.monotonicMs() + RESET_MS
       if (clock.monotonicMs() < finishResetMs) return
       finishResetMs = clock.monotonicMs() + RESET_RETRY_MS
-      await followConfig(this.#identity, group)
+      await finishAbandonedReset(this.#identity, group)
       // Rejects if the group now reads other streams.
       await this.#access.open({ create: false })
     }

@@ -1,11 +1,20 @@
 import { deepStrictEqual, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { testStore } from '../../testing/index.ts'
-import { connect, CONTROLLER, CrashingServer, type Planted } from '../../testing/product/crashing-server.ts'
+import {
+  connect,
+  CONTROLLER,
+  CrashingServer,
+  type Planted,
+  SEGMENT_STORE,
+} from '../../testing/product/crashing-server.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { connectLocalController } from '../wire/local-controller.ts'
+import { createSegmentCalls } from '../wire/segment-client.ts'
 import type { Group } from './group.ts'
+
+const BILLING = { scope: 'shop', readerGroup: 'billing', readerGroupId: '', generation: 0n }
 
 test('a reset whose program was killed is finished by the next one that uses the group, however briefly', async () => {
   await simulate('killed reset', async (world) => {
@@ -87,8 +96,7 @@ test('a reset replaces a start that another client has stored, and from which th
     const group = orders.group('billing')
     await valuesOf(group)
     const controller = connectLocalController(host, CONTROLLER)
-    const name = { scope: 'shop', readerGroup: 'billing', readerGroupId: '', generation: 0n }
-    const { config } = await controller.getReaderGroupConfig(name)
+    const { config } = await controller.getReaderGroupConfig(BILLING)
     const cut = new Map([
       [0n, 0],
       [(1n << 32n) + 7n, 0],
@@ -98,6 +106,28 @@ test('a reset replaces a start that another client has stored, and from which th
     await rejects(valuesOf(group), { code: 'invalid-argument' })
     await group.reset('head')
     deepStrictEqual(await valuesOf(group), [1])
+  })
+})
+
+test('nothing is written for a reset that gives the group other streams', async () => {
+  await simulate('other streams', async (world) => {
+    await new CrashingServer(world).start()
+    const { host } = world.node('job')
+    await using store = connect(host)
+    for (const name of ['orders', 'returns']) await store.stream(`shop/${name}`, { key: null }).create()
+    const group = store.stream<number>('shop/orders', { key: null }).group('billing')
+    await group.create()
+    const controller = connectLocalController(host, CONTROLLER)
+    const { config } = await controller.getReaderGroupConfig(BILLING)
+    const returns = { streamInfo: { scope: 'shop', stream: 'returns' }, cut: new Map() }
+    await controller.updateReaderGroup({
+      ...config!,
+      startingStreamCuts: [...config!.startingStreamCuts, returns],
+    })
+    const segments = createSegmentCalls({ host, locate: SEGMENT_STORE })
+    const before = await segments.segmentState('shop/_RGbilling/0.#epoch.0')
+    await rejects(group.lag(), { code: 'group-mismatch' })
+    deepStrictEqual(await segments.segmentState('shop/_RGbilling/0.#epoch.0'), before)
   })
 })
 

@@ -12,7 +12,7 @@ import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import { randomUuid, UUID_ZERO } from '../../protocol/uuid.ts'
 import { groupNotFound, isMillraceError } from '../errors.ts'
 import type { Cut } from '../metadata/metadata.ts'
-import { configOf, failed, type GroupIdentity } from './state/access.ts'
+import { checkStreams, configOf, failed, type GroupIdentity } from './state/access.ts'
 import { checkStart, fromMessage, startingAt, startOf, toMessage } from './state/configuration.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 
@@ -61,8 +61,8 @@ function startsAt({ startingStreamCuts }: GroupConfig, stream: string, to: Cut |
 }
 
 /** Finishes a reset whose process seems to have died. */
-export async function followConfig(identity: GroupIdentity, group: GroupSynchronizer): Promise<void> {
-  const { generation } = await follow(identity, group)
+export async function finishAbandonedReset(identity: GroupIdentity, group: GroupSynchronizer): Promise<void> {
+  const { generation } = await catchUp(identity, group)
   if (!group.state.updatingConfig) return
   await group.write(({ config, updatingConfig }) =>
     updatingConfig && config.generation === generation
@@ -70,11 +70,11 @@ export async function followConfig(identity: GroupIdentity, group: GroupSynchron
       : [],
   )
   // The process may only have been slow, and have come to the second step in between. Without the flag nobody else would look.
-  await follow(identity, group)
+  await catchUp(identity, group)
 }
 
 /** Starts the group over if the controller has a later configuration than the state. Returns the controller's. */
-export async function follow(identity: GroupIdentity, group: GroupSynchronizer): Promise<GroupConfig> {
+export async function catchUp(identity: GroupIdentity, group: GroupSynchronizer): Promise<GroupConfig> {
   const config = await storedConfig(identity)
   const { state } = group
   // The state of a group from before Pravega 0.9 has no id, and a lower generation than the controller's first one (pravega.md 68).
@@ -95,6 +95,8 @@ async function startOver(
   config: GroupConfig,
 ): Promise<void> {
   if (group.state.config.generation >= config.generation) return
+  // Java may have given it other streams, and writes the state for those itself.
+  checkStreams(identity, config)
   const start = await startOf(config, identity.metadata, { signal: identity.context.closing })
   await group.write((state) => (state.config.generation < config.generation ? [start] : []))
 }

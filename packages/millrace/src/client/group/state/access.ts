@@ -63,7 +63,7 @@ export class GroupAccess {
     try {
       const synchronizer = await opening
       if (known !== undefined) await synchronizer.fetch()
-      this.#checkStreams(synchronizer.state.config)
+      checkStreams(this.#identity, synchronizer.state.config)
       return synchronizer
     } catch (error) {
       if (this.#opened === opening) this.#opened = undefined
@@ -77,7 +77,7 @@ export class GroupAccess {
     const { context, metadata, name } = this.#identity
     const config = (await configOf(this.#identity)) ?? (create ? await this.#create() : undefined)
     if (config === undefined) throw groupNotFound(name)
-    this.#checkStreams(config)
+    checkStreams(this.#identity, config)
     if (this.#keeps !== undefined && config.retention !== RETENTION[this.#keeps])
       throw groupKeepsOtherwise(name, this.#keeps)
     const connections = { ...context, pool: context.groupPool }
@@ -120,12 +120,12 @@ export class GroupAccess {
       throw error
     }
   }
+}
 
-  #checkStreams({ startingStreamCuts }: GroupConfig): void {
-    const { name, metadata } = this.#identity
-    if (startingStreamCuts.size === 1 && startingStreamCuts.has(metadata.stream)) return
-    throw groupMismatch(name, metadata.stream, [...startingStreamCuts.keys()])
-  }
+/** Throws `group-mismatch` unless the group reads this stream alone. */
+export function checkStreams({ name, metadata }: GroupIdentity, { startingStreamCuts }: GroupConfig): void {
+  if (startingStreamCuts.size === 1 && startingStreamCuts.has(metadata.stream)) return
+  throw groupMismatch(name, metadata.stream, [...startingStreamCuts.keys()])
 }
 
 /** The controller's configuration of the group; undefined if the controller does not know the group. */
