@@ -7,9 +7,10 @@ export function addDataOption(command: Command, help: string): Command {
   return command
     .addOption(new Option('--data <dir>', help).env(env).default(fallback))
     .hook('preAction', () => {
-      if (process.env['MILLRACE_CONFIG'] === undefined || command.getOptionValueSource('data') === 'cli')
-        return
-      const { data, users } = readConfig({ flags: {}, env: process.env })
+      if (process.env['MILLRACE_CONFIG'] === undefined) return
+      const given =
+        command.getOptionValueSource('data') === 'cli' ? command.opts<{ data: string }>() : undefined
+      const { data, users } = readConfig({ flags: { data: given?.data }, env: process.env })
       command.setOptionValue('data', data)
       command.setOptionValue('users', command.getOptionValue('users') ?? users)
     })

@@ -9,7 +9,17 @@ export function stopSignal(): AbortSignal {
 
 /** After Ctrl-Z the process goes on until it calls `suspend`, which returns after `fg`. Returns what ends this. */
 export function onSuspend(prepare: (suspend: () => void) => void): () => void {
-  const listener = (): void => prepare(() => void process.kill(process.pid, 'SIGSTOP'))
-  process.on('SIGTSTP', listener)
-  return () => void process.off('SIGTSTP', listener)
+  // Ctrl-Z may be pressed twice, and `fg` may come first, if what has started this process has stopped already.
+  let isDue = false
+  const suspend = (): void => {
+    if (isDue) process.kill(process.pid, 'SIGSTOP')
+    isDue = false
+  }
+  const onStop = (): void => {
+    isDue = true
+    prepare(suspend)
+  }
+  const onContinue = (): void => void (isDue = false)
+  process.on('SIGTSTP', onStop).on('SIGCONT', onContinue)
+  return () => void process.off('SIGTSTP', onStop).off('SIGCONT', onContinue)
 }

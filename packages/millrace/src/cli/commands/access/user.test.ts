@@ -230,12 +230,12 @@ test('users are added where the server with the same configuration looks for the
   inDirectory(async (directory) => {
     const config = join(directory, 'config.json')
     const [data, users] = [join(directory, 'data'), join(directory, 'people')]
-    for (const [settings, file] of [
-      [{ data }, join(data, 'users')],
-      [{ data, users }, users],
+    for (const [settings, file, flags] of [
+      [{ data }, join(data, 'users'), []],
+      [{ users }, users, ['--data', data]],
     ] as const) {
       await writeFile(config, JSON.stringify(settings))
-      await using command = new CommandProcess(['user', 'add', 'alice', '--generate'], {
+      await using command = new CommandProcess(['user', 'add', 'alice', '--generate', ...flags], {
         MILLRACE_CONFIG: config,
       })
       equal(await command.end(), 0)
