@@ -106,6 +106,7 @@ export class PasswordChecks {
   async #await(asked: Asked, check: Check, signal: AbortSignal | undefined): Promise<Outcome> {
     const { question, onConnection, inRegion } = asked
     signal?.throwIfAborted()
+    // Before anything has failed: whoever gives up each guess before its hash must not have the next one for free.
     if (asked.isKnown) this.#guessed.add(inRegion)
     // Those who guess the password of one user have as many chances as connections, and so has the user.
     const own = this.#waiting.get(onConnection) ?? { question, calls: 0 }

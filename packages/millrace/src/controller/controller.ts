@@ -248,6 +248,7 @@ export function createController(options: ControllerOptions): Controller {
       const answers = rpc === 'commitTransaction' ? knownCommits : known
       // A list is read page by page: with the same id for all pages, the first one would come for ever.
       const id = ONLY_ONCE.has(rpc) ? context.metadata?.[CALL_ID] : undefined
+      // Nobody gets the answer to another user's call, or to another kind of call.
       const call = id === undefined ? undefined : [context.identity?.name, rpc, id].join(' ')
       const answer = answers.answer(call, () => untilDone(serve(rpc, request, context)))
       return orCancelled(answer, context.signal)

@@ -74,7 +74,7 @@ export class Groups {
     return this.#workflow.change<ReaderGroupConfiguration | RefusedGroup>(key, async (record) => {
       if (record !== undefined) return { answer: record.config }
       this.#streams.requireMemory(scope.scope)
-      if (!(await this.#haveStreams(config))) return { answer: { refused: 'no-stream' } }
+      if (!(await this.#maySubscribe(config))) return { answer: { refused: 'no-stream' } }
       return { next: { state: { kind: 'creating' }, config }, answerFor: () => config }
     })
   }
@@ -88,7 +88,7 @@ export class Groups {
       if (generation !== config.generation || !isSameId(readerGroupId, config.readerGroupId))
         return { answer: { refused: 'other-version' } }
       this.#streams.requireMemory(scope.scope)
-      if (!(await this.#haveStreams(config))) return { answer: { refused: 'no-stream' } }
+      if (!(await this.#maySubscribe(config))) return { answer: { refused: 'no-stream' } }
       const next = updateGroup(record, config)
       return { next, answerFor: () => next.config.generation }
     })
@@ -154,12 +154,12 @@ export class Groups {
     return { state: { kind: 'active' }, config }
   }
 
-  async #haveStreams(config: ReaderGroupConfiguration): Promise<boolean> {
+  /** False if one of the streams does not exist. Throws if its scope has no memory for another subscriber. */
+  async #maySubscribe(config: ReaderGroupConfiguration): Promise<boolean> {
     for (const name of subscriptionsOf(config)) {
       const { scope, name: stream } = parseScopedName(name)
       const open = await this.#scopes.open(scope)
       if (open === undefined || (await this.#streams.read(open, stream)) === undefined) return false
-      // Its subscribers count there.
       this.#streams.requireMemory(scope)
     }
     return true

@@ -80,7 +80,7 @@ export class Subscribers {
   /** Adds all subscribers of one stream to another one of this name, which they begin at its head, and removes them from the first. */
   async move(name: StreamName, from: StreamSubscribers, to: StreamSubscribers): Promise<void> {
     // A damaged table must not keep streams from being deleted or created.
-    const known = await unlessDamaged(from.all())
+    const known = await unlessDamaged(from.withoutCuts())
     const subscribers = known ?? (await unlessDamaged(this.#findAll(name))) ?? []
     for (const subscriber of subscribers) {
       await unlessDamaged(to.add(subscriber))
@@ -161,8 +161,7 @@ export class StreamSubscribers {
     if (isEmpty) this.#empty.add(this.#table, look)
   }
 
-  /** Without their cuts. */
-  async all(): Promise<readonly Subscriber[]> {
+  async withoutCuts(): Promise<readonly Subscriber[]> {
     const all: Subscriber[] = []
     for await (const subscriber of this.#each()) all.push({ ...subscriber, cut: undefined })
     return all
@@ -180,7 +179,7 @@ export class StreamSubscribers {
   }
 
   async names(): Promise<readonly string[]> {
-    return (await this.all()).map(({ name }) => name).toSorted()
+    return (await this.withoutCuts()).map(({ name }) => name).toSorted()
   }
 
   /**
@@ -195,8 +194,10 @@ export class StreamSubscribers {
     return this.#update(group.name, (known) => {
       const isSame = known?.groupId === group.groupId
       if (isSame && known.generation >= group.generation) return known
-      const before = isSame && releases ? this.#frontierOf(known.cut) : start
-      return { ...group, cut: start && before && cutOf(before === start ? start : earlierOf(before, start)) }
+      if (start === undefined) return { ...group, cut: undefined }
+      if (!isSame || !releases) return { ...group, cut: cutOf(start) }
+      const released = this.#frontierOf(known.cut)
+      return { ...group, cut: released === undefined ? undefined : cutOf(earlierOf(released, start)) }
     })
   }
 

@@ -110,7 +110,7 @@ export class Checkpoints {
    * Whether the room that is left has to be kept for a checkpoint. Otherwise the log would take it, the tables would grow further, and without a
    * checkpoint no later file can be freed, whatever is deleted.
    */
-  get awaitRoom(): boolean {
+  get needRoom(): boolean {
     if (this.#outgrown.size === 0) return false
     return [...this.#outgrown].some((entry) => entry.shutAt === undefined && this.#keepsFiles(entry))
   }

@@ -170,7 +170,7 @@ class FileLog implements DurableLog {
       onAnchored: () => this.#files.freeUnneeded(),
       onRetry: () => {
         this.requestCheckpoints()
-        if (this.#checkpoints.awaitRoom) settings.onRoom()
+        if (this.#checkpoints.needRoom) settings.onRoom()
       },
     })
     this.#addFiles(start)
@@ -183,11 +183,11 @@ class FileLog implements DurableLog {
 
   admission(pendingBytes: number, newBytes: number): Admission {
     const admission = this.#writer.admission(pendingBytes, newBytes)
-    return admission === 'open' && this.#checkpoints.awaitRoom ? 'full' : admission
+    return admission === 'open' && this.#checkpoints.needRoom ? 'full' : admission
   }
 
   get lacksRoom(): boolean {
-    return this.#writer.lacksRoom || this.#checkpoints.awaitRoom
+    return this.#writer.lacksRoom || this.#checkpoints.needRoom
   }
 
   async room(): Promise<number> {
