@@ -15,16 +15,15 @@ import { StorePool } from '../../client/wire/store-pool.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { SEGMENTS_MAX } from '../../protocol/limits.ts'
 import { parseScopedName } from '../../protocol/names.ts'
-import { decodeGroupChange, type GroupChange } from '../../protocol/reader-group/group-changes.ts'
-import { GroupCheckpoints } from '../../protocol/reader-group/group-checkpoints.ts'
-import { GroupReaders } from '../../protocol/reader-group/group-readers.ts'
-import type { GroupUpdate } from '../../protocol/reader-group/group-updates.ts'
 import { type Server, STORE_ADDRESS } from '../server.ts'
+import { StateDecoder } from './state-decoder.ts'
 import type { GroupName } from './survey.ts'
 
 /** After this time, groups that have not answered keep their last figures. */
 const ANSWER_MS_MAX = 1000
 const IDLE_MS = 60_000
+/** Some tenths of a second. */
+const LOOKED_AT_MAX = 1_000_000
 
 /** Of all streams that the group reads. */
 export interface GroupLag {
@@ -35,6 +34,7 @@ export interface GroupLag {
 
 interface WatchedGroup {
   readonly synchronizer: GroupSynchronizer
+  readonly decoder: StateDecoder
   lag: GroupLag | undefined
   /** When it last had its turn. */
   askedMs: number
@@ -122,17 +122,10 @@ async function ask(
   { group, segment }: GroupName,
   signal: AbortSignal,
 ): Promise<WatchedGroup> {
-  const known = client.groups.get(segment)
-  const watched = known ?? {
-    synchronizer: new GroupSynchronizer(client.host, new GroupLog(client, { group, segment }), {
-      decode: decoder(),
-    }),
-    lag: undefined,
-    askedMs: 0,
-  }
+  const watched = client.groups.get(segment) ?? newWatched(client, { group, segment })
   client.groups.set(segment, watched)
   try {
-    watched.lag = await orAborted(lagNow(client, watched.synchronizer, signal), signal)
+    watched.lag = await orAborted(lagNow(client, watched, signal), signal)
   } catch {
     // The group is being deleted, damage hides its state, or somebody has invented that: its readers are told what is wrong.
     if (!signal.aborted) watched.lag = undefined
@@ -140,29 +133,17 @@ async function ask(
   return watched
 }
 
-/**
- * Refuses the state of a group with more readers than any real one, and leaves out checkpoints. They say nothing of the lag, and each takes as
- * much memory as all readers and segments.
- */
-function decoder(): (payload: Buffer) => GroupChange {
-  const readers = new GroupReaders()
-  return (payload) => {
-    readers.apply(payload)
-    const change = decodeGroupChange(payload)
-    if (change.kind === 'init') return { ...change, init: withoutCheckpoints(change.init) }
-    const updates = change.updates.filter(({ kind }) => kind !== 'create-checkpoint')
-    return { ...change, updates: updates.map(withoutCheckpoints) }
-  }
-}
-
-function withoutCheckpoints<U extends GroupUpdate>(update: U): U {
-  return update.kind === 'compact' ? { ...update, checkpoints: new GroupCheckpoints().record() } : update
+function newWatched(client: Client, name: Pick<GroupName, 'group' | 'segment'>): WatchedGroup {
+  const decoder = new StateDecoder(() => [...client.groups.values()].map((other) => other.decoder))
+  const decode = (payload: Buffer): ReturnType<StateDecoder['decode']> => decoder.decode(payload)
+  const synchronizer = new GroupSynchronizer(client.host, new GroupLog(client, name), { decode })
+  return { synchronizer, decoder, lag: undefined, askedMs: 0 }
 }
 
 /** Undefined for a group that has no state yet, or one with more segments than any real one. */
 async function lagNow(
   client: Client,
-  synchronizer: GroupSynchronizer,
+  { synchronizer, decoder }: WatchedGroup,
   signal: AbortSignal,
 ): Promise<GroupLag | undefined> {
   await synchronizer.fetch()
@@ -170,6 +151,8 @@ async function lagNow(
   const { state } = synchronizer
   const { startingStreamCuts } = state.config
   if (state.segmentCount + state.future.size + startingStreamCuts.size > SEGMENTS_MAX) return undefined
+  // The whole state is looked through for each stream.
+  if (startingStreamCuts.size * decoder.entries > LOOKED_AT_MAX) return undefined
   const lags = await Promise.all(
     [...startingStreamCuts.keys()].map((stream) => {
       const { scope, name } = parseScopedName(stream)
