@@ -6,15 +6,22 @@ import type { SegmentGrowth } from '../../protocol/segment-load.ts'
 import type { Segment } from '../state/segment.ts'
 
 export class GrownSegments {
-  /** How long the segments were that have grown since the last `take`. Undefined until the first: nobody wants to know. */
-  #lengths: Map<Segment, number> | undefined
-  readonly #taken = new WeakSet<Segment>()
+  /**
+   * Since the last `take`, by name: segments that are deleted meanwhile must not stay in memory. Undefined until the first: nobody wants to know.
+   */
+  #grown: Map<string, SegmentGrowth & { bytes: number }> | undefined
+  readonly #known = new WeakSet<Segment>()
   #onGrown: (() => void) | undefined
 
-  /** Called before events are added to a segment. */
-  note(segment: Segment): void {
-    if (this.#lengths === undefined || this.#lengths.has(segment)) return
-    this.#lengths.set(segment, segment.length)
+  note(segment: Segment, bytes: number): void {
+    if (this.#grown === undefined) return
+    const growth = this.#grown.get(segment.name)
+    if (growth !== undefined) {
+      growth.bytes += bytes
+      return
+    }
+    this.#grown.set(segment.name, { segment: segment.name, bytes, isFirst: !this.#known.has(segment) })
+    this.#known.add(segment)
     const callback = this.#onGrown
     this.#onGrown = undefined
     callback?.()
@@ -22,19 +29,15 @@ export class GrownSegments {
 
   /** The segments that have grown since the last time. */
   take(): readonly SegmentGrowth[] {
-    const grown = [...(this.#lengths ?? [])]
-    this.#lengths = new Map()
-    return grown.map(([segment, length]) => {
-      const isFirst = !this.#taken.has(segment)
-      this.#taken.add(segment)
-      return { segment: segment.name, bytes: segment.length - length, isFirst }
-    })
+    const grown = [...(this.#grown?.values() ?? [])]
+    this.#grown = new Map()
+    return grown
   }
 
   /** Calls back once, when there is something to take. Replaces an earlier callback. */
   onceGrown(callback: () => void): void {
     this.#onGrown = undefined
-    if (this.#lengths !== undefined && this.#lengths.size > 0) callback()
+    if (this.#grown !== undefined && this.#grown.size > 0) callback()
     else this.#onGrown = callback
   }
 }

@@ -65,7 +65,7 @@ export class SegmentLoads {
     readonly eventCount: number
     readonly length: number
   }): void {
-    this.grown.note(append.segment)
+    this.grown.note(append.segment, append.length)
     this.traffic.appended(append.segment, append.eventCount, append.length)
     const measure = this.#measureOf(append.segment)
     if (measure === undefined) return
@@ -77,7 +77,7 @@ export class SegmentLoads {
   /** Counts a merge that was accepted, before it changes the source. */
   merged(merge: { readonly target: Segment; readonly source: Segment }): void {
     const { target, source } = merge
-    this.grown.note(target)
+    this.grown.note(target, source.length)
     this.traffic.appended(target, eventsIn(source.attributes), source.length)
     const measure = this.#measureOf(target)
     if (measure === undefined) return
