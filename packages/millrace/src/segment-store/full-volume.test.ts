@@ -98,18 +98,25 @@ test('checkpoints that the reserve cannot hold all at once free a full volume on
 })
 
 test('a volume with a large table becomes free once events are deleted, and again once the table is, also after a restart', async () => {
-  for (const restarts of [false, true])
-    await simulate('large table', async (world) => {
+  const cases = [
+    { seed: 'large table', eventBytes: 9000 },
+    // In these the table grows on while its checkpoint has no copy.
+    { seed: 'lt7', eventBytes: 9000 },
+    { seed: 'lt3', eventBytes: 3000 },
+    { seed: 'lt4', eventBytes: 30_000 },
+  ].flatMap((one) => [false, true].map((restarts) => ({ ...one, restarts })))
+  for (const { seed, eventBytes, restarts } of cases)
+    await simulate(seed, async (world) => {
       const node = world.node('server')
       const open = { directory: 'data', containers: 2, log: LOG }
       let store = await openSegmentStore({ host: node.host, ...open })
       node.disk.capacityBytes = 10_000_000
       create(store.containers[1]!, 'events')
       store.containers[0]!.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
-      await fill(world, store, 20_000, (nth) => {
+      await fill(world, store, 11_000 + eventBytes, (nth) => {
         const entry = { key: Buffer.from(`${nth}`), value: Buffer.alloc(9000, 1), version: LONG_MIN }
         store.containers[0]!.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
-        appendTo(store.containers[1]!, 'events', { eventNumber: nth, data: Buffer.alloc(9000, 1) })
+        appendTo(store.containers[1]!, 'events', { eventNumber: nth, data: Buffer.alloc(eventBytes, 1) })
       })
       if (restarts) {
         node.crash()
@@ -125,6 +132,26 @@ test('a volume with a large table becomes free once events are deleted, and agai
       }
       await store.close()
     })
+})
+
+test('a checkpoint that a start finds without its copy is replaced by one that has it', async () => {
+  await simulate('no copy', async (world) => {
+    const { host, disk } = world.node('server')
+    const options = { host, directory: 'data', containers: 1, log: LOG }
+    const copies = (): string[] =>
+      [...disk.tree.directory('data/log').names.keys()].filter((name) => /^checkpoint.*copy$/.test(name))
+    const first = await openSegmentStore(options)
+    create(first.containers[0]!, 'events')
+    await allDurable(first.containers[0]!)
+    first.containers[0]!.checkpointDue()
+    await world.sleep(1000)
+    await first.close()
+    await host.disk.remove(`data/log/${copies()[0]}`)
+    const store = await openSegmentStore(options)
+    await world.sleep(1000)
+    deepStrictEqual(copies().length, 1)
+    await store.close()
+  })
 })
 
 test('an anchor that found no room is written later, so that a full volume becomes free', async () => {

@@ -10,7 +10,7 @@ import { LogError } from './durable-log.ts'
 import { asLogError, isFull } from './disk-failure.ts'
 import { type CheckpointId, checkpointNames } from './format/names.ts'
 import { PREFACE_BYTES, writePreface } from './format/preface.ts'
-import { type DiskDirectory, removeIfThere, replaceFile, withFile } from './files.ts'
+import { type DiskDirectory, removeIfThere, replaceFile, sizeOf, withFile } from './files.ts'
 
 type Place = DiskDirectory & { readonly storeId: Buffer }
 
@@ -81,6 +81,12 @@ async function moveCopy({ disk, directory }: Place, id: CheckpointId): Promise<v
   const [name, copy] = checkpointNames(id)
   await disk.rename(`${directory}/${copy}`, `${directory}/${name}`)
   await disk.syncDirectory(directory)
+}
+
+/** One that cannot even be opened counts as none. */
+export async function hasCopy({ disk, directory }: Place, id: CheckpointId): Promise<boolean> {
+  const bytes = await sizeOf(disk, `${directory}/${checkpointNames(id)[1]}`).catch(() => undefined)
+  return bytes !== undefined
 }
 
 /** Whether the first of its files can be read. */

@@ -42,11 +42,15 @@ export interface CheckpointsOptions {
   readonly oldestNeeded: FileNumber
   /** Size of the files from this one on that are full. */
   readonly bytesFrom: (file: FileNumber) => number
+  /** What the volume has free, besides the reserve. */
+  readonly freeBytes: () => Promise<number>
   /** Why nothing may be written any more. */
   readonly refusal: () => LogError | undefined
   readonly onAnchored: () => void
   /** Called some time after a checkpoint found no room. */
   readonly onRetry: () => void
+  /** Called when `needRoom` may have changed, and again and again while it holds. */
+  readonly onRoom: () => void
 }
 
 interface Entry {
@@ -90,6 +94,11 @@ export class Checkpoints {
   #noting: Promise<unknown> = Promise.resolve()
   /** Those with large tables that have grown, and whose new checkpoint has found no room. */
   readonly #outgrown = new Set<Entry>()
+  /** What the volume had free, besides the reserve, when it was last looked at. */
+  #freeBytes = Number.POSITIVE_INFINITY
+  /** The volume has little more room than the next checkpoint takes, and the last one has no copy to give up for it. */
+  #isCramped = false
+  #looksAgain = false
   /** Those of backups that are being made. */
   readonly #held = new Set<Anchor>()
   /** Checkpoints that are there only for these backups. */
@@ -111,8 +120,33 @@ export class Checkpoints {
    * checkpoint no later file can be freed, whatever is deleted.
    */
   get needRoom(): boolean {
+    if (this.#isCramped) return true
     if (this.#outgrown.size === 0) return false
     return [...this.#outgrown].some((entry) => entry.shutAt === undefined && this.#keepsFiles(entry))
+  }
+
+  /** Finds out how much the volume has free. Nobody tells when another program frees room, so this goes on while there is too little. */
+  async lookAtRoom(): Promise<void> {
+    const { run, clock, freeBytes, refusal, onRoom } = this.#options
+    this.#freeBytes = await freeBytes()
+    if (refusal() !== undefined) return
+    const wasCramped = this.#isCramped
+    this.#isCramped = [...this.#entries.values()].some((entry) => {
+      const bytes = entry.lacksCopy && entry.shutAt === undefined ? tableBytesOf(entry) : 0
+      // The log takes one more file before the next look.
+      const fileBytes = run.reserve.wantedBytes
+      return bytes > fileBytes && this.#freeBytes < bytes * ROOM_PER_STATE + fileBytes
+    })
+    if (this.#isCramped !== wasCramped) onRoom()
+    if (!this.needRoom || this.#looksAgain) return
+    this.#looksAgain = true
+    const again = (): void => {
+      this.#looksAgain = false
+      if (refusal() !== undefined) return
+      onRoom()
+      void this.lookAtRoom()
+    }
+    clock.setTimer(RETRY_MS, again, { weak: true })
   }
 
   #keepsFiles(entry: Entry): boolean {
@@ -124,7 +158,10 @@ export class Checkpoints {
     if (entry !== undefined) entry.container = container
     else {
       const replay = this.#options.writer.point
-      this.#entries.set(container.id, newEntry(container, { checkpoint: 0, checkpointBytes: 0, replay }))
+      this.#entries.set(
+        container.id,
+        newEntry(container, { checkpoint: 0, checkpointBytes: 0, lacksCopy: false, replay }),
+      )
     }
   }
 
@@ -144,7 +181,7 @@ export class Checkpoints {
    * Whether a start would read frames of the container in older files than the current one, and so many that a checkpoint is worth it. On a
    * full volume it always is.
    */
-  isDue(container: number, freeBytes: number): boolean {
+  isDue(container: number): boolean {
     const { writer, bytesFrom, run } = this.#options
     const entry = this.#entries.get(container)!
     if (this.#isPaused(entry)) return false
@@ -153,9 +190,10 @@ export class Checkpoints {
     for (const one of this.#entries.values()) bytes += one.bytes
     return (
       writer.lacksRoom ||
+      this.#isCramped ||
       this.#outgrown.has(entry) ||
       bytesFrom(entry.replay.fileNumber) >= bytes * LOG_PER_CHECKPOINT ||
-      tableBytesOf(entry) - entry.tableBytes > Math.max(freeBytes, run.reserve.bytes) * GROWTH_PER_FREE
+      tableBytesOf(entry) - entry.tableBytes > Math.max(this.#freeBytes, run.reserve.bytes) * GROWTH_PER_FREE
     )
   }
 
@@ -163,11 +201,11 @@ export class Checkpoints {
    * Whether a new checkpoint is worth it although it frees no file of the log: the last one has no copy, or the new one is much smaller, since
    * so much was deleted from tables.
    */
-  isOutdated(container: number, freeBytes: number): boolean {
+  isOutdated(container: number): boolean {
     const entry = this.#entries.get(container)!
     if (this.#isPaused(entry)) return false
     // Without room for both files, the attempt would take the reserve, and appends would be refused meanwhile.
-    const lacksCopy = entry.lacksCopy && freeBytes > 2 * entry.bytes
+    const lacksCopy = entry.lacksCopy && this.#freeBytes > 2 * entry.bytes
     // To add up all tables takes long where there are many segments.
     const isLarge = entry.tableBytes > entry.bytes / 2
     return lacksCopy || (isLarge && entry.tableBytes - tableBytesOf(entry) > entry.bytes / 2)
@@ -270,6 +308,8 @@ export class Checkpoints {
         this.#pause(entry, lengthOf(state) / FULL_BYTES_PER_MS)
       }
       throw this.#onFailed(error)
+    } finally {
+      if (entry.lacksCopy) await this.lookAtRoom()
     }
   }
 
@@ -436,9 +476,10 @@ function newEntry(
   {
     checkpoint,
     checkpointBytes,
+    lacksCopy,
     replay,
     shutAt,
-  }: Omit<AnchorEntry, 'container'> & Pick<RecoveredContainer, 'checkpointBytes'>,
+  }: Omit<AnchorEntry, 'container'> & Pick<RecoveredContainer, 'checkpointBytes' | 'lacksCopy'>,
 ): Entry {
   return {
     container,
@@ -447,7 +488,7 @@ function newEntry(
     bytes: checkpointBytes,
     // Nearly: tables are most of a large state.
     tableBytes: checkpointBytes,
-    lacksCopy: false,
+    lacksCopy,
     pausedUntilMs: Number.NEGATIVE_INFINITY,
     retryTimer: undefined,
     replay,

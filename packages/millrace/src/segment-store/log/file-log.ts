@@ -90,7 +90,7 @@ export async function openFileLog(options: FileLogOptions): Promise<DurableLog> 
     const { disk, random } = options.host
     const reserve = new Reserve({ disk, directory: options.directory }, random)
     const log = new FileLog(settings, await startLog({ ...settings, disk, reserve }))
-    await log.saveReopened().catch(async (error: unknown) => {
+    await log.begin().catch(async (error: unknown) => {
       await log.close()
       throw error
     })
@@ -110,8 +110,6 @@ class FileLog implements DurableLog {
   readonly #recovered: Map<number, RecoveredContainer>
   readonly #unknown: StartedLog['unknown']
   readonly #containers = new Map<number, WriterContainer>()
-  /** What the volume had free, besides the reserve, when checkpoints were last asked for. */
-  #freeBytes = Number.POSITIVE_INFINITY
   #closed: LogError | undefined
   #closing: Promise<void> | undefined
 
@@ -166,12 +164,11 @@ class FileLog implements DurableLog {
       containers,
       oldestNeeded: start.oldestNeeded,
       bytesFrom: (file) => this.#files.bytesFrom(file),
+      freeBytes: () => this.#freeBytes(),
       refusal: () => this.#writer.failure ?? this.#closed,
       onAnchored: () => this.#files.freeUnneeded(),
-      onRetry: () => {
-        this.requestCheckpoints()
-        if (this.#checkpoints.needRoom) settings.onRoom()
-      },
+      onRetry: () => this.requestCheckpoints(),
+      onRoom: settings.onRoom,
     })
     this.#addFiles(start)
     run.reserve.onChange = () => {
@@ -191,12 +188,16 @@ class FileLog implements DurableLog {
   }
 
   async room(): Promise<number> {
+    return (await this.#freeBytes()) + this.#run.reserve.usableBytes
+  }
+
+  async #freeBytes(): Promise<number> {
     const { disk, directory, reserve } = this.#run
     // A quota may leave less than the file system tells.
-    if (reserve.isShort) return reserve.usableBytes
+    if (reserve.isShort) return 0
     // Room that nobody knows of is none.
     const { freeBytes } = await disk.space(directory).catch(() => ({ freeBytes: 0 }))
-    return freeBytes + reserve.usableBytes
+    return freeBytes
   }
 
   get failure(): LogError | undefined {
@@ -226,16 +227,13 @@ class FileLog implements DurableLog {
 
   requestCheckpoints(): void {
     this.#checkpoints.retryAnchor()
-    void this.room().then((bytes) => (this.#freeBytes = bytes - this.#run.reserve.usableBytes))
+    void this.#checkpoints.lookAtRoom()
     const { oldestNeeded } = this.#checkpoints
     // Containers are also due after a start that has copied their frames. Then their checkpoints would free nothing.
     const isRead = (file: LogFile): boolean => file.sealed && !file.isEmpty && file.fileNumber >= oldestNeeded
     const freesFiles = this.#files.all.some(isRead)
     for (const [id, { source }] of this.#containers)
-      if (
-        this.#checkpoints.isOutdated(id, this.#freeBytes) ||
-        (freesFiles && this.#checkpoints.isDue(id, this.#freeBytes))
-      )
+      if (this.#checkpoints.isOutdated(id) || (freesFiles && this.#checkpoints.isDue(id)))
         source.checkpointDue()
   }
 
@@ -294,11 +292,16 @@ class FileLog implements DurableLog {
     return this.#closing
   }
 
+  async begin(): Promise<void> {
+    await this.#saveReopened()
+    await this.#checkpoints.lookAtRoom()
+  }
+
   /**
    * Makes checkpoints of containers that were shut and are whole again. A later start would not find all files from their last one on, as
    * those without frames of theirs may have been removed. If a full volume has no room for one, the container stays shut until the next start.
    */
-  async saveReopened(): Promise<void> {
+  async #saveReopened(): Promise<void> {
     for (const one of this.#recovered.values()) {
       const { container, files, state } = one
       if (state === undefined) continue

@@ -6,7 +6,7 @@
  * frame is left to tell, every container that may have lost one stays shut.
  */
 import type { Disk } from '../../../base/host.ts'
-import { readCheckpoint } from '../checkpoint-file.ts'
+import { hasCopy, readCheckpoint } from '../checkpoint-file.ts'
 import { type ContainerRecovery, type FileNumber, LogError, type RecoveredFrame } from '../durable-log.ts'
 import type { AnchorEntry, LogPoint } from '../format/anchor.ts'
 import { ENTRY_BYTES, type FrameBody, type FrameHeader, NO_CONTAINER, readEntry } from '../format/frame.ts'
@@ -16,6 +16,8 @@ export interface RecoveredContainer extends AnchorEntry {
   readonly lastSequence: number
   /** Size of the state in its checkpoint. */
   readonly checkpointBytes: number
+  /** Whether its checkpoint is there only once. */
+  readonly lacksCopy: boolean
   /** Why it stays shut. */
   readonly damage: LogError | undefined
   /** Those in which it has bytes. */
@@ -34,6 +36,7 @@ interface Recovering extends RecoveredContainer {
   readonly recovery: ContainerRecovery
   lastSequence: number
   checkpointBytes: number
+  lacksCopy: boolean
   damage: LogError | undefined
   files: readonly FileNumber[]
   shutAt: LogPoint | undefined
@@ -79,6 +82,7 @@ export class RecoveringContainers {
         const state = await readCheckpoint(source, id, source.onDamage)
         one.checkpointBytes = state.length
         one.recovery.checkpoint(state)
+        one.lacksCopy = !(await hasCopy(source, id))
       } catch (error) {
         if (!(error instanceof LogError && error.code === 'damaged')) throw error
         shut(one, error)
@@ -134,6 +138,7 @@ export class RecoveringContainers {
       shutAt: end,
       lastSequence: end.sequence - 1,
       checkpointBytes: 0,
+      lacksCopy: false,
       files: [],
       state: undefined,
     }
@@ -167,6 +172,7 @@ export class RecoveringContainers {
       recovery,
       lastSequence: 0,
       checkpointBytes: 0,
+      lacksCopy: false,
       damage: undefined,
       files: [],
       state: undefined,
