@@ -2,8 +2,8 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { showCut, type StreamCut } from '../client/read/cuts.ts'
 import type { Stream } from '../client/stream.ts'
-import { RetentionType } from '../protocol/controller/messages.ts'
-import { cutOf, streamConfig } from '../testing/scenes/controller.ts'
+import { GroupRetention, RetentionType } from '../protocol/controller/messages.ts'
+import { cutOf, groupConfig, streamConfig, streamInfo } from '../testing/scenes/controller.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 
@@ -31,6 +31,37 @@ test('a stream with a limit of time loses its old events, and an idle one its la
     deepStrictEqual(await kept(orders), [])
     await close()
   })
+})
+
+test('a subscriber that reports a place within an event keeps that event whole', async () => {
+  for (const eventBytes of [10, 100_000])
+    await simulate('within an event', async (world) => {
+      const { store, server, close } = await embeddedStore(world.node('a').host)
+      const orders = store.stream<string>('shop/orders', { key: null })
+      await orders.create({ scaling: { segments: 1 }, retention: { ageMs: MINUTE } })
+      const group = groupConfig('shop/billing', ['shop/orders'], { retentionType: GroupRetention.MANUAL })
+      await server.controller.createReaderGroup(group)
+      await orders.writeAll(['0', '1', '2', '3', '4'].map((digit) => digit.repeat(eventBytes)))
+      const each = (await orders.info()).bytes / 5
+      for (const [offset, left] of [
+        [3, '01234'],
+        [each + 9, '1234'],
+        [3 * each - 1, '234'],
+        [3 * each, '34'],
+      ] as const) {
+        const streamCut = { streamInfo: streamInfo('shop/orders'), cut: cutOf({ 0: offset }) }
+        const { readerGroupId } = group
+        await server.controller.updateSubscriberStreamCut({
+          subscriber: 'shop/billing',
+          readerGroupId,
+          generation: 0n,
+          streamCut,
+        })
+        await world.sleep(2 * MINUTE)
+        strictEqual((await kept(orders)).map((value) => value[0]).join(''), left)
+      }
+      await close()
+    })
 })
 
 test('a stream with a limit of size keeps that much, whatever its segments are', async () => {

@@ -92,6 +92,8 @@ export interface TablePage {
 export interface SegmentCalls {
   createSegment(segment: string, options?: Wait & { rolloverBytes?: Long }): Promise<'created' | 'exists'>
   segmentState(segment: string, options?: Wait): Promise<SegmentState>
+  /** At least one byte and at most so many, from an offset before the end of the segment. */
+  readSegment(segment: string, part: { offset: number; bytes: number }, options?: Wait): Promise<Buffer>
   /** Has no effect on a sealed segment. */
   sealSegment(segment: string, options?: Wait): Promise<void>
   /** Has no effect if the segment starts at this offset or later. */

@@ -116,7 +116,13 @@ async function tryOnce(parts: ConnectionParts, one: OneCall): Promise<Reply | un
 
 type LifeCalls = Pick<
   SegmentCalls,
-  'createSegment' | 'segmentState' | 'sealSegment' | 'truncateSegment' | 'deleteSegment' | 'mergeAll'
+  | 'createSegment'
+  | 'segmentState'
+  | 'readSegment'
+  | 'sealSegment'
+  | 'truncateSegment'
+  | 'deleteSegment'
+  | 'mergeAll'
 >
 
 function lifeCalls(call: Call): LifeCalls {
@@ -136,6 +142,17 @@ function lifeCalls(call: Call): LifeCalls {
         throw new SegmentError('no-such-segment', segment, `There is no segment ${segment}`)
       const { startOffset, writeOffset, sealed } = reply
       return { startOffset, writeOffset, sealed }
+    },
+
+    async readSegment(segment, { offset, bytes }, { signal } = {}) {
+      const request = {
+        kind: 'read-segment',
+        segment,
+        offset,
+        suggestedLength: bytes,
+        delegationToken,
+      } as const
+      return (await call(segment, request, ['segment-read'], { signal })).data
     },
 
     async sealSegment(segment, { signal } = {}) {

@@ -3,9 +3,10 @@ import { test } from 'node:test'
 import { type RetentionPolicy, RetentionType } from '../../protocol/controller/messages.ts'
 import { cutOf } from '../../testing/scenes/controller.ts'
 import { scaled } from '../../testing/models/scaled-history.ts'
-import { cutOf as cutOfFrontier, type Frontier, frontierOf } from '../stream/cut.ts'
+import { cutOf as cutOfFrontier, earlierOf, type Frontier, frontierOf } from '../stream/cut.ts'
 import { firstEpoch } from '../stream/history.ts'
 import { decide, limitsOf, nextLook, type Limits, type NextLook, pauseOf, type Rest } from './decide.ts'
+import type { ReadByAll } from '../stream/subscribers.ts'
 
 /** Segments 0 and 1, of which the second was split into 1.2 and 1.3. */
 const HISTORY = scaled(
@@ -34,6 +35,11 @@ interface Case {
   readonly read?: readonly (Offsets | undefined)[]
   readonly place: Offsets
   readonly isHeld?: boolean
+}
+
+function byAll(read: NonNullable<Case['read']>): ReadByAll {
+  if (read.length === 0) return 'no-subscribers'
+  return read.every((one) => one !== undefined) ? read.map(at).reduce((a, b) => earlierOf(a, b)) : 'nothing'
 }
 
 const CASES: readonly Case[] = [
@@ -97,7 +103,7 @@ for (const { name, min, max, read = [], place, isHeld = false } of CASES)
   test(name, () => {
     const head = at(HEAD)
     const places = { head, min: at(min), max: max === undefined ? head : at(max) }
-    const decision = decide({ ...places, read: read.map((one) => one && at(one)) })
+    const decision = decide({ ...places, read: byAll(read) })
     deepStrictEqual(cutOfFrontier(decision.place), cutOfFrontier(at(place)))
     deepStrictEqual(decision.isHeld, isHeld)
   })

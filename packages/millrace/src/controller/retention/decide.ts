@@ -11,6 +11,7 @@
  */
 import { type RetentionPolicy, RetentionType } from '../../protocol/controller/messages.ts'
 import { earlierOf, type Frontier, isBefore, laterOf } from '../stream/cut.ts'
+import type { ReadByAll } from '../stream/subscribers.ts'
 
 /** In milliseconds or bytes. */
 export interface Limits {
@@ -39,8 +40,7 @@ export interface Places {
   readonly min: Frontier
   /** The newest place after which the maximum is kept; the head if there is none. */
   readonly max: Frontier
-  /** How far each subscriber has read; undefined for one that has never reported it, which has read nothing. */
-  readonly read: readonly (Frontier | undefined)[]
+  readonly read: ReadByAll
 }
 
 export interface Decision {
@@ -51,7 +51,7 @@ export interface Decision {
 }
 
 export function decide({ head, min, max, read }: Places): Decision {
-  const unread = read.reduce<Frontier>((place, one) => earlierOf(place, one ?? head), min)
+  const unread = read === 'no-subscribers' ? min : earlierOf(min, read === 'nothing' ? head : read)
   const place = laterOf(head, laterOf(max, unread))
   return { place, isHeld: isBefore(place, min) }
 }

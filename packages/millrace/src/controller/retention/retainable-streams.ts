@@ -12,9 +12,10 @@ import { haveSameRetention, headOf, type StreamRecord } from '../stream/life.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
+import { askIndex, eventAt } from './borders.ts'
 import { type Decision, decide, type Limits, limitsOf, type NextLook, nextLook } from './decide.ts'
 import { cutsKeeping } from './scope-size.ts'
-import { askIndex, cutKeeping, type Extent, type MeasuredStream } from './size-cut.ts'
+import { cutKeeping, type Extent, type MeasuredStream } from './size-cut.ts'
 
 export interface Look {
   readonly next: NextLook
@@ -205,16 +206,30 @@ class RetainedStream {
         head,
         min: placeOf(known, min),
         max: max === undefined ? head : placeOf(known, max),
-        read: byAll === 'no-subscribers' ? [] : [byAll === 'nothing' ? undefined : byAll],
+        read: byAll,
       })
     }
     const decision = await this.#ask((known) => decideFor(known, read))
-    const cut = cutOf(decision.place)
+    const cut = await this.#atBorders(cutOf(decision.place), [min, max])
     // Until the stream is truncated, groups may subscribe or begin again, and it may get another policy.
     const isKept = (known: StreamRecord, byAll: ReadByAll): boolean =>
       !haveSameRetention(known, this.#record) || isBefore(decideFor(known, byAll).place, placeOf(known, cut))
     const outcome = await this.truncateAt(cut, isKept)
     return outcome === 'kept' ? undefined : { decision, truncated: outcome === 'done' }
+  }
+
+  /** Who may only read the stream can subscribe to it, and report any offset. Those of the `found` cuts come from the index. */
+  async #atBorders(cut: Cut, found: readonly (Cut | undefined)[]): Promise<Cut> {
+    const head = await this.#ask((known) => cutOf(headOf(known)))
+    const reported = [...cut].filter(
+      ([id, offset]) => offset > 0 && ![head, ...found].some((one) => one?.get(id) === offset),
+    )
+    const stream = { ...this.#searched, segments: this.#controlled.segments }
+    const checked = new Map(cut)
+    await inParallel(reported, CALLS_AT_ONCE, async ([id, offset]) => {
+      checked.set(id, await eventAt(stream, { id, from: head.get(id) ?? 0, offset }))
+    })
+    return checked
   }
 
   /** `none` if the stream begins there already, or somebody has changed it meanwhile. */

@@ -1,8 +1,7 @@
 /** Finds the newest place in a stream after which so many bytes are kept. */
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince, type SearchedStream } from '../../client/read/time-cut.ts'
-import { isSegmentError } from '../../client/wire/segment-calls.ts'
-import type { IndexQuestion } from '../../protocol/segment-index.ts'
+import { askIndex, batchAt } from './borders.ts'
 
 export interface Extent {
   readonly start: number
@@ -94,35 +93,10 @@ async function advance(stream: MeasuredStream, { from, to }: Bounds, excess: num
   const cut = new Map(from)
   await Promise.all(
     shared.map(async ({ id, offset, length }) => {
-      const start = await batchAt(stream, id, offset + Math.floor(part * length))
+      const wanted = offset + Math.floor(part * length)
+      const start = wanted === stream.extents.get(id)?.end ? wanted : await batchAt(stream, id, wanted)
       cut.set(id, Math.max(offset, start))
     }),
   )
   return cut
-}
-
-/** Where events begin, at or before this offset. */
-async function batchAt(stream: MeasuredStream, id: bigint, offset: number): Promise<number> {
-  if (offset === stream.extents.get(id)?.end) return offset
-  const event = (await askIndex(stream, id, { about: 'offset', value: offset })) ?? 0
-  // The number is not exact, and can be that of the next batch.
-  for (const value of [event, event - 1]) {
-    const start = await askIndex(stream, id, { about: 'event', value })
-    if (start !== undefined && start <= offset) return start
-  }
-  return 0
-}
-
-/** Undefined if nothing fits, or if it cannot be known because of damage. */
-export async function askIndex(
-  { segments, nameOf }: SearchedStream,
-  id: bigint,
-  question: IndexQuestion,
-): Promise<number | undefined> {
-  try {
-    return await segments.ask(nameOf(id), question)
-  } catch (error) {
-    if (isSegmentError(error, 'data-loss') || isSegmentError(error, 'no-such-segment')) return undefined
-    throw error
-  }
 }

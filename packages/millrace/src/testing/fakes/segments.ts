@@ -93,6 +93,10 @@ export class FakeSegments {
           const { startOffset, writeOffset, sealed } = this.#segment(name)
           return { startOffset, writeOffset, sealed }
         }),
+      readSegment: (name, { offset, bytes }) =>
+        run('readSegment', name, () =>
+          Buffer.alloc(Math.min(bytes, this.#segment(name).writeOffset - offset)),
+        ),
       sealSegment: (name) =>
         run('sealSegment', name, () => {
           this.#segment(name).sealed = true

@@ -1,0 +1,75 @@
+/** Finds where events begin. A stream that is truncated anywhere else cannot be read from its head. */
+import type { SearchedStream } from '../../client/read/time-cut.ts'
+import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
+import { EVENT_HEADER_BYTES } from '../../client/write/event-queue.ts'
+import type { IndexQuestion } from '../../protocol/segment-index.ts'
+
+const READ_BYTES = 64 * 1024
+
+type Indexed = Pick<SearchedStream, 'segments' | 'nameOf'>
+
+/** Where a batch of events begins, at or before this offset. */
+export async function batchAt(stream: Indexed, id: bigint, offset: number): Promise<number> {
+  const event = (await askIndex(stream, id, { about: 'offset', value: offset })) ?? 0
+  // The number is not exact, and can be that of the next batch.
+  for (const value of [event, event - 1]) {
+    const start = await askIndex(stream, id, { about: 'event', value })
+    if (start !== undefined && start <= offset) return start
+  }
+  return 0
+}
+
+/** Where the last event begins that begins at `offset` or before. One begins at `from`. Behind damage, it is the last one that can be found. */
+export async function eventAt(
+  stream: Indexed & { readonly segments: SegmentCalls },
+  { id, from, offset }: { readonly id: bigint; readonly from: number; readonly offset: number },
+): Promise<number> {
+  let border = Math.max(from, await batchAt(stream, id, offset))
+  let read = { offset: border, data: Buffer.alloc(0) as Buffer }
+  while (border + EVENT_HEADER_BYTES <= offset) {
+    if (border + EVENT_HEADER_BYTES > read.offset + read.data.length) {
+      const data = await unlessGone(headerAndMore(stream.segments, stream.nameOf(id), border))
+      if (data === undefined) break
+      read = { offset: border, data }
+    }
+    const next = border + EVENT_HEADER_BYTES + read.data.readUInt32BE(border - read.offset + 4)
+    if (next > offset) break
+    border = next
+  }
+  return border
+}
+
+/** A store cuts its replies anywhere. */
+async function headerAndMore(
+  segments: SegmentCalls,
+  segment: string,
+  offset: number,
+): Promise<Buffer | undefined> {
+  let data: Buffer = Buffer.alloc(0)
+  while (data.length < EVENT_HEADER_BYTES) {
+    const more = await segments.readSegment(segment, { offset: offset + data.length, bytes: READ_BYTES })
+    if (more.length === 0) return undefined
+    data = Buffer.concat([data, more])
+  }
+  return data
+}
+
+/** Undefined if nothing fits, or if it cannot be known because of damage. */
+export function askIndex(
+  { segments, nameOf }: Indexed,
+  id: bigint,
+  question: IndexQuestion,
+): Promise<number | undefined> {
+  return unlessGone(segments.ask(nameOf(id), question))
+}
+
+async function unlessGone<T>(call: Promise<T>): Promise<T | undefined> {
+  try {
+    return await call
+  } catch (error) {
+    if (GONE.some((code) => isSegmentError(error, code))) return undefined
+    throw error
+  }
+}
+
+const GONE = ['data-loss', 'no-such-segment', 'truncated'] as const
