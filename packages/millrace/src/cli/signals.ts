@@ -1,9 +1,18 @@
+/** `timeout` and `npm` pass a signal on to a process that has got it as a member of their group already. */
+const SAME_SIGNAL_MS = 200
+
 /**
  * Returns a signal that the first SIGINT or SIGTERM aborts, with its name as the reason. A second one ends the process at once.
  */
 export function stopSignal(): AbortSignal {
   const stopping = new AbortController()
-  for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => stopping.abort(signal))
+  for (const signal of ['SIGTERM', 'SIGINT'] as const) {
+    const stop = (): void => {
+      setTimeout(() => process.off(signal, stop), SAME_SIGNAL_MS).unref()
+      stopping.abort(signal)
+    }
+    process.on(signal, stop)
+  }
   return stopping.signal
 }
 

@@ -95,8 +95,8 @@ async function anewIfSuspended<T>(
     } catch (error) {
       if (!suspending.signal.aborted) throw error
     } finally {
-      end()
       suspend?.()
+      end()
     }
   }
 }
