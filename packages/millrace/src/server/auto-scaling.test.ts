@@ -26,7 +26,7 @@ test('a stream splits under load, merges afterwards, and records when and why', 
     const { splits, merges, failures } = server.autoScales
     deepStrictEqual({ splits, merges, failures }, { splits: 2, merges: 1, failures: 0 })
     const metrics = new Metrics(server)
-    match(await metrics.text(), /^millrace_auto_splits_total 2$/m)
+    match(String(await metrics.page()), /^millrace_auto_splits_total 2$/m)
     await metrics.close()
     const controller = server.connectController()
     const causes: string[] = []

@@ -34,6 +34,7 @@ import { GroupSource, type GroupSourceParts } from './reader/source.ts'
 import { boundsAt } from './reader/reading-bounds.ts'
 import { catchUp, finishAbandonedReset, resetGroup } from './reset.ts'
 import { isReplaced } from './state/finished.ts'
+import { progressOf } from './state/progress.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
 
@@ -269,7 +270,7 @@ export class GroupHandle<T> implements Group<T> {
     const { revision, state } = group
     const isDone = state.isEndOfData && state.endSegments.size === 0
     await this.#parts.orCreate(() => metadata.current({ signal }))
-    if (!isDone || !(await isReplaced(metadata, state, { signal }))) return true
+    if (!isDone || !(await isReplaced(metadata, progressOf(state, metadata.stream), { signal }))) return true
     const unbounded = { ...state.config, startingStreamCuts: new Map([[metadata.stream, undefined]]) }
     const start = await startOf(unbounded, metadata, { signal })
     return group.update(() => {

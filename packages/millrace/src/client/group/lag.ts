@@ -10,6 +10,7 @@ import { knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
 import type { StoreContext } from '../store-context.ts'
 import { isReplaced } from './state/finished.ts'
+import { type Progress, progressOf } from './state/progress.ts'
 import { shownReader } from './reader/reader-id.ts'
 
 export interface Lag {
@@ -40,12 +41,25 @@ export interface LagParts {
 }
 
 export async function lagOf(parts: LagParts, state: GroupState, wait: Wait): Promise<Lag> {
-  const { context, metadata } = parts
-  const { endSegments } = state
-  const isNew = endSegments.size === 0 && (await isReplaced(metadata, state, wait))
+  const unread = await unreadOf(parts, progressOf(state, parts.metadata.stream), wait)
+  const nowMs = parts.context.host.clock.now()
+  const readers = state.readers.map((reader) => ({
+    id: shownReader(reader),
+    lastSeen: lastSeenOf(state, reader, nowMs),
+  }))
+  return { ...unread, readers }
+}
+
+export async function unreadOf(
+  { context, metadata }: LagParts,
+  progress: Progress,
+  wait: Wait,
+): Promise<Omit<Lag, 'readers'>> {
+  const { endSegments } = progress
+  const isNew = endSegments.size === 0 && (await isReplaced(metadata, progress, wait))
   const positions = isNew
     ? new Map([...(await metadata.head(wait))].map(([id, offset]) => [metadata.nameOf(id), offset]))
-    : positionsOf(state, metadata.stream)
+    : new Map(progress.positions)
   for (const id of await laterSegments(metadata, { positions, endSegments }, wait)) {
     const segment = metadata.nameOf(id)
     if (!positions.has(segment)) positions.set(segment, 0)
@@ -63,10 +77,6 @@ export async function lagOf(parts: LagParts, state: GroupState, wait: Wait): Pro
     damaged: found
       .filter(({ isDamaged }) => isDamaged)
       .map(({ segment }) => showSegmentId(segmentIdOfName(segment))),
-    readers: state.readers.map((reader) => ({
-      id: shownReader(reader),
-      lastSeen: lastSeenOf(state, reader, nowMs),
-    })),
   }
 }
 
@@ -98,17 +108,6 @@ const GONE: readonly ErrorCode[] = ['stream-not-found', 'invalid-argument']
 function lastSeenOf({ distanceToTail }: GroupState, reader: string, nowMs: number): Date {
   const seenMs = Number(distanceToTail.get(reader))
   return dateOf(seenMs > ASSUMED_LAG_MS && seenMs < nowMs ? seenMs : nowMs)
-}
-
-/** Java's readers report how far they have read more often than they record where another reader would continue. */
-function positionsOf(state: GroupState, stream: string): Map<string, number> {
-  const positions = new Map(state.positions().get(stream))
-  const lastRead = state.lastReadPositions(stream)
-  for (const [segment, offset] of positions) {
-    const read = lastRead.get(segment) ?? offset
-    if (offset >= 0 && read > offset && !state.unassigned.has(segment)) positions.set(segment, read)
-  }
-  return positions
 }
 
 async function unreadPart(

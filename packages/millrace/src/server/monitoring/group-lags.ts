@@ -4,26 +4,21 @@
  */
 import type { Host, Timer } from '../../base/host.ts'
 import { orAborted } from '../../base/waiting.ts'
-import { lagOf } from '../../client/group/lag.ts'
+import { unreadOf } from '../../client/group/lag.ts'
 import { GroupLog } from '../../client/group/state/log.ts'
-import { GroupSynchronizer } from '../../client/group/state/synchronizer.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import { Locations } from '../../client/wire/locations.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { segmentCalls } from '../../client/wire/segment-client.ts'
 import { StorePool } from '../../client/wire/store-pool.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
-import { SEGMENTS_MAX } from '../../protocol/limits.ts'
-import { parseScopedName } from '../../protocol/names.ts'
 import { type Server, STORE_ADDRESS } from '../server.ts'
-import { StateDecoder } from './state-decoder.ts'
+import { GroupProgress } from './group-progress.ts'
 import type { GroupName } from './survey.ts'
 
 /** After this time, groups that have not answered keep their last figures. */
 const ANSWER_MS_MAX = 1000
 const IDLE_MS = 60_000
-/** Some tenths of a second. */
-const LOOKED_AT_MAX = 1_000_000
 
 /** Of all streams that the group reads. */
 export interface GroupLag {
@@ -33,8 +28,10 @@ export interface GroupLag {
 }
 
 interface WatchedGroup {
-  readonly synchronizer: GroupSynchronizer
-  readonly decoder: StateDecoder
+  readonly log: GroupLog
+  readonly progress: GroupProgress
+  /** How far the log has been read. */
+  end: number
   lag: GroupLag | undefined
   /** When it last had its turn. */
   askedMs: number
@@ -134,35 +131,47 @@ async function ask(
 }
 
 function newWatched(client: Client, name: Pick<GroupName, 'group' | 'segment'>): WatchedGroup {
-  const decoder = new StateDecoder(() => [...client.groups.values()].map((other) => other.decoder))
-  const decode = (payload: Buffer): ReturnType<StateDecoder['decode']> => decoder.decode(payload)
-  const synchronizer = new GroupSynchronizer(client.host, new GroupLog(client, name), { decode })
-  return { synchronizer, decoder, lag: undefined, askedMs: 0 }
+  const progress = new GroupProgress(() => [...client.groups.values()].map((other) => other.progress))
+  return { log: new GroupLog(client, name), progress, end: 0, lag: undefined, askedMs: 0 }
 }
 
-/** Undefined for a group that has no state yet, or one with more segments than any real one. */
+/** Undefined for a group that has no state yet, or an invented one. */
 async function lagNow(
   client: Client,
-  { synchronizer, decoder }: WatchedGroup,
+  watched: WatchedGroup,
   signal: AbortSignal,
 ): Promise<GroupLag | undefined> {
-  await synchronizer.fetch()
-  if (!synchronizer.isInitialized) return undefined
-  const { state } = synchronizer
-  const { startingStreamCuts } = state.config
-  if (state.segmentCount + state.future.size + startingStreamCuts.size > SEGMENTS_MAX) return undefined
-  // The whole state is looked through for each stream.
-  if (startingStreamCuts.size * decoder.entries > LOOKED_AT_MAX) return undefined
-  const lags = await Promise.all(
-    [...startingStreamCuts.keys()].map((stream) => {
-      const { scope, name } = parseScopedName(stream)
-      const metadata = new StreamMetadata(client.controller, { scope, stream: name })
-      return lagOf({ context: client, metadata }, state, { signal })
-    }),
-  )
-  return {
-    events: lags.reduce((sum, { events }) => sum + events, 0),
-    bytes: lags.reduce((sum, { bytes }) => sum + bytes, 0),
-    ms: Math.max(0, ...lags.map(({ ms }) => ms)),
+  await catchUp(watched, signal)
+  const { streams } = watched.progress
+  if (streams === undefined) return undefined
+  const sum = { events: 0, bytes: 0, ms: 0 }
+  for (const [name, progress] of streams) {
+    signal.throwIfAborted()
+    const metadata = new StreamMetadata(client.controller, name)
+    const { events, bytes, ms } = await unreadOf({ context: client, metadata }, progress, { signal })
+    sum.events += events
+    sum.bytes += bytes
+    sum.ms = Math.max(sum.ms, ms)
   }
+  return sum
+}
+
+/** Begins at the last whole state, if that is new. What is left when the time is over is read the next time. */
+async function catchUp(watched: WatchedGroup, signal: AbortSignal): Promise<void> {
+  const { log, progress } = watched
+  const start = await log.start()
+  signal.throwIfAborted()
+  if (start > watched.end) {
+    progress.forget()
+    watched.end = start
+  }
+  const outcome = await log.read(watched.end, (payload, { end }) => {
+    signal.throwIfAborted()
+    progress.apply(payload)
+    watched.end = end
+  })
+  if (outcome !== 'truncated') return
+  // Whoever has truncated it need not have moved the mark.
+  if ((await log.start()) <= watched.end) progress.forget()
+  else await catchUp(watched, signal)
 }

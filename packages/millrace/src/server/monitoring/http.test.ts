@@ -52,6 +52,17 @@ test('a running server is healthy and ready, and serves metrics', async (t) => {
   strictEqual((await get('/other'))[0], 404)
 })
 
+test('whoever asks for metrics again and again without waiting for the answers is disconnected', async (t) => {
+  const { port, get } = await serve(t)
+  const socket = connect(port, '127.0.0.1').on('error', () => undefined)
+  socket.write('GET /metrics HTTP/1.1\r\nHost: here\r\n\r\n'.repeat(100))
+  const first = await new Promise((resolve) =>
+    socket.on('data', () => resolve('answer')).on('close', () => resolve('closed')),
+  )
+  strictEqual(first, 'closed')
+  for (let nth = 0; nth < 10; nth++) strictEqual((await get('/metrics'))[0], 200)
+})
+
 test('metrics have the figures of each stream and group, also for several callers at once', async (t) => {
   const { server, get } = await serve(t)
   const store = createStore({ host: server.host, controller: server.connectController() })

@@ -8,6 +8,8 @@ import type { Server } from '../server.ts'
 import { showVolume, type VolumeWatch } from './volume-watch.ts'
 
 const CONNECTIONS_MAX = 50
+/** Whoever asks on and on without taking the answers is disconnected. */
+const UNANSWERED_MAX = 4
 /** A request that has not arrived by then is given up. */
 const ARRIVAL_MS = 5000
 const LIMITS = { headersTimeout: ARRIVAL_MS, requestTimeout: ARRIVAL_MS, connectionsCheckingInterval: 1000 }
@@ -24,20 +26,26 @@ export async function startHttp(
   { watch, tls }: { readonly watch?: VolumeWatch; readonly tls?: (() => ServerTls) | undefined } = {},
 ): Promise<HttpServer> {
   const metrics = new Metrics(server)
+  const unanswered = new WeakMap<Socket, number>()
   const http = await createWebServer(tls, (request, response) => {
+    const { socket } = request
+    const earlier = unanswered.get(socket) ?? 0
+    if (earlier === UNANSWERED_MAX) return void socket.destroy()
+    unanswered.set(socket, earlier + 1)
+    response.once('finish', () => unanswered.set(socket, unanswered.get(socket)! - 1))
     const path = (request.url ?? '').split('?')[0]
     if (request.method !== 'GET' && request.method !== 'HEAD')
       return answer(response, 405, 'Only GET and HEAD are supported\n')
     if (path === '/healthz') return healthy(server, response)
     if (path === '/readyz') return ready(server, response, watch)
     // They name streams. Whoever watches the health, such as Kubernetes, has no certificate.
-    if (path === '/metrics' && tls?.().clientCa !== undefined && !(request.socket as TLSSocket).authorized)
+    if (path === '/metrics' && tls?.().clientCa !== undefined && !(socket as TLSSocket).authorized)
       return answer(
         response,
         403,
         "Metrics are only for clients with a certificate of this server's authority\n",
       )
-    if (path === '/metrics') return void answerMetrics(response, metrics.text(watch?.volume))
+    if (path === '/metrics') return void answerMetrics(response, metrics.page(watch?.volume))
     answer(response, 404, 'Available: /healthz, /readyz and /metrics\n')
   })
   // Unlike clients, whoever watches the server is served while it may open few more files. So there is another limit. Beyond it the oldest
@@ -111,9 +119,9 @@ function ready(server: Server, response: ServerResponse, watch: VolumeWatch | un
   answer(response, 503, shut.map(({ id, failure }) => `container ${id}: ${failure?.message}\n`).join(''))
 }
 
-async function answerMetrics(response: ServerResponse, text: Promise<string>): Promise<void> {
+async function answerMetrics(response: ServerResponse, page: Promise<Buffer>): Promise<void> {
   try {
-    answer(response, 200, await text, 'text/plain; version=0.0.4; charset=utf-8')
+    answer(response, 200, await page, 'text/plain; version=0.0.4; charset=utf-8')
   } catch (error) {
     answer(response, 500, `${error instanceof Error ? error.message : String(error)}\n`)
   }
@@ -122,7 +130,7 @@ async function answerMetrics(response: ServerResponse, text: Promise<string>): P
 function answer(
   response: ServerResponse,
   status: number,
-  body: string,
+  body: string | Buffer,
   type = 'text/plain; charset=utf-8',
 ): void {
   response.writeHead(status, { 'content-type': type, 'cache-control': 'no-store' })

@@ -28,7 +28,7 @@ function scene(run: (scene: Scene) => Promise<void>): () => Promise<void> {
       const embedded = await embeddedStore(world.node('a').host)
       const metrics = new Metrics(embedded.server)
       const read = async (prefix: string): Promise<Record<string, number>> => {
-        const lines = (await metrics.text()).split('\n')
+        const lines = String(await metrics.page()).split('\n')
         const found = lines.filter((line) => line.startsWith(`millrace_${prefix}`))
         return Object.fromEntries(
           found.map((line) => [
@@ -170,7 +170,10 @@ test(
     const written = await read('stream_written_bytes_total')
     strictEqual(written['stream_written_bytes_total{scope="shop",stream="s1"}'], 0)
     write('s1', 5)
-    match(await metrics.text(), /^millrace_stream_written_bytes_total\{scope="shop",stream="s1"\} 5$/m)
+    match(
+      String(await metrics.page()),
+      /^millrace_stream_written_bytes_total\{scope="shop",stream="s1"\} 5$/m,
+    )
   }),
 )
 
@@ -195,7 +198,7 @@ test(
       defer: (callback) => clock.defer(callback),
     }
     const metrics = new Metrics({ ...server, host: { ...server.host, clock: slow } })
-    match(await metrics.text(), /^millrace_stream_bytes\{scope="shop",stream="s99"\} 0$/m)
+    match(String(await metrics.page()), /^millrace_stream_bytes\{scope="shop",stream="s99"\} 0$/m)
     ok(pauses > 3, `${pauses} pauses`)
     await metrics.close()
   }),
@@ -217,14 +220,14 @@ test(
     await world.sleep(61_000)
     strictEqual(server.connections, before)
     strictEqual((await read('group'))[`group_lag_events${BILLING}`], 0)
-    const last = metrics.text()
+    const last = metrics.page()
     await metrics.close()
-    match(await last, /^millrace_groups 1$/m)
+    match(String(await last), /^millrace_groups 1$/m)
   }),
 )
 
 test(
-  'the lag of a group is not told while its state has more readers than any real one',
+  'the lag of a group is told however many readers somebody has invented for it',
   scene(async ({ store, server, read }) => {
     const orders = store.stream<string>('shop/orders', { key: null })
     await orders.write('order')
@@ -238,7 +241,7 @@ test(
     const { segment } = (await surveyOf(server.store)).groups[0]!
     const data = Buffer.concat([header, payload])
     strictEqual(appendTo(server.store.containerOf(segment), segment, { eventNumber: 1, data }), undefined)
-    deepStrictEqual(await read('group'), { groups: 1 })
+    strictEqual((await read('group'))[`group_lag_events${BILLING}`], 0)
   }),
 )
 
@@ -282,6 +285,22 @@ test(
     const data = Buffer.concat([header, payload])
     strictEqual(appendTo(server.store.containerOf(segment), segment, { eventNumber: 1, data }), undefined)
     strictEqual((await read('group'))[`group_lag_events${BILLING}`], 1)
+  }),
+)
+
+test(
+  'the lag is the one that the group itself tells, also amid splits and merges',
+  scene(async ({ store, read }) => {
+    const orders = store.stream<number>('shop/orders', { key: String })
+    for (const segments of [5, 2, 4, 1]) {
+      await orders.writeAll(Array.from({ length: 12 }, (_, n) => n))
+      await orders.scale(segments)
+    }
+    const group = orders.group('billing')
+    for await (const _ of group.reader({ until: 'tail' })) {
+      const { bytes } = await group.lag()
+      strictEqual((await read('group'))[`group_lag_bytes${BILLING}`], bytes)
+    }
   }),
 )
 

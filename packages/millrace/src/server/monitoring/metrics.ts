@@ -16,18 +16,25 @@ export class Metrics {
   readonly #server: Server
   readonly #lags: GroupLags
   /** Requests that come while streams and groups are gone through share the result. */
-  #collecting: Promise<Figures> | undefined
+  #collecting: Promise<Buffer> | undefined
 
   constructor(server: Server) {
     this.#server = server
     this.#lags = new GroupLags(server)
   }
 
-  async text(volume?: Volume): Promise<string> {
-    this.#collecting ??= this.#collect().finally(() => {
+  page(volume?: Volume): Promise<Buffer> {
+    return (this.#collecting ??= this.#write(volume).finally(() => {
       this.#collecting = undefined
-    })
-    const figures = await this.#collecting
+    }))
+  }
+
+  async close(): Promise<void> {
+    await this.#lags.close()
+  }
+
+  async #write(volume: Volume | undefined): Promise<Buffer> {
+    const figures = await this.#collect()
     const families = [
       ...ofServer(this.#server),
       ...ofVolume(volume),
@@ -39,11 +46,7 @@ export class Metrics {
     await visitInSlices(this.#server.host.clock, linesOf(families), (line) => {
       text += line
     })
-    return text
-  }
-
-  async close(): Promise<void> {
-    await this.#lags.close()
+    return Buffer.from(text)
   }
 
   async #collect(): Promise<Figures> {

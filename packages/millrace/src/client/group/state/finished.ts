@@ -5,12 +5,13 @@ import type { Cut, StreamMetadata } from '../../metadata/metadata.ts'
 import { isMillraceError } from '../../errors.ts'
 import { tailOf } from '../../read/cuts.ts'
 import type { SegmentCalls, Wait } from '../../wire/segment-calls.ts'
+import { type Progress, progressOf } from './progress.ts'
 
 /** Whether the stream that the group was last reading was deleted, and there is another one, of which it has read nothing. */
-export async function isReplaced(metadata: StreamMetadata, state: GroupState, wait: Wait): Promise<boolean> {
+export async function isReplaced(metadata: StreamMetadata, progress: Progress, wait: Wait): Promise<boolean> {
   const { stream } = metadata
-  const { lastCompleted } = state
-  const reading = [...(state.positions().get(stream)?.keys() ?? [])]
+  const { positions, lastCompleted } = progress
+  const reading = [...positions.keys()]
   const known = reading.length === 0 && lastCompleted?.startsWith(`${stream}/`) ? [lastCompleted] : reading
   // Readers may have gone on with the new stream in some of its segments already. Those have greater numbers.
   const [latest] = known.map(segmentIdOfName).toSorted((one, other) => numberOf(other) - numberOf(one))
@@ -38,5 +39,6 @@ export async function finishedCut(
 ): Promise<Cut> {
   const end = state.config.endingStreamCuts.get(metadata.stream)?.positions
   if (end !== undefined) return end
-  return (await isReplaced(metadata, state, wait)) ? metadata.head(wait) : tailOf(metadata, segments, wait)
+  const isNew = await isReplaced(metadata, progressOf(state, metadata.stream), wait)
+  return isNew ? metadata.head(wait) : tailOf(metadata, segments, wait)
 }

@@ -34,8 +34,6 @@ export interface Proposal<R> {
 
 interface SynchronizerOptions {
   readonly compactionBytesMin?: number | undefined
-  /** For a copy that is only read, and need not know everything. */
-  readonly decode?: (payload: Buffer) => GroupChange
 }
 
 export class GroupSynchronizer {
@@ -43,7 +41,6 @@ export class GroupSynchronizer {
   readonly #host: Host
   readonly #log: GroupLog
   readonly #compactionBytesMin: number
-  readonly #decode: (payload: Buffer) => GroupChange
   #state: GroupState | undefined
   /** Some updates were truncated away unread: later ones cannot be applied before the next full state. */
   #skipping = true
@@ -67,7 +64,6 @@ export class GroupSynchronizer {
     this.#host = host
     this.#log = log
     this.#compactionBytesMin = options.compactionBytesMin ?? COMPACTION_BYTES_MIN
-    this.#decode = options.decode ?? decodeGroupChange
   }
 
   /** Must not be read before a fetch has found a state, or `initialize` has resolved. */
@@ -270,7 +266,7 @@ export class GroupSynchronizer {
 
   #applyPayload(payload: Buffer, range: ChangeRange): void {
     try {
-      this.#apply(this.#decode(payload), range)
+      this.#apply(decodeGroupChange(payload), range)
     } catch (error) {
       if (!(error instanceof ProtocolError)) throw error
       const problem = `The state of the group ${this.#log.group} has an invalid change at ${range.start}: ${error.message}`
