@@ -3,7 +3,7 @@
  */
 import { hash as digestOf } from 'node:crypto'
 import type { Address, Host } from '../base/host.ts'
-import { untilAborted } from '../base/waiting.ts'
+import { SharedAnswers } from '../base/sharing/shared-answers.ts'
 import { FailedAttempts, regionOf } from './failed-attempts.ts'
 import { HashTurns, type Outcome } from './hash-turns.ts'
 import { NO_PASSWORD, type PasswordHash } from './password-hash.ts'
@@ -28,11 +28,6 @@ interface Asked {
 
 type Check = (unwanted: AbortSignal) => Promise<Outcome>
 
-interface Running {
-  readonly callers: Set<(answer: Promise<Outcome>) => void>
-  readonly unwanted: AbortController
-}
-
 export class PasswordChecks {
   readonly #turns: HashTurns
   readonly #users: () => ReadonlyMap<string, User>
@@ -47,7 +42,8 @@ export class PasswordChecks {
   readonly #guessed: FailedAttempts
   /** By `onConnection`. */
   readonly #waiting = new Map<string, { readonly question: string; calls: number }>()
-  readonly #running = new Map<string, Running>()
+  /** A program that starts makes many connections with the same password. */
+  readonly #running = new SharedAnswers<Outcome>()
 
   /** `users` returns those that there are now, by their names. */
   constructor(host: Pick<Host, 'clock' | 'random'>, users: () => ReadonlyMap<string, User>) {
@@ -78,10 +74,13 @@ export class PasswordChecks {
       inRegion: `${regionOf(from)} ${name}`,
       isKnown,
     }
-    const check = (unwanted: AbortSignal): Promise<Outcome> => {
+    const check = async (unwanted: AbortSignal): Promise<Outcome> => {
       const hash = stored ?? this.#another(name)
       const fits = async (): Promise<boolean> => (await hash.fits(password)) && isKnown
-      return this.#turns.check({ from, name, isKnown, hash: fits }, unwanted)
+      const found = await this.#turns.check({ from, name, isKnown, hash: fits }, unwanted)
+      if (found === 'right') this.#right.set(question, question)
+      if (found === 'wrong') this.#wrong.set(question, question)
+      return found
     }
     const outcome = this.#remembered(asked) ?? (await this.#await(asked, check, signal))
     if (outcome !== 'right') return outcome
@@ -114,7 +113,7 @@ export class PasswordChecks {
     this.#waiting.set(onConnection, own)
     own.calls++
     try {
-      const outcome = await this.#share(question, check, signal)
+      const outcome = await this.#running.ask(question, check, signal)
       if (outcome === 'right') {
         this.#proved.set(onConnection, question)
         this.#guessed.delete(inRegion)
@@ -123,39 +122,6 @@ export class PasswordChecks {
     } finally {
       if (--own.calls === 0) this.#waiting.delete(onConnection)
     }
-  }
-
-  /** A program that starts makes many connections with the same password, which share an answer. Nothing is kept for calls that have gone. */
-  async #share(question: string, check: Check, signal: AbortSignal | undefined): Promise<Outcome> {
-    const { callers, unwanted } = this.#running.get(question) ?? this.#ask(question, check)
-    return untilAborted<Outcome | Promise<Outcome>>(
-      (resolve) => {
-        callers.add(resolve)
-        return () => {
-          callers.delete(resolve)
-          if (callers.size > 0) return
-          this.#running.delete(question)
-          unwanted.abort()
-        }
-      },
-      [signal],
-    )
-  }
-
-  #ask(question: string, check: Check): Running {
-    const running: Running = { callers: new Set(), unwanted: new AbortController() }
-    this.#running.set(question, running)
-    const answer = check(running.unwanted.signal).then((outcome) => {
-      if (outcome === 'right') this.#right.set(question, question)
-      if (outcome === 'wrong') this.#wrong.set(question, question)
-      return outcome
-    })
-    const tell = (): void => {
-      if (this.#running.get(question) === running) this.#running.delete(question)
-      for (const resolve of running.callers) resolve(answer)
-    }
-    answer.then(tell, tell)
-    return running
   }
 
   /** An unknown user takes as long as a known one, and always as long as the same one. */
