@@ -33,6 +33,7 @@ test('a client accepts only a certificate of its authority, for the host, and of
     [SERVER, { ca: makeAuthority('Others', days(-1, 1)).cert }, /is not from an authority/],
     [serverCertificate(['example.org']), CLIENT, /is for DNS:example\.org, not for 127\.0\.0\.1$/],
     [SERVER, { ...CLIENT, serverName: 'example.org' }, /is for .*localhost, not for example\.org$/],
+    [clientCertificate('localhost'), { ...CLIENT, serverName: 'localhost' }, /was not made for a server/],
     [expired, CLIENT, /has expired/],
     [serverCertificate(['127.0.0.1'], days(1, 2)), CLIENT, /is not valid yet, or the clock/],
   ]

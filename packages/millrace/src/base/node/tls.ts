@@ -203,6 +203,7 @@ function failureOf(error: NodeJS.ErrnoException, server: string, refusal: unknow
   if (code === 'CERT_HAS_EXPIRED') return because(`The certificate of ${server} has expired`)
   if (code === 'CERT_NOT_YET_VALID')
     return because(`The certificate of ${server} is not valid yet, or the clock of this machine is wrong`)
+  if (code === 'INVALID_PURPOSE') return because(`The certificate of ${server} was not made for a server`)
   // Node sets it only for certificates.
   if (typeof refusal === 'string')
     return because(

@@ -1,6 +1,7 @@
 import { deepStrictEqual, doesNotMatch, match, strictEqual } from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
+import { connectController } from '../../client/wire/controller-client.ts'
 import { millrace, withServer } from '../../testing/scenes/command-line.ts'
 
 const NOWHERE = ['--server', 'tcp://127.0.0.1:1']
@@ -302,6 +303,19 @@ test(
     match(stdout, /events +2\n +oldest +just now\n(.*\n)+ +deletes +the oldest events in 6 days\n/)
     const sizes = await run(['stream', 'describe', 'shop/sizes'])
     match(sizes.stdout, /deletes +the oldest events after 1,002 bytes more\n/)
+  }),
+)
+
+test(
+  'a group that is created with --keeps subscribes to its stream, and others do not',
+  withServer(async (run, uri) => {
+    await run(['stream', 'create', 'demo/orders'])
+    await run(['group', 'create', 'demo/plain', 'demo/orders'])
+    await run(['group', 'create', 'demo/keeping', 'demo/orders', '--keeps', 'unread'])
+    const controller = await connectController({ uri })
+    const { subscribers } = await controller.listSubscribers({ scope: 'demo', stream: 'orders' })
+    await controller.close()
+    deepStrictEqual(subscribers, ['demo/keeping'])
   }),
 )
 
