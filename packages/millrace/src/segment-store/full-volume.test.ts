@@ -134,22 +134,73 @@ test('a volume with a large table becomes free once events are deleted, and agai
     })
 })
 
+test('a volume with tables in many containers becomes free once events are deleted, and empty once the tables are', async () => {
+  for (let seed = 0; seed < 16; seed++)
+    await simulate(`many tables ${seed}`, async (world) => {
+      const { host, disk } = world.node('server')
+      const store = await openSegmentStore({ host, directory: 'data', containers: 8, log: LOG })
+      const { containers } = store
+      disk.capacityBytes = 6_000_000
+      for (const container of containers) {
+        create(container, 'events')
+        container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+      }
+      await fill(world, store, 30_000, (nth) => {
+        const entry = { key: Buffer.from(`${nth}`), value: Buffer.alloc(9000, 1), version: LONG_MIN }
+        const busy = world.random.pick([containers[0]!, world.random.pick(containers)])
+        busy.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
+        appendTo(world.random.pick(containers), 'events', { eventNumber: nth, data: Buffer.alloc(9000, 1) })
+      })
+      for (const [name, type] of [
+        ['events', 'stream'],
+        ['table', 'table'],
+      ] as const) {
+        for (const container of containers)
+          container.submit({ kind: 'delete', name, type, mustBeEmpty: false })
+        await world.sleep(20_000)
+        deepStrictEqual(store.admission(20_000), 'open')
+      }
+      ok(disk.usedBytes < 2_000_000, `An empty store takes ${disk.usedBytes} bytes`)
+      await store.close()
+    })
+})
+
+test('a copy that was given up for a checkpoint comes back, although that found no room either', async () => {
+  await simulate('given up', async (world) => {
+    const { host, disk } = world.node('server')
+    const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
+    const container = store.containers[0]!
+    container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+    const entry = { key: Buffer.from('key'), value: Buffer.alloc(100_000), version: LONG_MIN }
+    container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
+    await allDurable(container)
+    container.checkpointDue()
+    await world.sleep(1000)
+    const end = disk.inject({ action: 'write', path: (path) => path.includes('checkpoint'), code: 'full' })
+    container.checkpointDue()
+    await world.sleep(100)
+    deepStrictEqual(copiesOn(disk), [])
+    end()
+    await world.sleep(10_000)
+    deepStrictEqual(copiesOn(disk).length, 1)
+    await store.close()
+  })
+})
+
 test('a checkpoint that a start finds without its copy is replaced by one that has it', async () => {
   await simulate('no copy', async (world) => {
     const { host, disk } = world.node('server')
     const options = { host, directory: 'data', containers: 1, log: LOG }
-    const copies = (): string[] =>
-      [...disk.tree.directory('data/log').names.keys()].filter((name) => /^checkpoint.*copy$/.test(name))
     const first = await openSegmentStore(options)
     create(first.containers[0]!, 'events')
     await allDurable(first.containers[0]!)
     first.containers[0]!.checkpointDue()
     await world.sleep(1000)
     await first.close()
-    await host.disk.remove(`data/log/${copies()[0]}`)
+    await host.disk.remove(`data/log/${copiesOn(disk)[0]}`)
     const store = await openSegmentStore(options)
     await world.sleep(1000)
-    deepStrictEqual(copies().length, 1)
+    deepStrictEqual(copiesOn(disk).length, 1)
     await store.close()
   })
 })
@@ -244,19 +295,17 @@ test('when only the copies of new checkpoints leave no room for the anchor, they
     const container = store.containers[0]!
     create(container, 'events')
     await allDurable(container)
-    const copies = (): string[] =>
-      [...disk.tree.directory('data/log').names.keys()].filter((name) => /^checkpoint.*copy$/.test(name))
     container.checkpointDue()
     await world.sleep(1000)
-    const [first] = copies()
+    const [first] = copiesOn(disk)
     appendTo(container, 'events', { eventNumber: 1, data: Buffer.alloc(1000, 1) })
     await allDurable(container)
-    const path = (name: string): boolean => name.endsWith('anchor.new') && copies().length > 1
+    const path = (name: string): boolean => name.endsWith('anchor.new') && copiesOn(disk).length > 1
     const end = disk.inject({ action: 'write', path, code: 'full' })
     container.checkpointDue()
     await world.sleep(5000)
     end()
-    ok(!copies().includes(first!), `${copies().join()} are there`)
+    ok(!copiesOn(disk).includes(first!), `${copiesOn(disk).join()} are there`)
     await store.close()
   })
 })
@@ -410,4 +459,8 @@ async function fill(
     }
     await world.sleep(5)
   }
+}
+
+function copiesOn({ tree }: ReturnType<World['node']>['disk']): string[] {
+  return [...tree.directory('data/log').names.keys()].filter((name) => /^checkpoint.*copy$/.test(name))
 }

@@ -7,7 +7,8 @@
 import { assert } from '../../base/assert.ts'
 import { SharedRuns } from '../../base/sharing/queues.ts'
 import type { Clock, Timer } from '../../base/host.ts'
-import { isIntact, lengthOf, removeCheckpoint, writeCheckpoint } from './checkpoint-file.ts'
+import { CheckpointCopies, type Copy } from './checkpoint-copies.ts'
+import { lengthOf, removeCheckpoint, writeCheckpoint } from './checkpoint-file.ts'
 import { asLogError, isFull } from './disk-failure.ts'
 import type { FileNumber, LogError } from './durable-log.ts'
 import { type Anchor, type AnchorEntry, encodeAnchor, type LogPoint, oldestFile } from './format/anchor.ts'
@@ -64,8 +65,6 @@ interface Entry {
   bytes: number
   /** Size of the tables when it was begun. */
   tableBytes: number
-  /** Whether the volume had no room for the copy of the last checkpoint. */
-  lacksCopy: boolean
   /** After a checkpoint that found no room. */
   pausedUntilMs: number
   retryTimer: Timer | undefined
@@ -87,6 +86,7 @@ interface Begun {
 export class Checkpoints {
   readonly #options: CheckpointsOptions
   readonly #entries = new Map<number, Entry>()
+  readonly #copies: CheckpointCopies
   #oldestNeeded: FileNumber
   /** One checkpoint is saved after the other: a full volume may have room for one, but not for all at once. */
   #saving: Promise<void> = Promise.resolve()
@@ -96,7 +96,7 @@ export class Checkpoints {
   readonly #outgrown = new Set<Entry>()
   /** What the volume had free, besides the reserve, when it was last looked at. */
   #freeBytes = Number.POSITIVE_INFINITY
-  /** The volume has little more room than the next checkpoint takes, and the last one has no copy to give up for it. */
+  /** The volume has less free than the next checkpoints may need. */
   #isCramped = false
   #looksAgain = false
   /** Those of backups that are being made. */
@@ -107,7 +107,12 @@ export class Checkpoints {
   constructor(options: CheckpointsOptions) {
     this.#options = options
     this.#oldestNeeded = options.oldestNeeded
-    for (const found of options.containers) this.#entries.set(found.container, newEntry(found, found))
+    this.#copies = new CheckpointCopies(options.run, (id) => this.#isHeld(id))
+    for (const found of options.containers) {
+      const { container, checkpoint: number, checkpointBytes, hasCopy } = found
+      this.#entries.set(container, newEntry(found, found))
+      if (hasCopy) this.#copies.add({ container, number }, checkpointBytes)
+    }
   }
 
   /** The first file that a start would read. */
@@ -127,16 +132,11 @@ export class Checkpoints {
 
   /** Finds out how much the volume has free. Nobody tells when another program frees room, so this goes on while there is too little. */
   async lookAtRoom(): Promise<void> {
-    const { run, clock, freeBytes, refusal, onRoom } = this.#options
+    const { clock, freeBytes, refusal, onRoom } = this.#options
     this.#freeBytes = await freeBytes()
     if (refusal() !== undefined) return
     const wasCramped = this.#isCramped
-    this.#isCramped = [...this.#entries.values()].some((entry) => {
-      const bytes = entry.lacksCopy && entry.shutAt === undefined ? tableBytesOf(entry) : 0
-      // The log takes one more file before the next look.
-      const fileBytes = run.reserve.wantedBytes
-      return bytes > fileBytes && this.#freeBytes < bytes * ROOM_PER_STATE + fileBytes
-    })
+    this.#isCramped = this.#freeBytes < this.#bytesToKeepFree()
     if (this.#isCramped !== wasCramped) onRoom()
     if (!this.needRoom || this.#looksAgain) return
     this.#looksAgain = true
@@ -149,6 +149,24 @@ export class Checkpoints {
     clock.setTimer(RETRY_MS, again, { weak: true })
   }
 
+  /**
+   * So that all containers can make a checkpoint, one after the other and in place of all copies: each takes what its tables have grown, and
+   * needs room for all of them while its last one is still there.
+   */
+  #bytesToKeepFree(): number {
+    let [all, largest, grown] = [0, 0, 0]
+    for (const entry of this.#entries.values()) {
+      if (entry.shutAt !== undefined) continue
+      const bytes = needsReplay(entry) ? tableBytesOf(entry) : entry.tableBytes
+      all += bytes
+      largest = Math.max(largest, Math.min(bytes, entry.bytes))
+      grown += Math.max(0, bytes - entry.bytes)
+    }
+    // The reserve is enough for small ones. And the log takes one more file before the next look.
+    const fileBytes = this.#options.run.reserve.wantedBytes
+    return all <= fileBytes ? 0 : (largest + grown) * ROOM_PER_STATE + fileBytes - this.#copies.bytes()
+  }
+
   #keepsFiles(entry: Entry): boolean {
     return needsReplay(entry) && entry.replay.fileNumber < this.#options.writer.point.fileNumber
   }
@@ -158,10 +176,7 @@ export class Checkpoints {
     if (entry !== undefined) entry.container = container
     else {
       const replay = this.#options.writer.point
-      this.#entries.set(
-        container.id,
-        newEntry(container, { checkpoint: 0, checkpointBytes: 0, lacksCopy: false, replay }),
-      )
+      this.#entries.set(container.id, newEntry(container, { checkpoint: 0, checkpointBytes: 0, replay }))
     }
   }
 
@@ -204,11 +219,12 @@ export class Checkpoints {
   isOutdated(container: number): boolean {
     const entry = this.#entries.get(container)!
     if (this.#isPaused(entry)) return false
+    const lacksCopy = entry.checkpoint > 0 && !this.#copies.has({ container, number: entry.checkpoint })
     // Without room for both files, the attempt would take the reserve, and appends would be refused meanwhile.
-    const lacksCopy = entry.lacksCopy && this.#freeBytes > 2 * entry.bytes
+    if (lacksCopy && !this.needRoom && this.#freeBytes > 2 * entry.bytes) return true
     // To add up all tables takes long where there are many segments.
     const isLarge = entry.tableBytes > entry.bytes / 2
-    return lacksCopy || (isLarge && entry.tableBytes - tableBytesOf(entry) > entry.bytes / 2)
+    return isLarge && entry.tableBytes - tableBytesOf(entry) > entry.bytes / 2
   }
 
   #isPaused({ pausedUntilMs }: Entry): boolean {
@@ -271,7 +287,9 @@ export class Checkpoints {
    * room again, a new checkpoint has two copies. Resolves with false if none is large enough.
    */
   spareCopy(neededBytes: number): Promise<boolean> {
-    const sparing = this.#saving.then(() => this.#spareLargestCopy(neededBytes))
+    const sparing = this.#saving.then(
+      async () => (await this.#copies.spare(({ bytes }) => bytes >= neededBytes)) !== undefined,
+    )
     this.#saving = sparing.then(
       () => undefined,
       () => undefined,
@@ -292,15 +310,14 @@ export class Checkpoints {
   async #save({ container, entry, point, tableBytes }: Begun, state: readonly Buffer[]): Promise<void> {
     const next = { container, number: entry.checkpoint + 1 }
     try {
-      const isTwice = await this.#write(next, state, entry)
+      await this.#write(next, state, entry)
       this.#outgrown.delete(entry)
       entry.checkpoint = next.number
       entry.bytes = lengthOf(state)
       entry.tableBytes = tableBytes
-      entry.lacksCopy = !isTwice
       if (point.sequence > entry.replay.sequence) entry.replay = point
       await this.#lendToAnchor()
-      if (entry.lacksCopy) entry.lacksCopy = !(await this.#writeCopy(next, state))
+      if (!this.#copies.has(next)) await this.#writeCopy(next, state)
     } catch (error) {
       if (isFull(error)) {
         const isLarge = tableBytes > this.#options.run.reserve.wantedBytes
@@ -309,7 +326,7 @@ export class Checkpoints {
       }
       throw this.#onFailed(error)
     } finally {
-      if (entry.lacksCopy) await this.lookAtRoom()
+      if (this.#isCramped || !this.#copies.has(next)) await this.lookAtRoom()
     }
   }
 
@@ -324,46 +341,59 @@ export class Checkpoints {
     entry.retryTimer = clock.setTimer(durationMs + RETRY_MS, retry, { weak: true })
   }
 
-  /** Resolves with false if the volume has room for one copy only, in place of that of the last checkpoint. */
-  async #write(next: CheckpointId, state: readonly Buffer[], entry: Entry): Promise<boolean> {
+  /** Writes only the first of its files if the volume has no room for both, and gives up copies for it as far as that helps. */
+  async #write(next: CheckpointId, state: readonly Buffer[], entry: Entry): Promise<void> {
     const { run } = this.#options
-    const last = { ...next, number: entry.checkpoint }
-    const write = (copies?: readonly [0]): Promise<void> =>
+    const bytes = lengthOf(state)
+    const write = (files?: readonly [0]): Promise<void> =>
       // A checkpoint may free files of the log.
       run.reserve.lend(async () => {
         this.#checkRefusal()
         // Otherwise checkpoints that do not count yet would fill the volume.
         if (isUnnamed(entry)) await this.#anchor.run()
-        await writeCheckpoint(run, next, state, copies)
-      }, lengthOf(state))
+        await writeCheckpoint(run, next, state, files)
+      }, bytes)
+    // Those of others only if that frees files.
+    const choice = ({ container }: Copy): boolean => container === next.container || this.#keepsFiles(entry)
     try {
       await write()
-      return true
+      return this.#copies.add(next, bytes)
     } catch (error) {
-      if (!isFull(error) || !(await this.#canSpareCopy(last, entry, lengthOf(state)))) throw error
+      if (!isFull(error) || !(await this.#spareFor(bytes * ROOM_PER_STATE, choice))) throw error
     }
-    await removeCheckpoint(run, last, [1])
-    await write([0])
-    return false
+    await this.#sparing(() => write([0]), choice)
   }
 
-  async #canSpareCopy(last: CheckpointId, { bytes, lacksCopy }: Entry, newBytes: number): Promise<boolean> {
-    const { run } = this.#options
-    // For a small one there is room as soon as something else has given back its part of the reserve.
-    if (newBytes <= run.reserve.fileBytes || last.number === 0 || this.#isHeld(last)) return false
-    const { freeBytes } = await run.disk.space(run.directory)
-    const roomBytes = freeBytes + run.reserve.bytes + (lacksCopy ? 0 : bytes)
-    return roomBytes >= newBytes * ROOM_PER_STATE && (await isIntact(run, last))
+  /** Resolves with whether there may be room for so many bytes now. If even all copies are too little, they stay. */
+  async #spareFor(bytes: number, choice: (copy: Copy) => boolean): Promise<boolean> {
+    const { disk, directory, reserve } = this.#options.run
+    let missingBytes = bytes - (await disk.space(directory)).freeBytes - reserve.bytes
+    if (missingBytes > this.#copies.bytes(choice)) return false
+    while (missingBytes > 0) {
+      const copy = await this.#copies.spare(choice)
+      if (copy === undefined) return false
+      missingBytes -= copy.bytes
+    }
+    return true
+  }
+
+  /** Gives up one copy after the other while a write finds no room. */
+  async #sparing(write: () => Promise<void>, choice?: (copy: Copy) => boolean): Promise<void> {
+    for (;;)
+      try {
+        return await write()
+      } catch (error) {
+        if (!isFull(error) || (await this.#copies.spare(choice)) === undefined) throw error
+      }
   }
 
   /** Without it, a damaged byte would shut the container. But the volume may still be full. */
-  async #writeCopy(id: CheckpointId, state: readonly Buffer[]): Promise<boolean> {
+  async #writeCopy(id: CheckpointId, state: readonly Buffer[]): Promise<void> {
     try {
       await writeCheckpoint(this.#options.run, id, state, [1])
-      return true
+      this.#copies.add(id, lengthOf(state))
     } catch (error) {
       if (!isFull(error)) throw error
-      return false
     }
   }
 
@@ -379,40 +409,9 @@ export class Checkpoints {
     if (refusal !== undefined) throw refusal
   }
 
-  /** On a full volume, checkpoints that the anchor will name give up their copies for it, since it frees the ones before. */
-  async #lendToAnchor(): Promise<void> {
-    for (;;)
-      try {
-        return await this.#options.run.reserve.lend(() => this.#anchor.run())
-      } catch (error) {
-        if (!isFull(error) || !(await this.#spareUnnamedCopy())) throw error
-      }
-  }
-
-  async #spareLargestCopy(neededBytes: number): Promise<boolean> {
-    const { run } = this.#options
-    const entries = [...this.#entries].toSorted(([, one], [, other]) => other.bytes - one.bytes)
-    for (const [container, entry] of entries) {
-      const id = { container, number: entry.checkpoint }
-      if (entry.bytes < neededBytes) return false
-      if (entry.lacksCopy || this.#isHeld(id) || !(await isIntact(run, id))) continue
-      await removeCheckpoint(run, id, [1])
-      entry.lacksCopy = true
-      return true
-    }
-    return false
-  }
-
-  /** Resolves with false if there is none. */
-  async #spareUnnamedCopy(): Promise<boolean> {
-    for (const [container, entry] of this.#entries) {
-      const id = { container, number: entry.checkpoint }
-      if (!isUnnamed(entry) || entry.lacksCopy || this.#isHeld(id)) continue
-      entry.lacksCopy = true
-      await removeCheckpoint(this.#options.run, id, [1])
-      return true
-    }
-    return false
+  /** It frees the checkpoints before those that it names. */
+  #lendToAnchor(): Promise<void> {
+    return this.#sparing(() => this.#options.run.reserve.lend(() => this.#anchor.run()))
   }
 
   async #writeAnchor(): Promise<void> {
@@ -429,8 +428,9 @@ export class Checkpoints {
   }
 
   async #remove(id: CheckpointId): Promise<void> {
-    if (this.#isHeld(id)) this.#outdated.push(id)
-    else await removeCheckpoint(this.#options.run, id)
+    if (this.#isHeld(id)) return void this.#outdated.push(id)
+    await removeCheckpoint(this.#options.run, id)
+    this.#copies.forget(id)
   }
 
   #isHeld(id: CheckpointId): boolean {
@@ -476,10 +476,9 @@ function newEntry(
   {
     checkpoint,
     checkpointBytes,
-    lacksCopy,
     replay,
     shutAt,
-  }: Omit<AnchorEntry, 'container'> & Pick<RecoveredContainer, 'checkpointBytes' | 'lacksCopy'>,
+  }: Omit<AnchorEntry, 'container'> & Pick<RecoveredContainer, 'checkpointBytes'>,
 ): Entry {
   return {
     container,
@@ -488,7 +487,6 @@ function newEntry(
     bytes: checkpointBytes,
     // Nearly: tables are most of a large state.
     tableBytes: checkpointBytes,
-    lacksCopy,
     pausedUntilMs: Number.NEGATIVE_INFINITY,
     retryTimer: undefined,
     replay,

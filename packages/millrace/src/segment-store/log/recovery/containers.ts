@@ -16,8 +16,8 @@ export interface RecoveredContainer extends AnchorEntry {
   readonly lastSequence: number
   /** Size of the state in its checkpoint. */
   readonly checkpointBytes: number
-  /** Whether its checkpoint is there only once. */
-  readonly lacksCopy: boolean
+  /** Whether its checkpoint is there twice. */
+  readonly hasCopy: boolean
   /** Why it stays shut. */
   readonly damage: LogError | undefined
   /** Those in which it has bytes. */
@@ -36,7 +36,7 @@ interface Recovering extends RecoveredContainer {
   readonly recovery: ContainerRecovery
   lastSequence: number
   checkpointBytes: number
-  lacksCopy: boolean
+  hasCopy: boolean
   damage: LogError | undefined
   files: readonly FileNumber[]
   shutAt: LogPoint | undefined
@@ -82,7 +82,7 @@ export class RecoveringContainers {
         const state = await readCheckpoint(source, id, source.onDamage)
         one.checkpointBytes = state.length
         one.recovery.checkpoint(state)
-        one.lacksCopy = !(await hasCopy(source, id))
+        one.hasCopy = await hasCopy(source, id)
       } catch (error) {
         if (!(error instanceof LogError && error.code === 'damaged')) throw error
         shut(one, error)
@@ -138,7 +138,7 @@ export class RecoveringContainers {
       shutAt: end,
       lastSequence: end.sequence - 1,
       checkpointBytes: 0,
-      lacksCopy: false,
+      hasCopy: false,
       files: [],
       state: undefined,
     }
@@ -172,7 +172,7 @@ export class RecoveringContainers {
       recovery,
       lastSequence: 0,
       checkpointBytes: 0,
-      lacksCopy: false,
+      hasCopy: false,
       damage: undefined,
       files: [],
       state: undefined,
