@@ -111,6 +111,19 @@ export async function inParallel<T>(
   if (failed !== undefined) throw failed.error
 }
 
+/** The same, with the results in the order of the items. */
+export async function mapInParallel<T, R>(
+  items: readonly T[],
+  atOnce: number,
+  work: (item: T) => Promise<R>,
+): Promise<R[]> {
+  const results: R[] = []
+  await inParallel([...items.entries()], atOnce, async ([index, item]) => {
+    results[index] = await work(item)
+  })
+  return results
+}
+
 /** First in, first out. `Array.shift` moves all that is left each time, which takes long with thousands of items. */
 export class Fifo<T> {
   #items: (T | undefined)[] = []

@@ -1,11 +1,12 @@
 /** How much of its stream a group has still to read. */
 import { dateOf } from '../../base/date.ts'
+import { mapInParallel } from '../../base/sharing/queues.ts'
 import { segmentIdOfName, showSegmentId } from '../../protocol/names.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, type GroupState } from '../../protocol/reader-group/group-state.ts'
 import { type ErrorCode, isMillraceError } from '../errors.ts'
 import { type Counted, countEvents } from '../metadata/counts.ts'
-import { allSuccessors } from '../read/segment-order.ts'
+import { allSuccessors, SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import { knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
 import type { StoreContext } from '../store-context.ts'
@@ -64,11 +65,10 @@ export async function unreadOf(
     const segment = metadata.nameOf(id)
     if (!positions.has(segment)) positions.set(segment, 0)
   }
-  const unread = [...positions].map(([segment, offset]) => {
+  const found = await mapInParallel([...positions], SEGMENTS_AT_ONCE, ([segment, offset]) => {
     const end = endSegments.get(segment) ?? Number.POSITIVE_INFINITY
     return unreadPart(context, { segment, offset, end }, wait)
   })
-  const found = await Promise.all(unread)
   const nowMs = context.host.clock.now()
   return {
     bytes: found.reduce((sum, { bytes }) => sum + bytes, 0),

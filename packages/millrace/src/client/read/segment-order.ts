@@ -5,8 +5,12 @@
  * of both, and C with keys of 1. A reader that has finished 1, but not 0, goes on with C, while B has to wait for 0. A cut at
  * this moment names 0, C, and also 1 at its end, because of B. Comments call this a cut amid a merge.
  */
+import { mapInParallel } from '../../base/sharing/queues.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
+
+/** So many are asked about at the same time. Thousands of calls at once would hold up all other clients of the server. */
+export const SEGMENTS_AT_ONCE = 256
 
 /**
  * All segments after the given ones, each with its predecessors. Segments after those in `ends`, and those that were created later than
@@ -24,7 +28,9 @@ export async function allSuccessors(
   while (next.length > 0) {
     for (const id of next) asked.add(id)
     const open = next.filter((id) => ends?.has(id) !== true && (last === undefined || id < last))
-    const successors = await Promise.all(open.map((id) => metadata.knownSuccessors(id, { signal })))
+    const successors = await mapInParallel(open, SEGMENTS_AT_ONCE, (id) =>
+      metadata.knownSuccessors(id, { signal }),
+    )
     if (successors.includes('forgotten'))
       for (const id of (await headAfter(metadata, first, { signal })).keys()) found.set(id, [])
     for (const each of successors)

@@ -54,6 +54,8 @@ export interface SegmentReaderOptions {
   readonly offset: number
   /** Reading stops at the first event at or after this offset. */
   readonly endOffset?: number | undefined
+  /** For bytes that anybody may have invented: what claims to be a larger event, or to reach beyond `endOffset`, is none, and is not waited for. */
+  readonly eventBytesMax?: number
   /** Whether to go on after damage. Otherwise it ends reading with a `failed` chunk. */
   readonly skipDamage?: boolean
   /** Bounds what is in memory and has not been taken. Several readers may share it. */
@@ -232,6 +234,7 @@ export class SegmentReader {
   #readOn(): void {
     if (this.#session === undefined || this.#requestId !== undefined || this.#awaitsRoom) return
     if (this.#eventOffset >= this.#endOffset) return this.#end({ kind: 'limit' })
+    if (this.#isTooLong()) return this.#endInvalid(this.#invalid(this.#eventOffset, 'it is too long'))
     if (this.#chunks.length >= CHUNKS_MAX) return
     const wantedBytes = this.#roomToReadOn()
     if (!this.#room.growTo(wantedBytes)) return void this.#awaitRoom(wantedBytes)
@@ -247,6 +250,12 @@ export class SegmentReader {
       this.#listener,
     )
     if (this.#requestId !== undefined) connection.ref()
+  }
+
+  #isTooLong(): boolean {
+    const { eventBytesMax } = this.#options
+    if (eventBytesMax === undefined) return false
+    return this.#offset + this.#missingBytes() > Math.min(this.#endOffset, this.#eventOffset + eventBytesMax)
   }
 
   /**

@@ -1,5 +1,5 @@
 /** Streams as retention sees them: it finds out what they keep, and truncates them. */
-import { inParallel } from '../../base/sharing/queues.ts'
+import { inParallel, mapInParallel } from '../../base/sharing/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
 import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire/segment-calls.ts'
@@ -103,10 +103,7 @@ function canBeTruncated({ state }: StreamRecord): boolean {
 }
 
 async function shrinkTogether(streams: readonly RetainedStream[], limit: number): Promise<Look> {
-  const measured: MeasuredStream[] = []
-  await inParallel([...streams.entries()], CALLS_AT_ONCE, async ([index, stream]) => {
-    measured[index] = await stream.measure()
-  })
+  const measured = await mapInParallel(streams, CALLS_AT_ONCE, (stream) => stream.measure())
   const { cuts, bytes } = await cutsKeeping(measured, limit)
   let truncated = false
   await inParallel([...streams.entries()], CALLS_AT_ONCE, async ([index, stream]) => {

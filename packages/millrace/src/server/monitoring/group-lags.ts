@@ -3,6 +3,7 @@
  * when somebody asks, and closed when nobody has asked for a while: then it takes neither memory nor time.
  */
 import type { Host, Timer } from '../../base/host.ts'
+import { ByteBudget } from '../../base/sharing/byte-budget.ts'
 import { orAborted } from '../../base/waiting.ts'
 import { unreadOf } from '../../client/group/lag.ts'
 import { GroupLog } from '../../client/group/state/log.ts'
@@ -11,7 +12,7 @@ import { Locations } from '../../client/wire/locations.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { segmentCalls } from '../../client/wire/segment-client.ts'
 import { StorePool } from '../../client/wire/store-pool.ts'
-import type { ControllerService } from '../../protocol/controller/service.ts'
+import { callByName, type ControllerService, serviceOf } from '../../protocol/controller/service.ts'
 import { type Server, STORE_ADDRESS } from '../server.ts'
 import { GroupProgress } from './group-progress.ts'
 import type { GroupName } from './survey.ts'
@@ -19,6 +20,8 @@ import type { GroupName } from './survey.ts'
 /** After this time, groups that have not answered keep their last figures. */
 const ANSWER_MS_MAX = 1000
 const IDLE_MS = 60_000
+/** Twice what the whole state of the widest group takes. */
+const CHANGE_BYTES_MAX = 4 * 1024 * 1024
 
 /** Of all streams that the group reads. */
 export interface GroupLag {
@@ -43,6 +46,7 @@ interface Client {
   readonly locations: Locations
   readonly segments: SegmentCalls
   readonly controller: ControllerService
+  readonly changes: ByteBudget
   /** By the segment that holds their state. */
   readonly groups: Map<string, WatchedGroup>
 }
@@ -89,14 +93,26 @@ export class GroupLags {
   }
 
   #open(): Client {
-    const { host, controller } = this.#server
+    const { host } = this.#server
+    const controller = callAfterCall(this.#server)
+    const changes = new ByteBudget({ bytesMax: CHANGE_BYTES_MAX })
     const connections = {
       host,
       pool: new StorePool(host),
       locations: new Locations(STORE_ADDRESS),
     }
-    return { ...connections, segments: segmentCalls(connections), controller, groups: new Map() }
+    return { ...connections, segments: segmentCalls(connections), controller, changes, groups: new Map() }
   }
+}
+
+/** Each call begins in a turn of the event loop of its own: the controller answers from memory, and clients would wait for all of them. */
+function callAfterCall({ host, controller }: Pick<Server, 'host' | 'controller'>): ControllerService {
+  let turn = Promise.resolve()
+  return serviceOf(async (rpc, request, context) => {
+    await (turn = turn.then(() => new Promise((resolve) => host.clock.defer(resolve))))
+    context?.signal?.throwIfAborted()
+    return callByName(controller, { rpc, request, context })
+  })
 }
 
 /** One after the other: their states take memory on their way, and answers that come together hold up clients. */

@@ -19,7 +19,6 @@ import { decodeGroupChange } from '../../protocol/reader-group/group-changes.ts'
 import { isSilentCheckpoint, type Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import type { CompactGroup, GroupInit, GroupUpdate } from '../../protocol/reader-group/group-updates.ts'
 
-const CHANGE_BYTES_MAX = 4 * 1024 * 1024
 /** Segments, their ends and their readers. An entry takes up to 200 bytes. */
 const ENTRIES_MAX = 3 * SEGMENTS_MAX
 const ENTRIES_PER_STREAM = 10
@@ -78,7 +77,6 @@ export class GroupProgress {
   /** Applies an event of the group's stream. One that cannot be read, or makes the state larger than any real one, leaves it unknown. */
   apply(payload: Buffer): void {
     try {
-      if (payload.length > CHANGE_BYTES_MAX) throw invented()
       const change = decodeGroupChange(payload)
       for (const update of change.kind === 'init' ? [change.init] : change.updates) this.#apply(update)
     } catch (error) {

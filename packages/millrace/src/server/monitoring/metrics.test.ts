@@ -1,5 +1,6 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { newGroupConfig } from '../../client/group/state/configuration.ts'
 import { callByName, serviceOf } from '../../protocol/controller/service.ts'
 import { encodeGroupChange } from '../../protocol/reader-group/group-changes.ts'
 import { GroupCheckpoints } from '../../protocol/reader-group/group-checkpoints.ts'
@@ -43,6 +44,19 @@ function scene(run: (scene: Scene) => Promise<void>): () => Promise<void> {
       await untilNothingHeld(world)
     })
   }
+}
+
+/** Appends a change to the state of a group. */
+function invent(
+  { store }: Scene['server'],
+  segment: string,
+  payload: Buffer,
+  claimedBytes = payload.length,
+): void {
+  const header = Buffer.alloc(8)
+  header.writeInt32BE(claimedBytes, 4)
+  const data = Buffer.concat([header, payload])
+  strictEqual(appendTo(store.containerOf(segment), segment, { eventNumber: 1, data }), undefined)
 }
 
 const ORDERS = '{scope="shop",stream="orders"}'
@@ -236,11 +250,8 @@ test(
     await reader.close()
     const updates = Array.from({ length: 6000 }, (_, n) => ({ kind: 'add-reader', reader: `${n}` }) as const)
     const payload = encodeGroupChange({ kind: 'updates', updates })
-    const header = Buffer.alloc(8)
-    header.writeInt32BE(payload.length, 4)
     const { segment } = (await surveyOf(server.store)).groups[0]!
-    const data = Buffer.concat([header, payload])
-    strictEqual(appendTo(server.store.containerOf(segment), segment, { eventNumber: 1, data }), undefined)
+    invent(server, segment, payload)
     strictEqual((await read('group'))[`group_lag_events${BILLING}`], 0)
   }),
 )
@@ -280,10 +291,7 @@ test(
     } as const
     const report = { kind: 'report-checkpoint', checkpoint, reader: 'unknown', positions: none } as const
     const payload = encodeGroupChange({ kind: 'updates', updates: [state, report] })
-    const header = Buffer.alloc(8)
-    header.writeInt32BE(payload.length, 4)
-    const data = Buffer.concat([header, payload])
-    strictEqual(appendTo(server.store.containerOf(segment), segment, { eventNumber: 1, data }), undefined)
+    invent(server, segment, payload)
     strictEqual((await read('group'))[`group_lag_events${BILLING}`], 1)
   }),
 )
@@ -301,6 +309,60 @@ test(
       const { bytes } = await group.lag()
       strictEqual((await read('group'))[`group_lag_bytes${BILLING}`], bytes)
     }
+  }),
+)
+
+test(
+  'what only begins like a change, or is larger than any real one, is not waited for',
+  scene(async ({ store, server, world, read }) => {
+    const orders = store.stream<string>('shop/orders', { key: null })
+    await orders.write('order')
+    for (const [name, claimedBytes, bytes] of [
+      ['half', 1000, 500],
+      ['large', 5_000_000, 5_000_000],
+    ] as const) {
+      await orders.group(name).create()
+      const { segment } = (await surveyOf(server.store)).groups.find(({ group }) => group === `shop/${name}`)!
+      invent(server, segment, Buffer.alloc(bytes), claimedBytes)
+    }
+    await world.sleep(1000)
+    const startMs = world.nowMs
+    deepStrictEqual(await read('group'), { groups: 2 })
+    ok(world.nowMs - startMs < 500, `It took ${world.nowMs - startMs} ms`)
+  }),
+)
+
+test(
+  'the segments of a wide group are asked about one after the other',
+  scene(async ({ store, server, world }) => {
+    const orders = store.stream<string>('shop/orders', { key: null })
+    await orders.create({ scaling: { segments: 20 } })
+    await orders.group('billing').create()
+    const { groups } = await surveyOf(server.store)
+    const names = Array.from({ length: 19 }, (_, number) => `shop/orders/${number}.#epoch.0`)
+    const init = {
+      kind: 'start',
+      config: newGroupConfig('shop/orders', {}, UUID_ZERO),
+      segments: new Map(names.map((name) => [name, { offset: 0, range: undefined }])),
+      endSegments: new Map<string, never>(),
+      updatingConfig: false,
+    } as const
+    invent(server, groups[0]!.segment, encodeGroupChange({ kind: 'init', init }))
+    await world.sleep(100)
+    const inTurns: number[] = []
+    let isNew = true
+    const lags = new GroupLags({
+      host: server.host,
+      controller: serviceOf((rpc, request, context) => {
+        if (isNew) server.host.clock.defer(() => (isNew = true))
+        inTurns.push(isNew ? 1 : inTurns.pop()! + 1)
+        isNew = false
+        return callByName(server.controller, { rpc, request, context })
+      }),
+    })
+    await lags.of(groups)
+    ok(inTurns.length > 19 && Math.max(...inTurns) <= 2, `Calls in each turn: ${inTurns.join()}`)
+    await lags.close()
   }),
 )
 

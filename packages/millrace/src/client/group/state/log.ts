@@ -24,7 +24,7 @@ const CHANGE_BYTES_MAX = 4 * READ_BYTES
 
 interface GroupLogParts extends ConnectionParts {
   readonly segments: SegmentCalls
-  /** Bounds the changes that have been read and not been applied yet, if several groups share that. */
+  /** Bounds the changes that have been read and not been applied yet, if several groups share that. A larger change cannot be read. */
   readonly changes?: ByteBudget
 }
 
@@ -146,13 +146,14 @@ export class GroupLog {
   }
 
   async #readBetween(from: number, endOffset: number, onChange: OnChange): Promise<number | 'truncated'> {
-    const { pool } = this.#parts
+    const { pool, changes } = this.#parts
     let wake = (): void => undefined
     const reader = new SegmentReader(this.#parts, {
       segment: this.#segment,
       offset: from,
       endOffset,
-      budget: this.#parts.changes ?? new ByteBudget({ bytesMax: CHANGE_BYTES_MAX }),
+      eventBytesMax: changes?.bytesMax ?? Number.POSITIVE_INFINITY,
+      budget: changes ?? new ByteBudget({ bytesMax: CHANGE_BYTES_MAX }),
       readBytes: () => READ_BYTES,
       onReady: () => wake(),
     })
