@@ -134,22 +134,26 @@ test('a volume with a large table becomes free once events are deleted, and agai
     })
 })
 
-test('a volume with tables in many containers becomes free once events are deleted, and empty once the tables are', async () => {
+test('a volume with tables in many containers frees its log once events are deleted, and everything once the tables are', async () => {
   for (let seed = 0; seed < 16; seed++)
     await simulate(`many tables ${seed}`, async (world) => {
       const { host, disk } = world.node('server')
       const store = await openSegmentStore({ host, directory: 'data', containers: 8, log: LOG })
       const { containers } = store
-      disk.capacityBytes = 6_000_000
+      disk.capacityBytes = world.random.pick([4_000_000, 10_000_000])
       for (const container of containers) {
         create(container, 'events')
         container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
       }
+      const eventBytes = world.random.pick([100, 9000])
       await fill(world, store, 30_000, (nth) => {
-        const entry = { key: Buffer.from(`${nth}`), value: Buffer.alloc(9000, 1), version: LONG_MIN }
+        const entry = { key: Buffer.from(`${nth}`), value: Buffer.alloc(20_000, 1), version: LONG_MIN }
         const busy = world.random.pick([containers[0]!, world.random.pick(containers)])
         busy.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
-        appendTo(world.random.pick(containers), 'events', { eventNumber: nth, data: Buffer.alloc(9000, 1) })
+        appendTo(world.random.pick(containers), 'events', {
+          eventNumber: nth,
+          data: Buffer.alloc(eventBytes, 1),
+        })
       })
       for (const [name, type] of [
         ['events', 'stream'],
@@ -158,8 +162,10 @@ test('a volume with tables in many containers becomes free once events are delet
         for (const container of containers)
           container.submit({ kind: 'delete', name, type, mustBeEmpty: false })
         await world.sleep(20_000)
-        deepStrictEqual(store.admission(20_000), 'open')
+        const { fileBytes } = store.stats().log
+        ok(fileBytes < 1_400_000, `The log has ${fileBytes} bytes without events`)
       }
+      deepStrictEqual(store.admission(20_000), 'open')
       ok(disk.usedBytes < 2_000_000, `An empty store takes ${disk.usedBytes} bytes`)
       await store.close()
     })
