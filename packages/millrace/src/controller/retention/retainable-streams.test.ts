@@ -21,19 +21,16 @@ test('events stay if a group is created or begins again, or the limit is taken a
       fake.index = (_, { value }) => value
       const calls = fake.connect()
       let change: (() => Promise<unknown>) | undefined
-      let next: typeof change
       const segments: typeof calls = {
         ...calls,
         async listTable(name, request) {
-          if (name.endsWith('/subscribers')) [next, change] = [change, undefined]
-          return calls.listTable(name, request)
-        },
-        // Retention knows the subscribers now, and asks for the end of the segment before it truncates.
-        async segmentState(name) {
-          const now = next
-          next = undefined
-          await now?.()
-          return calls.segmentState(name)
+          const page = calls.listTable(name, request)
+          const now = name.endsWith('/subscribers') ? change : undefined
+          if (now === undefined) return page
+          change = undefined
+          // Retention goes on with the subscribers as they were.
+          await page.then(now, now)
+          return page
         },
       }
       const { host } = world.node('a')
@@ -63,7 +60,7 @@ test('events stay if a group is created or begins again, or the limit is taken a
       const retentionPolicy = { retentionType: RetentionType.SIZE, retentionParam: 10n, retentionMax: 0n }
       await service.updateStream(streamConfig('shop/orders', { retentionPolicy }))
       await world.sleep(60_000)
-      strictEqual(change ?? next, undefined)
+      strictEqual(change, undefined)
       strictEqual(fake.segments.get(SEGMENT)?.startOffset, 0)
       await hasRead(what === 'reset' ? 1n : 0n)
       await world.sleep(60_000)

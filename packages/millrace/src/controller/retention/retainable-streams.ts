@@ -275,7 +275,7 @@ class RetainedStream {
           const after = segmentsBetween(known, { from: placeOf(known, cut), to: tailFrontier(known) })
           return after.reduce((sum, { id }) => {
             const { start, end } = extents.get(id) ?? NOTHING
-            return sum + end - Math.max(start, cut.get(id) ?? 0)
+            return sum + Math.max(0, end - Math.max(start, cut.get(id) ?? 0))
           }, 0)
         }),
     }

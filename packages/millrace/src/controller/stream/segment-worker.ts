@@ -34,7 +34,7 @@ export class SegmentWorker {
         return
       // A deleted segment need not be truncated or sealed.
       case 'truncate-segment':
-        return unlessMissing(this.#segments.truncateSegment(name, work.offset))
+        return unlessMissing(this.#truncate(name, work.offset))
       case 'seal-segment':
         return unlessMissing(this.#segments.sealSegment(name))
       case 'delete-segment':
@@ -53,6 +53,15 @@ export class SegmentWorker {
   async merge(stream: StreamName, { from, id, transactions }: Merge): Promise<void> {
     const target = segmentNameOfId(stream.scope, stream.stream, id)
     await this.#segments.mergeAll({ target, sources: partsOf(stream, from, transactions) })
+  }
+
+  /** The offset was checked, but a client may have replaced the segment since. That must not keep the stream from being deleted. */
+  async #truncate(segment: string, offset: number): Promise<void> {
+    try {
+      await this.#segments.truncateSegment(segment, offset)
+    } catch (error) {
+      if (!isSegmentError(error, 'truncated')) throw error
+    }
   }
 
   /** Deletes the events that cannot be merged. Nothing else would ever happen to the stream. */
@@ -103,7 +112,7 @@ export class SegmentWorker {
     return areMerged
   }
 
-  /** Refuses a cut beyond the end of a segment. If it were stored, the truncation could never be finished. */
+  /** Refuses a cut beyond the end of a segment. The stream could not be read from there. */
   async checkOffsets(stream: StreamName, cut: CutMap): Promise<Refused | undefined> {
     let refused: Refused | undefined
     const offsets = [...cut].filter(([, offset]) => offset > 0)

@@ -404,3 +404,38 @@ test('a call that waits while its stream is deleted and created again spares the
   strictEqual(await commit(fixture, transaction), 'SUCCESS')
   await fixture.close()
 })
+
+test('a cut beyond the end of a segment is refused, also if a scale is just creating that', async () => {
+  const { service } = openController()
+  const info = streamInfo('shop/orders')
+  await service.createScope({ scope: 'shop' })
+  await service.createStream(streamConfig('shop/orders'))
+  const newKeyRanges = [{ start: 0, end: 1 }]
+  const [, truncated] = await Promise.allSettled([
+    service.scale({ streamInfo: info, sealedSegments: [0n], newKeyRanges, scaleTimestamp: 0n }),
+    service.truncateStream({ streamInfo: info, cut: cutOf({ '1.1': 2 ** 50 }) }),
+  ])
+  strictEqual(truncated.status, 'fulfilled')
+  const { segments } = await service.getSegments({ streamInfo: info, timestamp: 0n })
+  deepStrictEqual(
+    segments.map(({ offset }) => offset),
+    [0],
+  )
+})
+
+test('a stream can be deleted although a segment has become shorter while it was truncated', async () => {
+  const fake = new FakeSegments()
+  const segment = 'shop/orders/0.#epoch.0'
+  const shorten = ({ name }: { name: string }): undefined => {
+    if (name === 'truncateSegment') fake.segments.get(segment)!.writeOffset = 0
+  }
+  const { service } = openController(fake, fake.connect(shorten))
+  const info = streamInfo('shop/orders')
+  await service.createScope({ scope: 'shop' })
+  await service.createStream(streamConfig('shop/orders'))
+  fake.append(segment, 100)
+  await service.truncateStream({ streamInfo: info, cut: cutOf({ 0: 50 }) })
+  await service.sealStream(info)
+  await service.deleteStream(info)
+  strictEqual(fake.segments.has(segment), false)
+})

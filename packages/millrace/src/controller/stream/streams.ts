@@ -264,7 +264,7 @@ export class Streams {
    * `inUseSince` returns the first epoch that has unfinished transactions. It is called when no other change is running, and so is
    * `isKept`: whether the policy, or subscribers that have read so far, keep events before the cut.
    */
-  async truncate(
+  truncate(
     scope: ScopeTable,
     stream: string,
     asked: {
@@ -274,28 +274,22 @@ export class Streams {
     } & Meant,
   ): Promise<StreamOutcome> {
     const { inUseSince, isKept, ...event } = asked
-    const refused = await this.#checkOffsets(scope, stream, event.cut)
     const eventNow = (): StreamEvent => ({ ...event, kind: 'truncate', inUseSince: inUseSince() })
     const problemOf = async (record: StreamRecord): Promise<Refused | undefined> => {
+      // Only now: a scale that was waiting may have created the segments that the cut names.
+      if (record.state.kind === 'sealed' || 'refused' in frontierOf(record, event.cut)) return undefined
+      const beyond = await this.#segments.checkOffsets({ scope: scope.scope, stream }, event.cut)
+      if (beyond !== undefined) return beyond
       const subscribers = this.#subscribers.of(keyOf(scope, stream), record)
       if (isKept?.(record, await subscribers.readByAll(this.#clock)) !== true) return undefined
       return refuse('kept', 'What is before the cut is to be kept')
     }
-    return refused ?? this.#change(scope, stream, eventNow, problemOf)
+    return this.#change(scope, stream, eventNow, problemOf)
   }
 
   /** Call `endStream` of `Transactions` instead, unless the stream cannot have transactions: the segments of open ones would never be deleted. */
   end(scope: ScopeTable, stream: string, event: StreamEnd): Promise<StreamOutcome> {
     return this.#change(scope, stream, () => event)
-  }
-
-  /** Checks the offsets of a cut that the record allows; other cuts are refused without asking the segment store. */
-  async #checkOffsets(scope: ScopeTable, stream: string, cut: CutMap): Promise<Refused | undefined> {
-    const record = await this.read(scope, stream)
-    if (record === undefined || record.state.kind === 'sealed') return undefined
-    const question = (known: StreamRecord): boolean => 'refused' in frontierOf(known, cut)
-    if (await this.ask(scope, stream, { record, question })) return undefined
-    return this.#segments.checkOffsets({ scope: scope.scope, stream }, cut)
   }
 
   #change(
