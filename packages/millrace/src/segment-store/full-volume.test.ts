@@ -171,6 +171,57 @@ test('a volume with tables in many containers frees its log once events are dele
     })
 })
 
+test('a volume becomes free once events are deleted, whatever has made the state large', async () => {
+  const growths: Record<string, (container: Container, nth: number) => unknown> = {
+    segments: (container, nth) => create(container, `shop/orders-of-customer-${nth}/0.#epoch.0`),
+    'small entries': (container, nth) => {
+      const entry = { key: Buffer.from(`key-${nth}`), value: Buffer.alloc(8), version: LONG_MIN }
+      return container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
+    },
+  }
+  for (const [name, grow] of Object.entries(growths))
+    await simulate(name, async (world) => {
+      const { host, disk } = world.node('server')
+      const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
+      const container = store.containers[0]!
+      disk.capacityBytes = 10_000_000
+      create(container, 'events')
+      container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+      await fill(world, store, 25_000, (eventNumber) => {
+        for (let nth = 0; nth < (name === 'segments' ? 40 : 120); nth++)
+          grow(container, eventNumber * 1000 + nth)
+        appendTo(container, 'events', { eventNumber, data: Buffer.alloc(15_000) })
+      })
+      container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
+      await world.sleep(20_000)
+      const { fileBytes } = store.stats().log
+      ok(fileBytes < 1_400_000, `The log has ${fileBytes} bytes without events`)
+      deepStrictEqual(store.admission(20_000), 'open')
+      await store.close()
+    })
+})
+
+test('spare files of the log are removed while their room is needed for a checkpoint', async () => {
+  await simulate('spares', async (world) => {
+    const { host, disk } = world.node('server')
+    const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
+    const container = store.containers[0]!
+    create(container, 'events')
+    container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+    disk.capacityBytes = 2_000_000
+    await fill(world, store, 5000, (eventNumber) => {
+      const entry = { key: Buffer.from(`${eventNumber}`), value: Buffer.alloc(2000), version: LONG_MIN }
+      if (container.stateBytes < 400_000)
+        container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
+      appendTo(container, 'events', { eventNumber, data: Buffer.alloc(2000) })
+    })
+    container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
+    await world.sleep(20_000)
+    deepStrictEqual(store.admission(100), 'open')
+    await store.close()
+  })
+})
+
 test('a copy that was given up for a checkpoint comes back, although that found no room either', async () => {
   await simulate('given up', async (world) => {
     const { host, disk } = world.node('server')
@@ -283,7 +334,7 @@ test('a large checkpoint for which there is little room is not written again and
       }
       container.checkpointDue()
       await world.sleep(5000)
-      const { tableBytes } = container
+      const tableBytes = container.stateBytes
       disk.capacityBytes = disk.usedBytes + room * tableBytes
       written = 0
       container.checkpointDue()

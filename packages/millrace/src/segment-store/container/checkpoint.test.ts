@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { StoreTime } from '../store-time.ts'
-import { decodeState, encodeState } from './checkpoint.ts'
+import { decodeState, encodedBytes, encodeState } from './checkpoint.ts'
 import { Extents } from './extents.ts'
 import { answerOfIndex } from '../state/segment-index.ts'
 import { ContainerState } from '../state/state.ts'
@@ -24,6 +24,7 @@ test('events that an earlier version has stored count as if they had arrived whe
   const bytes = Buffer.concat([
     ...encodeState({ state, extents: new Extents(() => undefined), operations: 4 }),
   ])
+  strictEqual(encodedBytes({ state, extents: new Extents(() => undefined) }), bytes.length)
 
   const restore = (nowMs: number): ContainerState => {
     const restored = new ContainerState()

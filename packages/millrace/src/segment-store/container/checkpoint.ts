@@ -76,6 +76,20 @@ export function* encodeState(parts: CheckpointParts & { readonly operations: num
   yield to.finish()
 }
 
+/** What `encodeState` would yield now. Takes time for each segment, but none for what is in it. */
+export function encodedBytes({ state, extents }: CheckpointParts): number {
+  let bytes = 109
+  for (const { name, attributes, writers, runs, marks, table } of state.segments) {
+    bytes += 54 + Buffer.byteLength(name) + 24 * (attributes.size + writers.size) + 32 * runs.length
+    if (marks.numbers.length > 0) bytes += 24 + 8 * marks.numbers.length
+    if (table !== undefined) bytes += 4 + 16 * table.size + table.bytes
+  }
+  for (const { ranges } of extents.values()) bytes += 12 + 24 * ranges.length
+  for (const [name, writers] of state.deletedWriters)
+    bytes += 12 + Buffer.byteLength(name) + 24 * writers.size
+  return bytes
+}
+
 /**
  * Fills an empty state and returns the number of the last operation in it. Events of which no mark says when they have arrived count as if
  * they did now. Throws `FormatError`.

@@ -14,7 +14,7 @@ import type { IntactPart } from '../../protocol/wire/coded-message.ts'
 import { type Background, doAtOnce } from '../background.ts'
 import type { BlockCache } from './block-cache.ts'
 import { FormatError } from '../binary.ts'
-import { decodeState, encodeState } from './checkpoint.ts'
+import { decodeState, encodedBytes, encodeState } from './checkpoint.ts'
 import { FrameBuilder, readFrame } from './frame.ts'
 import { ContainerReader, type ReadAnswer, type ReadRequest } from './reader.ts'
 import { ContainerState } from '../state/state.ts'
@@ -313,8 +313,8 @@ export class Container implements FrameSource {
     }
   }
 
-  get tableBytes(): number {
-    return this.#state.tableBytes
+  get stateBytes(): number {
+    return encodedBytes({ state: this.#state, extents: this.#extents })
   }
 
   checkpointDue(): void {

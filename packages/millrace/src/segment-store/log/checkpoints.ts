@@ -24,12 +24,13 @@ import { writeTwice } from './two-copies.ts'
  */
 const LOG_PER_CHECKPOINT = 4
 /**
- * They also do when their tables have grown by this share of what the volume has free. A full volume may have no more room for a new checkpoint
+ * They also do when their state has grown by this share of what the volume has free. A full volume may have no more room for a new checkpoint
  * than the last one takes.
  */
 const GROWTH_PER_FREE = 1 / 4
 /** Each attempt on a full volume writes as much as there is room for. In the long run that is at most so much. */
 const FULL_BYTES_PER_MS = 10_000
+const SHRUNK_BYTES_MIN = 64 * 1024
 const RETRY_MS = 500
 /** Checksums, and what others write meanwhile. */
 const ROOM_PER_STATE = 1.05
@@ -63,8 +64,8 @@ interface Entry {
   checkpoint: number
   /** Size of its state. */
   bytes: number
-  /** Size of the tables when it was begun. */
-  tableBytes: number
+  /** What the next one would have taken when that was last looked at. */
+  nextBytes: number
   /** After a checkpoint that found no room. */
   pausedUntilMs: number
   retryTimer: Timer | undefined
@@ -80,7 +81,6 @@ interface Begun {
   readonly container: number
   readonly entry: Entry
   readonly point: LogPoint
-  readonly tableBytes: number
 }
 
 export class Checkpoints {
@@ -92,7 +92,7 @@ export class Checkpoints {
   #saving: Promise<void> = Promise.resolve()
   readonly #anchor = new SharedRuns(() => this.#writeAnchor())
   #noting: Promise<unknown> = Promise.resolve()
-  /** Those with large tables that have grown, and whose new checkpoint has found no room. */
+  /** Those with a large state that has grown, and whose new checkpoint has found no room. */
   readonly #outgrown = new Set<Entry>()
   /** What the volume had free, besides the reserve, when it was last looked at. */
   #freeBytes = Number.POSITIVE_INFINITY
@@ -121,7 +121,7 @@ export class Checkpoints {
   }
 
   /**
-   * Whether the room that is left has to be kept for a checkpoint. Otherwise the log would take it, the tables would grow further, and without a
+   * Whether the room that is left has to be kept for a checkpoint. Otherwise the log would take it, the state would grow further, and without a
    * checkpoint no later file can be freed, whatever is deleted.
    */
   get needRoom(): boolean {
@@ -130,9 +130,11 @@ export class Checkpoints {
     return [...this.#outgrown].some((entry) => entry.shutAt === undefined && this.#keepsFiles(entry))
   }
 
-  /** Finds out how much the volume has free. Nobody tells when another program frees room, so this goes on while there is too little. */
+  /** Finds out what the next checkpoints would take, at once, and how much the volume has free. Nobody tells when another program frees room, so this goes on while there is too little. */
   async lookAtRoom(): Promise<void> {
     const { clock, freeBytes, refusal, onRoom } = this.#options
+    for (const entry of this.#entries.values())
+      if (needsReplay(entry)) entry.nextBytes = entry.container.source?.stateBytes ?? entry.bytes
     this.#freeBytes = await freeBytes()
     if (refusal() !== undefined) return
     const wasCramped = this.#isCramped
@@ -150,17 +152,16 @@ export class Checkpoints {
   }
 
   /**
-   * So that all containers can make a checkpoint, one after the other and in place of all copies: each takes what its tables have grown, and
-   * needs room for all of them while its last one is still there.
+   * So that all containers can make a checkpoint, one after the other and in place of all copies: each takes what its state has grown, and
+   * needs room for all of it while its last one is still there.
    */
   #bytesToKeepFree(): number {
     let [all, largest, grown] = [0, 0, 0]
-    for (const entry of this.#entries.values()) {
-      if (entry.shutAt !== undefined) continue
-      const bytes = needsReplay(entry) ? tableBytesOf(entry) : entry.tableBytes
-      all += bytes
-      largest = Math.max(largest, Math.min(bytes, entry.bytes))
-      grown += Math.max(0, bytes - entry.bytes)
+    for (const { shutAt, bytes, nextBytes } of this.#entries.values()) {
+      if (shutAt !== undefined) continue
+      all += nextBytes
+      largest = Math.max(largest, Math.min(nextBytes, bytes))
+      grown += Math.max(0, nextBytes - bytes)
     }
     // The reserve is enough for small ones. And the log takes one more file before the next look.
     const fileBytes = this.#options.run.reserve.wantedBytes
@@ -208,13 +209,13 @@ export class Checkpoints {
       this.#isCramped ||
       this.#outgrown.has(entry) ||
       bytesFrom(entry.replay.fileNumber) >= bytes * LOG_PER_CHECKPOINT ||
-      tableBytesOf(entry) - entry.tableBytes > Math.max(this.#freeBytes, run.reserve.bytes) * GROWTH_PER_FREE
+      entry.nextBytes - entry.bytes > Math.max(this.#freeBytes, run.reserve.bytes) * GROWTH_PER_FREE
     )
   }
 
   /**
    * Whether a new checkpoint is worth it although it frees no file of the log: the last one has no copy, or the new one is much smaller, since
-   * so much was deleted from tables.
+   * so much was deleted.
    */
   isOutdated(container: number): boolean {
     const entry = this.#entries.get(container)!
@@ -222,9 +223,7 @@ export class Checkpoints {
     const lacksCopy = entry.checkpoint > 0 && !this.#copies.has({ container, number: entry.checkpoint })
     // Without room for both files, the attempt would take the reserve, and appends would be refused meanwhile.
     if (lacksCopy && !this.needRoom && this.#freeBytes > 2 * entry.bytes) return true
-    // To add up all tables takes long where there are many segments.
-    const isLarge = entry.tableBytes > entry.bytes / 2
-    return isLarge && entry.tableBytes - tableBytesOf(entry) > entry.bytes / 2
+    return entry.bytes - entry.nextBytes > Math.max(entry.nextBytes, SHRUNK_BYTES_MIN)
   }
 
   #isPaused({ pausedUntilMs }: Entry): boolean {
@@ -236,13 +235,12 @@ export class Checkpoints {
     const { point } = this.#options.writer
     entry.begun = point
     entry.shutAt = undefined
-    const tableBytes = tableBytesOf(entry)
     return {
       save: (state) => {
         const message = `A later checkpoint of container ${container} was begun, or this one saved`
         assert(entry.begun === point, message)
         entry.begun = undefined
-        const saving = this.#saving.then(() => this.#save({ container, entry, point, tableBytes }, state))
+        const saving = this.#saving.then(() => this.#save({ container, entry, point }, state))
         this.#saving = saving.catch(() => undefined)
         return saving
       },
@@ -307,22 +305,22 @@ export class Checkpoints {
     await this.#anchor.settle()
   }
 
-  async #save({ container, entry, point, tableBytes }: Begun, state: readonly Buffer[]): Promise<void> {
+  async #save({ container, entry, point }: Begun, state: readonly Buffer[]): Promise<void> {
     const next = { container, number: entry.checkpoint + 1 }
     try {
       await this.#write(next, state, entry)
       this.#outgrown.delete(entry)
       entry.checkpoint = next.number
       entry.bytes = lengthOf(state)
-      entry.tableBytes = tableBytes
+      entry.nextBytes = entry.bytes
       if (point.sequence > entry.replay.sequence) entry.replay = point
       await this.#lendToAnchor()
       if (!this.#copies.has(next)) await this.#writeCopy(next, state)
     } catch (error) {
       if (isFull(error)) {
-        const isLarge = tableBytes > this.#options.run.reserve.wantedBytes
-        if (isLarge && tableBytes > entry.tableBytes) this.#outgrown.add(entry)
-        this.#pause(entry, lengthOf(state) / FULL_BYTES_PER_MS)
+        const bytes = lengthOf(state)
+        if (bytes > Math.max(entry.bytes, this.#options.run.reserve.wantedBytes)) this.#outgrown.add(entry)
+        this.#pause(entry, bytes / FULL_BYTES_PER_MS)
       }
       throw this.#onFailed(error)
     } finally {
@@ -458,10 +456,6 @@ function isUnnamed({ oldest, checkpoint }: Entry): boolean {
   return oldest < checkpoint
 }
 
-function tableBytesOf({ container }: Entry): number {
-  return container.source?.tableBytes ?? 0
-}
-
 function needsReplay({ container, replay }: Entry): boolean {
   return container.lastSequence >= replay.sequence
 }
@@ -485,8 +479,7 @@ function newEntry(
     shutAt,
     checkpoint,
     bytes: checkpointBytes,
-    // Nearly: tables are most of a large state.
-    tableBytes: checkpointBytes,
+    nextBytes: checkpointBytes,
     pausedUntilMs: Number.NEGATIVE_INFINITY,
     retryTimer: undefined,
     replay,

@@ -48,8 +48,8 @@ export interface BlockAddress {
 export interface FrameSource {
   /** The next frame, if anything is queued. Must not throw. */
   take(): Frame | undefined
-  /** Size of its tables, which are most of a large state. */
-  readonly tableBytes: number
+  /** What a checkpoint would take now. */
+  readonly stateBytes: number
   /** Much was logged since the last checkpoint, so the container should call `beginCheckpoint`. */
   checkpointDue(): void
 }

@@ -168,7 +168,10 @@ class FileLog implements DurableLog {
       refusal: () => this.#writer.failure ?? this.#closed,
       onAnchored: () => this.#files.freeUnneeded(),
       onRetry: () => this.requestCheckpoints(),
-      onRoom: settings.onRoom,
+      onRoom: () => {
+        if (this.#checkpoints.needRoom) this.#preparer.removeSpares().catch(onFailure)
+        settings.onRoom()
+      },
     })
     this.#addFiles(start)
     run.reserve.onChange = () => {

@@ -140,6 +140,10 @@ export class FilePreparer {
     this.#pausing?.abort()
   }
 
+  async removeSpares(): Promise<void> {
+    while (await this.#removeSpare());
+  }
+
   /** Stops preparing and removes the file that is ready, because the next start creates its own. */
   async stop(): Promise<void> {
     this.#stopping.abort()

@@ -64,13 +64,6 @@ export class ContainerState {
     return this.#byId.size
   }
 
-  /** Of the keys and values in all tables. */
-  get tableBytes(): number {
-    let total = 0
-    for (const { table } of this.#byId.values()) total += table?.bytes ?? 0
-    return total
-  }
-
   find(name: string): Segment | undefined {
     return this.#byName.get(name)
   }

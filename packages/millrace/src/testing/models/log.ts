@@ -39,7 +39,6 @@ interface State {
 
 /** Lives on when the simulated process crashes. */
 export class ModelContainer implements FrameSource {
-  readonly tableBytes = 0
   readonly id: number
   /** Number of the last operation that became durable, before any crash too. */
   acknowledged = 0
@@ -164,6 +163,10 @@ export class ModelContainer implements FrameSource {
         this.onFailed(error)
       },
     }
+  }
+
+  get stateBytes(): number {
+    return encodeState(this.#state).length
   }
 
   checkpointDue(): void {
