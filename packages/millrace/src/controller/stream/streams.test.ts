@@ -439,3 +439,14 @@ test('a stream can be deleted although a segment has become shorter while it was
   await service.deleteStream(info)
   strictEqual(fake.segments.has(segment), false)
 })
+
+test('a segment that a client has deleted does not keep the others from being truncated', async () => {
+  const { service, fake } = openController()
+  await service.createScope({ scope: 'shop' })
+  await service.createStream(streamConfig('shop/orders', { scalingPolicy: fixed(2) }))
+  for (const number of [0, 1]) fake.append(`shop/orders/${number}.#epoch.0`, 100)
+  await service.truncateStream({ streamInfo: orders, cut: cutOf({ 0: 10, 1: 10 }) })
+  fake.segments.delete('shop/orders/0.#epoch.0')
+  await service.truncateStream({ streamInfo: orders, cut: cutOf({ 0: 10, 1: 50 }) })
+  strictEqual(fake.segments.get('shop/orders/1.#epoch.0')?.startOffset, 50)
+})

@@ -21,6 +21,7 @@ import {
   isMeant,
   isReadable,
   hasWork,
+  headOf,
   haveSameRetention,
   type Meant,
   type Merge,
@@ -39,7 +40,7 @@ import {
 } from './life.ts'
 import type { PostponedWork } from './postponed-work.ts'
 import type { StreamRecords } from './records.ts'
-import { frontierOf } from './cut.ts'
+import { cutOf, frontierOf } from './cut.ts'
 import { currentEpoch, currentSegments, sameSegmentsNow, segmentsOfEpoch } from './history.ts'
 import { refuse, type Refused } from './refusal.ts'
 import type { StreamSegment } from './segment.ts'
@@ -278,7 +279,9 @@ export class Streams {
     const problemOf = async (record: StreamRecord): Promise<Refused | undefined> => {
       // Only now: a scale that was waiting may have created the segments that the cut names.
       if (record.state.kind === 'sealed' || 'refused' in frontierOf(record, event.cut)) return undefined
-      const beyond = await this.#segments.checkOffsets({ scope: scope.scope, stream }, event.cut)
+      const head = cutOf(headOf(record))
+      const moved = new Map([...event.cut].filter(([id, offset]) => head.get(id) !== offset))
+      const beyond = await this.#segments.checkOffsets({ scope: scope.scope, stream }, moved)
       if (beyond !== undefined) return beyond
       const subscribers = this.#subscribers.of(keyOf(scope, stream), record)
       if (isKept?.(record, await subscribers.readByAll(this.#clock)) !== true) return undefined
