@@ -121,6 +121,8 @@ export interface Controller {
   catchUp(): Promise<void>
   /** Creates a segment of an open transaction, for its first writer. */
   createTransactionSegment(segment: string): Promise<void>
+  /** Leaves the rest of scopes that are being deleted to the next controller, so that calls under way end soon. */
+  interrupt(): void
   /** Refuses new calls and resolves when current ones have ended. To abort those, close the segment calls first. */
   close(): Promise<void>
 }
@@ -128,7 +130,10 @@ export interface Controller {
 export function createController(options: ControllerOptions): Controller {
   const { host, onFailure = (): void => undefined } = options
   const closing = new AbortController()
-  const parts = { ...options, onFailure, closing: closing.signal }
+  const interrupting = new AbortController()
+  const interrupt = (): void =>
+    interrupting.abort(new ControllerError('unavailable', 'The controller is closed'))
+  const parts = { ...options, onFailure, closing: interrupting.signal }
   const callers = new AsyncLocalStorage<Caller>()
   const queue = new KeyedQueue(() => callers.getStore())
   const { scopes, streams, transactions, retainer } = assemble(parts, queue)
@@ -213,7 +218,7 @@ export function createController(options: ControllerOptions): Controller {
       try {
         return await work()
       } catch (error) {
-        if (isSegmentError(error, 'closed')) return
+        if (isSegmentError(error, 'closed') || interrupting.signal.aborted) return
         onFailure({ rpc: 'start', error: toControllerError(error) })
         await pause(host.clock, delayMs, closing.signal, { weak: true })
         delayMs = Math.min(delayMs * 2, RETRY_MS_MAX)
@@ -260,8 +265,10 @@ export function createController(options: ControllerOptions): Controller {
       closing.signal.throwIfAborted()
       await untilDone(prepare().then(() => transactions.createSegment(segment)))
     },
+    interrupt,
     async close() {
-      closing.abort(new ControllerError('unavailable', 'The controller is closed'))
+      interrupt()
+      closing.abort(interrupting.signal.reason)
       await Promise.allSettled([...running, transactions.close(), autoScaler?.close(), retainer?.close()])
     },
   }

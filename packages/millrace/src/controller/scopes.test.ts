@@ -239,3 +239,19 @@ test('scopes are listed page by page', async () => {
   )
   deepStrictEqual(listed.flat(), ['_system', ...names].toSorted())
 })
+
+test('a controller that is interrupted leaves the rest of a scope to the next one, and serves other calls', async () => {
+  const fake = new FakeSegments()
+  const first = openController(
+    fake,
+    fake.connect(({ name }) => void (name === 'deleteSegment' && first.interrupt())),
+  )
+  await first.service.createScope({ scope: 'shop' })
+  for (let i = 0; i < 30; i++) await first.service.createStream(streamConfig(`shop/s${i}`))
+  await rejects(first.service.deleteScopeRecursive({ scope: 'shop' }), { code: 'unavailable' })
+  strictEqual(fake.segments.size > 20, true)
+  await first.service.createScope({ scope: 'other' })
+  await first.close()
+  await openController(fake).service.deleteScopeRecursive({ scope: 'shop' })
+  strictEqual(fake.segments.size, 0)
+})

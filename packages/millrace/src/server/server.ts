@@ -168,9 +168,12 @@ async function start(options: ServerOptions): Promise<Server> {
   let front: Front | undefined
   /** Socket files, for other processes in the same directory. */
   let door: Front | undefined
+  let interrupt = (): void => undefined
   let closed: Promise<void> | undefined
   const close = (): Promise<void> => (closed ??= closeAll())
   const closeAll = async (): Promise<void> => {
+    // The ports wait for the calls that are under way.
+    interrupt()
     // Closes the ports first, then the parts in reverse order. If one fails to close, the others are still closed.
     const failures: unknown[] = []
     for (const open of [front, door]) if (open !== undefined) closing.push(() => open.close())
@@ -226,6 +229,7 @@ async function start(options: ServerOptions): Promise<Server> {
     const segments = createSegmentCalls({ host, locate: STORE_ADDRESS })
     closing.push(() => segments.close())
     const controller = startController({ options, host, store, segments, front, onEvent })
+    interrupt = () => controller.interrupt()
     closing.push(() => closeController({ clock: host.clock, store, segments, controller }))
     const service = locks?.watchDeletions(controller.service) ?? controller.service
     const local = await startLocalServer({ host, service, address: CONTROLLER_ADDRESS })
