@@ -222,6 +222,29 @@ test('spare files of the log are removed while their room is needed for a checkp
   })
 })
 
+test('a large file that is ready for events gives way to a checkpoint, since they are refused', async () => {
+  await simulate('ready', async (world) => {
+    const { host, disk } = world.node('server')
+    const log = { ...LOG, fileBytesFirst: 16 * 1024 }
+    const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
+    const container = store.containers[0]!
+    create(container, 'events')
+    container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+    disk.capacityBytes = 1_480_000
+    await fill(world, store, 5000, (eventNumber) => {
+      const entry = { key: Buffer.from(`${eventNumber}`), value: Buffer.alloc(2000), version: LONG_MIN }
+      if (eventNumber > 260 && container.stateBytes < 270_000)
+        container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
+      else appendTo(container, 'events', { eventNumber, data: Buffer.alloc(2000) })
+      if (eventNumber <= 260 && eventNumber % 20 === 0) truncate(container, 'events')
+    })
+    container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
+    await world.sleep(20_000)
+    deepStrictEqual(store.admission(100), 'open')
+    await store.close()
+  })
+})
+
 test('a copy that was given up for a checkpoint comes back, although that found no room either', async () => {
   await simulate('given up', async (world) => {
     const { host, disk } = world.node('server')

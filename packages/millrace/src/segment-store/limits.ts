@@ -32,6 +32,7 @@ export const RELEASED_PER_STEP = 1000
 
 /** Compaction waits for a sync after so many bytes, so that it does not crowd out what clients write. */
 export const MOVE_BYTES_TARGET: number = 512 * 1024
+export const MOVE_READS_AT_ONCE = 16
 
 /**
  * Merges copy a segment of up to this size, if it is in memory, instead of linking it. A link takes some 600 bytes of memory for

@@ -76,15 +76,9 @@ export function* encodeState(parts: CheckpointParts & { readonly operations: num
   yield to.finish()
 }
 
-/** What `encodeState` would yield now. Takes time for each segment, but none for what is in it. */
+/** What `encodeState` would yield now. It is asked often, so it does not go through the segments. */
 export function encodedBytes({ state, extents }: CheckpointParts): number {
-  let bytes = 109
-  for (const { name, attributes, writers, runs, marks, table } of state.segments) {
-    bytes += 54 + Buffer.byteLength(name) + 24 * (attributes.size + writers.size) + 32 * runs.length
-    if (marks.numbers.length > 0) bytes += 24 + 8 * marks.numbers.length
-    if (table !== undefined) bytes += 4 + 16 * table.size + table.bytes
-  }
-  for (const { ranges } of extents.values()) bytes += 12 + 24 * ranges.length
+  let bytes = 109 + state.encodedBytes + 12 * extents.size + 24 * extents.rangeCount
   for (const [name, writers] of state.deletedWriters)
     bytes += 12 + Buffer.byteLength(name) + 24 * writers.size
   return bytes
@@ -108,6 +102,7 @@ export function decodeState(bytes: Buffer, into: CheckpointParts, nowMs: number)
     else into.state.restore(segment)
   }
   restoreMarks(into.state, { marks, operations, nowMs })
+  into.state.recount()
   for (let left = countOf(from, 12); left > 0; left--) {
     const extent = from.integer()
     if (version === 1) readOldRanges(from, extent, into.extents)
@@ -201,6 +196,7 @@ function readSegment(from: Reader, version: number): Segment {
     durablySealed: sealed,
     cut: 0,
     counted: 0,
+    encoded: 0,
   }
 }
 

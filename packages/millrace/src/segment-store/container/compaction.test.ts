@@ -1,6 +1,7 @@
 import { ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
+import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { allDurable, appendTo, readAll } from '../../testing/stores/segments.ts'
 import type { SegmentStore } from '../segment-store.ts'
@@ -55,6 +56,33 @@ test('a quiet stream does not keep the files of a busy one that is truncated, an
       await store.close()
     })
   }
+})
+
+test('compaction keeps up with a busy stream, although each file has bytes of hundreds of quiet ones and reads take time', async () => {
+  await simulate('keeping up', async (world) => {
+    const { host } = world.node('server')
+    const disk = wrapDisk(host.disk, {
+      open: async (path, mode) => {
+        const file = await host.disk.open(path, mode)
+        return wrapFile(file, { read: (...call) => world.sleep(2).then(() => file.read(...call)) })
+      },
+    })
+    const log = { fileBytesFirst: 1024 * 1024, fileBytesMax: 1024 * 1024 }
+    const store = await openSegmentStore({ host: { ...host, disk }, directory: 'data', containers: 1, log })
+    const container = store.containers[0]!
+    const quiet = Array.from({ length: 320 }, (_, nth) => `shop/quiet${nth}/0.#epoch.0`)
+    for (const name of [BUSY, ...quiet])
+      container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
+    for (let eventNumber = 1; eventNumber <= 80; eventNumber++) {
+      for (const name of quiet) appendTo(container, name, { eventNumber, data: Buffer.alloc(20) })
+      await append(store, BUSY, eventNumber, Buffer.alloc(900_000))
+      container.submit({ kind: 'truncate', name: BUSY, offset: eventNumber * 900_000 })
+      await world.sleep(100)
+    }
+    const { files } = store.stats().log
+    ok(files < 30, `${files} log files are left, of about 80 that were written`)
+    await store.close()
+  })
 })
 
 test('an idle store frees the room of a stream that is deleted, and then does nothing more', async () => {

@@ -42,6 +42,8 @@ export class Compaction {
   readonly #parts: CompactionParts
   readonly #stopping = new AbortController()
   #running = false
+  /** Less while files come faster than they are emptied. */
+  #pauseFactor = PAUSE_FACTOR
   /** Files that cannot be emptied. */
   readonly #damaged = new Set<FileNumber>()
 
@@ -55,10 +57,14 @@ export class Compaction {
     this.#running = true
     // What remains of a file that could not be emptied now is left to the next run.
     const tried = new Set(this.#damaged)
+    let fewest = Number.POSITIVE_INFINITY
     try {
       for (;;) {
-        const file = this.#emptiest(tried, await this.#parts.log.room())
+        const files = this.#worthIt(tried, await this.#parts.log.room())
+        const [file] = files
         if (file === undefined) return
+        fewest = Math.min(fewest, files.length)
+        this.#pauseFactor = PAUSE_FACTOR / (1 + files.length - fewest)
         tried.add(file)
         await this.#empty(file)
       }
@@ -71,23 +77,23 @@ export class Compaction {
     this.#stopping.abort()
   }
 
-  /** The file that is best to be emptied, if it is worth it. */
-  #emptiest(tried: ReadonlySet<FileNumber>, room: number): FileNumber | undefined {
+  /** The files that are worth being emptied, the emptiest first. */
+  #worthIt(tried: ReadonlySet<FileNumber>, room: number): readonly FileNumber[] {
     const { log } = this.#parts
-    if (this.#isStopped) return undefined
+    if (this.#isStopped) return []
     const isNearlyFull = log.lacksRoom || room < log.stats.fileBytes * NEARLY_FULL
-    let shareMax = isNearlyFull ? SHARE_MAX_WHEN_FULL : SHARE_MAX
-    let emptiest: FileNumber | undefined
+    const shareMax = isNearlyFull ? SHARE_MAX_WHEN_FULL : SHARE_MAX
+    const found: { file: FileNumber; share: number }[] = []
     for (const { file, bytes } of log.filesOfBlocks()) {
       const copyBytes = this.#copyBytes(file)
       if (copyBytes === 0 || !hasRoom(copyBytes, room) || tried.has(file)) continue
       const share = copyBytes / bytes
       const isWorthIt = share <= SHARE_MAX || bytes - copyBytes >= Math.min(FREED_BYTES_MIN, bytes / 4)
-      if (share > shareMax || !isWorthIt) continue
-      emptiest = file
-      shareMax = share
+      if (share <= shareMax && isWorthIt) found.push({ file, share })
     }
-    return emptiest
+    return found
+      .toSorted((one, other) => one.share - other.share || other.file - one.file)
+      .map(({ file }) => file)
   }
 
   /** Nothing can be written any more, or not now. */
@@ -131,7 +137,7 @@ export class Compaction {
 
   async #pauseAfter(ms: number): Promise<void> {
     const { clock, log } = this.#parts
-    if (!log.lacksRoom) await pause(clock, ms * PAUSE_FACTOR, this.#stopping.signal, { weak: true })
+    if (!log.lacksRoom) await pause(clock, ms * this.#pauseFactor, this.#stopping.signal, { weak: true })
   }
 }
 

@@ -8,7 +8,7 @@
  * (4) After a failure the container accepts and answers nothing any more. If it is damaged, readers still get what was durable before.
  */
 import { assert } from '../../base/assert.ts'
-import { Fifo } from '../../base/sharing/queues.ts'
+import { Fifo, mapInParallel } from '../../base/sharing/queues.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
 import { type Background, doAtOnce } from '../background.ts'
@@ -20,9 +20,9 @@ import { ContainerReader, type ReadAnswer, type ReadRequest } from './reader.ts'
 import { ContainerState } from '../state/state.ts'
 import { accept, type Outcome, type Request } from '../state/requests.ts'
 import type { Segment } from '../state/segment.ts'
-import type { Extent, Stretch } from './extent.ts'
-import { Extents } from './extents.ts'
-import { MERGE_COPY_BYTES_MAX, MOVE_BYTES_TARGET, OPERATION_BYTES, RELEASED_PER_STEP } from '../limits.ts'
+import type { Stretch } from './extent.ts'
+import { Extents, rangeIn } from './extents.ts'
+import { MERGE_COPY_BYTES_MAX, MOVE_READS_AT_ONCE, OPERATION_BYTES, RELEASED_PER_STEP } from '../limits.ts'
 import {
   type Block,
   type ContainerLog,
@@ -520,42 +520,35 @@ export class Container implements FrameSource {
    * has failed.
    */
   async *evacuate(file: FileNumber): AsyncGenerator<number, void> {
-    // Gathered, because each frame takes a page at least, however small it is.
-    let gathered: (() => void)[] = []
-    let bytes = 0
-    for (const extent of this.#extents.values()) {
-      // Looked up again after each read: truncations and deletions go on meanwhile.
-      let range = rangeIn(extent, file, 0)
-      while (range !== undefined) {
-        const { from, to } = range
-        const blocks = await this.#readBlocks(extent, from, to)
-        if (this.#failure !== undefined) throw this.#failure
-        const length = blocks.reduce((sum, block) => sum + block.bytes.length, 0)
-        gathered.push(() => this.#move({ kind: 'move', extent: extent.id, offset: from, length }, blocks))
-        bytes += length + OPERATION_BYTES
-        range = rangeIn(extent, file, from + length)
-        if (bytes < MOVE_BYTES_TARGET) continue
-        yield bytes
-        for (const move of gathered) move()
-        gathered = []
-        bytes = 0
-      }
+    for (const stretches of this.#extents.toMove(file)) {
+      // Each read waits for a turn of the event loop. One after the other, a busy server would fill files faster than it empties them.
+      const read = await mapInParallel(stretches, MOVE_READS_AT_ONCE, (stretch) =>
+        this.#readLeft(stretch, file),
+      )
+      if (this.#failure !== undefined) throw this.#failure
+      const moves = read.filter((one) => one !== undefined)
+      yield moves.reduce((sum, { move }) => sum + move.length + OPERATION_BYTES, 0)
+      for (const { move, blocks } of moves) this.#move(move, blocks)
     }
-    yield bytes
-    for (const move of gathered) move()
   }
 
-  /** Reads some of the bytes between two offsets, put together in blocks that are as large as possible. */
-  async #readBlocks(extent: Extent, from: number, to: number): Promise<Block[]> {
+  /** Reads what truncations and deletions have left of a stretch, put together in blocks that are as large as possible. */
+  async #readLeft(stretch: Stretch, file: FileNumber): Promise<{ move: Move; blocks: Block[] } | undefined> {
+    const extent = this.#extents.get(stretch.extent)
+    const range = extent === undefined ? undefined : rangeIn(extent, file, stretch.from)
+    if (range === undefined || range.from >= stretch.to) return undefined
+    const to = Math.min(range.to, stretch.to)
     const blocks: Block[] = []
-    let offset = from
-    while (offset < to && offset - from < MOVE_BYTES_TARGET) {
+    for (let offset = range.from; offset < to; ) {
       const stored = await this.#reader.readStored(extent, offset, to - offset)
       const bytes = stored.bytes.subarray(offset - stored.offset, to - stored.offset)
-      blocks.push({ extent: extent.id, offset, bytes })
+      blocks.push({ extent: stretch.extent, offset, bytes })
       offset += bytes.length
     }
-    return blocks
+    return {
+      move: { kind: 'move', extent: stretch.extent, offset: range.from, length: to - range.from },
+      blocks,
+    }
   }
 
   #move(move: Move, blocks: readonly Block[]): void {
@@ -601,16 +594,6 @@ export class Container implements FrameSource {
     }
     for (const move of moves) this.#extents.move(stretchOf(move), frame.file)
   }
-}
-
-/** The first bytes at or after `offset` that the file holds of the extent. */
-function rangeIn(
-  { ranges }: Extent,
-  file: FileNumber,
-  offset: number,
-): { from: number; to: number } | undefined {
-  const range = ranges.findIn(file, offset)
-  return range === undefined ? undefined : { from: Math.max(range.from, offset), to: range.to }
 }
 
 function stretchOf({ extent, offset, length }: Move): Stretch {

@@ -4,6 +4,7 @@
  */
 import type { Extent, Stretch } from './extent.ts'
 import { type Range, Ranges } from './ranges.ts'
+import { MOVE_BYTES_TARGET, OPERATION_BYTES } from '../limits.ts'
 import type { FileNumber } from '../log/durable-log.ts'
 
 /** Every frame begins a new page. */
@@ -27,6 +28,17 @@ export class Extents {
   /** Files that hold bytes of the container. */
   get files(): Iterable<FileNumber> {
     return this.#held.keys()
+  }
+
+  get size(): number {
+    return this.#extents.size
+  }
+
+  /** Of all extents. */
+  get rangeCount(): number {
+    let count = 0
+    for (const { ranges } of this.#held.values()) count += ranges
+    return count
   }
 
   values(): Iterable<Extent> {
@@ -107,6 +119,25 @@ export class Extents {
     return held === undefined ? 0 : FRAME_BYTES + held.ranges * RANGE_BYTES + held.bytes * (1 + PADDING)
   }
 
+  /** The bytes in a file, gathered for frames: each takes a page at least, however small it is. Those of a frame are looked up when it is asked for. */
+  *toMove(file: FileNumber): Generator<readonly Stretch[]> {
+    let gathered: Stretch[] = []
+    let bytes = 0
+    for (const extent of this.#extents.values())
+      for (let range = rangeIn(extent, file, 0); range !== undefined; ) {
+        const to = Math.min(range.to, range.from + MOVE_BYTES_TARGET)
+        gathered.push({ extent: extent.id, from: range.from, to })
+        bytes += to - range.from + OPERATION_BYTES
+        if (bytes >= MOVE_BYTES_TARGET) {
+          yield gathered
+          gathered = []
+          bytes = 0
+        }
+        range = rangeIn(extent, file, to)
+      }
+    if (gathered.length > 0) yield gathered
+  }
+
   /** The file that holds the byte, if it is on the disk. */
   fileOf({ ranges }: Extent, offset: number): FileNumber | undefined {
     const range = ranges.at(ranges.indexAt(offset))
@@ -151,4 +182,14 @@ export class Extents {
     this.#held.delete(file)
     this.#onFree(file)
   }
+}
+
+/** The first bytes at or after `offset` that the file holds of the extent. */
+export function rangeIn(
+  { ranges }: Extent,
+  file: FileNumber,
+  offset: number,
+): { from: number; to: number } | undefined {
+  const range = ranges.findIn(file, offset)
+  return range === undefined ? undefined : { from: Math.max(range.from, offset), to: range.to }
 }

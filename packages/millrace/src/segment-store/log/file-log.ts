@@ -169,7 +169,7 @@ class FileLog implements DurableLog {
       onAnchored: () => this.#files.freeUnneeded(),
       onRetry: () => this.requestCheckpoints(),
       onRoom: () => {
-        if (this.#checkpoints.needRoom) this.#preparer.removeSpares().catch(onFailure)
+        if (this.#checkpoints.needRoom) this.#preparer.giveWay().catch(onFailure)
         settings.onRoom()
       },
     })

@@ -140,8 +140,19 @@ export class FilePreparer {
     this.#pausing?.abort()
   }
 
-  async removeSpares(): Promise<void> {
+  /** Gives up the room of files that have nothing yet. The next one is small. */
+  async giveWay(): Promise<void> {
     while (await this.#removeSpare());
+    const file = this.#ready
+    const { fileBytesFirst } = this.#options
+    if (file === undefined || file.bytes <= fileBytesFirst) return
+    if (this.#making !== undefined || this.#waitingBytes > 0 || this.#stopping.signal.aborted) return
+    this.#ready = undefined
+    this.#fileBytes = fileBytesFirst
+    this.#expectedBytes = 0
+    this.#making = this.#remove(file)
+    await this.#making.finally(() => (this.#making = undefined))
+    this.prepare(0)
   }
 
   /** Stops preparing and removes the file that is ready, because the next start creates its own. */

@@ -39,6 +39,8 @@ export interface Segment {
   cut: number
   /** Bytes that `StateMemory` counts for it. */
   counted: number
+  /** Bytes that its container counts for it in the next checkpoint. */
+  encoded: number
 }
 
 export function newSegment(
@@ -62,6 +64,7 @@ export function newSegment(
     durablySealed: false,
     cut: 0,
     counted: 0,
+    encoded: 0,
   }
 }
 
@@ -73,6 +76,18 @@ export function memoryOf({ table, writers, attributes, runs }: Segment): number 
     ATTRIBUTE_BYTES * attributes.size +
     MERGED_RUN_BYTES * runs.length +
     (table === undefined ? 0 : table.bytes + TABLE_ENTRY_BYTES * table.size)
+  )
+}
+
+/** What a segment takes in a checkpoint, see docs/formats/operations.md. */
+export function encodedBytesOf({ name, attributes, writers, runs, marks, table }: Segment): number {
+  return (
+    54 +
+    Buffer.byteLength(name) +
+    24 * (attributes.size + writers.size) +
+    32 * runs.length +
+    (marks.numbers.length === 0 ? 0 : 24 + 8 * marks.numbers.length) +
+    (table === undefined ? 0 : 4 + 16 * table.size + table.bytes)
   )
 }
 

@@ -17,7 +17,7 @@ import type { StoreTime } from '../store-time.ts'
 import { eventsIn, sumOf } from './attributes.ts'
 import { runsBefore, runsOfMerge, stretchesOf } from './merged-runs.ts'
 import type { Operation } from './operation.ts'
-import { memoryOf, newSegment, type Segment, setAttributes } from './segment.ts'
+import { encodedBytesOf, memoryOf, newSegment, type Segment, setAttributes } from './segment.ts'
 import { cutSegment, type SegmentCut } from './segment-cut.ts'
 import { StateMemory } from './state-memory.ts'
 import type { Table } from './table.ts'
@@ -40,6 +40,7 @@ export class ContainerState {
   readonly #deletedWriters = new Map<string, Writers>()
   /** See `DELETED_WRITERS_MAX`. */
   #deletedSize = 0
+  #encodedBytes = 0
   #lastId = 0
   /** When writers were last forgotten. */
   writersTurnedAtMs = 0
@@ -62,6 +63,11 @@ export class ContainerState {
 
   get size(): number {
     return this.#byId.size
+  }
+
+  /** What all segments take in a checkpoint. */
+  get encodedBytes(): number {
+    return this.#encodedBytes
   }
 
   find(name: string): Segment | undefined {
@@ -117,7 +123,15 @@ export class ContainerState {
     this.#count(segment)
   }
 
+  /** After marks were restored. */
+  recount(): void {
+    for (const segment of this.#byId.values()) this.#count(segment)
+  }
+
   #count(segment: Segment): void {
+    const encoded = segment.deleted ? 0 : encodedBytesOf(segment)
+    this.#encodedBytes += encoded - segment.encoded
+    segment.encoded = encoded
     const bytes = segment.deleted ? 0 : memoryOf(segment)
     if (bytes === segment.counted) return
     this.#memory.add(segment.name, bytes - segment.counted)
