@@ -48,6 +48,8 @@ class Lives {
   #store!: SegmentStore
   #changes = 0
   #sectorsLost = 0
+  /** No file can be opened any more in this process, not even for a read. */
+  #opensNothing = false
   /** What the log files held when the last process ended; undefined if it was not at rest. */
   #heldAtRest: LiveBytes | undefined
 
@@ -157,6 +159,7 @@ class Lives {
   /** Another program takes every byte, while writes are under way. */
   async #closeWithoutRoom(): Promise<void> {
     const others = this.#world.random.pick([[], ['truncate'], ['open']] as const)
+    this.#opensNothing = others[0] === 'open'
     const ends = ['write' as const, ...others].map((action) => this.#disk.inject({ action, code: 'full' }))
     for (let changes = 0; changes < 4; changes++) {
       this.#useContainer()
@@ -169,6 +172,7 @@ class Lives {
   #crash(): void {
     this.#node.crash({ power: this.#world.random.chance(0.7) })
     this.#node.restart()
+    this.#opensNothing = false
   }
 
   async #work(): Promise<void> {
@@ -234,7 +238,7 @@ class Lives {
     result.release()
   }
 
-  /** Undefined if the bytes are deleted meanwhile, were lost with a sector, or the store is closed. */
+  /** Undefined if the bytes are deleted meanwhile, were lost with a sector, or the store is closed or can open no file. */
   async #read(
     container: Container,
     { name, bytes, offset, bytesMax }: { name: string; bytes: Buffer; offset: number; bytesMax: number },
@@ -250,6 +254,7 @@ class Lives {
       ok(segment.deleted || offset < segment.startOffset, `A read is refused with ${answer.refused.code}`)
     } catch (error) {
       const code = error instanceof LogError ? error.code : undefined
+      if (code === 'full' && this.#opensNothing) return undefined
       if (code !== 'closed' && (code !== 'damaged' || this.#sectorsLost === 0)) throw error
     }
     return undefined
