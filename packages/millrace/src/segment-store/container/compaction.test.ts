@@ -85,6 +85,49 @@ test('compaction keeps up with a busy stream, although each file has bytes of hu
   })
 })
 
+test('a file is emptied later if its bytes were truncated while they were read, or could not be read for a while', async () => {
+  for (const trouble of ['none', 'truncated', 'damaged'])
+    await simulate('later', async (world) => {
+      const { host } = world.node('server')
+      let onRead = async (_target: Uint8Array): Promise<void> => undefined
+      const disk = wrapDisk(host.disk, {
+        open: async (path, mode) => {
+          const file = await host.disk.open(path, mode)
+          const read: typeof file.read = async (target, position) => {
+            const length = await file.read(target, position)
+            if (/log-\d+$/.test(path)) await onRead(target)
+            return length
+          }
+          return wrapFile(file, { read })
+        },
+      })
+      const store = await openSegmentStore({
+        host: { ...host, disk },
+        directory: 'data',
+        containers: 1,
+        log: LOG,
+      })
+      const container = store.containers[0]!
+      const names = ['shop/other/0.#epoch.0', QUIET, BUSY] as const
+      for (const name of names) container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
+      for (let number = 1; number <= 30; number++)
+        for (const name of names) await append(store, name, number, Buffer.alloc(name === BUSY ? 9000 : 20))
+      onRead = async (target) => {
+        if (trouble === 'damaged') target.fill(7)
+        if (trouble === 'truncated') container.submit({ kind: 'truncate', name: names[0], offset: 600 })
+        await world.sleep(2000)
+      }
+      container.submit({ kind: 'delete', name: BUSY, type: 'stream', mustBeEmpty: false })
+      await world.sleep(2000)
+      onRead = async () => undefined
+      await world.sleep(600_000)
+      if (trouble === 'damaged') store.freeFiles()
+      await world.sleep(10_000)
+      strictEqual(`${trouble}: ${store.stats().log.files}`, `${trouble}: 4`)
+      await store.close()
+    })
+})
+
 test('an idle store frees the room of a stream that is deleted, and then does nothing more', async () => {
   await simulate('idle', async (world) => {
     const node = world.node('server')

@@ -25,6 +25,8 @@ const ROOM_SHARE_MAX = 7 / 8
 const ROOM_LEFT_MIN: number = 64 * 1024
 /** Ratio of a pause to the copying before it, so that clients get most of the disk's time. On a full volume they wait for room instead. */
 const PAUSE_FACTOR = 3
+/** A damaged file is left alone for so long. The disk may be sound again, or the damaged bytes be truncated. */
+const DAMAGED_MS = 5 * 60_000
 
 interface CompactionParts {
   readonly clock: Clock
@@ -42,10 +44,12 @@ export class Compaction {
   readonly #parts: CompactionParts
   readonly #stopping = new AbortController()
   #running = false
+  /** Whether something may have become free since the run began. */
+  #isWanted = false
   /** Less while files come faster than they are emptied. */
   #pauseFactor = PAUSE_FACTOR
-  /** Files that cannot be emptied. */
-  readonly #damaged = new Set<FileNumber>()
+  /** Files that could not be read, and when. */
+  readonly #damaged = new Map<FileNumber, number>()
 
   constructor(parts: CompactionParts) {
     this.#parts = parts
@@ -53,23 +57,33 @@ export class Compaction {
 
   /** Called when files may have become free. Goes on until nothing more is worth the work. */
   async run(): Promise<void> {
+    this.#isWanted = true
     if (this.#running) return
     this.#running = true
-    // What remains of a file that could not be emptied now is left to the next run.
-    const tried = new Set(this.#damaged)
-    let fewest = Number.POSITIVE_INFINITY
     try {
-      for (;;) {
-        const files = this.#worthIt(tried, await this.#parts.log.room())
-        const [file] = files
-        if (file === undefined) return
-        fewest = Math.min(fewest, files.length)
-        this.#pauseFactor = PAUSE_FACTOR / (1 + files.length - fewest)
-        tried.add(file)
-        await this.#empty(file)
+      while (this.#isWanted) {
+        this.#isWanted = false
+        await this.#emptyAll()
       }
     } finally {
       this.#running = false
+    }
+  }
+
+  async #emptyAll(): Promise<void> {
+    const nowMs = this.#parts.clock.monotonicMs()
+    for (const [file, atMs] of this.#damaged) if (nowMs - atMs >= DAMAGED_MS) this.#damaged.delete(file)
+    // What remains of a file that could not be emptied now is left to the next run.
+    const tried = new Set(this.#damaged.keys())
+    let fewest = Number.POSITIVE_INFINITY
+    for (;;) {
+      const files = this.#worthIt(tried, await this.#parts.log.room())
+      const [file] = files
+      if (file === undefined) return
+      fewest = Math.min(fewest, files.length)
+      this.#pauseFactor = PAUSE_FACTOR / (1 + files.length - fewest)
+      tried.add(file)
+      await this.#empty(file)
     }
   }
 
@@ -129,7 +143,7 @@ export class Compaction {
     } catch (error) {
       if (!(error instanceof LogError)) throw error
       // Anything else may pass, such as too many open files. The next run tries again.
-      if (error.code === 'damaged') this.#damaged.add(file)
+      if (error.code === 'damaged') this.#damaged.set(file, clock.monotonicMs())
     }
     await this.#parts.durable()
     await this.#pauseAfter(clock.monotonicMs() - began)
