@@ -201,6 +201,35 @@ test('a volume becomes free once events are deleted, whatever has made the state
     })
 })
 
+test('a volume becomes free after many small truncations, although a table has grown within its last files', async () => {
+  const [fileBytes, bytes] = [1024 * 1024, 64 * 1024]
+  for (const lateFiles of [0.8, 1.2, 1.6, 2.2])
+    await simulate('n', async (world) => {
+      const { host, disk } = world.node('server')
+      const log = { fileBytesFirst: bytes, fileBytesMax: fileBytes }
+      disk.capacityBytes = Math.round(10.1 * fileBytes)
+      const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
+      const container = store.containers[0]!
+      create(container, 'events')
+      container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+      await fill(world, store, bytes, (nth) => {
+        const isLate = nth * (bytes + 4096) > disk.capacityBytes - (1 + lateFiles) * fileBytes
+        const entry = { key: Buffer.from(`${nth}`), value: Buffer.alloc(bytes), version: LONG_MIN }
+        if (isLate && container.stateBytes + bytes < 0.9 * fileBytes)
+          container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
+        else appendTo(container, 'events', { eventNumber: nth, data: entry.value })
+      })
+      for (let offset = 1; offset < 400 && store.admission(0) !== 'stuck'; offset++) {
+        container.submit({ kind: 'truncate', name: 'events', offset })
+        await world.sleep(300)
+      }
+      container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
+      await world.sleep(20_000)
+      deepStrictEqual(store.admission(100), 'open')
+      await store.close()
+    })
+})
+
 test('spare files of the log are removed while their room is needed for a checkpoint', async () => {
   await simulate('spares', async (world) => {
     const { host, disk } = world.node('server')

@@ -30,6 +30,10 @@ const LOG_PER_CHECKPOINT = 4
 const GROWTH_PER_FREE = 1 / 4
 /** Each attempt on a full volume writes as much as there is room for. In the long run that is at most so much. */
 const FULL_BYTES_PER_MS = 10_000
+/** For checkpoints of up to this share of the reserve no other room is kept. */
+const STATE_IN_RESERVE = 1 / 8
+/** On a volume that is nearly full, the room is looked at whenever this share of the reserve has been logged. */
+const LOGGED_PER_LOOK = 1 / 16
 const SHRUNK_BYTES_MIN = 64 * 1024
 const RETRY_MS = 500
 /** Checksums, and what others write meanwhile. */
@@ -99,6 +103,8 @@ export class Checkpoints {
   /** The volume has less free than the next checkpoints may need. */
   #isCramped = false
   #looksAgain = false
+  /** See `LOGGED_PER_LOOK`. Counts the bytes of all frames. */
+  #nextLookBytes = Number.POSITIVE_INFINITY
   /** Those of backups that are being made. */
   readonly #held = new Set<Anchor>()
   /** Checkpoints that are there only for these backups. */
@@ -130,15 +136,30 @@ export class Checkpoints {
     return [...this.#outgrown].some((entry) => entry.shutAt === undefined && this.#keepsFiles(entry))
   }
 
-  /** Finds out what the next checkpoints would take, at once, and how much the volume has free. Nobody tells when another program frees room, so this goes on while there is too little. */
+  /** Called before changes are accepted: within one file, the state may grow by nearly all of the reserve. */
+  lookIfDue(): void {
+    if (this.#nextLookBytes === Number.POSITIVE_INFINITY) return
+    if (this.#options.writer.counts.frameBytes >= this.#nextLookBytes) void this.lookAtRoom()
+  }
+
+  /**
+   * Finds out what the next checkpoints would take, at once, and how much the volume has free. Nobody tells when another program frees room, so
+   * this goes on while there is too little.
+   */
   async lookAtRoom(): Promise<void> {
-    const { clock, freeBytes, refusal, onRoom } = this.#options
+    const { run, writer, clock, freeBytes, refusal, onRoom } = this.#options
+    const { wantedBytes } = run.reserve
+    const nextLookBytes = writer.counts.frameBytes + wantedBytes * LOGGED_PER_LOOK
+    this.#nextLookBytes = Number.POSITIVE_INFINITY
     for (const entry of this.#entries.values())
       if (needsReplay(entry)) entry.nextBytes = entry.container.source?.stateBytes ?? entry.bytes
     this.#freeBytes = await freeBytes()
     if (refusal() !== undefined) return
     const wasCramped = this.#isCramped
-    this.#isCramped = this.#freeBytes < this.#bytesToKeepFree()
+    const spareBytes = this.#freeBytes - this.#bytesToKeepFree()
+    this.#isCramped = spareBytes < 0
+    // The next file, and a state that grows by as much.
+    if (spareBytes < 3 * wantedBytes) this.#nextLookBytes = nextLookBytes
     if (this.#isCramped !== wasCramped) onRoom()
     if (!this.needRoom || this.#looksAgain) return
     this.#looksAgain = true
@@ -163,9 +184,10 @@ export class Checkpoints {
       largest = Math.max(largest, Math.min(nextBytes, bytes))
       grown += Math.max(0, nextBytes - bytes)
     }
-    // The reserve is enough for small ones. And the log takes one more file before the next look.
-    const fileBytes = this.#options.run.reserve.wantedBytes
-    return all <= fileBytes ? 0 : (largest + grown) * ROOM_PER_STATE + fileBytes - this.#copies.bytes()
+    const { wantedBytes } = this.#options.run.reserve
+    if (all <= wantedBytes * STATE_IN_RESERVE) return 0
+    // The log takes its room a file at a time.
+    return (largest + grown) * ROOM_PER_STATE + Math.min(all, wantedBytes) - this.#copies.bytes()
   }
 
   #keepsFiles(entry: Entry): boolean {

@@ -182,6 +182,7 @@ class FileLog implements DurableLog {
   }
 
   admission(pendingBytes: number, newBytes: number): Admission {
+    this.#checkpoints.lookIfDue()
     const admission = this.#writer.admission(pendingBytes, newBytes)
     return admission === 'open' && this.#checkpoints.needRoom ? 'full' : admission
   }
