@@ -219,12 +219,36 @@ test('a volume becomes free after many small truncations, although a table has g
           container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
         else appendTo(container, 'events', { eventNumber: nth, data: entry.value })
       })
-      for (let offset = 1; offset < 400 && store.admission(0) !== 'stuck'; offset++) {
-        container.submit({ kind: 'truncate', name: 'events', offset })
-        await world.sleep(300)
-      }
-      container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
-      await world.sleep(20_000)
+      await truncateOftenAndDelete(world, store)
+      deepStrictEqual(store.admission(100), 'open')
+      await store.close()
+    })
+})
+
+test('it does so, too, if the table grows by changes that are all under way at once', async () => {
+  const [fileBytes, bytes] = [1024 * 1024, 16 * 1024]
+  for (const lateFiles of [1, 1.4, 1.8])
+    await simulate('burst', async (world) => {
+      const { host, disk } = world.node('server')
+      const log = { fileBytesFirst: 4 * bytes, fileBytesMax: fileBytes }
+      disk.capacityBytes = Math.round(10.1 * fileBytes)
+      const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
+      const container = store.containers[0]!
+      create(container, 'events')
+      container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+      const data = Buffer.alloc(bytes)
+      let key = 0
+      await fill(world, store, bytes, (eventNumber) => {
+        const isLate = eventNumber * (bytes + 4096) > disk.capacityBytes - (1 + lateFiles) * fileBytes
+        if (!isLate || container.stateBytes > 1.3 * fileBytes)
+          appendTo(container, 'events', { eventNumber, data })
+        else
+          while (store.admission(bytes) === 'open') {
+            const entry = { key: Buffer.from(`${key++}`), value: data, version: LONG_MIN }
+            container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
+          }
+      })
+      await truncateOftenAndDelete(world, store)
       deepStrictEqual(store.admission(100), 'open')
       await store.close()
     })
@@ -568,6 +592,16 @@ async function fill(
     }
     await world.sleep(5)
   }
+}
+
+async function truncateOftenAndDelete(world: World, store: SegmentStore): Promise<void> {
+  const container = store.containers[0]!
+  for (let offset = 1; offset < 400 && store.admission(0) !== 'stuck'; offset++) {
+    container.submit({ kind: 'truncate', name: 'events', offset })
+    await world.sleep(300)
+  }
+  container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
+  await world.sleep(20_000)
 }
 
 function copiesOn({ tree }: ReturnType<World['node']>['disk']): string[] {

@@ -78,10 +78,7 @@ export function* encodeState(parts: CheckpointParts & { readonly operations: num
 
 /** What `encodeState` would yield now. It is asked often, so it does not go through the segments. */
 export function encodedBytes({ state, extents }: CheckpointParts): number {
-  let bytes = 109 + state.encodedBytes + 12 * extents.size + 24 * extents.rangeCount
-  for (const [name, writers] of state.deletedWriters)
-    bytes += 12 + Buffer.byteLength(name) + 24 * writers.size
-  return bytes
+  return 109 + state.encodedBytes + 12 * extents.size + 24 * extents.rangeCount
 }
 
 /**

@@ -32,7 +32,7 @@ const GROWTH_PER_FREE = 1 / 4
 const FULL_BYTES_PER_MS = 10_000
 /** For checkpoints of up to this share of the reserve no other room is kept. */
 const STATE_IN_RESERVE = 1 / 8
-/** On a volume that is nearly full, the room is looked at whenever this share of the reserve has been logged. */
+/** On a volume that is nearly full, the room is looked at whenever this share of the reserve has been accepted. */
 const LOGGED_PER_LOOK = 1 / 16
 const SHRUNK_BYTES_MIN = 64 * 1024
 const RETRY_MS = 500
@@ -103,8 +103,9 @@ export class Checkpoints {
   /** The volume has less free than the next checkpoints may need. */
   #isCramped = false
   #looksAgain = false
-  /** See `LOGGED_PER_LOOK`. Counts the bytes of all frames. */
-  #nextLookBytes = Number.POSITIVE_INFINITY
+  #isNearlyFull = false
+  /** See `LOGGED_PER_LOOK`. Counts all frames, and what is on its way there. */
+  #lookedAtBytes = 0
   /** Those of backups that are being made. */
   readonly #held = new Set<Anchor>()
   /** Checkpoints that are there only for these backups. */
@@ -136,10 +137,14 @@ export class Checkpoints {
     return [...this.#outgrown].some((entry) => entry.shutAt === undefined && this.#keepsFiles(entry))
   }
 
-  /** Called before changes are accepted: within one file, the state may grow by nearly all of the reserve. */
-  lookIfDue(): void {
-    if (this.#nextLookBytes === Number.POSITIVE_INFINITY) return
-    if (this.#options.writer.counts.frameBytes >= this.#nextLookBytes) void this.lookAtRoom()
+  /** Called before a change is accepted: by what is under way, the state may grow by nearly all of the reserve. */
+  lookIfDue(pendingBytes: number): void {
+    if (!this.#isNearlyFull) return
+    const { run, writer } = this.#options
+    const acceptedBytes = writer.counts.frameBytes + pendingBytes
+    if (Math.abs(acceptedBytes - this.#lookedAtBytes) < run.reserve.wantedBytes * LOGGED_PER_LOOK) return
+    this.#lookedAtBytes = acceptedBytes
+    void this.lookAtRoom()
   }
 
   /**
@@ -147,20 +152,19 @@ export class Checkpoints {
    * this goes on while there is too little.
    */
   async lookAtRoom(): Promise<void> {
-    const { run, writer, clock, freeBytes, refusal, onRoom } = this.#options
-    const { wantedBytes } = run.reserve
-    const nextLookBytes = writer.counts.frameBytes + wantedBytes * LOGGED_PER_LOOK
-    this.#nextLookBytes = Number.POSITIVE_INFINITY
+    const { run, clock, freeBytes, refusal, onRoom } = this.#options
     for (const entry of this.#entries.values())
-      if (needsReplay(entry)) entry.nextBytes = entry.container.source?.stateBytes ?? entry.bytes
+      entry.nextBytes = entry.container.source?.stateBytes ?? entry.bytes
+    const wasCramped = this.#isCramped
+    this.#isCramped ||= this.#freeBytes < this.#bytesToKeepFree()
+    const wasFound = this.#isCramped
     this.#freeBytes = await freeBytes()
     if (refusal() !== undefined) return
-    const wasCramped = this.#isCramped
     const spareBytes = this.#freeBytes - this.#bytesToKeepFree()
     this.#isCramped = spareBytes < 0
     // The next file, and a state that grows by as much.
-    if (spareBytes < 3 * wantedBytes) this.#nextLookBytes = nextLookBytes
-    if (this.#isCramped !== wasCramped) onRoom()
+    this.#isNearlyFull = spareBytes < 3 * run.reserve.wantedBytes
+    if (this.#isCramped !== wasCramped || this.#isCramped !== wasFound) onRoom()
     if (!this.needRoom || this.#looksAgain) return
     this.#looksAgain = true
     const again = (): void => {

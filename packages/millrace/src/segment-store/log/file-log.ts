@@ -182,7 +182,7 @@ class FileLog implements DurableLog {
   }
 
   admission(pendingBytes: number, newBytes: number): Admission {
-    this.#checkpoints.lookIfDue()
+    this.#checkpoints.lookIfDue(pendingBytes)
     const admission = this.#writer.admission(pendingBytes, newBytes)
     return admission === 'open' && this.#checkpoints.needRoom ? 'full' : admission
   }

@@ -65,7 +65,7 @@ export class ContainerState {
     return this.#byId.size
   }
 
-  /** What all segments take in a checkpoint. */
+  /** What all segments, and the writers of deleted ones, take in a checkpoint. */
   get encodedBytes(): number {
     return this.#encodedBytes
   }
@@ -142,7 +142,7 @@ export class ContainerState {
   keepWriters(name: string, writers: Writers): void {
     this.#forgetDeleted(name)
     this.#deletedWriters.set(name, writers)
-    this.#countDeleted(name, sizeOfDeleted(writers))
+    this.#countDeleted(name, writers, 1)
     for (const oldest of this.#deletedWriters.keys()) {
       if (this.#deletedSize <= DELETED_WRITERS_MAX || oldest === name) return
       this.#forgetDeleted(oldest)
@@ -153,11 +153,13 @@ export class ContainerState {
     const writers = this.#deletedWriters.get(name)
     if (writers === undefined) return
     this.#deletedWriters.delete(name)
-    this.#countDeleted(name, -sizeOfDeleted(writers))
+    this.#countDeleted(name, writers, -1)
   }
 
   /** Also in `StateMemory`: the segment that was deleted last may have had a million writers, in each container. */
-  #countDeleted(name: string, change: number): void {
+  #countDeleted(name: string, writers: Writers, sign: 1 | -1): void {
+    const change = sign * sizeOfDeleted(writers)
+    this.#encodedBytes += sign * (12 + Buffer.byteLength(name) + 24 * writers.size)
     this.#deletedSize += change
     this.#memory.add(name, change * WRITER_BYTES)
   }
@@ -177,9 +179,9 @@ export class ContainerState {
       this.#count(segment)
     }
     for (const [name, writers] of this.#deletedWriters) {
-      const size = sizeOfDeleted(writers)
+      this.#countDeleted(name, writers, -1)
       writers.turn()
-      this.#countDeleted(name, sizeOfDeleted(writers) - size)
+      this.#countDeleted(name, writers, 1)
       if (writers.size === 0) this.#forgetDeleted(name)
     }
   }
