@@ -121,6 +121,8 @@ export interface DurableLog {
   admission(pendingBytes: number, newBytes: number): Admission
   /** The volume has no room for the next file or for the reserve. Small appends may still be taken for a while. */
   readonly lacksRoom: boolean
+  /** Whether the room that is left is kept for checkpoints. It may not be enough for a larger state. */
+  readonly keepsRoom: boolean
   /** Bytes that the volume still has for the log, with the reserve. */
   room(): Promise<number>
   /** The failed write or sync that ended the log. */

@@ -191,6 +191,10 @@ class FileLog implements DurableLog {
     return this.#writer.lacksRoom || this.#checkpoints.needRoom
   }
 
+  get keepsRoom(): boolean {
+    return this.#checkpoints.needRoom
+  }
+
   async room(): Promise<number> {
     return (await this.#freeBytes()) + this.#run.reserve.usableBytes
   }
