@@ -84,8 +84,9 @@ const WORKLOAD_BARS: readonly Bar[] = [
   peakBar('P4'),
   tlsBar('ts', 'our client', 0.85),
   tlsBar('java', 'Java client', 0.6),
-  lockedBar('P2'),
-  lockedBar('P4'),
+  ...lockedBars('P2'),
+  ...lockedBars('P4'),
+  ...lockedBars('P10'),
   largeBar('P5', '10 KiB events'),
   largeBar('P5-1MiB', '1 MiB events'),
   {
@@ -144,19 +145,20 @@ function tlsBar(client: ClientName, name: string, bar: number): Bar {
 }
 
 /** Within the noise of a session. */
-function lockedBar(part: 'P2' | 'P4'): Bar {
-  return {
+function lockedBars(part: 'P2' | 'P4' | 'P10'): Bar[] {
+  const names = { locked: 'with users', guessed: 'with users and 100 wrong passwords a second' }
+  return (['locked', 'guessed'] as const).map((target) => ({
     part,
-    name: 'our client, rate with users to that without',
+    name: `our client, rate ${names[target]} to that without`,
     unit: '',
     bar: 0.95,
     better: 'more',
     value: (pair) =>
       ratio(
-        pair.run(part, 'locked', 'ts')?.megabytesPerSecond,
+        pair.run(part, target, 'ts')?.megabytesPerSecond,
         pair.run(part, 'millrace', 'ts')?.megabytesPerSecond,
       ),
-  }
+  }))
 }
 
 function largeBar(workload: WorkloadName, name: string): Bar {

@@ -31,8 +31,8 @@ const COMPARABLE: readonly Part[] = PARTS.slice(0, PARTS.indexOf('P11'))
 /** The parts that Kafka's own load generator can run. */
 const WITH_KAFKA: readonly Part[] = ['P2', 'P4', 'P5']
 
-export type TargetName = 'millrace' | 'tls' | 'locked' | 'pravega' | 'kafka' | 'sink'
-const TARGETS: readonly TargetName[] = ['millrace', 'tls', 'locked', 'pravega', 'kafka', 'sink']
+export type TargetName = 'millrace' | 'tls' | 'locked' | 'guessed' | 'pravega' | 'kafka' | 'sink'
+const TARGETS: readonly TargetName[] = ['millrace', 'tls', 'locked', 'guessed', 'pravega', 'kafka', 'sink']
 
 export type ClientName = 'ts' | 'java'
 const CLIENTS: readonly ClientName[] = ['ts', 'java']

@@ -71,7 +71,7 @@ export async function runWorkloads(
 
 /** Loads that are also measured with a server that asks who calls. */
 const LOCKED: readonly WorkloadName[] = ['P2', 'P4', 'P10']
-const OURS: readonly TargetName[] = ['millrace', 'tls', 'locked']
+const OURS: readonly TargetName[] = ['millrace', 'tls', 'locked', 'guessed']
 
 type PairOptions = Options & { readonly pair: number }
 
@@ -95,8 +95,11 @@ async function runOurs(
         await measure('millrace', () => MillraceServer.start({ checkout, profile }))
       if (options.targets.includes('tls') && workload === 'P4')
         await measure('tls', () => MillraceServer.start({ checkout, profile, tls: true }))
-      if (options.targets.includes('locked') && client === 'ts' && LOCKED.includes(workload))
-        await measure('locked', () => MillraceServer.start({ checkout, profile, locked: true }))
+      for (const target of ['locked', 'guessed'] as const)
+        if (options.targets.includes(target) && client === 'ts' && LOCKED.includes(workload))
+          await measure(target, () =>
+            MillraceServer.start({ checkout, profile, locked: true, guessed: target === 'guessed' }),
+          )
       if (options.targets.includes('sink') && AT_FULL_SPEED.includes(workload))
         await measure('sink', startSink)
     }

@@ -14,12 +14,14 @@ import {
 } from '../../packages/millrace/src/cli/commands/access/certificates.ts'
 import { ownProgram } from '../program.ts'
 import { makeDirectory, ROOT, removeDirectory } from './directories.ts'
+import { guessPasswords } from './guesses.ts'
 import { type Usage, usageOf } from './process-usage.ts'
 import { startProfile, type Profiling } from './profile.ts'
 import { type Counts, LOCAL, plainTarget, type Target } from './target.ts'
 
 const READY_MS_MAX = 120_000
 const DAY_MS = 86_400_000
+const USER = 'bench'
 
 export type Build = 'sources' | 'package'
 
@@ -43,6 +45,8 @@ export interface MillraceOptions {
   readonly tls?: boolean
   /** Whether the server asks who calls. */
   readonly locked?: boolean
+  /** Whether somebody guesses the password of its user meanwhile. */
+  readonly guessed?: boolean
   /** Whether to serve metrics, which costs a few wake-ups per second. True if absent. */
   readonly metrics?: boolean
 }
@@ -59,6 +63,7 @@ export class MillraceServer implements Target {
   readonly #directory: string | undefined
   readonly #http: string | undefined
   readonly #inspector: string | undefined
+  #endGuesses: (() => Promise<void>) | undefined
 
   static async start(options: MillraceOptions = {}): Promise<MillraceServer> {
     const {
@@ -106,7 +111,7 @@ export class MillraceServer implements Target {
     const inspector = profile
       ? await within(READY_MS_MAX, 'the inspector listens', inspectorUrl.promise)
       : undefined
-    return new MillraceServer({
+    const server = new MillraceServer({
       child,
       ready,
       inspector,
@@ -114,6 +119,8 @@ export class MillraceServer implements Target {
       token: login?.token,
       directory: own,
     })
+    if (options.guessed === true) server.#endGuesses = await guessPasswords(server.uri, USER)
+    return server
   }
 
   private constructor(parts: {
@@ -161,8 +168,12 @@ export class MillraceServer implements Target {
   }
 
   async stop(): Promise<void> {
-    await this.child.stop()
-    if (this.#directory !== undefined) removeDirectory(this.#directory)
+    try {
+      await this.#endGuesses?.()
+    } finally {
+      await this.child.stop()
+      if (this.#directory !== undefined) removeDirectory(this.#directory)
+    }
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -192,8 +203,8 @@ async function makeLogin(
   const password = parsePasswordHash(await hashPassword('bench', nodeRandom))!
   const token = newToken(nodeRandom)
   const key = { digest: digestOfToken(token)!, untilMs: undefined }
-  const user = withEntry('', { name: 'bench', password, access: FULL_ACCESS })
-  writeFileSync(file, withEntry(user, { name: 'bench/client', key, access: FULL_ACCESS }), { mode: 0o600 })
+  const user = withEntry('', { name: USER, password, access: FULL_ACCESS })
+  writeFileSync(file, withEntry(user, { name: `${USER}/client`, key, access: FULL_ACCESS }), { mode: 0o600 })
   return { token, flags: ['--users', file] }
 }
 
