@@ -2,6 +2,12 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import { LONG_MIN } from '../../protocol/wire/commands.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import { allDurable, appendTo } from '../../testing/stores/segments.ts'
+import { readCheckpoint } from '../log/checkpoint-file.ts'
+import { openSegmentStore } from '../open-store.ts'
+import type { Request } from '../state/requests.ts'
 import { StoreTime } from '../store-time.ts'
 import { decodeState, encodedBytes, encodeState } from './checkpoint.ts'
 import { Extents } from './extents.ts'
@@ -117,4 +123,41 @@ test('a checkpoint has the state of its beginning, whatever changes between its 
   ok(changes > 4000)
   ok(Buffer.concat(pieces).equals(atOnce))
   for (const { length } of pieces) ok(length < 66 * 1024, `A piece has ${length} bytes`)
+})
+
+test('the size of the next checkpoint is known to the byte, whatever the state has, and also after a start', async () => {
+  await simulate('size', async (world) => {
+    const { host } = world.node('server')
+    const options = { host, directory: 'data', containers: 1, mergeCopyBytesMax: 0 }
+    const store = await openSegmentStore(options)
+    const container = store.containers[0]!
+    const attributes = [{ id: WRITER, value: 1 }]
+    for (const name of ['bücher', 'merged', 'deleted']) {
+      container.submit({ kind: 'create', name, type: 'stream', attributes })
+      appendTo(container, name, { eventNumber: 2, data: Buffer.alloc(100) })
+    }
+    const entry = { key: Buffer.from('key'), value: Buffer.from('value'), version: LONG_MIN }
+    const requests: readonly Request[] = [
+      { kind: 'create', name: 'table', type: 'table', attributes: [] },
+      { kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] },
+      { kind: 'merge', target: 'bücher', source: 'merged', updates: [] },
+      { kind: 'truncate', name: 'bücher', offset: 50 },
+      { kind: 'seal', name: 'deleted' },
+      { kind: 'delete', name: 'deleted', type: 'stream', mustBeEmpty: false },
+    ]
+    for (const request of requests) ok('operation' in container.submit(request), request.kind)
+    await allDurable(container)
+    container.checkpointDue()
+    await world.sleep(5000)
+    const { stateBytes } = container
+    const { storeId, release } = await store.holdFiles()
+    await release()
+    const place = { disk: host.disk, directory: 'data/log', storeId: Buffer.from(storeId, 'hex') }
+    const saved = await readCheckpoint(place, { container: 0, number: 1 }, () => undefined)
+    strictEqual(stateBytes, saved.length)
+    await store.close()
+    const again = await openSegmentStore(options)
+    strictEqual(again.containers[0]!.stateBytes, stateBytes)
+    await again.close()
+  })
 })

@@ -1,0 +1,32 @@
+import { strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { type SegmentCalls, SegmentError } from '../../client/wire/segment-calls.ts'
+import { FakeSegments } from '../../testing/fakes/segments.ts'
+import { eventAt } from './borders.ts'
+
+/** Ten events of 20 bytes with their headers. */
+const EVENTS = Buffer.alloc(200)
+for (let offset = 0; offset < EVENTS.length; offset += 20) EVENTS.writeInt32BE(12, offset + 4)
+
+function borderOf(read: (offset: number) => Buffer): Promise<number> {
+  const segments: SegmentCalls = {
+    ...new FakeSegments().connect(),
+    readSegment: async (_, { offset }) => read(offset),
+  }
+  return eventAt({ segments, nameOf: String }, { id: 0n, from: 20, offset: 135 })
+}
+
+test('events are followed though the store cuts its replies within their headers', async () => {
+  strictEqual(await borderOf((offset) => EVENTS.subarray(offset, offset + 3)), 120)
+})
+
+test('where bytes cannot be read, the last border before them counts', async () => {
+  for (const code of ['data-loss', 'truncated', 'no-such-segment'] as const) {
+    const border = await borderOf((offset) => {
+      if (offset >= 60) throw new SegmentError(code, 'segment', code)
+      return EVENTS.subarray(offset, 60)
+    })
+    strictEqual(border, 60)
+  }
+  strictEqual(await borderOf((offset) => EVENTS.subarray(offset, 60)), 60)
+})
