@@ -2,7 +2,7 @@
 const SAME_SIGNAL_MS = 200
 
 /**
- * Returns a signal that the first SIGINT or SIGTERM aborts, with its name as the reason. A second one ends the process at once.
+ * Returns a signal that the first SIGINT or SIGTERM aborts, with its name as the reason. A later one ends the process at once.
  */
 export function stopSignal(): AbortSignal {
   const stopping = new AbortController()

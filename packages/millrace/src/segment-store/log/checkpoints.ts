@@ -55,7 +55,7 @@ export interface CheckpointsOptions {
   readonly onAnchored: () => void
   /** Called some time after a checkpoint found no room. */
   readonly onRetry: () => void
-  /** Called when `needRoom` may have changed, and again and again while it holds. */
+  /** Called when `keepsRoom` may have changed, and again and again while it holds. */
   readonly onRoom: () => void
 }
 
@@ -131,7 +131,7 @@ export class Checkpoints {
    * Whether the room that is left has to be kept for a checkpoint. Otherwise the log would take it, the state would grow further, and without a
    * checkpoint no later file can be freed, whatever is deleted.
    */
-  get needRoom(): boolean {
+  get keepsRoom(): boolean {
     if (this.#isCramped) return true
     if (this.#outgrown.size === 0) return false
     return [...this.#outgrown].some((entry) => entry.shutAt === undefined && this.#keepsFiles(entry))
@@ -165,7 +165,7 @@ export class Checkpoints {
     // The next file, and a state that grows by as much.
     this.#isNearlyFull = spareBytes < 3 * run.reserve.wantedBytes
     if (this.#isCramped !== wasCramped || this.#isCramped !== wasFound) onRoom()
-    if (!this.needRoom || this.#looksAgain) return
+    if (!this.keepsRoom || this.#looksAgain) return
     this.#looksAgain = true
     const again = (): void => {
       this.#looksAgain = false
@@ -248,7 +248,7 @@ export class Checkpoints {
     if (this.#isPaused(entry)) return false
     const lacksCopy = entry.checkpoint > 0 && !this.#copies.has({ container, number: entry.checkpoint })
     // Without room for both files, the attempt would take the reserve, and appends would be refused meanwhile.
-    if (lacksCopy && !this.needRoom && this.#freeBytes > 2 * entry.bytes) return true
+    if (lacksCopy && !this.keepsRoom && this.#freeBytes > 2 * entry.bytes) return true
     return entry.bytes - entry.nextBytes > Math.max(entry.nextBytes, SHRUNK_BYTES_MIN)
   }
 

@@ -169,7 +169,7 @@ class FileLog implements DurableLog {
       onAnchored: () => this.#files.freeUnneeded(),
       onRetry: () => this.requestCheckpoints(),
       onRoom: () => {
-        if (this.#checkpoints.needRoom) this.#preparer.giveWay().catch(onFailure)
+        if (this.#checkpoints.keepsRoom) this.#preparer.giveWay().catch(onFailure)
         settings.onRoom()
       },
     })
@@ -184,15 +184,15 @@ class FileLog implements DurableLog {
   admission(pendingBytes: number, newBytes: number): Admission {
     this.#checkpoints.lookIfDue(pendingBytes)
     const admission = this.#writer.admission(pendingBytes, newBytes)
-    return admission === 'open' && this.#checkpoints.needRoom ? 'full' : admission
+    return admission === 'open' && this.#checkpoints.keepsRoom ? 'full' : admission
   }
 
   get lacksRoom(): boolean {
-    return this.#writer.lacksRoom || this.#checkpoints.needRoom
+    return this.#writer.lacksRoom || this.#checkpoints.keepsRoom
   }
 
   get keepsRoom(): boolean {
-    return this.#checkpoints.needRoom
+    return this.#checkpoints.keepsRoom
   }
 
   async room(): Promise<number> {

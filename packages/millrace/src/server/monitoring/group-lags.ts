@@ -20,7 +20,7 @@ import type { GroupName } from './survey.ts'
 /** After this time, groups that have not answered keep their last figures. */
 const ANSWER_MS_MAX = 1000
 const IDLE_MS = 60_000
-/** Twice what the whole state of the widest group takes. */
+/** A group whose whole state is larger has no lag here. */
 const CHANGE_BYTES_MAX = 4 * 1024 * 1024
 
 /** Of all streams that the group reads. */

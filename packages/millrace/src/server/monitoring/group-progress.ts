@@ -1,6 +1,6 @@
 /**
  * How far a group has read, from the changes of its state. Whoever reads in the group can write anything there, and a `GroupState` would keep all
- * of it. This keeps some numbers for each segment and none of the texts that it is given, and each update takes time only for its own bytes. It
+ * of it. This keeps some numbers for each segment and no text but the names of its streams, and each update takes time only for its own bytes. It
  * checks nothing else: an impossible update spoils the lag of that group alone.
  */
 import type { Progress } from '../../client/group/state/progress.ts'
