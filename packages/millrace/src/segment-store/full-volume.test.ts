@@ -3,12 +3,11 @@ import { test } from 'node:test'
 import { wrapDisk, wrapFile } from '../testing/disks/wrapped-disk.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { allDurable, appendTo } from '../testing/stores/segments.ts'
-import { type AnyMessage, LONG_MIN } from '../protocol/wire/commands.ts'
+import { LONG_MIN } from '../protocol/wire/commands.ts'
 import type { World } from '../testing/sim/world.ts'
 import type { Container } from './container/container.ts'
 import { openSegmentStore } from './open-store.ts'
 import type { SegmentStore } from './segment-store.ts'
-import { lacksRoom } from './wire/room.ts'
 
 const LOG = { fileBytesFirst: 256 * 1024, fileBytesMax: 256 * 1024 }
 const TARGET = 'shop/orders/0.#epoch.0'
@@ -255,34 +254,41 @@ test('it does so, too, if the table grows by changes that are all under way at o
     })
 })
 
-test('while room is kept for a checkpoint, small changes are taken only if the state does not grow by them', async () => {
-  await simulate('small changes', async (world) => {
-    const { host, disk } = world.node('server')
-    const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
-    const container = store.containers[0]!
-    const segment = 'shop/_RGbilling/0.#epoch.0'
-    const [known, other] = ['k'.repeat(16), 'o'.repeat(16)]
-    container.submit({ kind: 'create', name: segment, type: 'stream', attributes: [{ id: known, value: 1 }] })
-    container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
-    disk.capacityBytes = 3_000_000
-    await fill(world, store, 10_000, (nth) => {
-      const entry = { key: Buffer.from(`${nth}`), value: Buffer.alloc(9000), version: LONG_MIN }
-      container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
+test('it does so, too, if another program has taken the room while the table had not been saved', async () => {
+  const [fileBytes, bytes] = [1024 * 1024, 32 * 1024]
+  for (const [events, share] of [
+    [137, 0.39],
+    [140, 0.38],
+  ] as const)
+    await simulate('another program', async (world) => {
+      const { host, disk } = world.node('server')
+      const log = { fileBytesFirst: 2 * bytes, fileBytesMax: fileBytes }
+      const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
+      const container = store.containers[0]!
+      create(container, 'events')
+      container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+      let number = 0
+      const append = (): unknown =>
+        appendTo(container, 'events', { eventNumber: ++number, data: Buffer.alloc(bytes) })
+      while (container.stateBytes < share * fileBytes) {
+        const entry = {
+          key: Buffer.from(`${container.stateBytes}`),
+          value: Buffer.alloc(bytes / 4),
+          version: LONG_MIN,
+        }
+        if (number < events) append()
+        else container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
+        await allDurable(container)
+      }
+      await world.sleep(2000)
+      disk.capacityBytes = disk.usedBytes
+      await fill(world, store, bytes, append)
+      // Small changes would make the state larger still.
+      deepStrictEqual(store.admission(100), 'scarce')
+      await truncateOftenAndDelete(world, store)
+      deepStrictEqual(store.admission(100), 'open')
+      await store.close()
     })
-    deepStrictEqual([store.keepsRoom, store.admission(100)], [true, 'full'])
-    const isRefused = (request: object): boolean =>
-      lacksRoom(store, { ...request, segment } as AnyMessage, { bytes: 100, from: 'outside' })
-    deepStrictEqual(
-      [
-        isRefused({ kind: 'update-table-entries' }),
-        isRefused({ kind: 'update-segment-attribute', attributeId: other }),
-        isRefused({ kind: 'update-segment-attribute', attributeId: known }),
-        isRefused({ kind: 'remove-table-keys' }),
-      ],
-      [true, true, false, false],
-    )
-    await store.close()
-  })
 })
 
 test('spare files of the log are removed while their room is needed for a checkpoint', async () => {

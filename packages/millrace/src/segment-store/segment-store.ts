@@ -122,11 +122,6 @@ export class SegmentStore {
     return this.#parts.log.lacksRoom
   }
 
-  /** See `DurableLog.keepsRoom`. */
-  get keepsRoom(): boolean {
-    return this.#parts.log.keepsRoom
-  }
-
   /** Whether an append of so many bytes is taken now. `onRoom` tells when that may have changed. */
   admission(bytes: number): Admission {
     return this.#parts.log.admission(this.inFlightBytes, bytes)

@@ -9,6 +9,7 @@ import { SharedRuns } from '../../base/sharing/queues.ts'
 import type { Clock, Timer } from '../../base/host.ts'
 import { CheckpointCopies, type Copy } from './checkpoint-copies.ts'
 import { lengthOf, removeCheckpoint, writeCheckpoint } from './checkpoint-file.ts'
+import { CheckpointRoom, roomFor } from './checkpoint-room.ts'
 import { asLogError, isFull } from './disk-failure.ts'
 import type { FileNumber, LogError } from './durable-log.ts'
 import { type Anchor, type AnchorEntry, encodeAnchor, type LogPoint, oldestFile } from './format/anchor.ts'
@@ -30,14 +31,8 @@ const LOG_PER_CHECKPOINT = 4
 const GROWTH_PER_FREE = 1 / 4
 /** Each attempt on a full volume writes as much as there is room for. In the long run that is at most so much. */
 const FULL_BYTES_PER_MS = 10_000
-/** For checkpoints of up to this share of the reserve no other room is kept. */
-const STATE_IN_RESERVE = 1 / 8
-/** On a volume that is nearly full, the room is looked at whenever this share of the reserve has been accepted. */
-const LOGGED_PER_LOOK = 1 / 16
 const SHRUNK_BYTES_MIN = 64 * 1024
 const RETRY_MS = 500
-/** Checksums, and what others write meanwhile. */
-const ROOM_PER_STATE = 1.05
 
 export interface CheckpointsOptions {
   readonly run: LogRun
@@ -48,7 +43,7 @@ export interface CheckpointsOptions {
   readonly oldestNeeded: FileNumber
   /** Size of the files from this one on that are full. */
   readonly bytesFrom: (file: FileNumber) => number
-  /** What the volume has free, besides the reserve. */
+  /** What the volume says it has free. */
   readonly freeBytes: () => Promise<number>
   /** Why nothing may be written any more. */
   readonly refusal: () => LogError | undefined
@@ -98,14 +93,8 @@ export class Checkpoints {
   #noting: Promise<unknown> = Promise.resolve()
   /** Those with a large state that has grown, and whose new checkpoint has found no room. */
   readonly #outgrown = new Set<Entry>()
-  /** What the volume had free, besides the reserve, when it was last looked at. */
-  #freeBytes = Number.POSITIVE_INFINITY
-  /** The volume has less free than the next checkpoints may need. */
-  #isCramped = false
+  readonly #room: CheckpointRoom
   #looksAgain = false
-  #isNearlyFull = false
-  /** See `LOGGED_PER_LOOK`. Counts all frames, and what is on its way there. */
-  #lookedAtBytes = 0
   /** Those of backups that are being made. */
   readonly #held = new Set<Anchor>()
   /** Checkpoints that are there only for these backups. */
@@ -115,6 +104,12 @@ export class Checkpoints {
     this.#options = options
     this.#oldestNeeded = options.oldestNeeded
     this.#copies = new CheckpointCopies(options.run, (id) => this.#isHeld(id))
+    this.#room = new CheckpointRoom({
+      reserve: options.run.reserve,
+      freeBytes: options.freeBytes,
+      copyBytes: () => this.#copies.bytes(),
+      sizes: () => [...this.#entries.values()].filter(({ shutAt }) => shutAt === undefined),
+    })
     for (const found of options.containers) {
       const { container, checkpoint: number, checkpointBytes, hasCopy } = found
       this.#entries.set(container, newEntry(found, found))
@@ -132,39 +127,30 @@ export class Checkpoints {
    * checkpoint no later file can be freed, whatever is deleted.
    */
   get keepsRoom(): boolean {
-    if (this.#isCramped) return true
+    if (this.#room.refusesEvents) return true
     if (this.#outgrown.size === 0) return false
     return [...this.#outgrown].some((entry) => entry.shutAt === undefined && this.#keepsFiles(entry))
   }
 
-  /** Called before a change is accepted: by what is under way, the state may grow by nearly all of the reserve. */
-  lookIfDue(pendingBytes: number): void {
-    if (!this.#isNearlyFull) return
-    const { run, writer } = this.#options
-    const acceptedBytes = writer.counts.frameBytes + pendingBytes
-    if (Math.abs(acceptedBytes - this.#lookedAtBytes) < run.reserve.wantedBytes * LOGGED_PER_LOOK) return
-    this.#lookedAtBytes = acceptedBytes
-    void this.lookAtRoom()
+  /** Whether small changes are refused for it, too. They may make the state larger. */
+  get isScarce(): boolean {
+    return this.#room.refusesChanges
   }
 
-  /**
-   * Finds out what the next checkpoints would take, at once, and how much the volume has free. Nobody tells when another program frees room, so
-   * this goes on while there is too little.
-   */
+  /** Called before a change is accepted: by what is under way, the state may grow by nearly all of the reserve. */
+  lookIfDue(pendingBytes: number): void {
+    if (!this.#room.isNearlyFull) return
+    if (this.#room.isLookDue(this.#options.writer.counts.frameBytes + pendingBytes)) void this.lookAtRoom()
+  }
+
+  /** Nobody tells when another program frees room, so this goes on while there is too little. */
   async lookAtRoom(): Promise<void> {
-    const { run, clock, freeBytes, refusal, onRoom } = this.#options
+    const { clock, refusal, onRoom } = this.#options
     for (const entry of this.#entries.values())
       entry.nextBytes = entry.container.source?.stateBytes ?? entry.bytes
-    const wasCramped = this.#isCramped
-    this.#isCramped ||= this.#freeBytes < this.#bytesToKeepFree()
-    const wasFound = this.#isCramped
-    this.#freeBytes = await freeBytes()
+    const hasChanged = await this.#room.look()
     if (refusal() !== undefined) return
-    const spareBytes = this.#freeBytes - this.#bytesToKeepFree()
-    this.#isCramped = spareBytes < 0
-    // The next file, and a state that grows by as much.
-    this.#isNearlyFull = spareBytes < 3 * run.reserve.wantedBytes
-    if (this.#isCramped !== wasCramped || this.#isCramped !== wasFound) onRoom()
+    if (hasChanged) onRoom()
     if (!this.keepsRoom || this.#looksAgain) return
     this.#looksAgain = true
     const again = (): void => {
@@ -176,22 +162,11 @@ export class Checkpoints {
     clock.setTimer(RETRY_MS, again, { weak: true })
   }
 
-  /**
-   * So that all containers can make a checkpoint, one after the other and in place of all copies: each takes what its state has grown, and
-   * needs room for all of it while its last one is still there.
-   */
-  #bytesToKeepFree(): number {
-    let [all, largest, grown] = [0, 0, 0]
-    for (const { shutAt, bytes, nextBytes } of this.#entries.values()) {
-      if (shutAt !== undefined) continue
-      all += nextBytes
-      largest = Math.max(largest, Math.min(nextBytes, bytes))
-      grown += Math.max(0, nextBytes - bytes)
-    }
-    const { wantedBytes } = this.#options.run.reserve
-    if (all <= wantedBytes * STATE_IN_RESERVE) return 0
-    // The log takes its room a file at a time.
-    return (largest + grown) * ROOM_PER_STATE + Math.min(all, wantedBytes) - this.#copies.bytes()
+  /** The most that a log file should take of a full volume. A checkpoint that is being written has its room first. */
+  async bytesForFile(): Promise<number> {
+    if (this.keepsRoom) await this.#saving
+    await this.lookAtRoom()
+    return this.#room.bytesForFile
   }
 
   #keepsFiles(entry: Entry): boolean {
@@ -232,10 +207,10 @@ export class Checkpoints {
     for (const one of this.#entries.values()) bytes += one.bytes
     return (
       writer.lacksRoom ||
-      this.#isCramped ||
+      this.#room.refusesEvents ||
       this.#outgrown.has(entry) ||
       bytesFrom(entry.replay.fileNumber) >= bytes * LOG_PER_CHECKPOINT ||
-      entry.nextBytes - entry.bytes > Math.max(this.#freeBytes, run.reserve.bytes) * GROWTH_PER_FREE
+      entry.nextBytes - entry.bytes > Math.max(this.#room.freeBytes, run.reserve.bytes) * GROWTH_PER_FREE
     )
   }
 
@@ -248,7 +223,7 @@ export class Checkpoints {
     if (this.#isPaused(entry)) return false
     const lacksCopy = entry.checkpoint > 0 && !this.#copies.has({ container, number: entry.checkpoint })
     // Without room for both files, the attempt would take the reserve, and appends would be refused meanwhile.
-    if (lacksCopy && !this.keepsRoom && this.#freeBytes > 2 * entry.bytes) return true
+    if (lacksCopy && !this.keepsRoom && this.#room.freeBytes > 2 * entry.bytes) return true
     return entry.bytes - entry.nextBytes > Math.max(entry.nextBytes, SHRUNK_BYTES_MIN)
   }
 
@@ -350,7 +325,7 @@ export class Checkpoints {
       }
       throw this.#onFailed(error)
     } finally {
-      if (this.#isCramped || !this.#copies.has(next)) await this.lookAtRoom()
+      if (this.#room.refusesEvents || !this.#copies.has(next)) await this.lookAtRoom()
     }
   }
 
@@ -383,7 +358,7 @@ export class Checkpoints {
       await write()
       return this.#copies.add(next, bytes)
     } catch (error) {
-      if (!isFull(error) || !(await this.#spareFor(bytes * ROOM_PER_STATE, choice))) throw error
+      if (!isFull(error) || !(await this.#spareFor(roomFor(bytes), choice))) throw error
     }
     await this.#sparing(() => write([0]), choice)
   }
@@ -391,7 +366,7 @@ export class Checkpoints {
   /** Resolves with whether there may be room for so many bytes now. If even all copies are too little, they stay. */
   async #spareFor(bytes: number, choice: (copy: Copy) => boolean): Promise<boolean> {
     const { disk, directory, reserve } = this.#options.run
-    let missingBytes = bytes - (await disk.space(directory)).freeBytes - reserve.bytes
+    let missingBytes = bytes - (await disk.space(directory)).freeBytes - reserve.usableBytes
     if (missingBytes > this.#copies.bytes(choice)) return false
     while (missingBytes > 0) {
       const copy = await this.#copies.spare(choice)

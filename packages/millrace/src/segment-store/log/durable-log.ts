@@ -80,7 +80,7 @@ export type Admission =
   | 'wait'
   /** The volume is full. Only what frees room is written, and small changes; this ends when there is room again. */
   | 'full'
-  /** Small changes have used up their part of the reserve. The other half is kept for what frees room. */
+  /** Small changes have used up their part of the reserve, or would take the room of a checkpoint. The rest is kept for what frees room. */
   | 'scarce'
   /** The volume is so full that even that waits for room. */
   | 'stuck'
@@ -121,8 +121,6 @@ export interface DurableLog {
   admission(pendingBytes: number, newBytes: number): Admission
   /** The volume has no room for the next file or for the reserve. Small appends may still be taken for a while. */
   readonly lacksRoom: boolean
-  /** Whether the room that is left is kept for checkpoints. It may not be enough for a larger state. */
-  readonly keepsRoom: boolean
   /** Bytes that the volume still has for the log, with the reserve. */
   room(): Promise<number>
   /** The failed write or sync that ended the log. */

@@ -131,6 +131,7 @@ class FileLog implements DurableLog {
         this.#writer.pump()
         settings.onRoom()
       },
+      bytesForFile: () => this.#checkpoints.bytesForFile(),
       onStuck: (bytes) => this.#checkpoints.spareCopy(bytes),
       onFailure,
     })
@@ -184,25 +185,23 @@ class FileLog implements DurableLog {
   admission(pendingBytes: number, newBytes: number): Admission {
     this.#checkpoints.lookIfDue(pendingBytes)
     const admission = this.#writer.admission(pendingBytes, newBytes)
-    return admission === 'open' && this.#checkpoints.keepsRoom ? 'full' : admission
+    if (admission !== 'open' && admission !== 'full') return admission
+    if (this.#checkpoints.isScarce) return 'scarce'
+    return this.#checkpoints.keepsRoom ? 'full' : admission
   }
 
   get lacksRoom(): boolean {
     return this.#writer.lacksRoom || this.#checkpoints.keepsRoom
   }
 
-  get keepsRoom(): boolean {
-    return this.#checkpoints.keepsRoom
-  }
-
   async room(): Promise<number> {
-    return (await this.#freeBytes()) + this.#run.reserve.usableBytes
+    const { reserve } = this.#run
+    // A quota may leave less than the file system tells.
+    return (reserve.isShort ? 0 : await this.#freeBytes()) + reserve.usableBytes
   }
 
   async #freeBytes(): Promise<number> {
-    const { disk, directory, reserve } = this.#run
-    // A quota may leave less than the file system tells.
-    if (reserve.isShort) return 0
+    const { disk, directory } = this.#run
     // Room that nobody knows of is none.
     const { freeBytes } = await disk.space(directory).catch(() => ({ freeBytes: 0 }))
     return freeBytes

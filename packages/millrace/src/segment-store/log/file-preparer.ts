@@ -39,6 +39,8 @@ export interface FilePreparerOptions {
   readonly sparseFrom: number
   /** Called when a file is ready, or when there is no room for one. */
   readonly onChange: () => void
+  /** The most that a file should take of a full volume, unless its first frame needs more. */
+  readonly bytesForFile: () => Promise<number>
   /** Called when a frame waits for so many bytes, which there are not even without the reserve. Resolves with whether they were made free. */
   readonly onStuck: (bytes: number) => Promise<boolean>
   readonly onFailure: (error: unknown) => void
@@ -295,6 +297,7 @@ export class FilePreparer {
     const { reserve } = this.#options.run
     // The frame may find room elsewhere before there is a file.
     const waitingBytes = this.#waitingBytes
+    const usualBytes = Math.min(reserve.fileBytes, await this.#options.bytesForFile())
     // A second large frame might not fit, and leave much of the file unused. So the first one gets a file that it fills.
     const isLarge = waitingBytes > reserve.fileBytes / 8
     // Even a small file will do: this frame or the next one may free room. It keeps some pages for frames without blocks.
@@ -302,7 +305,7 @@ export class FilePreparer {
     const provide = (fileBytes: number): Promise<void> =>
       reserve.lend(() => this.#provide(fileBytes, waitingBytes, true))
     try {
-      await provide(isLarge ? 0 : reserve.fileBytes).catch((error: unknown) => {
+      await provide(isLarge ? 0 : Math.max(usualBytes, leastBytes)).catch((error: unknown) => {
         if (!isFull(error)) throw error
         return provide(leastBytes)
       })

@@ -62,9 +62,7 @@ export function lacksRoom(
   { bytes, from }: { bytes: number; from: 'inside' | 'outside' },
 ): boolean {
   const [segment = ''] = segmentsOf(message)
-  const isFull = (weight: Weight): boolean =>
-    isFullFor(store.admission(bytes), weight) ||
-    (weight === 'small' && store.keepsRoom && growsState(store, message))
+  const isFull = (weight: Weight): boolean => isFullFor(store.admission(bytes), weight)
   switch (message.kind) {
     case 'create-segment':
     case 'create-table-segment':
@@ -83,11 +81,4 @@ export function lacksRoom(
     default:
       return false
   }
-}
-
-/** Readers in a group move one attribute on and on. */
-function growsState(store: SegmentStore, message: AnyMessage): boolean {
-  if (message.kind !== 'update-segment-attribute') return addsToMemory(message)
-  const segment = store.containerOf(message.segment).find(message.segment)
-  return segment?.attributes.has(message.attributeId) !== true
 }

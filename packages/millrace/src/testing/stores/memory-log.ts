@@ -61,10 +61,6 @@ export class MemoryLog implements DurableLog {
     return this.full ? 0 : Number.POSITIVE_INFINITY
   }
 
-  get keepsRoom(): boolean {
-    return false
-  }
-
   get lacksRoom(): boolean {
     return this.full
   }
