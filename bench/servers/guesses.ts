@@ -1,23 +1,38 @@
-/** Somebody who guesses passwords while a server is measured. */
-import { connectController } from '../../packages/millrace/src/client/wire/controller-client.ts'
-import { withCredentials } from '../../packages/millrace/src/client/wire/credentials.ts'
+/**
+ * Somebody who guesses passwords while a server is measured. They share the machine with it, so they speak bare HTTP/2: a client of gRPC takes
+ * several times as much of the processor for a guess as the server does, and that would be measured instead.
+ */
+import { type ClientHttp2Session, connect } from 'node:http2'
+import { GRPC_CODES, GRPC_METHODS } from '../../packages/millrace/src/protocol/controller/grpc-messages.ts'
 
 const PER_SECOND = 100
-const PATIENCE_MS = 1000
+/** Not compressed, and no fields. */
+const EMPTY_REQUEST = Buffer.alloc(5)
 
-/** Tries a new password a hundred times a second, until the returned function is called. That rejects unless the server has refused some. */
-export async function guessPasswords(uri: string, user: string): Promise<() => Promise<void>> {
-  const controller = await connectController({ uri })
+const ignore = (): void => undefined
+
+/** Tries a new password a hundred times a second, until the returned function is called. That throws unless the server has refused some. */
+export function guessPasswords(uri: string, user: string): () => void {
+  const { path } = GRPC_METHODS.find(({ rpc }) => rpc === 'checkScopeExists')!
+  const open = (): ClientHttp2Session => connect(`http://${new URL(uri).host}`).on('error', ignore)
+  let session = open()
+  const headers = { ':method': 'POST', ':path': path, 'content-type': 'application/grpc' }
   let guesses = 0
   let refused = 0
-  const timer = setInterval(() => {
-    withCredentials(controller, { user, password: `guess ${guesses++}` })
-      .checkScopeExists({ scope: 'bench' }, { signal: AbortSignal.timeout(PATIENCE_MS) })
-      .catch((error: { code?: unknown }) => (refused += error.code === 'unauthenticated' ? 1 : 0))
-  }, 1000 / PER_SECOND)
-  return async () => {
+  const guess = (): void => {
+    // The server closes the connections of strangers after a while.
+    if (session.closed || session.destroyed) session = open()
+    const authorization = `Basic ${btoa(`${user}:guess ${guesses++}`)}`
+    const call = session.request({ ...headers, authorization }).on('error', ignore)
+    call.once('response', (answer) => {
+      if (Number(answer['grpc-status']) === GRPC_CODES.unauthenticated) refused++
+    })
+    call.end(EMPTY_REQUEST).resume()
+  }
+  const timer = setInterval(guess, 1000 / PER_SECOND)
+  return () => {
     clearInterval(timer)
-    await controller.close()
+    session.destroy()
     if (refused === 0) throw new Error(`None of ${guesses} wrong passwords was refused`)
   }
 }

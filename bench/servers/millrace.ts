@@ -63,7 +63,7 @@ export class MillraceServer implements Target {
   readonly #directory: string | undefined
   readonly #http: string | undefined
   readonly #inspector: string | undefined
-  #endGuesses: (() => Promise<void>) | undefined
+  #endGuesses: (() => void) | undefined
 
   static async start(options: MillraceOptions = {}): Promise<MillraceServer> {
     const {
@@ -119,7 +119,7 @@ export class MillraceServer implements Target {
       token: login?.token,
       directory: own,
     })
-    if (options.guessed === true) server.#endGuesses = await guessPasswords(server.uri, USER)
+    if (options.guessed === true) server.#endGuesses = guessPasswords(server.uri, USER)
     return server
   }
 
@@ -169,7 +169,7 @@ export class MillraceServer implements Target {
 
   async stop(): Promise<void> {
     try {
-      await this.#endGuesses?.()
+      this.#endGuesses?.()
     } finally {
       await this.child.stop()
       if (this.#directory !== undefined) removeDirectory(this.#directory)
