@@ -1,4 +1,4 @@
-import { strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { GroupRetention, RetentionType } from '../../protocol/controller/messages.ts'
 import { GrownSegments } from '../../segment-store/load/growth.ts'
@@ -11,6 +11,7 @@ import {
   streamInfo,
 } from '../../testing/scenes/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { CALLS_AT_ONCE } from '../limits.ts'
 
 const SEGMENT = 'shop/orders/0.#epoch.0'
 
@@ -67,4 +68,37 @@ test('events stay if a group is created or begins again, or the limit is taken a
       strictEqual(fake.segments.get(SEGMENT)?.startOffset, what === 'unlimited' ? 0 : 90)
       await close()
     })
+})
+
+test('a scope with a size loses the old events of its other streams, though one cannot be truncated', async () => {
+  await simulate('scope', async (world) => {
+    const fake = new FakeSegments()
+    // All events are equally old.
+    fake.index = (_, { about, value }) => (about === 'younger' ? 100 : about === 'age' ? 1000 : value)
+    const calls = fake.connect()
+    const segments: typeof calls = {
+      ...calls,
+      truncateSegment: (name, ...rest) =>
+        name.startsWith('shop/s100/')
+          ? Promise.reject(new Error('Refused'))
+          : world.sleep(10).then(() => calls.truncateSegment(name, ...rest)),
+    }
+    const retention = { growth: new GrownSegments(), scopeSizes: new Map([['shop', 1]]) }
+    const { service, start, close } = openController(fake, segments, {
+      host: world.node('a').host,
+      retention,
+    })
+    await service.createScope({ scope: 'shop' })
+    const streams = Array.from({ length: 2 * CALLS_AT_ONCE }, (_, index) => `shop/s${100 + index}`)
+    for (const stream of streams) {
+      await service.createStream(streamConfig(stream))
+      fake.append(`${stream}/0.#epoch.0`, 100)
+    }
+    await start()
+    // Until the second look.
+    await world.sleep(1900)
+    const whole = streams.filter((stream) => fake.segments.get(`${stream}/0.#epoch.0`)?.startOffset === 0)
+    deepStrictEqual(whole, ['shop/s100'])
+    await close()
+  })
 })

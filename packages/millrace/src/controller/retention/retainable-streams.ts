@@ -106,9 +106,13 @@ async function shrinkTogether(streams: readonly RetainedStream[], limit: number)
   const measured = await mapInParallel(streams, CALLS_AT_ONCE, (stream) => stream.measure())
   const { cuts, bytes } = await cutsKeeping(measured, limit)
   let truncated = false
+  // A stream that cannot be truncated must not keep the others from it.
+  const failures: unknown[] = []
   await inParallel([...streams.entries()], CALLS_AT_ONCE, async ([index, stream]) => {
-    if ((await stream.truncateAt(cuts[index]!)) === 'done') truncated = true
+    const outcome = await stream.truncateAt(cuts[index]!).catch((error: unknown) => failures.push(error))
+    if (outcome === 'done') truncated = true
   })
+  if (failures.length > 0) throw failures[0]
   return lookBySize({ by: 'size', min: limit, max: limit }, { bytes, isHeld: false, truncated })
 }
 
