@@ -3,11 +3,12 @@ import { test } from 'node:test'
 import { wrapDisk, wrapFile } from '../testing/disks/wrapped-disk.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { allDurable, appendTo } from '../testing/stores/segments.ts'
-import { LONG_MIN } from '../protocol/wire/commands.ts'
+import { type AnyMessage, LONG_MIN } from '../protocol/wire/commands.ts'
 import type { World } from '../testing/sim/world.ts'
 import type { Container } from './container/container.ts'
 import { openSegmentStore } from './open-store.ts'
 import type { SegmentStore } from './segment-store.ts'
+import { lacksRoom } from './wire/room.ts'
 
 const LOG = { fileBytesFirst: 256 * 1024, fileBytesMax: 256 * 1024 }
 const TARGET = 'shop/orders/0.#epoch.0'
@@ -286,6 +287,48 @@ test('it does so, too, if another program has taken the room while the table had
       // Small changes would make the state larger still.
       deepStrictEqual(store.admission(100), 'scarce')
       await truncateOftenAndDelete(world, store)
+      deepStrictEqual(store.admission(100), 'open')
+      await store.close()
+    })
+})
+
+test('small requests that are all under way at once do not take the room of the checkpoint', async () => {
+  const fileBytes = 1024 * 1024
+  const name = 'shop/_RGbilling/table'
+  for (const [files, stateBytes] of [
+    [24, 1_500_000],
+    [24.6, 2_500_000],
+    [24.3, 500_000],
+  ] as const)
+    await simulate('flood', async (world) => {
+      const { host, disk } = world.node('server')
+      const log = { fileBytesFirst: fileBytes / 16, fileBytesMax: fileBytes }
+      const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
+      const container = store.containers[0]!
+      disk.capacityBytes = Math.round(files * fileBytes)
+      create(container, 'events')
+      container.submit({ kind: 'create', name, type: 'table', attributes: [] })
+      const put = (): void => {
+        const entry = {
+          key: Buffer.from(`${container.stateBytes}`),
+          value: Buffer.alloc(3000),
+          version: LONG_MIN,
+        }
+        container.submit({ kind: 'table-put', name, tableOffset: -1, entries: [entry] })
+      }
+      await fill(world, store, 20_000, (eventNumber) => {
+        if (container.stateBytes < stateBytes) for (let count = 0; count < 6; count++) put()
+        else appendTo(container, 'events', { eventNumber, data: Buffer.alloc(20_000) })
+      })
+      // As connections do: small requests do not wait.
+      const request = { kind: 'update-table-entries', segment: name } as AnyMessage
+      const isTaken = (): boolean => !lacksRoom(store, request, { bytes: 3050, from: 'outside' })
+      for (let round = 0; round < 1000; round++) {
+        while (store.inFlightBytes < 4 * fileBytes && isTaken()) put()
+        await world.sleep(1)
+      }
+      container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
+      await world.sleep(20_000)
       deepStrictEqual(store.admission(100), 'open')
       await store.close()
     })

@@ -137,10 +137,11 @@ export class Checkpoints {
     return this.#room.refusesChanges
   }
 
-  /** Called before a change is accepted: by what is under way, the state may grow by nearly all of the reserve. */
+  /** Called before a change is accepted: by what is under way, the state may grow by several times the reserve. */
   lookIfDue(pendingBytes: number): void {
-    if (!this.#room.isNearlyFull) return
-    if (this.#room.isLookDue(this.#options.writer.counts.frameBytes + pendingBytes)) void this.lookAtRoom()
+    const { run, writer } = this.#options
+    if (!this.#room.isNearlyFull && pendingBytes <= run.reserve.wantedBytes) return
+    if (this.#room.isLookDue(writer.counts.frameBytes + pendingBytes)) void this.lookAtRoom()
   }
 
   /** Nobody tells when another program frees room, so this goes on while there is too little. */

@@ -185,7 +185,8 @@ class FileLog implements DurableLog {
   admission(pendingBytes: number, newBytes: number): Admission {
     this.#checkpoints.lookIfDue(pendingBytes)
     const admission = this.#writer.admission(pendingBytes, newBytes)
-    if (admission !== 'open' && admission !== 'full') return admission
+    if (admission === 'stuck' || admission === 'scarce') return admission
+    // Also instead of `wait`, which small requests do not heed.
     if (this.#checkpoints.isScarce) return 'scarce'
     return this.#checkpoints.keepsRoom ? 'full' : admission
   }
