@@ -30,6 +30,7 @@ import {
   txnNotFound,
   txnOutcomeUnknown,
 } from '../errors.ts'
+import { RepeatError } from '../wire/retrying-controller.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { Segment, StreamMetadata } from '../metadata/metadata.ts'
 
@@ -154,8 +155,8 @@ export class TransactionCalls {
       await this.#untilCommitted({ signal })
     } catch (error) {
       signal?.throwIfAborted()
-      const isAborted = error instanceof MillraceError && error.code === 'txn-aborted'
-      if (isAborted || (!isRecorded && (isRefusal(error) || (await this.#isOpenAfter(error))))) throw error
+      const isTold = error instanceof MillraceError && ['txn-aborted', 'unknown-outcome'].includes(error.code)
+      if (isTold || (!isRecorded && (isRefusal(error) || (await this.#isOpenAfter(error))))) throw error
       throw txnOutcomeUnknown(this.name, error)
     }
   }
@@ -183,7 +184,10 @@ export class TransactionCalls {
       const { status } = await controller[call](request, { signal })
       if (status === TxnStatus.SUCCESS) return
       if (status === TxnStatus.STREAM_NOT_FOUND) throw streamNotFound(this.name.stream)
-      const present = await this.status({ signal })
+      const present = await this.status({ signal }).catch((error: unknown) => {
+        // That the status is refused does not mean that the transaction is open.
+        throw call === 'commitTransaction' && isRefusal(error) ? txnOutcomeUnknown(this.name, error) : error
+      })
       if (present !== 'open') return this.#checkEnd(call, present)
       // A refusal may be temporary, for example while two controllers change the stream.
       if (tries === TRIES_MAX) throw new ControllerError('internal', `The controller keeps refusing ${call}`)
@@ -213,6 +217,7 @@ export class TransactionCalls {
 }
 
 function isRefusal(error: unknown): boolean {
-  if (error instanceof ControllerError) return REFUSALS.includes(error.code)
+  if (error instanceof ControllerError)
+    return REFUSALS.includes(error.code) && !(error instanceof RepeatError)
   return error instanceof MillraceError && error.code === 'stream-not-found'
 }

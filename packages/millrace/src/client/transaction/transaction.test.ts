@@ -323,6 +323,30 @@ test('every event is stored once although connections break and answers of the c
   }
 })
 
+test(
+  'a commit whose answer was lost is not called refused when the right to repeat it is gone',
+  withClient(async ({ orders, controller, stored }) => {
+    const { service } = controller
+    const refuse = async (): Promise<void> => {
+      throw new ControllerError('unauthenticated', 'The token has ended')
+    }
+    const transaction = await orders.transaction()
+    await transaction.write(order(1))
+    controller.before = refuse
+    await rejects(transaction.commit(), failsWith('unauthorized'))
+    controller.before = async (_, request) => {
+      controller.before = undefined
+      await service.commitTransaction(request as never)
+      controller.before = refuse
+      throw new ControllerError('unavailable', 'The connection to the controller broke')
+    }
+    await rejects(transaction.commit(), failsWith('unknown-outcome'))
+    controller.before = undefined
+    await transaction.commit()
+    deepStrictEqual(stored('ada'), [1])
+  }),
+)
+
 /** The controller carries out the next three calls, but their answers are lost. */
 function loseAnswers(
   controller: ClientScene['controller'],

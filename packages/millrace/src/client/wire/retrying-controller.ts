@@ -17,6 +17,9 @@ const TRIES_MAX = 6
 /** Not even that helps if another process serves the repeated call: it would delete what was written to a new scope of the same name. */
 const NOT_REPEATED: ReadonlySet<RpcName> = new Set<RpcName>(['deleteScope', 'deleteScopeRecursive'])
 
+/** The answer to a call that was sent before. It tells nothing of what the earlier attempts have done. */
+export class RepeatError extends ControllerError {}
+
 /**
  * A call is repeated until the controller can be reached, or a signal ends it. After an error that may be temporary it is
  * repeated a few times. All calls reject when `closing` is aborted.
@@ -31,14 +34,15 @@ export function retryingController(options: {
     const id = ONLY_ONCE.has(rpc) ? { [CALL_ID]: host.random.bytes(16).toString('hex') } : {}
     const context = { signal, metadata: { ...metadata, ...id } }
     const backoff = new Backoff(host)
-    for (let failures = 0; ; ) {
+    for (let failures = 0, isRepeat = false; ; isRepeat = true) {
       throwIfAborted([signal, closing])
       try {
         return await orAborted(callByName(controller, { rpc, request, context }), signal, closing)
       } catch (error) {
         if (closing.aborted || !(error instanceof ControllerError) || NOT_REPEATED.has(rpc)) throw error
         const mayRetry = error.code === 'unavailable' || (TEMPORARY.has(error.code) && ++failures < TRIES_MAX)
-        if (!mayRetry) throw error
+        if (!mayRetry)
+          throw isRepeat ? new RepeatError(error.code, error.message, { cause: error.cause }) : error
         await backoff.wait(signal, closing)
       }
     }
