@@ -258,10 +258,11 @@ export class StreamHandle<T> implements Stream<T> {
       signal: true,
     })
     if (options.segments !== undefined) return this.#readParts(options, options.segments)
-    const from = writtenPlace(options.from ?? 'head', this.#context.host.clock.now())
+    const calledAtMs = this.#context.host.clock.now()
+    const from = writtenPlace(options.from ?? 'head', calledAtMs)
     let source: StreamSource | undefined
     const open = async (signal: AbortSignal): Promise<EventSource> => {
-      source = await this.#open({ ...options, from }, signal)
+      source = await this.#open(options, { signal, calledAtMs })
       return source
     }
     return new StreamEventReader({ context: this.#context, form: this.#form, options, open }, () => {
@@ -462,8 +463,13 @@ export class StreamHandle<T> implements Stream<T> {
     return sink
   }
 
-  async #open(options: ReadOptions, signal: AbortSignal): Promise<StreamSource> {
-    const from = await this.#orCreateToRead(() => this.#cutOf(options.from ?? 'head', { signal }))
+  async #open(
+    options: ReadOptions,
+    { signal, calledAtMs }: { signal: AbortSignal; calledAtMs: number },
+  ): Promise<StreamSource> {
+    const from = await this.#orCreateToRead(() =>
+      this.#cutOf(options.from ?? 'head', { signal }, { nowMs: calledAtMs }),
+    )
     const until =
       options.until === undefined
         ? undefined
@@ -500,12 +506,20 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   /** A truncation finds out by itself whether a cut lies beyond the end. */
-  async #cutOf(place: Place, options: CutOptions, { mayBeBeyond = false } = {}): Promise<Cut> {
+  async #cutOf(
+    place: Place,
+    options: CutOptions,
+    { mayBeBeyond = false, nowMs = this.#context.host.clock.now() } = {},
+  ): Promise<Cut> {
     const { segments, host } = this.#context
-    const time = timeOf(place, host.clock.now())
+    const time = timeOf(place, nowMs)
     if (time === 'head') return this.#metadata.head(options)
     if (time === 'tail') return tailOf(this.#metadata, segments, options)
-    if (typeof time === 'number') return cutAtTime(this.#metadata, segments, { ms: time, wait: options })
+    if (typeof time === 'number') {
+      const isAge = typeof place === 'object' && 'agoMs' in place
+      const when = isAge ? { ms: nowMs - place.agoMs, clock: host.clock } : { ms: time }
+      return cutAtTime(this.#metadata, segments, { ...when, wait: options })
+    }
     const cut = parseCut(this.#metadata.info, time)
     if (!mayBeBeyond) await checkReached(this.#metadata, segments, { cut, wait: options })
     return cut

@@ -16,6 +16,8 @@ export type IndexQuestion =
   | { readonly about: 'younger'; readonly value: number }
   /** How old the event at this offset is at least. */
   | { readonly about: 'age'; readonly value: number }
+  /** What the server's clock shows. It has an answer for any name of a segment. */
+  | { readonly about: 'clock'; readonly value: number }
 
 const PREFIX = 'MILLRAC'
 const CODES: Readonly<Record<IndexQuestion['about'], string>> = {
@@ -25,6 +27,7 @@ const CODES: Readonly<Record<IndexQuestion['about'], string>> = {
   arrival: 'A',
   younger: 'Y',
   age: 'G',
+  clock: 'C',
 }
 
 /** The id of an attribute: sixteen latin1 characters, one for each byte. */

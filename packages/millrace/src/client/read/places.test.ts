@@ -1,6 +1,8 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { embed } from '../../embedded.ts'
 import { type TestStore, testStore } from '../../testing/index.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
 import type { Stream } from '../stream.ts'
 import type { Place } from './places.ts'
 
@@ -102,4 +104,27 @@ test('a time in the future, or none, is refused with the way out', async () => {
   })
   await rejects(stream.cut(new Date(Number.NaN)), { code })
   await rejects(stream.truncate(5 as unknown as Place), { code })
+})
+
+test('an age counts back from the clock of the server, whatever that of the client shows', async () => {
+  for (const aheadMs of [10 * MINUTE, -10 * MINUTE, -Date.UTC(2026, 0)])
+    await simulate('clocks', async (world) => {
+      const machine = world.node('server')
+      const folder = { data: 'data', containers: 4, join: true }
+      const holder = await embed({ host: machine.host, ...folder }, undefined)
+      const other = world.node('client', { on: machine })
+      other.shiftClock(aheadMs)
+      const { store } = await embed({ host: other.host, ...folder }, undefined)
+      const stream = store.stream<number>('shop/ticks', { key: String })
+      await stream.write(1)
+      await world.sleep(7 * MINUTE)
+      await stream.write(2)
+      deepStrictEqual(await values(stream, { from: { agoMs: 5 * MINUTE } }), [2])
+      await stream.truncate({ agoMs: HOUR })
+      deepStrictEqual(await values(stream, {}), [1, 2])
+      await stream.truncate({ agoMs: 5 * MINUTE })
+      deepStrictEqual(await values(stream, {}), [2])
+      await store.close()
+      await holder.store.close()
+    })
 })

@@ -1,4 +1,5 @@
 /** Finds where the events of a stream begin that have arrived at a time or later, by asking the index of each segment. */
+import type { Clock } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
 import type { IndexQuestion } from '../../protocol/segment-index.ts'
 import { MillraceError } from '../errors.ts'
@@ -25,11 +26,14 @@ interface Start {
   readonly isPassed: boolean
 }
 
-/** See `cutSince`. Rejects `unsupported` if the server does not know when events have arrived. */
+/**
+ * See `cutSince`. A time that was counted back from now names the `clock` that was used: the server's may show another time. Rejects
+ * `unsupported` if the server does not know when events have arrived.
+ */
 export async function cutAtTime(
   metadata: StreamMetadata,
   segments: SegmentCalls,
-  { ms, wait }: { readonly ms: number; readonly wait: Wait },
+  { ms, clock, wait }: { readonly ms: number; readonly clock?: Clock; readonly wait: Wait },
 ): Promise<Cut> {
   const head = await metadata.head(wait)
   const ahead = head.size === 1 ? undefined : await metadata.between(head, new Map(), wait)
@@ -39,13 +43,31 @@ export async function cutAtTime(
     nameOf: (id) => metadata.nameOf(id),
     successors: async (id, options) => (await metadata.successors(id, options)).filter(isUnnamed),
   }
-  const since = { about: 'time', value: ms } as const
+  const serverMs = clock === undefined ? undefined : await clockOfServer(stream, head, wait)
+  // The answer has taken some time, so this is a little early rather than late.
+  const aheadMs = clock === undefined || serverMs === undefined ? 0 : serverMs - clock.now()
+  const since = { about: 'time', value: Math.max(0, ms + aheadMs) } as const
   const cut = await cutSince(stream, { head, since }, wait)
   if (cut !== undefined) return cut
   const problem = `The server does not know when the events of ${metadata.stream} have arrived`
   throw new MillraceError('unsupported', `${problem}; only Millrace's own does. Use head, tail or a cut`, {
     stream: metadata.stream,
   })
+}
+
+/** Undefined if it does not tell, as earlier versions do, or if all these segments are damaged. */
+async function clockOfServer(
+  { segments, nameOf }: SearchedStream,
+  head: Cut,
+  wait: Wait,
+): Promise<number | undefined> {
+  for (const id of head.keys())
+    try {
+      return await segments.ask(nameOf(id), { about: 'clock', value: 0 }, wait)
+    } catch (error) {
+      if (!isSegmentError(error, 'no-such-segment') && !isSegmentError(error, 'data-loss')) throw error
+    }
+  return undefined
 }
 
 /** A time of arrival, or an age. */

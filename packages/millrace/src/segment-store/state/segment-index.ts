@@ -8,7 +8,7 @@ import type { Segment } from './segment.ts'
 /** Undefined if nothing in the segment fits. */
 export function answerOfIndex(
   segment: Segment,
-  { about, value }: IndexQuestion,
+  { about, value }: Exclude<IndexQuestion, { about: 'clock' }>,
   time: StoreTime,
 ): number | undefined {
   const { marks, startOffset, length, table } = segment

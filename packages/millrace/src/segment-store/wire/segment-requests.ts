@@ -179,13 +179,16 @@ function info(container: Container, message: Message<'get-stream-segment-info'>)
 
 function attribute(container: Container, message: Message<'get-segment-attribute'>): AnyMessage {
   const { requestId, segment: name } = message
+  const { time } = container
+  const question = questionOfAttribute(message.attributeId)
+  if (question?.about === 'clock')
+    return { kind: 'segment-attribute', requestId, value: time.toWall(time.now()) }
   const segment = container.find(name)
   if (segment === undefined) return missing(name, requestId)
-  const question = questionOfAttribute(message.attributeId)
   const known =
     question === undefined
       ? attributeOf(segment, message.attributeId)
-      : answerOfIndex(segment, question, container.time)
+      : answerOfIndex(segment, question, time)
   const value = known ?? NULL_ATTRIBUTE
   return { kind: 'segment-attribute', requestId, value }
 }
