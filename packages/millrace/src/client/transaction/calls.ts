@@ -111,6 +111,8 @@ export class TransactionCalls {
   readonly name: TransactionName
   readonly #parts: TransactionCallsParts
   readonly #request: { readonly streamInfo: StreamInfo; readonly txnId: TxnId }
+  /** An attempt was carried out, or is without an answer and may still be. No later refusal means then that the transaction stays open. */
+  #mayBeCommitted = false
 
   constructor(parts: TransactionCallsParts, uuid: string) {
     const { high, low } = longsOfUuid(uuid)
@@ -148,16 +150,17 @@ export class TransactionCalls {
    * transaction is still open.
    */
   async commit({ signal }: Wait): Promise<void> {
-    let isRecorded = false
     try {
       await this.#end('commitTransaction', { signal })
-      isRecorded = true
+      this.#mayBeCommitted = true
       await this.#untilCommitted({ signal })
     } catch (error) {
+      if (error instanceof MillraceError && error.code === 'txn-aborted') throw error
+      this.#mayBeCommitted ||= error instanceof RepeatError
+      const isOpen = !this.#mayBeCommitted && (isRefusal(error) || (await this.#isOpenAfter(error)))
+      this.#mayBeCommitted ||= !isOpen
       signal?.throwIfAborted()
-      const isTold = error instanceof MillraceError && ['txn-aborted', 'unknown-outcome'].includes(error.code)
-      if (isTold || (!isRecorded && (isRefusal(error) || (await this.#isOpenAfter(error))))) throw error
-      throw txnOutcomeUnknown(this.name, error)
+      throw isOpen ? error : txnOutcomeUnknown(this.name, error)
     }
   }
 
@@ -185,8 +188,9 @@ export class TransactionCalls {
       if (status === TxnStatus.SUCCESS) return
       if (status === TxnStatus.STREAM_NOT_FOUND) throw streamNotFound(this.name.stream)
       const present = await this.status({ signal }).catch((error: unknown) => {
-        // That the status is refused does not mean that the transaction is open.
-        throw call === 'commitTransaction' && isRefusal(error) ? txnOutcomeUnknown(this.name, error) : error
+        // The controller may have refused because it is committed already.
+        this.#mayBeCommitted = true
+        throw error
       })
       if (present !== 'open') return this.#checkEnd(call, present)
       // A refusal may be temporary, for example while two controllers change the stream.
@@ -217,7 +221,6 @@ export class TransactionCalls {
 }
 
 function isRefusal(error: unknown): boolean {
-  if (error instanceof ControllerError)
-    return REFUSALS.includes(error.code) && !(error instanceof RepeatError)
+  if (error instanceof ControllerError) return REFUSALS.includes(error.code)
   return error instanceof MillraceError && error.code === 'stream-not-found'
 }

@@ -340,10 +340,25 @@ test(
       controller.before = refuse
       throw new ControllerError('unavailable', 'The connection to the controller broke')
     }
-    await rejects(transaction.commit(), failsWith('unknown-outcome'))
+    for (let time = 0; time < 2; time++) await rejects(transaction.commit(), failsWith('unknown-outcome'))
     controller.before = undefined
     await transaction.commit()
     deepStrictEqual(stored('ada'), [1])
+  }),
+)
+
+test(
+  'a full disk does not open a transaction again whose commit may still arrive',
+  withClient(async ({ orders, controller }) => {
+    const transaction = await orders.transaction()
+    await transaction.write(order(1))
+    let attempts = 0
+    controller.before = async (rpc) => {
+      if (rpc === 'commitTransaction')
+        throw new ControllerError(attempts++ === 0 ? 'unavailable' : 'resource-exhausted', 'Not now')
+    }
+    await rejects(transaction.commit(), failsWith('unknown-outcome'))
+    await rejects(transaction.write(order(2)), failsWith('txn-committed'))
   }),
 )
 
