@@ -22,6 +22,8 @@ export interface Look {
   /** Whether something is kept only because a subscriber has not read it. */
   readonly isHeld: boolean
   readonly truncated: boolean
+  /** Why one of the streams of a scope could not be truncated. */
+  readonly failure?: unknown
 }
 
 export interface RetainableStreams {
@@ -112,8 +114,8 @@ async function shrinkTogether(streams: readonly RetainedStream[], limit: number)
     const outcome = await stream.truncateAt(cuts[index]!).catch((error: unknown) => failures.push(error))
     if (outcome === 'done') truncated = true
   })
-  if (failures.length > 0) throw failures[0]
-  return lookBySize({ by: 'size', min: limit, max: limit }, { bytes, isHeld: false, truncated })
+  const look = lookBySize({ by: 'size', min: limit, max: limit }, { bytes, isHeld: false, truncated })
+  return failures.length === 0 ? look : { ...look, next: { inMs: AGAIN_MS }, failure: failures[0] }
 }
 
 function lookBySize(limits: Limits, left: { bytes: number; isHeld: boolean; truncated: boolean }): Look {

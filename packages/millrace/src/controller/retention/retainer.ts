@@ -359,6 +359,7 @@ export class Retainer {
     else look = await streams.look(name, watched)
     if (look === undefined) return (await this.#forget(name)) ? Infinity : SOON_MS
     if (look.truncated) this.#report({ kind: 'truncated', ...name })
+    if (look.failure !== undefined) this.#report({ kind: 'failed', name, error: look.failure })
     watched.isHeld = look.isHeld
     const { bytes, inMs } = look.next
     if (bytes === undefined) return inMs
