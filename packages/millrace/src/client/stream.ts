@@ -362,7 +362,7 @@ export class StreamHandle<T> implements Stream<T> {
 
   truncate(before: Place): Promise<void> {
     return this.#call(async () => {
-      const cut = await this.#cutOf(before, {}, { mayBeBeyond: true })
+      const cut = await this.#cutOf(before, {}, { deletes: true })
       const { status } = await this.#context.controller.truncateStream({
         streamInfo: this.#metadata.info,
         cut,
@@ -509,7 +509,7 @@ export class StreamHandle<T> implements Stream<T> {
   async #cutOf(
     place: Place,
     options: CutOptions,
-    { mayBeBeyond = false, nowMs = this.#context.host.clock.now() } = {},
+    { deletes = false, nowMs = this.#context.host.clock.now() } = {},
   ): Promise<Cut> {
     const { segments, host } = this.#context
     const time = timeOf(place, nowMs)
@@ -517,11 +517,11 @@ export class StreamHandle<T> implements Stream<T> {
     if (time === 'tail') return tailOf(this.#metadata, segments, options)
     if (typeof time === 'number') {
       const isAge = typeof place === 'object' && 'agoMs' in place
-      const when = isAge ? { ms: nowMs - place.agoMs, clock: host.clock } : { ms: time }
+      const when = isAge ? { ms: nowMs - place.agoMs, counted: { clock: host.clock, deletes } } : { ms: time }
       return cutAtTime(this.#metadata, segments, { ...when, wait: options })
     }
     const cut = parseCut(this.#metadata.info, time)
-    if (!mayBeBeyond) await checkReached(this.#metadata, segments, { cut, wait: options })
+    if (!deletes) await checkReached(this.#metadata, segments, { cut, wait: options })
     return cut
   }
 

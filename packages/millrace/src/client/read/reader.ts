@@ -22,8 +22,8 @@ export interface Reader<T> extends AsyncIterable<Event<T>>, Closeable {
 
 export interface StreamReader<T> extends Reader<T> {
   /**
-   * The place behind the last event that was delivered; before the first one, what `from` says. Keep it in a database of your own,
-   * together with what the program made of the events, and go on there with `from`. A reader of single `segments` has no such place.
+   * The place behind the last event that was delivered; before the first one, what `from` says, an age by the clock of this machine. Keep it
+   * in a database of your own, together with what the program made of the events, and go on there with `from`. A reader of single `segments` has no such place.
    */
   cut(): StreamCut
 }

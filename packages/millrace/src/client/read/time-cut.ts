@@ -26,14 +26,21 @@ interface Start {
   readonly isPassed: boolean
 }
 
-/**
- * See `cutSince`. A time that was counted back from now names the `clock` that was used: the server's may show another time. Rejects
- * `unsupported` if the server does not know when events have arrived.
- */
+/** Clocks that differ by no more agree. */
+const SKEW_MS_MAX = 1000
+
+/** A time that was counted back from now, by a clock that may be wrong. */
+interface Counted {
+  readonly clock: Clock
+  /** Whether what is older will be deleted. */
+  readonly deletes: boolean
+}
+
+/** See `cutSince`. Rejects `unsupported` if the server does not know when events have arrived. */
 export async function cutAtTime(
   metadata: StreamMetadata,
   segments: SegmentCalls,
-  { ms, clock, wait }: { readonly ms: number; readonly clock?: Clock; readonly wait: Wait },
+  { ms, counted, wait }: { readonly ms: number; readonly counted?: Counted; readonly wait: Wait },
 ): Promise<Cut> {
   const head = await metadata.head(wait)
   const ahead = head.size === 1 ? undefined : await metadata.between(head, new Map(), wait)
@@ -43,16 +50,32 @@ export async function cutAtTime(
     nameOf: (id) => metadata.nameOf(id),
     successors: async (id, options) => (await metadata.successors(id, options)).filter(isUnnamed),
   }
-  const serverMs = clock === undefined ? undefined : await clockOfServer(stream, head, wait)
-  // The answer has taken some time, so this is a little early rather than late.
-  const aheadMs = clock === undefined || serverMs === undefined ? 0 : serverMs - clock.now()
-  const since = { about: 'time', value: Math.max(0, ms + aheadMs) } as const
+  const since: Since =
+    counted === undefined
+      ? { about: 'time', value: ms }
+      : await sinceCounted(stream, { head, ms, wait }, counted)
   const cut = await cutSince(stream, { head, since }, wait)
   if (cut !== undefined) return cut
   const problem = `The server does not know when the events of ${metadata.stream} have arrived`
   throw new MillraceError('unsupported', `${problem}; only Millrace's own does. Use head, tail or a cut`, {
     stream: metadata.stream,
   })
+}
+
+/**
+ * The ages of which the server is certain lose no event, whichever clock is wrong. But they leave out a pause of the server until it believes that,
+ * so the time is better for reading where both clocks agree.
+ */
+async function sinceCounted(
+  stream: SearchedStream,
+  { head, ms, wait }: { readonly head: Cut; readonly ms: number; readonly wait: Wait },
+  { clock, deletes }: Counted,
+): Promise<Since> {
+  const serverMs = deletes ? undefined : await clockOfServer(stream, head, wait)
+  const aheadMs = (serverMs ?? Number.POSITIVE_INFINITY) - clock.now()
+  if (Math.abs(aheadMs) <= SKEW_MS_MAX)
+    return { about: 'time', value: Math.max(0, ms + Math.min(0, aheadMs)) }
+  return { about: 'younger', value: Math.min(Math.max(0, clock.now() - ms), Number.MAX_SAFE_INTEGER) }
 }
 
 /** Undefined if it does not tell, as earlier versions do, or if all these segments are damaged. */
