@@ -295,10 +295,12 @@ test('it does so, too, if another program has taken the room while the table had
 test('small requests that are all under way at once do not take the room of the checkpoint', async () => {
   const fileBytes = 1024 * 1024
   const name = 'shop/_RGbilling/table'
-  for (const [files, stateBytes] of [
-    [24, 1_500_000],
-    [24.6, 2_500_000],
-    [24.3, 500_000],
+  for (const [files, stateBytes, kind] of [
+    [24, 1_500_000, 'entries'],
+    [24.6, 2_500_000, 'entries'],
+    [24.3, 500_000, 'entries'],
+    [12, 500_000, 'events'],
+    [24, 1_000_000, 'events'],
   ] as const)
     await simulate('flood', async (world) => {
       const { host, disk } = world.node('server')
@@ -320,11 +322,15 @@ test('small requests that are all under way at once do not take the room of the 
         if (container.stateBytes < stateBytes) for (let count = 0; count < 6; count++) put()
         else appendTo(container, 'events', { eventNumber, data: Buffer.alloc(20_000) })
       })
-      // As connections do: small requests do not wait.
+      // The events stand for those in the stream of a group, which weigh as little.
       const request = { kind: 'update-table-entries', segment: name } as AnyMessage
       const isTaken = (): boolean => !lacksRoom(store, request, { bytes: 3050, from: 'outside' })
-      for (let round = 0; round < 1000; round++) {
-        while (store.inFlightBytes < 4 * fileBytes && isTaken()) put()
+      const data = Buffer.alloc(3000)
+      for (let round = 0, eventNumber = 1_000_000; round < 1000; round++) {
+        while (store.inFlightBytes < 4 * fileBytes && isTaken())
+          if (kind === 'entries') put()
+          else if (store.admission(data.length) === 'wait') break
+          else appendTo(container, 'events', { eventNumber: eventNumber++, data })
         await world.sleep(1)
       }
       container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })

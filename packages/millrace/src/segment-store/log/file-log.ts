@@ -184,11 +184,8 @@ class FileLog implements DurableLog {
 
   admission(pendingBytes: number, newBytes: number): Admission {
     this.#checkpoints.lookIfDue(pendingBytes)
-    const admission = this.#writer.admission(pendingBytes, newBytes)
-    if (admission === 'stuck' || admission === 'scarce') return admission
-    // Also instead of `wait`, which small requests do not heed.
-    if (this.#checkpoints.isScarce) return 'scarce'
-    return this.#checkpoints.keepsRoom ? 'full' : admission
+    const admission = this.#writer.admission(pendingBytes, newBytes, this.#checkpoints.keepsRoom)
+    return admission === 'full' && this.#checkpoints.isScarce ? 'scarce' : admission
   }
 
   get lacksRoom(): boolean {

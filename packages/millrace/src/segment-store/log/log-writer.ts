@@ -113,7 +113,8 @@ export class LogWriter {
     return { syncs: this.#syncs, frames: this.#frames, frameBytes: this.#frameBytes }
   }
 
-  admission(pendingBytes: number, newBytes: number): Admission {
+  /** With `isFull`, what the volume has free is not for the log. */
+  admission(pendingBytes: number, newBytes: number, isFull: boolean): Admission {
     const { preparer, run } = this.#options
     if (this.#isStuck) return 'stuck'
     const padding = (this.#containers.length + 1) * PAGE_BYTES
@@ -121,7 +122,7 @@ export class LogWriter {
       Math.max(this.#sureRoomIn(this.#file) - lastPart(this.#file), this.#sureRoomIn(preparer.ready)) -
       padding
     const full = pendingBytes <= room + run.reserve.bytesForChanges ? 'full' : 'scarce'
-    if (run.reserve.isShort) return full
+    if (isFull || run.reserve.isShort) return full
     // What is under way may take half of the room, so that large appends need not wait for ever.
     if (newBytes === 0 ? pendingBytes <= room / 2 : pendingBytes + newBytes <= room) return 'open'
     // Twice as much, because a sparse file is only as sure as half of the reserve, which is as large as the file.

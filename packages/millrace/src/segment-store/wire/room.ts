@@ -6,6 +6,9 @@ import type { Admission } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
 
+/** While no more is under way, small changes do not wait for the next file of the log: the reserve has room for them. */
+const UNCERTAIN_BYTES_MAX = 4 * SMALL_CHANGE_BYTES_MAX
+
 /**
  * What a change is to a full volume. Truncating, sealing and deleting rest on what the controller stores, so that is `needed`. `small` changes
  * are taken as long as they leave room for that.
@@ -55,30 +58,50 @@ export function addsToMemory(message: AnyMessage): boolean {
   }
 }
 
+interface Requested {
+  readonly bytes: number
+  readonly from: 'inside' | 'outside'
+}
+
 /** Whether the volume has no room for a request of so many bytes. It always has some for what reads, truncates, seals or deletes. */
-export function lacksRoom(
+export function lacksRoom(store: SegmentStore, message: AnyMessage, requested: Requested): boolean {
+  const weight = weightOfRequest(store, message, requested)
+  return weight !== undefined && isFullFor(store.admission(requested.bytes), weight)
+}
+
+/** Whether a request has to wait until it is known whether there is room for it. The controller never does: others may wait for it. */
+export function awaitsRoom(store: SegmentStore, message: AnyMessage, requested: Requested): boolean {
+  const { bytes, from } = requested
+  if (from === 'inside') return false
+  const isHarmless =
+    bytes <= SMALL_CHANGE_BYTES_MAX &&
+    (store.inFlightBytes <= UNCERTAIN_BYTES_MAX || weightOfRequest(store, message, requested) === undefined)
+  return !isHarmless && store.admission(bytes) === 'wait'
+}
+
+/** Undefined for one that is never refused. */
+function weightOfRequest(
   store: SegmentStore,
   message: AnyMessage,
-  { bytes, from }: { bytes: number; from: 'inside' | 'outside' },
-): boolean {
+  { bytes, from }: Requested,
+): Weight | undefined {
   const [segment = ''] = segmentsOf(message)
-  const isFull = (weight: Weight): boolean => isFullFor(store.admission(bytes), weight)
   switch (message.kind) {
     case 'create-segment':
     case 'create-table-segment':
-      if (store.containerOf(segment).find(segment) !== undefined) return false
+      if (store.containerOf(segment).find(segment) !== undefined) return undefined
       // The controller creates no stream on a full disk. But it has to end a scale: until then the stream cannot be truncated.
-      return isFull(from === 'inside' ? 'needed' : weightIn(segment, bytes))
+      return from === 'inside' ? 'needed' : weightIn(segment, bytes)
     case 'create-transient-segment':
     case 'update-table-entries':
-      return isFull(weightIn(segment, bytes))
+      return weightIn(segment, bytes)
     case 'merge-segments':
     case 'merge-segments-batch':
     case 'remove-table-keys':
     case 'update-segment-attribute':
     case 'update-segment-policy':
-      return from === 'outside' && isFull(weightOf(bytes))
+      return from === 'outside' ? weightOf(bytes) : undefined
     default:
-      return false
+      return undefined
   }
 }

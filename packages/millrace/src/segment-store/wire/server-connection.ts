@@ -25,7 +25,6 @@ import {
   CONNECTION_BYTES_MAX,
   ITEM_BYTES,
   OPERATION_BYTES,
-  SMALL_CHANGE_BYTES_MAX,
   TRANSIENTS_MAX,
   WRITER_SESSION_BYTES,
 } from '../limits.ts'
@@ -37,7 +36,7 @@ import { CONNECTION_MS, type LoopShares, STRANGERS } from './loop-shares.ts'
 import { type PausedConnections, SHOW_LIFE_MS } from './paused-connections.ts'
 import { Reads, type SharedByReads } from './reads.ts'
 import { damageReply, fullReply, heldBy, itemsOf, memoryFullReply, unsupportedReply } from './replies.ts'
-import { addsToMemory, lacksRoom } from './room.ts'
+import { addsToMemory, awaitsRoom, lacksRoom } from './room.ts'
 import { answerSegmentRequest, finalAnswer } from './segment-requests.ts'
 import { answerTableRequest } from './table-requests.ts'
 import type { UnfinishedFrames } from './unfinished-frames.ts'
@@ -103,7 +102,7 @@ export class ServerConnection implements ClientConnection {
   readonly #appends: Appends
   /** Segments that are deleted when the connection is closed. */
   readonly #transients = new Set<string>()
-  /** A message of a writer whose segment is still being created, or a large one for which there may be no room. It is handled next. */
+  /** A message of a writer whose segment is still being created, or one for which there may be no room. It is handled next. */
   #early: { readonly message: AnyMessage | Append; readonly mustWait: () => boolean } | undefined
   #toAcknowledge: { flush(): void }[] = []
   /** Replies that wait until the socket has room; they are encoded only then. */
@@ -497,10 +496,9 @@ export class ServerConnection implements ClientConnection {
       case 'read-segment':
         return this.#reads.read(message)
       default: {
-        const bytes = this.#requestBytes
-        const mustWait = (): boolean => this.store.admission(bytes) === 'wait'
-        if (this.#admission === undefined || bytes <= SMALL_CHANGE_BYTES_MAX || !mustWait())
-          return this.#request(message)
+        const requested = { bytes: this.#requestBytes, from: this.#from }
+        const mustWait = (): boolean => awaitsRoom(this.store, message, requested)
+        if (!mustWait()) return this.#request(message)
         this.#early = { message, mustWait }
       }
     }
@@ -529,6 +527,10 @@ export class ServerConnection implements ClientConnection {
     return true
   }
 
+  get #from(): 'inside' | 'outside' {
+    return this.#admission === undefined ? 'inside' : 'outside'
+  }
+
   #request(message: AnyMessage): void {
     if (!('requestId' in message)) return this.fail(new Error(`${message.kind} is no request`))
     const { requestId } = message
@@ -538,8 +540,7 @@ export class ServerConnection implements ClientConnection {
       const final = finalAnswer(container, message)
       if (final !== undefined) return this.reply(final)
       if (this.refuseShut(container, requestId, segment)) return
-      const from = this.#admission === undefined ? 'inside' : 'outside'
-      if (lacksRoom(this.store, message, { bytes: this.#requestBytes, from }))
+      if (lacksRoom(this.store, message, { bytes: this.#requestBytes, from: this.#from }))
         return this.reply(fullReply(requestId, segment))
       const shortage = addsToMemory(message) ? this.memoryShortage(segment) : undefined
       if (shortage !== undefined) return this.reply(memoryFullReply(requestId, segment, shortage))
