@@ -379,6 +379,8 @@ test('a large file that is ready for events gives way to a checkpoint, since the
     })
     container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
     await world.sleep(20_000)
+    // The next file is made when somebody asks for it.
+    if (store.admission(100) === 'wait') await world.sleep(100)
     deepStrictEqual(store.admission(100), 'open')
     await store.close()
   })
