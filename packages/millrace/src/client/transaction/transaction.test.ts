@@ -362,6 +362,22 @@ test(
   }),
 )
 
+test(
+  'a transaction that was committed without an answer cannot be aborted, however often that is tried',
+  withClient(async ({ orders, controller, world }) => {
+    const transaction = await orders.transaction()
+    await transaction.write(order(1))
+    const giveUp = new AbortController()
+    controller.before = async (rpc) => {
+      if (rpc === 'checkTransactionState') giveUp.abort()
+    }
+    await rejects(transaction.commit({ signal: giveUp.signal }))
+    await transaction[Symbol.asyncDispose]()
+    await world.sleep(5000)
+    for (let time = 0; time < 2; time++) await rejects(transaction.abort(), failsWith('txn-committed'))
+  }),
+)
+
 /** The controller carries out the next three calls, but their answers are lost. */
 function loseAnswers(
   controller: ClientScene['controller'],

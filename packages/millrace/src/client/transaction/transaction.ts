@@ -235,7 +235,7 @@ class TransactionHandle<T> implements Transaction<T> {
       if (this.#isFinished && this.#refusal?.code === 'txn-committed') throw this.#refusal
       this.#context.closing.throwIfAborted()
       const refusal = txnAborted(this.#calls.name)
-      this.#refusal = refusal
+      if (!this.#isFinished) this.#refusal = refusal
       this.#lease?.stop()
       this.#sink.close(refusal)
       await this.#finishIfEnded(() => this.#calls.abort(wait))
