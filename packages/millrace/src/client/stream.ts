@@ -258,11 +258,12 @@ export class StreamHandle<T> implements Stream<T> {
       signal: true,
     })
     if (options.segments !== undefined) return this.#readParts(options, options.segments)
-    const calledAtMs = this.#context.host.clock.now()
-    const from = writtenPlace(options.from ?? 'head', calledAtMs)
+    const { clock } = this.#context.host
+    const askedMs = clock.monotonicMs()
+    const from = writtenPlace(options.from ?? 'head', clock.now())
     let source: StreamSource | undefined
     const open = async (signal: AbortSignal): Promise<EventSource> => {
-      source = await this.#open(options, { signal, calledAtMs })
+      source = await this.#open(options, { signal, askedMs })
       return source
     }
     return new StreamEventReader({ context: this.#context, form: this.#form, options, open }, () => {
@@ -308,7 +309,7 @@ export class StreamHandle<T> implements Stream<T> {
       form: this.#form,
       from,
       keeps,
-      cutOf: (place, options) => this.#cutOf(place, options),
+      cutOf: (...call) => this.#cutOf(...call),
       orCreate: (call) => this.#orCreateToRead(call),
     })
   }
@@ -362,7 +363,7 @@ export class StreamHandle<T> implements Stream<T> {
 
   truncate(before: Place): Promise<void> {
     return this.#call(async () => {
-      const cut = await this.#cutOf(before, {}, { deletes: true })
+      const cut = await this.#cutOf(before, {}, { deletes: true, mayBeBeyond: true })
       const { status } = await this.#context.controller.truncateStream({
         streamInfo: this.#metadata.info,
         cut,
@@ -465,10 +466,10 @@ export class StreamHandle<T> implements Stream<T> {
 
   async #open(
     options: ReadOptions,
-    { signal, calledAtMs }: { signal: AbortSignal; calledAtMs: number },
+    { signal, askedMs }: { signal: AbortSignal; askedMs: number },
   ): Promise<StreamSource> {
     const from = await this.#orCreateToRead(() =>
-      this.#cutOf(options.from ?? 'head', { signal }, { nowMs: calledAtMs }),
+      this.#cutOf(options.from ?? 'head', { signal }, { askedMs }),
     )
     const until =
       options.until === undefined
@@ -509,19 +510,19 @@ export class StreamHandle<T> implements Stream<T> {
   async #cutOf(
     place: Place,
     options: CutOptions,
-    { deletes = false, nowMs = this.#context.host.clock.now() } = {},
+    { deletes = false, mayBeBeyond = false, askedMs = this.#context.host.clock.monotonicMs() } = {},
   ): Promise<Cut> {
     const { segments, host } = this.#context
-    const time = timeOf(place, nowMs)
+    const time = timeOf(place, host.clock.now())
     if (time === 'head') return this.#metadata.head(options)
     if (time === 'tail') return tailOf(this.#metadata, segments, options)
     if (typeof time === 'number') {
       const isAge = typeof place === 'object' && 'agoMs' in place
-      const when = isAge ? { ms: nowMs - place.agoMs, counted: { clock: host.clock, deletes } } : { ms: time }
-      return cutAtTime(this.#metadata, segments, { ...when, wait: options })
+      const when = isAge ? { agoMs: place.agoMs, askedMs, deletes } : { ms: time }
+      return cutAtTime(this.#metadata, { segments, clock: host.clock }, { when, wait: options })
     }
     const cut = parseCut(this.#metadata.info, time)
-    if (!deletes) await checkReached(this.#metadata, segments, { cut, wait: options })
+    if (!mayBeBeyond) await checkReached(this.#metadata, segments, { cut, wait: options })
     return cut
   }
 

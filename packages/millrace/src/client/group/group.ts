@@ -86,7 +86,7 @@ export interface GroupParts<T> {
   readonly form: EventForm<T>
   readonly from: Place
   readonly keeps: Kept | undefined
-  cutOf(position: Place, options: CutOptions): Promise<Cut>
+  cutOf(position: Place, options: CutOptions, purpose?: { deletes: boolean }): Promise<Cut>
   /** Makes a call. If the stream does not exist, creates it and makes the call again. */
   orCreate<R>(call: () => Promise<R>): Promise<R>
 }
@@ -167,7 +167,7 @@ export class GroupHandle<T> implements Group<T> {
 
   release(before: Checkpoint | Place): Promise<void> {
     return this.#call(undefined, async () => {
-      const cut = (await this.#cutOf(before)) ?? (await this.#parts.cutOf('head', {}))
+      const cut = (await this.#cutOf(before, { deletes: true })) ?? (await this.#parts.cutOf('head', {}))
       await releaseEvents(this.#identity, await this.#caughtUp({ create: false }), cut)
     })
   }
@@ -287,9 +287,9 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   /** Undefined for the head. */
-  async #cutOf(to: Checkpoint | Place): Promise<Cut | undefined> {
+  async #cutOf(to: Checkpoint | Place, purpose?: { deletes: boolean }): Promise<Cut | undefined> {
     if (to === 'head') return undefined
-    if (typeof to === 'string' || !('cuts' in to)) return this.#parts.cutOf(to, {})
+    if (typeof to === 'string' || !('cuts' in to)) return this.#parts.cutOf(to, {}, purpose)
     const { metadata } = this.#identity
     const cut = to.cuts[metadata.stream]
     if (cut === undefined) throw invalidArgument(`The checkpoint ${to.name} has no cut of ${metadata.stream}`)

@@ -137,3 +137,40 @@ test('an age means the same events, whichever clock is wrong', async () => {
       await holder.store.close()
     })
 })
+
+test('a clock that is set back, or ahead before a release, costs no event', async () => {
+  const folder = { data: 'data', containers: 4, join: true }
+  for (const what of ['server back', 'client back meanwhile', 'both ahead'])
+    await simulate(what, async (world) => {
+      const machine = world.node('server')
+      const holder = await embed({ host: machine.host, ...folder }, undefined)
+      const other = world.node('client', { on: machine })
+      const { store } = await embed({ host: other.host, ...folder }, undefined)
+      const stream = store.stream<number>('shop/ticks', { key: null })
+      await stream.create({ scaling: { segments: 1 }, retention: { bytes: 1 } })
+      const group = stream.group('billing', { keeps: 'unreleased' })
+      await group.create()
+      for (let number = 0; number < 4; number++) {
+        await stream.write(number)
+        await world.sleep(5 * MINUTE)
+      }
+      if (what === 'server back') {
+        machine.shiftClock(-12 * MINUTE)
+        // The server notices it.
+        await store.stream('shop/other', { key: null }).write(0)
+        await stream.truncate(new Date(other.host.clock.now() - 22 * MINUTE))
+      } else if (what === 'client back meanwhile') {
+        const truncating = stream.truncate({ agoMs: HOUR })
+        await world.sleep(0.01)
+        other.shiftClock(-2 * HOUR)
+        await truncating
+      } else {
+        for (const node of [machine, other]) node.shiftClock(1000 * HOUR)
+        await group.release({ agoMs: HOUR })
+      }
+      await world.sleep(MINUTE)
+      deepStrictEqual(await values(stream, {}), [0, 1, 2, 3])
+      await store.close()
+      await holder.store.close()
+    })
+})

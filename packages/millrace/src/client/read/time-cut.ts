@@ -29,18 +29,17 @@ interface Start {
 /** Clocks that differ by no more agree. */
 const SKEW_MS_MAX = 1000
 
-/** A time that was counted back from now, by a clock that may be wrong. */
-interface Counted {
-  readonly clock: Clock
-  /** Whether what is older will be deleted. */
-  readonly deletes: boolean
-}
+/** A time as a program has named it. */
+export type When =
+  | { readonly ms: number }
+  /** Counted back from `askedMs` of the monotonic clock. With `deletes`, what is older may be deleted. */
+  | { readonly agoMs: number; readonly askedMs: number; readonly deletes: boolean }
 
 /** See `cutSince`. Rejects `unsupported` if the server does not know when events have arrived. */
 export async function cutAtTime(
   metadata: StreamMetadata,
-  segments: SegmentCalls,
-  { ms, counted, wait }: { readonly ms: number; readonly counted?: Counted; readonly wait: Wait },
+  { segments, clock }: { readonly segments: SegmentCalls; readonly clock: Clock },
+  { when, wait }: { readonly when: When; readonly wait: Wait },
 ): Promise<Cut> {
   const head = await metadata.head(wait)
   const ahead = head.size === 1 ? undefined : await metadata.between(head, new Map(), wait)
@@ -50,10 +49,7 @@ export async function cutAtTime(
     nameOf: (id) => metadata.nameOf(id),
     successors: async (id, options) => (await metadata.successors(id, options)).filter(isUnnamed),
   }
-  const since: Since =
-    counted === undefined
-      ? { about: 'time', value: ms }
-      : await sinceCounted(stream, { head, ms, wait }, counted)
+  const since = questionsFor(when, clock, await clockOfServer(stream, head, wait))
   const cut = await cutSince(stream, { head, since }, wait)
   if (cut !== undefined) return cut
   const problem = `The server does not know when the events of ${metadata.stream} have arrived`
@@ -63,19 +59,24 @@ export async function cutAtTime(
 }
 
 /**
- * The ages of which the server is certain lose no event, whichever clock is wrong. But they leave out a pause of the server until it believes that,
- * so the time is better for reading where both clocks agree.
+ * Either clock may be wrong, and no event must be left out because of that. The ages of which the server is certain do not depend on one. But they
+ * leave out a pause of the server until it believes that, so the time is better for reading where both clocks agree.
  */
-async function sinceCounted(
-  stream: SearchedStream,
-  { head, ms, wait }: { readonly head: Cut; readonly ms: number; readonly wait: Wait },
-  { clock, deletes }: Counted,
-): Promise<Since> {
-  const serverMs = deletes ? undefined : await clockOfServer(stream, head, wait)
-  const aheadMs = (serverMs ?? Number.POSITIVE_INFINITY) - clock.now()
-  if (Math.abs(aheadMs) <= SKEW_MS_MAX)
-    return { about: 'time', value: Math.max(0, ms + Math.min(0, aheadMs)) }
-  return { about: 'younger', value: Math.min(Math.max(0, clock.now() - ms), Number.MAX_SAFE_INTEGER) }
+function questionsFor(when: When, clock: Clock, serverMs: number | undefined): readonly Since[] {
+  const at = (ms: number): Since => ({ about: 'time', value: Math.max(0, ms) })
+  const younger = (ms: number): Since => ({
+    about: 'younger',
+    value: Math.min(Math.max(0, ms), Number.MAX_SAFE_INTEGER),
+  })
+  const nowMs = clock.now()
+  if ('ms' in when) {
+    // A server whose clock was set back takes earlier times for later ones.
+    const isBehind = serverMs !== undefined && nowMs - serverMs > SKEW_MS_MAX
+    return isBehind ? [at(when.ms), younger(nowMs - when.ms)] : [at(when.ms)]
+  }
+  const ageMs = when.agoMs + clock.monotonicMs() - when.askedMs
+  const agree = serverMs !== undefined && Math.abs(nowMs - serverMs) <= SKEW_MS_MAX
+  return agree && !when.deletes ? [at(Math.min(nowMs, serverMs) - ageMs)] : [younger(Math.ceil(ageMs))]
 }
 
 /** Undefined if it does not tell, as earlier versions do, or if all these segments are damaged. */
@@ -97,12 +98,12 @@ async function clockOfServer(
 export type Since = IndexQuestion & { readonly about: 'time' | 'younger' }
 
 /**
- * The cut leaves out no event from that time on. Some may be older, by a second or a hundredth of their age. `head` is where the search
+ * The cut leaves out no event from that time on, or from the earliest of several. Some may be older, by a second or a hundredth of their age. `head` is where the search
  * begins. Resolves with undefined if the server does not know when events have arrived.
  */
 export async function cutSince(
   stream: SearchedStream,
-  { head, since }: { readonly head: Cut; readonly since: Since },
+  { head, since }: { readonly head: Cut; readonly since: Since | readonly Since[] },
   wait: Wait = {},
 ): Promise<Cut | undefined> {
   const cut = new Map<bigint, number>()
@@ -156,13 +157,14 @@ function replaceable(
 
 async function startIn(
   { segments, nameOf }: SearchedStream,
-  { id, since }: { id: bigint; since: Since },
+  { id, since }: { id: bigint; since: Since | readonly Since[] },
   wait: Wait,
 ): Promise<Start | undefined> {
   const name = nameOf(id)
   try {
-    const offset = await segments.ask(name, since, wait)
-    if (offset === undefined) return undefined
+    const offsets = await Promise.all([since].flat().map((one) => segments.ask(name, one, wait)))
+    if (!offsets.every((one) => one !== undefined)) return undefined
+    const offset = Math.min(...offsets)
     const { writeOffset, sealed } = await segments.segmentState(name, wait)
     return { offset, isPassed: sealed && offset >= writeOffset }
   } catch (error) {
