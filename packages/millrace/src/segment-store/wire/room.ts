@@ -6,7 +6,7 @@ import type { Admission } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
 
-/** While no more is under way, small changes do not wait for the next file of the log: the reserve has room for them. */
+/** While no more is under way, small changes do not wait for the next file of the log: the smallest reserve of a server, 4 MiB, has room for them. */
 const UNCERTAIN_BYTES_MAX = 4 * SMALL_CHANGE_BYTES_MAX
 
 /**
