@@ -518,7 +518,7 @@ export class StreamHandle<T> implements Stream<T> {
     if (time === 'tail') return tailOf(this.#metadata, segments, options)
     if (typeof time === 'number') {
       const isAge = typeof place === 'object' && 'agoMs' in place
-      const when = isAge ? { agoMs: place.agoMs, askedMs, deletes } : { ms: time }
+      const when = isAge ? { agoMs: place.agoMs, askedMs, deletes } : time
       return cutAtTime(this.#metadata, { segments, clock: host.clock }, { when, wait: options })
     }
     const cut = parseCut(this.#metadata.info, time)

@@ -16,7 +16,7 @@ export type IndexQuestion =
   | { readonly about: 'younger'; readonly value: number }
   /** How old the event at this offset is at least. */
   | { readonly about: 'age'; readonly value: number }
-  /** What the server's clock shows. It has an answer for any name of a segment. */
+  /** Which time of arrival is this old, by the ages of which the server is certain. It has an answer for any name of a segment. */
   | { readonly about: 'clock'; readonly value: number }
 
 const PREFIX = 'MILLRAC'

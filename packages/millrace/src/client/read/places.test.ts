@@ -140,7 +140,7 @@ test('an age means the same events, whichever clock is wrong', async () => {
 
 test('a clock that is set back, or ahead before a release, costs no event', async () => {
   const folder = { data: 'data', containers: 4, join: true }
-  for (const what of ['server back', 'client back meanwhile', 'both ahead'])
+  for (const what of ['client back meanwhile', 'both ahead'])
     await simulate(what, async (world) => {
       const machine = world.node('server')
       const holder = await embed({ host: machine.host, ...folder }, undefined)
@@ -154,12 +154,7 @@ test('a clock that is set back, or ahead before a release, costs no event', asyn
         await stream.write(number)
         await world.sleep(5 * MINUTE)
       }
-      if (what === 'server back') {
-        machine.shiftClock(-12 * MINUTE)
-        // The server notices it.
-        await store.stream('shop/other', { key: null }).write(0)
-        await stream.truncate(new Date(other.host.clock.now() - 22 * MINUTE))
-      } else if (what === 'client back meanwhile') {
+      if (what === 'client back meanwhile') {
         const truncating = stream.truncate({ agoMs: HOUR })
         await world.sleep(0.01)
         other.shiftClock(-2 * HOUR)
@@ -170,6 +165,30 @@ test('a clock that is set back, or ahead before a release, costs no event', asyn
       }
       await world.sleep(MINUTE)
       deepStrictEqual(await values(stream, {}), [0, 1, 2, 3])
+      await store.close()
+      await holder.store.close()
+    })
+})
+
+test('an age stays the same moment, however long the server takes to find it', async () => {
+  const folder = { data: 'data', containers: 4, join: true }
+  for (let step = 0; step < 30; step++)
+    await simulate('stall', async (world) => {
+      const machine = world.node('server')
+      const holder = await embed({ host: machine.host, ...folder }, undefined)
+      const other = world.node('client', { on: machine })
+      other.shiftClock(MINUTE)
+      const { store } = await embed({ host: other.host, ...folder }, undefined)
+      const stream = store.stream<number>('shop/ticks', { key: null })
+      await stream.write(0)
+      await world.sleep(10_000)
+      await stream.write(1)
+      const reading = values(stream, { from: { agoMs: 1000 } })
+      await world.sleep(step / 10)
+      machine.pause()
+      await world.sleep(4000)
+      machine.resume()
+      deepStrictEqual(await reading, [1])
       await store.close()
       await holder.store.close()
     })

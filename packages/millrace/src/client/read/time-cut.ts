@@ -29,17 +29,18 @@ interface Start {
 /** Clocks that differ by no more agree. */
 const SKEW_MS_MAX = 1000
 
-/** A time as a program has named it. */
-export type When =
-  | { readonly ms: number }
-  /** Counted back from `askedMs` of the monotonic clock. With `deletes`, what is older may be deleted. */
-  | { readonly agoMs: number; readonly askedMs: number; readonly deletes: boolean }
+/** Counted back from `askedMs` of the monotonic clock. With `deletes`, what is older may be deleted. */
+interface Age {
+  readonly agoMs: number
+  readonly askedMs: number
+  readonly deletes: boolean
+}
 
 /** See `cutSince`. Rejects `unsupported` if the server does not know when events have arrived. */
 export async function cutAtTime(
   metadata: StreamMetadata,
   { segments, clock }: { readonly segments: SegmentCalls; readonly clock: Clock },
-  { when, wait }: { readonly when: When; readonly wait: Wait },
+  { when, wait }: { readonly when: number | Age; readonly wait: Wait },
 ): Promise<Cut> {
   const head = await metadata.head(wait)
   const ahead = head.size === 1 ? undefined : await metadata.between(head, new Map(), wait)
@@ -49,7 +50,10 @@ export async function cutAtTime(
     nameOf: (id) => metadata.nameOf(id),
     successors: async (id, options) => (await metadata.successors(id, options)).filter(isUnnamed),
   }
-  const since = questionsFor(when, clock, await clockOfServer(stream, head, wait))
+  const askServer = (agoMs: number): Promise<number | undefined> =>
+    timeOfServer(stream, { head, agoMs }, wait)
+  const since: Since =
+    typeof when === 'number' ? { about: 'time', value: when } : await sinceAge(when, clock, askServer)
   const cut = await cutSince(stream, { head, since }, wait)
   if (cut !== undefined) return cut
   const problem = `The server does not know when the events of ${metadata.stream} have arrived`
@@ -59,35 +63,33 @@ export async function cutAtTime(
 }
 
 /**
- * Either clock may be wrong, and no event must be left out because of that. The ages of which the server is certain do not depend on one. But they
- * leave out a pause of the server until it believes that, so the time is better for reading where both clocks agree.
+ * The server turns the age into a time once, so that later questions mean the same moment however long they take. It counts only time of which it
+ * is certain, so no wrong clock loses an event. But that leaves out a pause of the server until it believes it: where both clocks agree, they are
+ * better for reading.
  */
-function questionsFor(when: When, clock: Clock, serverMs: number | undefined): readonly Since[] {
-  const at = (ms: number): Since => ({ about: 'time', value: Math.max(0, ms) })
-  const younger = (ms: number): Since => ({
-    about: 'younger',
-    value: Math.min(Math.max(0, ms), Number.MAX_SAFE_INTEGER),
-  })
-  const nowMs = clock.now()
-  if ('ms' in when) {
-    // A server whose clock was set back takes earlier times for later ones.
-    const isBehind = serverMs !== undefined && nowMs - serverMs > SKEW_MS_MAX
-    return isBehind ? [at(when.ms), younger(nowMs - when.ms)] : [at(when.ms)]
-  }
-  const ageMs = when.agoMs + clock.monotonicMs() - when.askedMs
-  const agree = serverMs !== undefined && Math.abs(nowMs - serverMs) <= SKEW_MS_MAX
-  return agree && !when.deletes ? [at(Math.min(nowMs, serverMs) - ageMs)] : [younger(Math.ceil(ageMs))]
+async function sinceAge(
+  { agoMs, askedMs, deletes }: Age,
+  clock: Clock,
+  askServer: (agoMs: number) => Promise<number | undefined>,
+): Promise<Since> {
+  const ageMs = Math.min(agoMs, Number.MAX_SAFE_INTEGER)
+  const [serverMs, certainMs] = await Promise.all([askServer(0), askServer(ageMs)])
+  if (serverMs === undefined || certainMs === undefined) return { about: 'younger', value: ageMs }
+  const agree = Math.abs(clock.now() - serverMs) <= SKEW_MS_MAX
+  // The answer has taken a part of this time, so the place is a little early rather than late.
+  const passedMs = clock.monotonicMs() - askedMs
+  return { about: 'time', value: Math.max(0, (agree && !deletes ? serverMs - ageMs : certainMs) - passedMs) }
 }
 
 /** Undefined if it does not tell, as earlier versions do, or if all these segments are damaged. */
-async function clockOfServer(
+async function timeOfServer(
   { segments, nameOf }: SearchedStream,
-  head: Cut,
+  { head, agoMs }: { readonly head: Cut; readonly agoMs: number },
   wait: Wait,
 ): Promise<number | undefined> {
   for (const id of head.keys())
     try {
-      return await segments.ask(nameOf(id), { about: 'clock', value: 0 }, wait)
+      return await segments.ask(nameOf(id), { about: 'clock', value: agoMs }, wait)
     } catch (error) {
       if (!isSegmentError(error, 'no-such-segment') && !isSegmentError(error, 'data-loss')) throw error
     }
@@ -98,12 +100,12 @@ async function clockOfServer(
 export type Since = IndexQuestion & { readonly about: 'time' | 'younger' }
 
 /**
- * The cut leaves out no event from that time on, or from the earliest of several. Some may be older, by a second or a hundredth of their age. `head` is where the search
+ * The cut leaves out no event from that time on. Some may be older, by a second or a hundredth of their age. `head` is where the search
  * begins. Resolves with undefined if the server does not know when events have arrived.
  */
 export async function cutSince(
   stream: SearchedStream,
-  { head, since }: { readonly head: Cut; readonly since: Since | readonly Since[] },
+  { head, since }: { readonly head: Cut; readonly since: Since },
   wait: Wait = {},
 ): Promise<Cut | undefined> {
   const cut = new Map<bigint, number>()
@@ -157,14 +159,13 @@ function replaceable(
 
 async function startIn(
   { segments, nameOf }: SearchedStream,
-  { id, since }: { id: bigint; since: Since | readonly Since[] },
+  { id, since }: { id: bigint; since: Since },
   wait: Wait,
 ): Promise<Start | undefined> {
   const name = nameOf(id)
   try {
-    const offsets = await Promise.all([since].flat().map((one) => segments.ask(name, one, wait)))
-    if (!offsets.every((one) => one !== undefined)) return undefined
-    const offset = Math.min(...offsets)
+    const offset = await segments.ask(name, since, wait)
+    if (offset === undefined) return undefined
     const { writeOffset, sealed } = await segments.segmentState(name, wait)
     return { offset, isPassed: sealed && offset >= writeOffset }
   } catch (error) {

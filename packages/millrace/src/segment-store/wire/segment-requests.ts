@@ -182,7 +182,11 @@ function attribute(container: Container, message: Message<'get-segment-attribute
   const { time } = container
   const question = questionOfAttribute(message.attributeId)
   if (question?.about === 'clock')
-    return { kind: 'segment-attribute', requestId, value: time.toWall(time.now()) }
+    return {
+      kind: 'segment-attribute',
+      requestId,
+      value: time.toWall(time.before(Math.max(0, question.value))),
+    }
   const segment = container.find(name)
   if (segment === undefined) return missing(name, requestId)
   const known =
