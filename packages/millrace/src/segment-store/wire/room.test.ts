@@ -1,24 +1,18 @@
-import { ok } from 'node:assert/strict'
+import { ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { memoryNetwork } from '../../base/memory-network.ts'
+import { encodeMessage } from '../../protocol/wire/codec.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { WireClient } from '../../testing/scenes/wire-client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
-import { startSegmentServer } from './segment-server.ts'
+import { type SegmentServer, startSegmentServer } from './segment-server.ts'
 
 test('once a megabyte is under way, small changes wait until it is known whether there is room for them', async () => {
   await simulate('small changes', async (world) => {
-    const node = world.node('server').host
-    const host = { ...node, network: memoryNetwork(node.clock) }
-    const { store, log } = memoryStore(host, {})
-    const server = await startSegmentServer({ host, store, inside: { host: 'store', port: 1 } })
-    const outside = { host: 'store', port: 2 }
-    await host.network.listen(outside, server.take)
-    const client = await WireClient.connect(host.network, outside)
-    log.automatic = false
-    log.admission = () => 'wait'
+    const { store, log, server, client } = await waitingServer(world)
     const segment = 'shop/prices'
     store.containerOf(segment).submit({ kind: 'create', name: segment, type: 'table', attributes: [] })
     const entries = [{ key: Buffer.from('key'), version: LONG_MIN, value: Buffer.alloc(100_000) }]
@@ -35,3 +29,39 @@ test('once a megabyte is under way, small changes wait until it is known whether
     await server.close()
   })
 })
+
+test('requests that wait for room are not decoded yet, which may take ten times their bytes', async () => {
+  await simulate('waiting', async (world) => {
+    const { store, log, server, client } = await waitingServer(world)
+    const segment = 'shop/prices'
+    const keys = Array.from({ length: 20_000 }, () => ({ key: Buffer.alloc(1), version: LONG_MIN }))
+    const request = { requestId: requestIdOf(1), segment, delegationToken: '', tableSegmentOffset: -1, keys }
+    const bytes = encodeMessage({ kind: 'remove-table-keys', ...request })
+    // Only decoding finds out that the last key is longer than the request.
+    bytes.writeInt32BE(1000, bytes.length - 8 - 8 - 1 - 4)
+    client.connection.write(bytes)
+    await world.sleep(100)
+    strictEqual(server.stats().connections, 1)
+    log.admission = () => 'open'
+    store.onRoom()
+    await world.sleep(100)
+    strictEqual(server.stats().connections, 0)
+    await server.close()
+  })
+})
+
+async function waitingServer(
+  world: World,
+): Promise<ReturnType<typeof memoryStore> & { server: SegmentServer; client: WireClient }> {
+  const node = world.node('server').host
+  const host = { ...node, network: memoryNetwork(node.clock) }
+  const stored = memoryStore(host, {})
+  const { store, log } = stored
+  const server = await startSegmentServer({ host, store, inside: { host: 'store', port: 1 } })
+  const outside = { host: 'store', port: 2 }
+  await host.network.listen(outside, server.take)
+  const client = await WireClient.connect(host.network, outside)
+  log.automatic = false
+  log.admission = () => 'wait'
+  return { ...stored, server, client }
+}

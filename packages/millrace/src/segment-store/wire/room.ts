@@ -1,6 +1,6 @@
 /** What a full volume still takes: whatever frees room, and small changes as long as they leave some for that. */
 import { groupOfStream, SYSTEM_SCOPE } from '../../protocol/names.ts'
-import type { AnyMessage } from '../../protocol/wire/commands.ts'
+import type { AnyMessage, CommandKind } from '../../protocol/wire/commands.ts'
 import { ATTRIBUTE_BYTES, SEGMENT_BYTES, SMALL_CHANGE_BYTES_MAX } from '../limits.ts'
 import type { Admission } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
@@ -58,6 +58,19 @@ export function addsToMemory(message: AnyMessage): boolean {
   }
 }
 
+/** The requests that a full volume may refuse. */
+const CHANGES: ReadonlySet<CommandKind> = new Set<CommandKind>([
+  'create-segment',
+  'create-table-segment',
+  'create-transient-segment',
+  'update-table-entries',
+  'merge-segments',
+  'merge-segments-batch',
+  'remove-table-keys',
+  'update-segment-attribute',
+  'update-segment-policy',
+])
+
 interface Requested {
   readonly bytes: number
   readonly from: 'inside' | 'outside'
@@ -70,12 +83,10 @@ export function lacksRoom(store: SegmentStore, message: AnyMessage, requested: R
 }
 
 /** Whether a request has to wait until it is known whether there is room for it. The controller never does: others may wait for it. */
-export function awaitsRoom(store: SegmentStore, message: AnyMessage, requested: Requested): boolean {
-  const { bytes, from } = requested
+export function awaitsRoom(store: SegmentStore, kind: CommandKind, { bytes, from }: Requested): boolean {
   if (from === 'inside') return false
   const isHarmless =
-    bytes <= SMALL_CHANGE_BYTES_MAX &&
-    (store.inFlightBytes <= UNCERTAIN_BYTES_MAX || weightOfRequest(store, message, requested) === undefined)
+    bytes <= SMALL_CHANGE_BYTES_MAX && (store.inFlightBytes <= UNCERTAIN_BYTES_MAX || !CHANGES.has(kind))
   return !isHarmless && store.admission(bytes) === 'wait'
 }
 
@@ -95,13 +106,7 @@ function weightOfRequest(
     case 'create-transient-segment':
     case 'update-table-entries':
       return weightIn(segment, bytes)
-    case 'merge-segments':
-    case 'merge-segments-batch':
-    case 'remove-table-keys':
-    case 'update-segment-attribute':
-    case 'update-segment-policy':
-      return from === 'outside' ? weightOf(bytes) : undefined
     default:
-      return undefined
+      return from === 'outside' && CHANGES.has(message.kind) ? weightOf(bytes) : undefined
   }
 }

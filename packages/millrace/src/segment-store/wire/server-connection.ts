@@ -12,7 +12,7 @@ import { totalLength } from '../../base/received-bytes.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { type Append, decodeAppend, withOwnData } from '../../protocol/wire/append.ts'
-import { decodeHead, decodeMessage, encodeMessage } from '../../protocol/wire/codec.ts'
+import { decodeHead, decodeMessage, encodeMessage, type WireFrame } from '../../protocol/wire/codec.ts'
 import {
   type AnyMessage,
   type Message,
@@ -103,7 +103,7 @@ export class ServerConnection implements ClientConnection {
   /** Segments that are deleted when the connection is closed. */
   readonly #transients = new Set<string>()
   /** A message of a writer whose segment is still being created, or one for which there may be no room. It is handled next. */
-  #early: { readonly message: AnyMessage | Append; readonly mustWait: () => boolean } | undefined
+  #early: { readonly message: () => AnyMessage | Append; readonly mustWait: () => boolean } | undefined
   #toAcknowledge: { flush(): void }[] = []
   /** Replies that wait until the socket has room; they are encoded only then. */
   #replies = new Fifo<Buffer | AnyMessage>()
@@ -434,7 +434,7 @@ export class ServerConnection implements ClientConnection {
         )
           this.#waitForShareOf(whose)
         if (this.#appends.submitHeld()) continue
-        const message = this.#early?.message ?? this.#nextMessage()
+        const message = this.#early?.message() ?? this.#nextMessage()
         if (message === undefined) break
         this.#early = undefined
         this.#handle(message)
@@ -457,6 +457,17 @@ export class ServerConnection implements ClientConnection {
     this.#requestBytes = totalLength(frame.payload) + totalLength(frame.block ?? [])
     const append = decodeAppend(frame)
     if (append !== undefined) return append
+    const { kind } = frame
+    const requested = { bytes: this.#requestBytes, from: this.#from }
+    const mustWait = (): boolean => awaitsRoom(this.store, kind, requested)
+    if (!mustWait()) return this.#decode(frame)
+    // Decoded, it may take ten times the memory.
+    const own = { ...frame, payload: [Buffer.concat(frame.payload)] }
+    this.#early = { message: () => this.#decode(own), mustWait }
+    return undefined
+  }
+
+  #decode(frame: WireFrame): AnyMessage {
     // Strangers could make the server decode thousands of entries, again and again.
     if (this.#admission !== undefined && this.#requestBytes > LARGE_REQUEST_BYTES) {
       const head = decodeHead(frame)
@@ -480,7 +491,7 @@ export class ServerConnection implements ClientConnection {
     if ('writerId' in message && this.#appends.isCreatingFor(message.writerId)) {
       const { writerId } = message
       const early = message.kind === 'append' ? withOwnData(message) : message
-      this.#early = { message: early, mustWait: () => this.#appends.isCreatingFor(writerId) }
+      this.#early = { message: () => early, mustWait: () => this.#appends.isCreatingFor(writerId) }
       return
     }
     if (message.kind === 'append') return this.#appends.append(message)
@@ -495,12 +506,8 @@ export class ServerConnection implements ClientConnection {
         return this.#appends.setUp(message)
       case 'read-segment':
         return this.#reads.read(message)
-      default: {
-        const requested = { bytes: this.#requestBytes, from: this.#from }
-        const mustWait = (): boolean => awaitsRoom(this.store, message, requested)
-        if (!mustWait()) return this.#request(message)
-        this.#early = { message, mustWait }
-      }
+      default:
+        return this.#request(message)
     }
   }
 
