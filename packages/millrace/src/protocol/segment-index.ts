@@ -16,8 +16,16 @@ export type IndexQuestion =
   | { readonly about: 'younger'; readonly value: number }
   /** How old the event at this offset is at least. */
   | { readonly about: 'age'; readonly value: number }
-  /** Which time of arrival is this old, by the ages of which the server is certain. It has an answer for any name of a segment. */
+  /** Where the events begin that have arrived at this `moment` or later. */
+  | { readonly about: 'since'; readonly value: number }
+  | TimeQuestion
+
+/** These have an answer for any name of a segment. */
+export type TimeQuestion =
+  /** What the server's clock shows. */
   | { readonly about: 'clock'; readonly value: number }
+  /** The moment that is this old for certain. It is in the time of the store, and means the same whatever happens to a clock. */
+  | { readonly about: 'moment'; readonly value: number }
 
 const PREFIX = 'MILLRAC'
 const CODES: Readonly<Record<IndexQuestion['about'], string>> = {
@@ -27,7 +35,9 @@ const CODES: Readonly<Record<IndexQuestion['about'], string>> = {
   arrival: 'A',
   younger: 'Y',
   age: 'G',
+  since: 'S',
   clock: 'C',
+  moment: 'M',
 }
 
 /** The id of an attribute: sixteen latin1 characters, one for each byte. */

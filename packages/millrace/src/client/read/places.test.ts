@@ -112,6 +112,7 @@ test('an age means the same events, whichever clock is wrong', async () => {
     { client: -10 * MINUTE, server: 0 },
     { client: -Date.UTC(2026, 0), server: 0 },
     { client: 0, server: 1000 * HOUR },
+    { client: 0, server: -Date.UTC(2026, 0) - 6 * MINUTE },
     { client: 1000 * HOUR, server: 1000 * HOUR },
   ]
   for (const aheadMs of cases)

@@ -1,7 +1,7 @@
 /** Finds where the events of a stream begin that have arrived at a time or later, by asking the index of each segment. */
 import type { Clock } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
-import type { IndexQuestion } from '../../protocol/segment-index.ts'
+import type { IndexQuestion, TimeQuestion } from '../../protocol/segment-index.ts'
 import { MillraceError } from '../errors.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 
@@ -50,8 +50,8 @@ export async function cutAtTime(
     nameOf: (id) => metadata.nameOf(id),
     successors: async (id, options) => (await metadata.successors(id, options)).filter(isUnnamed),
   }
-  const askServer = (agoMs: number): Promise<number | undefined> =>
-    timeOfServer(stream, { head, agoMs }, wait)
+  const askServer = (question: TimeQuestion): Promise<number | undefined> =>
+    timeOfServer(stream, { head, question }, wait)
   const since: Since =
     typeof when === 'number' ? { about: 'time', value: when } : await sinceAge(when, clock, askServer)
   const cut = await cutSince(stream, { head, since }, wait)
@@ -63,41 +63,46 @@ export async function cutAtTime(
 }
 
 /**
- * The server turns the age into a time once, so that later questions mean the same moment however long they take. It counts only time of which it
+ * The server turns the age into a moment once, so that later questions mean the same however long they take. It counts only time of which it
  * is certain, so no wrong clock loses an event. But that leaves out a pause of the server until it believes it: where both clocks agree, they are
  * better for reading.
  */
 async function sinceAge(
   { agoMs, askedMs, deletes }: Age,
   clock: Clock,
-  askServer: (agoMs: number) => Promise<number | undefined>,
+  askServer: (question: TimeQuestion) => Promise<number | undefined>,
 ): Promise<Since> {
   const ageMs = Math.min(agoMs, Number.MAX_SAFE_INTEGER)
-  const [serverMs, certainMs] = await Promise.all([askServer(0), askServer(ageMs)])
-  if (serverMs === undefined || certainMs === undefined) return { about: 'younger', value: ageMs }
-  const agree = Math.abs(clock.now() - serverMs) <= SKEW_MS_MAX
+  const [serverMs, moment] = await Promise.all([
+    askServer({ about: 'clock', value: 0 }),
+    askServer({ about: 'moment', value: ageMs }),
+  ])
+  if (serverMs === undefined || moment === undefined) return { about: 'younger', value: ageMs }
   // The answer has taken a part of this time, so the place is a little early rather than late.
   const passedMs = clock.monotonicMs() - askedMs
-  return { about: 'time', value: Math.max(0, (agree && !deletes ? serverMs - ageMs : certainMs) - passedMs) }
+  const wallMs = serverMs - ageMs - passedMs
+  const agree = Math.abs(clock.now() - serverMs) <= SKEW_MS_MAX
+  if (agree && !deletes && wallMs > 0) return { about: 'time', value: wallMs }
+  return { about: 'since', value: Math.max(0, moment - passedMs) }
 }
 
 /** Undefined if it does not tell, as earlier versions do, or if all these segments are damaged. */
 async function timeOfServer(
   { segments, nameOf }: SearchedStream,
-  { head, agoMs }: { readonly head: Cut; readonly agoMs: number },
+  { head, question }: { readonly head: Cut; readonly question: TimeQuestion },
   wait: Wait,
 ): Promise<number | undefined> {
   for (const id of head.keys())
     try {
-      return await segments.ask(nameOf(id), { about: 'clock', value: agoMs }, wait)
+      return await segments.ask(nameOf(id), question, wait)
     } catch (error) {
       if (!isSegmentError(error, 'no-such-segment') && !isSegmentError(error, 'data-loss')) throw error
     }
   return undefined
 }
 
-/** A time of arrival, or an age. */
-export type Since = IndexQuestion & { readonly about: 'time' | 'younger' }
+/** A time of arrival, an age, or a moment. */
+export type Since = IndexQuestion & { readonly about: 'time' | 'younger' | 'since' }
 
 /**
  * The cut leaves out no event from that time on. Some may be older, by a second or a hundredth of their age. `head` is where the search

@@ -1,14 +1,18 @@
 /** Answers questions to the index of a segment. */
 import { unreachable } from '../../base/assert.ts'
-import type { IndexQuestion } from '../../protocol/segment-index.ts'
+import type { IndexQuestion, TimeQuestion } from '../../protocol/segment-index.ts'
 import { eventsIn } from './attributes.ts'
 import type { StoreTime } from '../store-time.ts'
 import type { Segment } from './segment.ts'
 
+export function answerOfTime({ about, value }: TimeQuestion, time: StoreTime): number {
+  return about === 'clock' ? time.toWall(time.now()) : time.before(Math.max(0, value))
+}
+
 /** Undefined if nothing in the segment fits. */
 export function answerOfIndex(
   segment: Segment,
-  { about, value }: Exclude<IndexQuestion, { about: 'clock' }>,
+  { about, value }: Exclude<IndexQuestion, TimeQuestion>,
   time: StoreTime,
 ): number | undefined {
   const { marks, startOffset, length, table } = segment
@@ -18,6 +22,8 @@ export function answerOfIndex(
   switch (about) {
     case 'time':
       return since(time.ofWall(value))
+    case 'since':
+      return since(value)
     case 'younger':
       return since(time.before(value))
     case 'event':

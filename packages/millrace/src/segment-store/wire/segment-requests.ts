@@ -12,7 +12,7 @@ import {
 } from '../../protocol/segment-attributes.ts'
 import { UpdateType } from '../state/attributes.ts'
 import type { Container } from '../container/container.ts'
-import { answerOfIndex } from '../state/segment-index.ts'
+import { answerOfIndex, answerOfTime } from '../state/segment-index.ts'
 import { attributeOf } from '../state/segment.ts'
 import type { Request } from '../state/requests.ts'
 import { ITEMS_MAX, SEGMENT_NAME_BYTES_MAX, TRANSIENTS_MAX } from '../limits.ts'
@@ -181,11 +181,11 @@ function attribute(container: Container, message: Message<'get-segment-attribute
   const { requestId, segment: name } = message
   const { time } = container
   const question = questionOfAttribute(message.attributeId)
-  if (question?.about === 'clock')
+  if (question?.about === 'clock' || question?.about === 'moment')
     return {
       kind: 'segment-attribute',
       requestId,
-      value: time.toWall(time.before(Math.max(0, question.value))),
+      value: answerOfTime(question, time),
     }
   const segment = container.find(name)
   if (segment === undefined) return missing(name, requestId)
