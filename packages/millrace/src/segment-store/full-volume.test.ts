@@ -340,6 +340,25 @@ test('small requests that are all under way at once do not take the room of the 
     })
 })
 
+test('a file that has no room to grow for a large append does not keep what it has found', async () => {
+  await simulate('growth', async (world) => {
+    const { host, disk } = world.node('server')
+    disk.capacityBytes = 60 * 1024 * 1024
+    const store = await openSegmentStore({ host, directory: 'data', containers: 1 })
+    const container = store.containers[0]!
+    create(container, 'events')
+    await world.sleep(3000)
+    deepStrictEqual(store.admission(15 * 1024 * 1024), 'wait')
+    await world.sleep(3000)
+    await fill(world, store, 200_000, (eventNumber) => {
+      appendTo(container, 'events', { eventNumber, data: Buffer.alloc(200_000) })
+    })
+    const { length } = container.find('events')!
+    ok(length > 20_000_000, `Only ${length} bytes had room`)
+    await store.close()
+  })
+})
+
 test('spare files of the log are removed while their room is needed for a checkpoint', async () => {
   await simulate('spares', async (world) => {
     const { host, disk } = world.node('server')

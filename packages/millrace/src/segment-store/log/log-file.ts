@@ -3,6 +3,7 @@ import { crc32 } from 'node:zlib'
 import { assert } from '../../base/assert.ts'
 import { readSafeInt64, writeSafeInt64 } from '../../base/bytes.ts'
 import type { Disk, File } from '../../base/host.ts'
+import { isFull } from './disk-failure.ts'
 import { MemoryIndex } from './format/block-index.ts'
 import { PAGE_BYTES } from './format/frame.ts'
 import { logName, unfinishedName } from './format/names.ts'
@@ -66,12 +67,17 @@ export class LogFile {
     return !this.isSparse || !reserve.isShort
   }
 
-  /** Makes an unused file larger. */
+  /** Makes an unused file larger. On a full volume it gives back what it has taken. */
   async grow(disk: Disk, bytes: number): Promise<void> {
-    await withFile(disk, this.path, 'write', async (file) => {
-      await writeZeros(file, { start: this.#bytes, end: bytes })
-      await file.sync()
-    })
+    try {
+      await withFile(disk, this.path, 'write', async (file) => {
+        await writeZeros(file, { start: this.#bytes, end: bytes })
+        await file.sync()
+      })
+    } catch (error) {
+      if (isFull(error)) await withFile(disk, this.path, 'write', (file) => file.truncate(this.#bytes))
+      throw error
+    }
     this.#bytes = bytes
   }
 

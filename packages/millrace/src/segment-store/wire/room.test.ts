@@ -1,6 +1,7 @@
 import { ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { memoryNetwork } from '../../base/memory-network.ts'
+import type { TokenCheck } from '../../protocol/access/claims.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
@@ -50,8 +51,22 @@ test('requests that wait for room are not decoded yet, which may take ten times 
   })
 })
 
+test('no room is made for a request that is not allowed', async () => {
+  await simulate('refused', async (world) => {
+    const { server, client } = await waitingServer(world, { areNeeded: true, check: () => 'refused' })
+    const keys = [{ key: Buffer.alloc(400_000), version: LONG_MIN }]
+    const request = { requestId: requestIdOf(1), segment: 'shop/prices', delegationToken: '', keys }
+    await client.call(
+      { kind: 'remove-table-keys', ...request, tableSegmentOffset: -1 },
+      'auth-token-check-failed',
+    )
+    await server.close()
+  })
+})
+
 async function waitingServer(
   world: World,
+  tokens?: TokenCheck,
 ): Promise<ReturnType<typeof memoryStore> & { server: SegmentServer; client: WireClient }> {
   const node = world.node('server').host
   const host = { ...node, network: memoryNetwork(node.clock) }
@@ -59,7 +74,7 @@ async function waitingServer(
   const { store, log } = stored
   const server = await startSegmentServer({ host, store, inside: { host: 'store', port: 1 } })
   const outside = { host: 'store', port: 2 }
-  await host.network.listen(outside, server.take)
+  await host.network.listen(outside, (connection) => server.take(connection, tokens))
   const client = await WireClient.connect(host.network, outside)
   log.automatic = false
   log.admission = () => 'wait'

@@ -84,9 +84,8 @@ export function lacksRoom(store: SegmentStore, message: AnyMessage, requested: R
 
 /** Whether a request has to wait until it is known whether there is room for it. The controller never does: others may wait for it. */
 export function awaitsRoom(store: SegmentStore, kind: CommandKind, { bytes, from }: Requested): boolean {
-  if (from === 'inside') return false
-  const isHarmless =
-    bytes <= SMALL_CHANGE_BYTES_MAX && (store.inFlightBytes <= UNCERTAIN_BYTES_MAX || !CHANGES.has(kind))
+  if (from === 'inside' || !CHANGES.has(kind)) return false
+  const isHarmless = bytes <= SMALL_CHANGE_BYTES_MAX && store.inFlightBytes <= UNCERTAIN_BYTES_MAX
   return !isHarmless && store.admission(bytes) === 'wait'
 }
 

@@ -457,28 +457,28 @@ export class ServerConnection implements ClientConnection {
     this.#requestBytes = totalLength(frame.payload) + totalLength(frame.block ?? [])
     const append = decodeAppend(frame)
     if (append !== undefined) return append
+    const refused = this.#refusedHead(frame)
+    if (refused !== undefined) return refused
     const { kind } = frame
     const requested = { bytes: this.#requestBytes, from: this.#from }
     const mustWait = (): boolean => awaitsRoom(this.store, kind, requested)
-    if (!mustWait()) return this.#decode(frame)
+    if (!mustWait()) return decodeMessage(frame)
     // Decoded, it may take ten times the memory.
     const own = { ...frame, payload: [Buffer.concat(frame.payload)] }
-    this.#early = { message: () => this.#decode(own), mustWait }
+    this.#early = { message: () => decodeMessage(own), mustWait }
     return undefined
   }
 
-  #decode(frame: WireFrame): AnyMessage {
-    // Strangers could make the server decode thousands of entries, again and again.
-    if (this.#admission !== undefined && this.#requestBytes > LARGE_REQUEST_BYTES) {
-      const head = decodeHead(frame)
-      const { isOfStranger } = this.#admission
-      if (head === undefined && isOfStranger)
-        throw new ProtocolError('malformed', `${frame.kind} is no request`)
-      // Whoever merges many segments shows the token behind their names, but has shown one before.
-      const isWhole = frame.kind !== 'merge-segments-batch'
-      if (head !== undefined && (isWhole || isOfStranger) && !this.#admission.admits(head)) return head
-    }
-    return decodeMessage(frame)
+  /** The first fields of a large request that is not allowed. Strangers could make the server decode thousands of entries, and find room for them. */
+  #refusedHead(frame: WireFrame): AnyMessage | undefined {
+    if (this.#admission === undefined || this.#requestBytes <= LARGE_REQUEST_BYTES) return undefined
+    const head = decodeHead(frame)
+    const { isOfStranger } = this.#admission
+    if (head === undefined && isOfStranger)
+      throw new ProtocolError('malformed', `${frame.kind} is no request`)
+    // Whoever merges many segments shows the token behind their names, but has shown one before.
+    const isWhole = frame.kind !== 'merge-segments-batch'
+    return head !== undefined && (isWhole || isOfStranger) && !this.#admission.admits(head) ? head : undefined
   }
 
   #protocolFailed(error: unknown): void {
