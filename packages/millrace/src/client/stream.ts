@@ -474,7 +474,7 @@ export class StreamHandle<T> implements Stream<T> {
     const until =
       options.until === undefined
         ? undefined
-        : await this.#cutOf(options.until, { signal, breaks: new Map() })
+        : await this.#cutOf(options.until, { signal, breaks: new Map() }, { askedMs })
     return new StreamSource(this.#connections(), this.#metadata, {
       from,
       until,

@@ -194,3 +194,26 @@ test('an age stays the same moment, however long the server takes to find it', a
       await holder.store.close()
     })
 })
+
+test('both ages of a reader count from when it was made, also across a jump of the clock', async () => {
+  const folder = { data: 'data', containers: 4, join: true }
+  await simulate('made early', async (world) => {
+    const machine = world.node('server')
+    const holder = await embed({ host: machine.host, ...folder }, undefined)
+    const { store } = await embed({ host: world.node('client', { on: machine }).host, ...folder }, undefined)
+    const stream = store.stream<number>('shop/ticks', { key: null })
+    await stream.write(1)
+    await world.sleep(10_000)
+    await stream.write(2)
+    await world.sleep(2000)
+    const found: number[] = []
+    const reader = stream.read({ from: { agoMs: MINUTE }, until: { agoMs: 7000 } })
+    machine.shiftClock(HOUR)
+    await stream.write(3)
+    await world.sleep(2 * MINUTE)
+    for await (const { value } of reader) found.push(value)
+    deepStrictEqual(found, [1])
+    await store.close()
+    await holder.store.close()
+  })
+})

@@ -72,18 +72,19 @@ async function sinceAge(
   clock: Clock,
   askServer: (question: TimeQuestion) => Promise<number | undefined>,
 ): Promise<Since> {
-  const ageMs = Math.min(agoMs, Number.MAX_SAFE_INTEGER)
+  const sentMs = clock.monotonicMs()
+  const ageMs = Math.min(Math.ceil(agoMs + sentMs - askedMs), Number.MAX_SAFE_INTEGER)
   const [serverMs, moment] = await Promise.all([
     askServer({ about: 'clock', value: 0 }),
     askServer({ about: 'moment', value: ageMs }),
   ])
   if (serverMs === undefined || moment === undefined) return { about: 'younger', value: ageMs }
   // The answer has taken a part of this time, so the place is a little early rather than late.
-  const passedMs = clock.monotonicMs() - askedMs
+  const passedMs = clock.monotonicMs() - sentMs
   const wallMs = serverMs - ageMs - passedMs
   const agree = Math.abs(clock.now() - serverMs) <= SKEW_MS_MAX
   if (agree && !deletes && wallMs > 0) return { about: 'time', value: wallMs }
-  return { about: 'since', value: Math.max(0, moment - passedMs) }
+  return { about: 'since', value: Math.max(0, moment - passedMs), ageMs }
 }
 
 /** Undefined if it does not tell, as earlier versions do, or if all these segments are damaged. */
@@ -102,7 +103,11 @@ async function timeOfServer(
 }
 
 /** A time of arrival, an age, or a moment. */
-export type Since = IndexQuestion & { readonly about: 'time' | 'younger' | 'since' }
+export type Since = IndexQuestion & {
+  readonly about: 'time' | 'younger' | 'since'
+  /** Younger events count in any case: after a power cut with a wrong clock, the time of the store may go on before a moment that it has told. */
+  readonly ageMs?: number
+}
 
 /**
  * The cut leaves out no event from that time on. Some may be older, by a second or a hundredth of their age. `head` is where the search
@@ -169,8 +174,11 @@ async function startIn(
 ): Promise<Start | undefined> {
   const name = nameOf(id)
   try {
-    const offset = await segments.ask(name, since, wait)
-    if (offset === undefined) return undefined
+    const questions =
+      since.ageMs === undefined ? [since] : [since, { about: 'younger', value: since.ageMs } as const]
+    const offsets = await Promise.all(questions.map((question) => segments.ask(name, question, wait)))
+    if (!offsets.every((one) => one !== undefined)) return undefined
+    const offset = Math.min(...offsets)
     const { writeOffset, sealed } = await segments.segmentState(name, wait)
     return { offset, isPassed: sealed && offset >= writeOffset }
   } catch (error) {
