@@ -2,12 +2,15 @@ import { deepEqual, equal, match, ok, rejects } from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { test, type TestContext } from 'node:test'
 import { fetchJson } from '../base/node/fetch-json.ts'
+import { nodeHost } from '../base/node/host.ts'
+import { accountOf } from '../protocol/access/identity.ts'
 import { Issuer, issuerKey, type Signing, webToken } from '../testing/scenes/issuer.ts'
 import { userLine } from '../testing/scenes/users.ts'
 import { LiveTime } from '../testing/sim/live-time.ts'
 import { START_MS } from '../testing/sim/sim-clock.ts'
 import { World } from '../testing/sim/world.ts'
 import { CompanyLogin } from './company-login.ts'
+import { DelegationTokens } from './delegation-tokens.ts'
 import { type LoginEvent, openLogins } from './logins.ts'
 
 const ORDERS = 'prn::/scope:shop/stream:orders'
@@ -106,6 +109,20 @@ test('somebody with several groups may do what any of them may, and is no user o
   ])
     names.push((await identify(tokenOf(claims)))!.name)
   deepEqual(names, ['oidc:olivia', 'oidc:4711', 'oidc:olivia@example.org'])
+})
+
+test('people have their own account whatever they call themselves, also in the segment store', async (t) => {
+  const { identify, tokenOf } = await scene(t)
+  const tokens = new DelegationTokens(nodeHost(), () => true)
+  const right = { resource: 'prn::/scope:shop/stream:orders', permission: 'read' } as const
+  const accounts: unknown[] = []
+  for (const claims of [{}, { preferred_username: 'oscar' }, { sub: '4712' }]) {
+    const { name, account } = (await identify(tokenOf(claims)))!
+    const claim = tokens.check(tokens.issue(right, { name, account, holder: name }))
+    accounts.push(typeof claim === 'string' ? claim : accountOf(claim))
+  }
+  deepEqual(accounts, ['oidc:4711', 'oidc:4711', 'oidc:4712'])
+  await rejects(identify(tokenOf({ exp: { valueOf: 1, toString: 1 } })), { code: 'unauthenticated' })
 })
 
 test('groups are found where the issuer writes them, and nothing else is taken for one', async (t) => {

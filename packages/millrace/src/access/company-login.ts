@@ -12,6 +12,8 @@ ALGORITHMS.push('EdDSA', 'Ed25519')
 
 const TOKEN_LENGTH_MAX = 16 * 1024
 const NAME_LENGTH_MAX = 200
+/** The most that OpenID Connect allows. */
+const SUBJECT_LENGTH_MAX = 255
 const REMEMBERED_MAX = 1000
 /** So many may wait for new keys. Each takes memory, and strangers can invent keys without end. */
 const WAITING_MAX = 1000
@@ -94,6 +96,7 @@ export class CompanyLogin implements Directory {
     try {
       const { iss, exp = 0 } = decodeJwt(token)
       if (iss !== this.#options.issuer) return { reason: 'wrong', detail: 'the token has another issuer' }
+      if (typeof exp !== 'number') return { reason: 'wrong', detail: 'the end of the token is no number' }
       return exp * 1000 + TOLERANCE_MS <= this.#nowMs ? { reason: 'ended' } : undefined
     } catch (error) {
       return distrustBy(error)
@@ -114,6 +117,7 @@ export class CompanyLogin implements Directory {
       })
       return {
         name: nameIn(payload),
+        subject: String(payload.sub).slice(0, SUBJECT_LENGTH_MAX),
         groups: groupsIn(payload, groups),
         untilMs: payload.exp! * 1000 + TOLERANCE_MS,
       }

@@ -19,6 +19,8 @@ const ENDED_MAX = 10_000
 
 interface Payload {
   readonly sub: string
+  /** See `Identity`. */
+  readonly account: string | undefined
   readonly aud: 'segmentstore'
   readonly iat: number
   readonly exp: number
@@ -63,6 +65,7 @@ export class DelegationTokens implements TokenCheck {
     right: Right,
     options: {
       readonly name: string
+      readonly account?: string | undefined
       readonly holder: string
       readonly untilMs?: number | undefined
       readonly seq?: number
@@ -70,14 +73,14 @@ export class DelegationTokens implements TokenCheck {
   ): string {
     if (!this.areNeeded) return ''
     const { clock } = this.#host
-    const { name, holder, untilMs = Number.POSITIVE_INFINITY, seq = this.nextSeq() } = options
+    const { name, account, holder, untilMs = Number.POSITIVE_INFINITY, seq = this.nextSeq() } = options
     const nowMs = clock.monotonicMs()
     const shiftMs = createHmac('sha512', this.#key).update(holder).digest().readUInt32BE() % PERIOD_MS
     const periodMs = (Math.floor((nowMs + shiftMs) / PERIOD_MS) + 2) * PERIOD_MS - shiftMs
     const endsAtMs = Math.min(periodMs, nowMs + untilMs - clock.now())
     const iat = Math.floor(clock.now() / 1000)
     const exp = iat + Math.floor((endsAtMs - nowMs) / 1000)
-    const payload: Payload = { sub: name, aud: 'segmentstore', iat, exp, right, seq, endsAtMs }
+    const payload: Payload = { sub: name, account, aud: 'segmentstore', iat, exp, right, seq, endsAtMs }
     const signed = `${this.#header}.${encode({ ...payload, [right.resource]: showPermission(right.permission) })}`
     return `${signed}.${this.#sign(signed)}`
   }
@@ -93,12 +96,13 @@ export class DelegationTokens implements TokenCheck {
     if (given.length !== expected.length || !timingSafeEqual(given, expected)) return 'refused'
     const {
       sub: name,
+      account,
       right,
       seq,
       endsAtMs,
     } = JSON.parse(Buffer.from(payload, 'base64url').toString()) as Payload
     const isGood = (): boolean => this.#isGood({ name, resource: right.resource, seq, endsAtMs })
-    return isGood() ? { ...right, name, isGood } : 'ended'
+    return isGood() ? { ...right, name, ...(account === undefined ? {} : { account }), isGood } : 'ended'
   }
 
   /**

@@ -68,7 +68,14 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
     const subject = missing ?? needed[0]
     const resource = subject?.or ?? subject?.resource ?? ''
     const audit = (outcome: AuditEvent['outcome']): void =>
-      onAudit({ who: identity.name, from: remoteAddress, call: rpc, resource, outcome })
+      onAudit({
+        who: identity.name,
+        ...(identity.account === undefined ? {} : { account: identity.account }),
+        from: remoteAddress,
+        call: rpc,
+        resource,
+        outcome,
+      })
     if (missing !== undefined) {
       audit('refused')
       throw refusal(identity, missing)
@@ -84,7 +91,13 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       const right = rightInToken(rpc, request, identity)
       return {
         ...response,
-        delegationToken: tokens.issue(right, { name: identity.name, holder, untilMs: identity.untilMs, seq }),
+        delegationToken: tokens.issue(right, {
+          name: identity.name,
+          account: identity.account,
+          holder,
+          untilMs: identity.untilMs,
+          seq,
+        }),
       }
     } catch (error) {
       // The work goes on when its caller no longer waits.

@@ -23,7 +23,10 @@ export interface OpenLogins extends Logins {
 
 /** Whom the company's login knows. */
 export interface Person {
+  /** For people to read. Somebody else may have it, too. */
   readonly name: string
+  /** Only theirs, and never another one. */
+  readonly subject: string
   readonly groups: readonly string[]
   /** When the token ends, by the wall clock of this machine. */
   readonly untilMs: number

@@ -134,13 +134,14 @@ const NO_GROUP_KNOWN = 'none of the groups in the token was granted anything her
 const NO_GROUPS = 'the token has no groups in the claim that --oidc-groups names'
 
 /** Whoever has several groups may do what any of them may. */
-export function identityOfPerson({ name, groups, untilMs }: Person, users: Users): Identity {
+export function identityOfPerson({ name, subject, groups, untilMs }: Person, users: Users): Identity {
   const lists = groups.flatMap((group) => {
     const known = users.groups.get(`@${group}`)
     return known === undefined ? [] : [known.access]
   })
   return {
     name: `${PEOPLE}:${name}`,
+    account: `${PEOPLE}:${subject}`,
     untilMs,
     hint: lists.length > 0 ? undefined : groups.length > 0 ? NO_GROUP_KNOWN : NO_GROUPS,
     permissionOn: (resource) => {

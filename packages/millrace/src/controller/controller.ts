@@ -8,6 +8,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import type { Clock, Host } from '../base/host.ts'
 import { orAborted, pause } from '../base/waiting.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
+import { accountOf } from '../protocol/access/identity.ts'
 import {
   CALL_ID,
   type CallContext,
@@ -254,7 +255,7 @@ export function createController(options: ControllerOptions): Controller {
       // A list is read page by page: with the same id for all pages, the first one would come for ever.
       const id = ONLY_ONCE.has(rpc) ? context.metadata?.[CALL_ID] : undefined
       // Nobody gets the answer to another user's call, or to another kind of call.
-      const call = id === undefined ? undefined : [context.identity?.name, rpc, id].join(' ')
+      const call = id === undefined ? undefined : [accountOf(context.identity), rpc, id].join(' ')
       const answer = answers.answer(call, () => untilDone(serve(rpc, request, context)))
       return orCancelled(answer, context.signal)
     }),

@@ -12,6 +12,8 @@ export interface AuditLine {
   /** Missing if they have not said it. */
   readonly who?: string
   /** The address. */
+  /** Of somebody whom a company's login knows: its name for them that is only theirs. */
+  readonly account?: string
   readonly from?: string
   readonly call: string
   readonly resource: string
@@ -90,10 +92,11 @@ export class AuditLog {
     await this.#target.close()
   }
 
-  #lineOf({ who, from, call, resource, outcome }: AuditEvent): AuditLine {
+  #lineOf({ who, account, from, call, resource, outcome }: AuditEvent): AuditLine {
     return {
       time: dateOf(this.#clock.now()).toISOString(),
       ...(who === undefined ? {} : { who }),
+      ...(account === undefined ? {} : { account }),
       ...(from === undefined ? {} : { from: from.host }),
       call,
       resource,
@@ -102,11 +105,11 @@ export class AuditLog {
   }
 
   #merge(line: AuditLine): void {
-    const { time, who, from, call, resource, outcome } = line
+    const { time, who, account, from, call, resource, outcome } = line
     const ofCall = this.#refusals.get(call) ?? new Map<string, Merged>()
     this.#refusals.set(call, ofCall)
     const hasOwnLine = this.#different < DIFFERENT_MAX || ofCall.size < FIRST
-    const key = JSON.stringify([who, from, resource, outcome])
+    const key = JSON.stringify([who, account, from, resource, outcome])
     const same = ofCall.get(key) ?? (hasOwnLine ? undefined : ofCall.get(OTHERS))
     if (same !== undefined) return void same.times++
     this.#different++

@@ -8,6 +8,7 @@ import type { Address } from '../../base/host.ts'
 import type { Turns } from '../../base/sharing/turns.ts'
 import { GRPC_CODES, GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
 import type { CreateTxnRequest } from '../../protocol/controller/messages.ts'
+import { accountOf } from '../../protocol/access/identity.ts'
 import { isForAnybody } from '../../protocol/access/rights.ts'
 import {
   type Admit,
@@ -88,8 +89,10 @@ export interface CallConnection {
   admit(user: string | undefined): void
   /** Called when a call begins, and for each scrap of a request. May close the connection. */
   countBegun(): void
+  /** Resolves when a call may be checked. Undefined if it need not wait, see `StrangerPace`. */
+  turnToBeChecked(signal: AbortSignal): Promise<void> | undefined
   /** Called when it is known whether a call is admitted. */
-  countCall(): void
+  countCall(isRefused: boolean): void
 }
 
 /** What is known of a call before its request has arrived. */
@@ -138,9 +141,13 @@ export class GrpcCall {
       void this.#serve()
     })
     stream.setTimeout(arrivalMs, giveUp)
-    this.#admitted = this.#admit()
+    this.#admitted =
+      connection.turnToBeChecked(this.#closed.signal)?.then(() => this.#admit()) ?? this.#admit()
     // Reported when the request has arrived, as clients expect.
-    void this.#admitted.catch(() => undefined).then(() => connection.countCall())
+    void this.#admitted.then(
+      () => connection.countCall(false),
+      (error: unknown) => connection.countCall(error !== CANCELLED),
+    )
   }
 
   #take(bytes: number): void {
@@ -168,7 +175,7 @@ export class GrpcCall {
       throw new ControllerError('unimplemented', `There is no call ${this.#headers[':path']}`)
     const context = await this.#context()
     options.admit?.(method.rpc, context)
-    if (!isForAnybody(method.rpc)) this.#connection.admit(context.identity?.name)
+    if (!isForAnybody(method.rpc)) this.#connection.admit(accountOf(context.identity))
     return { method, context }
   }
 
@@ -198,7 +205,7 @@ export class GrpcCall {
   async #inTurn({ identity }: CallContext, call: () => Promise<void>): Promise<void> {
     const { lists, turns, largeRequests } = this.#connection
     const { signal } = this.#closed
-    const whose = identity?.name ?? this.#connection
+    const whose = accountOf(identity) ?? this.#connection
     await lists.acquire(1, { signal })
     try {
       const work = async (): Promise<void> => {

@@ -361,7 +361,7 @@ test('who loses their rights while a call is held open cannot use them any more'
 test('a connection takes no more calls after many that were refused, and clients go on with another one', async (t) => {
   const { server, client } = await serveWith(t, async () => ({ exists: true }), {
     ...locked,
-    strangerPauseMs: 20,
+    strangerPauseMs: 1000,
   })
   const session = await connectRude(t, server)
   const closed = once(session, 'close')
@@ -378,9 +378,27 @@ test('a connection takes no more calls after many that were refused, and clients
   await closed
   // Each is refused as before, also those that are made while the connection changes.
   const calls = Array.from({ length: 150 }, () => client.checkScopeExists({ scope: 'a' }))
-  for (const call of calls) await rejects(call, { code: 'unauthenticated' })
+  await Promise.all(calls.map((call) => rejects(call, { code: 'unauthenticated' })))
   for (let call = 0; call < 250; call++)
     await rejects(client.checkScopeExists({ scope: 'a' }), { code: 'unauthenticated' })
+})
+
+test('strangers are refused at a pace, however often they connect anew', async (t) => {
+  const { server } = await serveWith(t, async () => ({ exists: true }), locked)
+  const startMs = performance.now()
+  for (let connection = 0; connection < 4; connection++) {
+    const session = await connectRude(t, server)
+    for (let round = 0; round < 9; round++) {
+      const calls = Array.from({ length: 10 }, () =>
+        begin(session, 'createScope')
+          .resume()
+          .end(framed(Buffer.alloc(0))),
+      )
+      await Promise.all(calls.map((call) => once(call, 'response')))
+    }
+  }
+  // A slow machine only takes longer.
+  ok(performance.now() - startMs > (360 - 100 - 10) * 5)
 })
 
 test('whoever is admitted may have many calls under way, and be refused as often as they like', async (t) => {

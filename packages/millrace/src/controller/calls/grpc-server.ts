@@ -21,8 +21,10 @@ import { ByteBudget } from '../../base/sharing/byte-budget.ts'
 import { ConnectionMemory } from '../../base/sharing/connection-memory.ts'
 import { type Address, NetworkError, type ServerTls } from '../../base/host.ts'
 import { Turns } from '../../base/sharing/turns.ts'
+import { nodeClock } from '../../base/node/clock.ts'
 import { noteKnown, noteStranger, reserveFiles } from '../../base/node/file-room.ts'
 import { type CallConnection, type CallOptions, GrpcCall } from './grpc-call.ts'
+import { StrangerPace } from './stranger-pace.ts'
 
 export interface GrpcServer {
   /** The address it listens on, with the port that the system chose if the options had port 0. */
@@ -102,6 +104,7 @@ export async function startGrpcServer(options: GrpcServerOptions): Promise<GrpcS
   const memoryOfStrangers = new ConnectionMemory({ bytesMax: STRANGER_BYTES_MAX, disconnect })
   const turns = new Turns(ALL_LISTS_AT_ONCE)
   const largeRequests = new Turns(1)
+  const pace = new StrangerPace(nodeClock)
   const shortStreams = new Set<string>()
   const sessions = new Set<ServerHttp2Session>()
   const sockets = new Set<Socket>()
@@ -154,7 +157,9 @@ export async function startGrpcServer(options: GrpcServerOptions): Promise<GrpcS
         if (begun++ === 0) setImmediate(() => (begun = 0))
         if (begun > begunMax && ++tooMany > UNKNOWING_CALLS_MAX) disconnect(session)
       },
-      countCall() {
+      turnToBeChecked: (signal) => (account === memory ? undefined : pace.turnOf(remoteAddress, signal)),
+      countCall(isRefused) {
+        if (account !== memory && isRefused) pace.noteRefusal()
         if (account === memory || ++strangerCalls !== STRANGER_CALLS_MAX || session.destroyed) return
         session.goaway()
         const end = (): void => (account === memory ? session.close() : session.destroy())

@@ -5,6 +5,8 @@ import type { Right } from './resources.ts'
 export interface Claim extends Right {
   /** Who got the token. */
   readonly name: string
+  /** See `Identity`. */
+  readonly account?: string
   /** False once the token has run out, or was made worthless before. */
   isGood(): boolean
 }
@@ -20,6 +22,8 @@ export interface TokenCheck {
 export interface AuditedRequest {
   /** Undefined if the client has shown no token that was ever given out. */
   readonly who: string | undefined
+  /** See `Identity`. */
+  readonly account?: string | undefined
   readonly call: string
   readonly resource: string
   /** `unknown`: something may have changed, although the caller was not told of a success. */

@@ -6,10 +6,17 @@ export interface Identity {
    * The name of a user, or of a token with that of its owner: `alice/backup`. People whom the company's login knows are `oidc:alice`, which no user can be called.
    */
   readonly name: string
+  /** Whose share of connections and turns this is, where that is not the name: people may choose theirs at a company's login. */
+  readonly account?: string | undefined
   /** When this has to be asked again, by the wall clock. Undefined: nobody knows. */
   readonly untilMs?: number | undefined
   /** Why they may do nothing at all, for those who wonder. */
   readonly hint?: string | undefined
   /** A token may do what both its own access list and that of its owner allow. */
   permissionOn(resource: string): Permission | undefined
+}
+
+/** What is only this caller's, and is the same for all their calls. */
+export function accountOf(caller: Pick<Identity, 'name' | 'account'> | undefined): string | undefined {
+  return caller?.account ?? caller?.name
 }

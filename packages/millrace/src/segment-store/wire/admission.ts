@@ -4,6 +4,7 @@
  */
 import { showRight } from '../../protocol/access/access-list.ts'
 import type { AuditedRequest, Claim, TokenCheck } from '../../protocol/access/claims.ts'
+import { accountOf } from '../../protocol/access/identity.ts'
 import { includes, type Right } from '../../protocol/access/resources.ts'
 import { changesStream, needsToken, rightsOfRequest, segmentsOf } from '../../protocol/access/rights.ts'
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
@@ -87,8 +88,12 @@ export class Admission {
     const missing = firstMissing(rightsOfRequest(message), claim)
     if (missing === undefined) return undefined
     const { resource } = missing
-    const who = claim === 'refused' ? undefined : claim.name
-    onAudit?.({ who, call: message.kind, resource, outcome: 'refused' })
+    onAudit?.({
+      ...(claim === 'refused' ? { who: undefined } : callerOf(claim)),
+      call: message.kind,
+      resource,
+      outcome: 'refused',
+    })
     return refusal(REFUSED, `it does not have the right to ${showRight(missing)}`)
   }
 
@@ -101,7 +106,7 @@ export class Admission {
     const claim = this.#claims.get(message.delegationToken)
     if (claim === undefined) return
     const outcome = isDone ? 'done' : 'unknown'
-    this.#onAudit?.({ who: claim.name, call: message.kind, resource: claim.resource, outcome })
+    this.#onAudit?.({ ...callerOf(claim), call: message.kind, resource: claim.resource, outcome })
   }
 
   /** Tells a writer or a read that was admitted with this token whether it may go on. */
@@ -118,10 +123,14 @@ export class Admission {
     if (typeof claim === 'string') return claim
     if (this.#claims.size >= CLAIMS_MAX) this.#claims.delete(this.#claims.keys().next().value!)
     this.#claims.set(token, claim)
-    if (this.#user === undefined) this.#onKnown?.(claim.name)
-    this.#user ??= claim.name
+    if (this.#user === undefined) this.#onKnown?.(accountOf(claim))
+    this.#user ??= accountOf(claim)
     return claim
   }
+}
+
+function callerOf({ name: who, account }: Claim): Pick<AuditedRequest, 'who' | 'account'> {
+  return account === undefined ? { who } : { who, account }
 }
 
 function isOfSystem(segment: string): boolean {

@@ -61,5 +61,8 @@ test("whoever has a token of the company's login may do what is granted to its g
     for (const [more, error] of wrong)
       await rejects(connect(ready.controller, { credentials: { token: tokenOf(['billing'], more) } }), error)
     strictEqual(await server.end('SIGTERM'), 0)
-    match(await readFile(audit, 'utf8'), /"who":"oidc:olivia".*"call":"createStream".*"outcome":"done"/)
+    match(
+      await readFile(audit, 'utf8'),
+      /"who":"oidc:olivia","account":"oidc:olivia".*"call":"createStream".*"outcome":"done"/,
+    )
   }))
