@@ -1,4 +1,4 @@
-import { ok } from 'node:assert/strict'
+import { match, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { WireClient } from '../../testing/scenes/wire-client.ts'
@@ -31,6 +31,28 @@ test('pravega.md 87: a writer that asks for a missing segment again and again ma
     ok(asked <= 60, `the controller was asked ${asked} times in a minute`)
     isOver = true
     await asking
+    await server.close()
+  })
+})
+
+test('the segment of a large event has none of its own, whose name would be longer still', async () => {
+  await simulate(1, async (world) => {
+    const { host } = world.node('server')
+    const inside = { host: 'server', port: 1 }
+    const { store } = memoryStore(host)
+    const server = await startSegmentServer({ host, store, inside })
+    const client = await WireClient.connect(world.node('client').host.network, inside)
+    const name = 'shop/orders/0.#epoch.0'
+    store.containerOf(name).submit({ kind: 'create', name, type: 'stream', attributes: [] })
+    const request = {
+      kind: 'create-transient-segment',
+      requestId: requestIdOf(1),
+      writerId: WRITER_ID,
+      delegationToken: '',
+    } as const
+    const { segment } = await client.call({ ...request, parentSegment: name }, 'segment-created')
+    const { message } = await client.call({ ...request, parentSegment: segment }, 'error-message')
+    match(message, /parts of their own/)
     await server.close()
   })
 })

@@ -127,7 +127,11 @@ function createTransient(
   message: Message<'create-transient-segment'>,
 ): AnyMessage {
   const { requestId, parentSegment, writerId } = message
-  if (container.find(parentSegment) === undefined) return missing(parentSegment, requestId)
+  const parent = container.find(parentSegment)
+  if (parent === undefined) return missing(parentSegment, requestId)
+  // Names would grow with each level.
+  if (parent.type === 'transient')
+    return errorMessage(requestId, parentSegment, 'The parts of a large event cannot have parts of their own')
   const name = transientSegmentName(parentSegment, writerId, randomUuid(connection.store.host.random))
   if (!connection.noteTransient(name))
     return errorMessage(
