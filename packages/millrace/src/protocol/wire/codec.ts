@@ -82,8 +82,10 @@ const HEAD_BYTES_MAX = 132 * 1024
  */
 export function decodeHead({ kind, payload }: WireFrame): AnyMessage | undefined {
   const { fields } = commandOf(kind)
-  const head = fields.slice(0, fields.findIndex(({ name }) => name === 'delegationToken') + 1)
-  if (head.length === 0) return undefined
+  if (!fields.some(({ name }) => name === 'delegationToken')) return undefined
+  // A refusal needs the id, which some requests have after their token.
+  const last = fields.findLastIndex(({ name }) => name === 'delegationToken' || name === 'requestId')
+  const head = fields.slice(0, last + 1)
   const reader = new ByteReader(Buffer.concat(cut(payload, 0, HEAD_BYTES_MAX)), kind)
   const message: Record<string, unknown> = { kind }
   for (const { name, type } of head) {

@@ -60,6 +60,9 @@ test('no room is made for a request that is not allowed', async () => {
       { kind: 'remove-table-keys', ...request, tableSegmentOffset: -1 },
       'auth-token-check-failed',
     )
+    // It has its id after the token.
+    const read = { ...request, offset: 0, suggestedLength: 1, delegationToken: 'x'.repeat(20_000) }
+    await client.call({ kind: 'read-segment', ...read }, 'auth-token-check-failed')
     await server.close()
   })
 })
