@@ -1,38 +1,55 @@
 /**
- * Limits how many calls of strangers are refused in a second, on all connections together. Finding out that a token is forged takes time, and a
- * limit for each connection is none for whoever makes another one. Connections on which somebody was admitted never wait.
+ * Decides when a call is looked at, so that nobody keeps the event loop from others. Users have some calls begun in each of its turns. Strangers
+ * are refused at a pace, on all connections together: finding out that a token is forged takes time, and a limit for each connection is none for
+ * whoever makes another one.
  */
 import type { Clock } from '../../base/host.ts'
 import { Turns } from '../../base/sharing/turns.ts'
 
+/** Of all users together. */
+const CALLS_PER_LOOP = 16
 const MS_PER_REFUSAL = 5
-/** So many at once cost no wait. */
-const BURST = 100
+/** So many refusals at once cost no wait. Checks that were under way together cost at most as long again: others wait for that, too. */
+const BURST_MS = 100 * MS_PER_REFUSAL
 
-export class StrangerPace {
+export class CallPace {
   readonly #clock: Clock
-  readonly #turns = new Turns(1)
-  /** When all refusals so far would have been made at the allowed pace. */
+  readonly #users = new Turns(CALLS_PER_LOOP)
+  readonly #strangers = new Turns(1)
+  /** When the refusals so far would have been made at the allowed pace. */
   #paidAtMs = Number.NEGATIVE_INFINITY
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
-  noteRefusal(): void {
-    this.#paidAtMs = Math.max(this.#paidAtMs, this.#clock.monotonicMs()) + MS_PER_REFUSAL
+  turnOfUser(user: string, signal: AbortSignal): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const begin = (): Promise<void> => {
+        resolve()
+        return this.#pause(0)
+      }
+      this.#users.run(user, begin, signal).catch(reject)
+    })
   }
 
-  /** Resolves when a call from this host may be checked. Hosts take turns. Undefined while nobody is refused. */
-  turnOf(host: string | undefined, signal: AbortSignal): Promise<void> | undefined {
-    if (this.#paidAtMs <= this.#clock.monotonicMs()) return undefined
-    // One in each turn of the event loop at most.
-    const pause = (): Promise<void> =>
-      new Promise((resolve) => {
-        const pauseMs = this.#paidAtMs - this.#clock.monotonicMs() - BURST * MS_PER_REFUSAL
-        if (pauseMs > 0) this.#clock.setTimer(pauseMs, resolve)
-        else this.#clock.defer(resolve)
-      })
-    return this.#turns.run(host, pause, signal)
+  /** Hosts take turns. Undefined while nobody is refused. */
+  turnOfStranger(host: string | undefined, signal: AbortSignal): Promise<void> | undefined {
+    const owedMs = (): number => this.#paidAtMs - this.#clock.monotonicMs()
+    if (owedMs() <= 0) return undefined
+    return this.#strangers.run(host, () => this.#pause(owedMs() - BURST_MS), signal)
+  }
+
+  noteRefusedStranger(): void {
+    const nowMs = this.#clock.monotonicMs()
+    this.#paidAtMs = Math.min(Math.max(this.#paidAtMs, nowMs) + MS_PER_REFUSAL, nowMs + 2 * BURST_MS)
+  }
+
+  /** Until the next turn of the event loop at least. */
+  #pause(ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      if (ms > 0) this.#clock.setTimer(ms, resolve)
+      else this.#clock.defer(resolve)
+    })
   }
 }

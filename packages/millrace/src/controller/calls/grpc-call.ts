@@ -89,7 +89,7 @@ export interface CallConnection {
   admit(user: string | undefined): void
   /** Called when a call begins, and for each scrap of a request. May close the connection. */
   countBegun(): void
-  /** Resolves when a call may be checked. Undefined if it need not wait, see `StrangerPace`. */
+  /** Resolves when a call may be checked. Undefined if it need not wait, see `CallPace`. */
   turnToBeChecked(signal: AbortSignal): Promise<void> | undefined
   /** Called when it is known whether a call is admitted. */
   countCall(isRefused: boolean): void

@@ -23,8 +23,8 @@ import { type Address, NetworkError, type ServerTls } from '../../base/host.ts'
 import { Turns } from '../../base/sharing/turns.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { noteKnown, noteStranger, reserveFiles } from '../../base/node/file-room.ts'
+import { CallPace } from './call-pace.ts'
 import { type CallConnection, type CallOptions, GrpcCall } from './grpc-call.ts'
-import { StrangerPace } from './stranger-pace.ts'
 
 export interface GrpcServer {
   /** The address it listens on, with the port that the system chose if the options had port 0. */
@@ -104,7 +104,7 @@ export async function startGrpcServer(options: GrpcServerOptions): Promise<GrpcS
   const memoryOfStrangers = new ConnectionMemory({ bytesMax: STRANGER_BYTES_MAX, disconnect })
   const turns = new Turns(ALL_LISTS_AT_ONCE)
   const largeRequests = new Turns(1)
-  const pace = new StrangerPace(nodeClock)
+  const pace = new CallPace(nodeClock)
   const shortStreams = new Set<string>()
   const sessions = new Set<ServerHttp2Session>()
   const sockets = new Set<Socket>()
@@ -123,6 +123,7 @@ export async function startGrpcServer(options: GrpcServerOptions): Promise<GrpcS
     let account = memoryOfStrangers
     let taken = 0
     let strangerCalls = 0
+    let refusedCalls = 0
     let begun = 0
     let begunMax = BEGUN_PER_CALL * CALLS_MIN
     let tooMany = 0
@@ -157,9 +158,18 @@ export async function startGrpcServer(options: GrpcServerOptions): Promise<GrpcS
         if (begun++ === 0) setImmediate(() => (begun = 0))
         if (begun > begunMax && ++tooMany > UNKNOWING_CALLS_MAX) disconnect(session)
       },
-      turnToBeChecked: (signal) => (account === memory ? undefined : pace.turnOf(remoteAddress, signal)),
+      turnToBeChecked(signal) {
+        // Whoever was admitted once may go on with forged tokens.
+        const isSuspect = account !== memory || refusedCalls >= STRANGER_CALLS_MAX
+        const turn = isSuspect ? pace.turnOfStranger(remoteAddress, signal) : undefined
+        const user = userOf(session)
+        return turn ?? (user === undefined ? undefined : pace.turnOfUser(user, signal))
+      },
       countCall(isRefused) {
-        if (account !== memory && isRefused) pace.noteRefusal()
+        if (isRefused) {
+          refusedCalls++
+          pace.noteRefusedStranger()
+        }
         if (account === memory || ++strangerCalls !== STRANGER_CALLS_MAX || session.destroyed) return
         session.goaway()
         const end = (): void => (account === memory ? session.close() : session.destroy())

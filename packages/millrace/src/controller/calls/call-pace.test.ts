@@ -1,0 +1,30 @@
+import { ok } from 'node:assert/strict'
+import { test } from 'node:test'
+import { simulate } from '../../testing/sim/simulate.ts'
+import { CallPace } from './call-pace.ts'
+
+const { signal } = new AbortController()
+
+test('however many strangers were refused at once, the next one waits for a moment only', async () => {
+  await simulate('debt', async (world) => {
+    const pace = new CallPace(world.node('server').host.clock)
+    for (let count = 0; count < 80_000; count++) pace.noteRefusedStranger()
+    const startMs = world.nowMs
+    await pace.turnOfStranger('other', signal)
+    const waitedMs = world.nowMs - startMs
+    ok(waitedMs > 400 && waitedMs < 600, `It has waited for ${waitedMs} ms`)
+  })
+})
+
+test('few calls of a user begin in one turn of the event loop, and those of others do not wait for the rest', async () => {
+  await simulate('users', async (world) => {
+    const { clock } = world.node('server').host
+    const pace = new CallPace(clock)
+    let begun = 0
+    const nextLoop = new Promise<void>((resolve) => clock.defer(resolve))
+    const calls = Array.from({ length: 900 }, () => pace.turnOfUser('eve', signal).then(() => begun++))
+    await Promise.all([pace.turnOfUser('alice', signal), nextLoop])
+    ok(begun > 0 && begun <= 32, `${begun} calls have begun`)
+    await Promise.all(calls)
+  })
+})
