@@ -11,9 +11,9 @@ export interface AuditLine {
   readonly time: string
   /** Missing if they have not said it. */
   readonly who?: string
-  /** The address. */
   /** Of somebody whom a company's login knows: its name for them that is only theirs. */
   readonly account?: string
+  /** The address. */
   readonly from?: string
   readonly call: string
   readonly resource: string

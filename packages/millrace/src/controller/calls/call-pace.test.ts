@@ -16,6 +16,19 @@ test('however many strangers were refused at once, the next one waits for a mome
   })
 })
 
+test('calls of strangers that come at once are checked one after the other, though none was refused yet', async () => {
+  await simulate('burst', async (world) => {
+    const pace = new CallPace(world.node('server').host.clock)
+    const startMs = world.nowMs
+    const check = async (): Promise<void> => {
+      await pace.turnOfStranger('eve', signal)
+      pace.noteRefusedStranger()
+    }
+    await Promise.all(Array.from({ length: 500 }, check))
+    ok(world.nowMs - startMs > 1900)
+  })
+})
+
 test('few calls of a user begin in one turn of the event loop, and those of others do not wait for the rest', async () => {
   await simulate('users', async (world) => {
     const { clock } = world.node('server').host

@@ -33,10 +33,9 @@ export class CallPace {
     })
   }
 
-  /** Hosts take turns. Undefined while nobody is refused. */
-  turnOfStranger(host: string | undefined, signal: AbortSignal): Promise<void> | undefined {
+  /** Hosts take turns. One in each turn of the event loop also while nothing is owed: a refusal counts only when its check has ended. */
+  turnOfStranger(host: string | undefined, signal: AbortSignal): Promise<void> {
     const owedMs = (): number => this.#paidAtMs - this.#clock.monotonicMs()
-    if (owedMs() <= 0) return undefined
     return this.#strangers.run(host, () => this.#pause(owedMs() - BURST_MS), signal)
   }
 

@@ -161,9 +161,9 @@ export async function startGrpcServer(options: GrpcServerOptions): Promise<GrpcS
       turnToBeChecked(signal) {
         // Whoever was admitted once may go on with forged tokens.
         const isSuspect = account !== memory || refusedCalls >= STRANGER_CALLS_MAX
-        const turn = isSuspect ? pace.turnOfStranger(remoteAddress, signal) : undefined
+        if (isSuspect && options.identify !== undefined) return pace.turnOfStranger(remoteAddress, signal)
         const user = userOf(session)
-        return turn ?? (user === undefined ? undefined : pace.turnOfUser(user, signal))
+        return user === undefined ? undefined : pace.turnOfUser(user, signal)
       },
       countCall(isRefused) {
         if (isRefused) {
