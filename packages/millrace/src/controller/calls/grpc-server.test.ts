@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { once } from 'node:events'
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, type Settings } from 'node:http2'
-import { createConnection } from 'node:net'
+import { createConnection, type Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
@@ -467,6 +467,32 @@ test('strangers have ten calls of a connection handled at a time', async (t) => 
   for (let call = 0; call < 20; call++) begin(session, 'getControllerServerList').end(framed(Buffer.alloc(0)))
   for (let round = 0; round < 10; round++) await seen(session)
   strictEqual(begun, 10)
+})
+
+test('the address that takes the most memory of strangers loses a connection, not a newcomer with several calls', async (t) => {
+  const { server } = await serveWith(t, async () => ({ exists: true }), locked)
+  const { port } = server.address
+  const elsewhere = (): Socket => createConnection({ host: '127.0.0.1', port, localAddress: '127.0.0.2' })
+  for (let count = 0; count < 800; count++) {
+    const session = connect(`http://127.0.0.1:${port}`, { createConnection: elsewhere }).on(
+      'error',
+      () => undefined,
+    )
+    t.after(() => session.destroy())
+    begin(session, 'getControllerServerList').write(Buffer.alloc(14_000))
+    await once(session, 'remoteSettings')
+    await seen(session)
+  }
+  const newcomer = await connectRude(t, server)
+  const headers = { authorization: 'alice', padding: 'x'.repeat(3000) }
+  const statuses = Array.from({ length: 10 }, async () => {
+    const call = begin(newcomer, 'checkScopeExists', headers)
+      .resume()
+      .end(framed(Buffer.alloc(0)))
+    const [trailers] = await Promise.race([once(call, 'trailers'), once(call, 'close')])
+    return (trailers as Record<string, string> | undefined)?.['grpc-status']
+  })
+  deepStrictEqual(await Promise.all(statuses), Array<string>(10).fill('0'))
 })
 
 test('strangers with more unfinished calls than there is memory for shut out nobody', async (t) => {

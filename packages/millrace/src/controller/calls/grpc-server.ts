@@ -101,7 +101,13 @@ export async function startGrpcServer(options: GrpcServerOptions): Promise<GrpcS
     return Math.max(CALLS_MIN, Math.floor(CALLS_MAX / count))
   }
   const memory = new ConnectionMemory({ bytesMax: CALL_BYTES_MAX, disconnect, userOf })
-  const memoryOfStrangers = new ConnectionMemory({ bytesMax: STRANGER_BYTES_MAX, disconnect })
+  // The address that takes the most loses a connection, not a newcomer whose first calls take more than any one of those.
+  const hosts = new WeakMap<ServerHttp2Session, string | undefined>()
+  const memoryOfStrangers = new ConnectionMemory({
+    bytesMax: STRANGER_BYTES_MAX,
+    disconnect,
+    userOf: (one) => hosts.get(one),
+  })
   const turns = new Turns(ALL_LISTS_AT_ONCE)
   const largeRequests = new Turns(1)
   const pace = new CallPace(nodeClock)
@@ -120,6 +126,7 @@ export async function startGrpcServer(options: GrpcServerOptions): Promise<GrpcS
     endIfSilent(session)
     const socket = session.socket as TLSSocket
     const { localAddress, localPort, remoteAddress, remotePort, authorized } = socket
+    hosts.set(session, remoteAddress)
     let account = memoryOfStrangers
     let taken = 0
     let strangerCalls = 0
