@@ -7,7 +7,6 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { sleep } from '../../base/waiting.ts'
 import { isMillraceError } from '../../client/errors.ts'
-import { LEASE_MS } from '../../client/group/reader/heartbeats.ts'
 import type { Reader } from '../../client/read/reader.ts'
 import type { ScaleTo } from '../../client/scaling/plan.ts'
 import type { Store } from '../../client/store.ts'
@@ -23,8 +22,6 @@ const SEGMENTS = 5
 const SEGMENTS_MIN = 2
 const SEGMENTS_MAX = 9
 const KEYS = 20
-/** Programs that compute longer for each event make their readers' heartbeats late. */
-const LATE_MS = 100
 
 interface Order {
   readonly key: string
@@ -97,10 +94,7 @@ export async function playGroups(world: World, planted: Planted = {}): Promise<n
   for (const one of [writing, scaling, ...consuming]) one?.catch(() => undefined)
   while (world.nowMs < play.until) {
     await world.sleep(random.exponential(6000))
-    if (!play.crashing || world.nowMs >= play.until) continue
-    await server.crash()
-    // A reader that was late with its heartbeat, and then needs 5 s to notice a power cut, is silent for too long. It goes on until its lease ends.
-    if (play.computeMs > LATE_MS) play.lossesMs.push(world.nowMs + LEASE_MS)
+    if (play.crashing && world.nowMs < play.until) await server.crash()
   }
   await writing
   await scaling
