@@ -9,3 +9,7 @@ test('a group gets every event in order while readers join, leave and are killed
     read += (await simulate(seed, groups, { command: 'npm run sim -- groups' })).value
   ok(read > 2000, `${read} events in all`)
 })
+
+test('a reader that computes while the server loses its power keeps its place', async () => {
+  await simulate(68, groups, { command: 'npm run sim -- groups' })
+})

@@ -215,3 +215,12 @@ test('no program can choose a marked id, and programs see ids without the mark',
   strictEqual(shownReader(markedReader('anna', 'sim.1.1')), 'anna')
   strictEqual(/^[A-Za-z0-9.-]+$/.test(ANNA), false)
 })
+
+test('after its own connection broke, a process gives the others 7 s to notice that theirs did, too', () => {
+  const watcher = new Watcher()
+  watcher.look(add(ANNA), add(BERT))
+  const updates = (): readonly GroupUpdate[] => [lag(BERT)]
+  deepStrictEqual(watcher.wait(3, updates), [])
+  watcher.heartbeats.cutOff(watcher.nowMs)
+  deepStrictEqual(watcher.wait(20, updates), [[ANNA, 7]])
+})

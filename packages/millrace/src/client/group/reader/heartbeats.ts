@@ -15,7 +15,7 @@
  * every few seconds. Readers never remove Java's, because these write only while their program reads.
  *
  * A pause of this process or of the server must not look like the death of all other readers. So this process takes the time from
- * its own monotonic clock when it reads an update, and the 7 s start again whenever it has not read the state for a while.
+ * its own monotonic clock when it reads an update, and the 7 s start again whenever it has not read the state for a while, or has lost its connection.
  *
  * A reader that is alone in its group sends no heartbeats. Once another reader of this client joins, or a program waits for a
  * checkpoint, it has 7 s to send the first, and notices within 3 s that it must.
@@ -86,6 +86,7 @@ export class Heartbeats {
   #knownMs = Number.NEGATIVE_INFINITY
   /** Since when this process has read the state without a long gap. */
   #watchedSinceMs = Number.NEGATIVE_INFINITY
+  #cutOffMs = Number.NEGATIVE_INFINITY
 
   constructor(processes: Pick<Processes, 'stateOf'>) {
     this.#processes = processes
@@ -105,6 +106,11 @@ export class Heartbeats {
   /** Some updates were truncated away before this process read them. */
   missed(nowMs: number): void {
     this.#watchedSinceMs = nowMs
+  }
+
+  /** This process has lost its connection. Others may have lost theirs, too, and take some seconds more to notice. */
+  cutOff(nowMs: number): void {
+    this.#cutOffMs = nowMs
   }
 
   /** A full state has replaced the previous one. */
@@ -164,7 +170,7 @@ export class Heartbeats {
       const [lastMs, silentMs] = state === 'living' ? [spokeMs, MUTE_MS_MAX] : [seenMs, SILENT_MS]
       const isExpected = this.#readers.size > 1 || checkpoints.pendingFor(reader) !== undefined
       const sinceMs = Math.max(expectedMs, lastMs, this.#watchedSinceMs)
-      const isSilent = isExpected && this.#knownMs - sinceMs >= silentMs
+      const isSilent = isExpected && this.#knownMs >= Math.max(sinceMs + silentMs, this.#cutOffMs + SILENT_MS)
       return state === 'gone' || isSilent ? [reader] : []
     })
   }

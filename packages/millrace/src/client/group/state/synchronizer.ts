@@ -94,7 +94,10 @@ export class GroupSynchronizer {
   /** Calls the listener after each change of the state, and when the connection of `line` closes, until the returned function is called. */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener)
-    this.#log.onLost = () => this.#notify()
+    this.#log.onLost = () => {
+      this.#cutOff()
+      this.#notify()
+    }
     this.#watchOn()
     return () => {
       this.#listeners.delete(listener)
@@ -228,7 +231,7 @@ export class GroupSynchronizer {
     this.#watch = undefined
     const stop = this.#log.watch(this.#end, (news) => {
       if (this.#watch === watch) this.#watch = undefined
-      if (news === 'lost') return
+      if (news === 'lost') return this.#cutOff()
       this.#news = news
       this.#fetchSoon()
     })
@@ -244,6 +247,10 @@ export class GroupSynchronizer {
     // A failure ends the readers when they fetch the state themselves.
     const fetch = (): void => void this.fetch().catch(() => undefined)
     clock.setTimer(delayMs, () => this.#listeners.size > 0 && fetch(), { weak: true })
+  }
+
+  #cutOff(): void {
+    this.heartbeats.cutOff(this.#host.clock.monotonicMs())
   }
 
   #caughtUp(startMs: number): void {
