@@ -2,7 +2,8 @@ import { equal } from 'node:assert/strict'
 import { test } from 'node:test'
 import { LiveTime } from '../testing/sim/live-time.ts'
 import { World } from '../testing/sim/world.ts'
-import { FailedAttempts, regionOf } from './failed-attempts.ts'
+import { regionOf } from '../base/sharing/region.ts'
+import { FailedAttempts } from './failed-attempts.ts'
 
 function attempts() {
   const world = new World('attempts')

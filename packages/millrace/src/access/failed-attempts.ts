@@ -1,5 +1,5 @@
 /** Where wrong passwords have come from lately. */
-import type { Address, Clock } from '../base/host.ts'
+import type { Clock } from '../base/host.ts'
 
 const REMEMBERED_MS = 10 * 60_000
 const REMEMBERED_MAX = 10_000
@@ -31,15 +31,4 @@ export class FailedAttempts {
   delete(source: string): void {
     this.#failedAtMs.delete(source)
   }
-}
-
-/** The first 48 bits of an IPv6 address, since many have all that begin with the same ones. All of any other address, which may be written as one of IPv6. */
-export function regionOf(from: Address | undefined): string {
-  const host = from?.host.replace(/^::ffff:(?=\d+\.)/i, '') ?? ''
-  if (!host.includes(':') || host.includes('/')) return host
-  const [before = '', after] = host.split('::')
-  const first = before === '' ? [] : before.split(':')
-  const last = after === undefined || after === '' ? [] : after.split(':')
-  const zeros = Array.from({ length: Math.max(0, 8 - first.length - last.length) }, () => '0')
-  return [...first, ...zeros, ...last].slice(0, 3).join(':')
 }

@@ -3,7 +3,8 @@
  * passwords keeps nobody else out, however many guesses there are, and even if they come from the same address.
  */
 import type { Address, Clock, Host, Random, Timer } from '../base/host.ts'
-import { FailedAttempts, regionOf } from './failed-attempts.ts'
+import { regionOf } from '../base/sharing/region.ts'
+import { FailedAttempts } from './failed-attempts.ts'
 
 /** In each of the two queues. */
 const WAITING_MAX = 1000

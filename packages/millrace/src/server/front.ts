@@ -97,6 +97,6 @@ async function listenForCalls(
 ): Promise<{ readonly address: Address; readonly callBytes?: number; close(): Promise<void> }> {
   if (transport === 'local') return startLocalServer({ host, service, address, identify })
   // gRPC is loaded only to listen or to connect.
-  const { startGrpcServer } = await import('../controller/calls/grpc-server.ts')
+  const { startGrpcServer } = await import('../controller/grpc/grpc-server.ts')
   return startGrpcServer({ service, address, tls, identify, admit, onFailure })
 }

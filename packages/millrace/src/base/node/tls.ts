@@ -19,6 +19,14 @@ const HANDSHAKE_MS_MAX = 10_000
 /** The shorter key is as good, and takes a tenth less of the processor. */
 const CIPHERS = `TLS_AES_128_GCM_SHA256:${tls.DEFAULT_CIPHERS}`
 
+/** Its certificate is the one in force when a client connects. */
+export function createTlsServer(current: () => ServerTls, options: tls.TlsOptions): tls.Server {
+  const server = tls.createServer({ ...tlsServerOptions(current()), ...options })
+  renewCertificate(server, current)
+  // Node closes the socket after most errors, but not when the time is up.
+  return server.on('tlsClientError', (_error, socket) => socket.destroy())
+}
+
 /** For `tls.createServer`, and for those of HTTP that are made of it. */
 export function tlsServerOptions({ cert, key, clientCa }: ServerTls): tls.TlsOptions {
   const { SSL_OP_NO_RENEGOTIATION, SSL_OP_NO_TICKET } = constants
@@ -89,8 +97,7 @@ export function acceptTls(
   { handshakeMsMax = HANDSHAKE_MS_MAX }: { readonly handshakeMsMax?: number } = {},
 ): TlsAcceptor {
   // It does not listen, but is given its connections.
-  const server = tls.createServer({ ...tlsServerOptions(current()), handshakeTimeout: handshakeMsMax })
-  renewCertificate(server, current)
+  const server = createTlsServer(current, { handshakeTimeout: handshakeMsMax })
   const greeting = new Set<net.Socket>()
   server.on('secureConnection', (socket) => {
     const carrier = carrierOf(socket)
@@ -98,8 +105,6 @@ export function acceptTls(
     socket.allowHalfOpen = true
     onSecure({ socket, carrier, peer: peerOf(socket) })
   })
-  // Node closes the socket after most errors, but not when the time is up.
-  server.on('tlsClientError', (_error, socket) => socket.destroy())
   return {
     accept(socket) {
       greeting.add(socket)

@@ -2,6 +2,7 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { once } from 'node:events'
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, type Settings } from 'node:http2'
 import { createConnection, type Socket } from 'node:net'
+import { Duplex } from 'node:stream'
 import { test, type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
@@ -128,10 +129,9 @@ function framed(message: Buffer, { compressed = false, length = message.length }
 }
 
 /** Resolves when the server has seen everything that was sent. */
-function seen(session: ClientHttp2Session): Promise<void> {
-  return new Promise((resolve) => {
-    session.ping(() => resolve())
-  })
+async function seen(session: ClientHttp2Session): Promise<void> {
+  // The first ping overtakes what waits to be sent.
+  for (let count = 0; count < 2; count++) await new Promise((resolve) => session.ping(resolve))
 }
 
 test('a message that is cut inside a character, or longer than a header, reaches the client', async (t) => {
@@ -301,7 +301,7 @@ test('the server reads at most 16 lists at a time, and one caller with many conn
 test('a client that never ends its calls loses its connection when they take too much memory', async (t) => {
   const { server, client } = await serveWith(t, async () => ({ exists: true }))
   const session = await connectRude(t, server)
-  const closed = once(session, 'close')
+  const closed = new Promise((resolve) => session.once('close', resolve))
   const most = framed(Buffer.alloc(4 * 2 ** 20 - 1), { length: 4 * 2 ** 20 })
   for (let i = 0; i < 20; i++) begin(session, 'createScope').write(most)
   deepStrictEqual(await client.checkScopeExists({ scope: 'a' }), { exists: true })
@@ -532,30 +532,71 @@ function frame(type: number, flags: number, payload: string, stream = 1): Buffer
   return Buffer.concat([header, Buffer.from(payload, 'hex')])
 }
 
-test('whoever cancels many calls as soon as they are begun, or sends a request byte by byte, is disconnected', async (t) => {
-  const { server } = await serveWith(t, async () => ({}))
-  const begins = (stream: number): Buffer => frame(1, 4, '838684410178', stream)
-  const cancelled = (_: unknown, nth: number): Buffer =>
-    Buffer.concat([begins(1 + 2 * nth), frame(3, 0, '00000008', 1 + 2 * nth)])
-  const isClosedAfter = async (...frames: Buffer[]): Promise<boolean> => {
-    const socket = createConnection(server.address.port).on('error', () => undefined)
+const PREFACE = Buffer.concat([Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'), frame(4, 0, '', 0)])
+const begins = (stream: number): Buffer => frame(1, 4, '838684410178', stream)
+
+const FLOODS: Record<string, (nth: number) => Buffer> = {
+  'calls that are cancelled at once': (nth) =>
+    Buffer.concat([begins(3 + 2 * nth), frame(3, 0, '00000008', 3 + 2 * nth)]),
+  'a request byte by byte': () => frame(0, 0, '00'),
+  'frames that are no calls': () => frame(8, 0, '00000001', 0),
+}
+
+for (const [what, nthOf] of Object.entries(FLOODS))
+  test(`whoever sends ${what} is read a little at a time, and others are served meanwhile`, async (t) => {
+    const { server, client } = await serveWith(t, async () => ({ exists: true }))
+    await client.checkScopeExists({ scope: 'a' })
+    const socket = createConnection(server.address.port)
     t.after(() => socket.destroy())
-    socket.resume()
-    const closed = once(socket, 'close').then(() => true)
-    socket.write(
-      Buffer.concat([Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'), frame(4, 0, '', 0), ...frames]),
-    )
-    return Promise.race([closed, sleep(300, false)])
-  }
-  deepStrictEqual(
-    await Promise.all([
-      isClosedAfter(...Array.from({ length: 100 }, cancelled)),
-      isClosedAfter(...Array.from({ length: 150 }, cancelled)),
-      isClosedAfter(begins(1), ...Array.from({ length: 100 }, () => frame(0, 0, '00'))),
-      isClosedAfter(begins(1), ...Array.from({ length: 150 }, () => frame(0, 0, '00'))),
-    ]),
-    [false, true, false, true],
-  )
+    await once(socket, 'connect')
+    let received = ''
+    socket.on('data', (chunk: Buffer) => (received += chunk.toString('hex')))
+    const ping = 'feedfacefeedface'
+    const flood = Array.from({ length: 900 }, (_, nth) => nthOf(nth))
+    socket.write(Buffer.concat([PREFACE, begins(1), ...flood, frame(6, 0, ping, 0)]))
+    const startMs = performance.now()
+    let served = 0
+    for (; !received.includes(ping); served++) await client.checkScopeExists({ scope: 'a' })
+    // A slow machine only takes longer.
+    ok(performance.now() - startMs > 40 && served > 1, `${served} calls were served`)
+  })
+
+test('what a client sends faster than it is read stays with the client', async (t) => {
+  const { server } = await serveWith(t, async () => ({}))
+  const socket = createConnection(server.address.port)
+  t.after(() => socket.destroy())
+  socket.on('error', () => undefined).resume()
+  socket.write(Buffer.concat([PREFACE, Buffer.alloc(9 * 2 ** 22, frame(99, 0, '', 0))]))
+  let most = 0
+  while (most < 128 * 1024) most = Math.max(most, await sleep(1, server.callBytes))
+  for (let turn = 0; turn < 100; turn++) most = Math.max(most, await sleep(1, server.callBytes))
+  ok(most < 300_000, `${most} bytes are taken`)
+  ok(socket.writableLength > 0 && !socket.destroyed)
+  socket.resetAndDestroy()
+})
+
+test('a call is understood however its bytes are cut', async (t) => {
+  const { server } = await serveWith(t, async () => ({ exists: true }))
+  const socket = createConnection({ port: server.address.port, noDelay: true })
+  const bytewise = new Duplex({
+    read: () => undefined,
+    write: (chunk: Buffer, _encoding, done) => {
+      const send = async (): Promise<void> => {
+        for (const byte of chunk) await sleep(1, socket.write(Buffer.of(byte)))
+        done()
+      }
+      void send()
+    },
+  })
+  socket.on('data', (chunk) => bytewise.push(chunk)).on('error', () => undefined)
+  const session = connect('http://localhost', { createConnection: () => bytewise })
+  t.after(() => void socket.destroy())
+  const call = begin(session, 'checkScopeExists')
+    .resume()
+    .end(framed(Buffer.alloc(0)))
+  const [trailers] = (await once(call, 'trailers')) as [Record<string, string>]
+  strictEqual(trailers['grpc-status'], '0')
+  session.destroy()
 })
 
 test('a client may begin a hundred calls before it knows how many the server takes', async (t) => {

@@ -1,5 +1,5 @@
 /**
- * One call over gRPC: a request on a stream of HTTP/2, and its answer. The limits of its connection are in `grpc-server.ts`.
+ * One call over gRPC: a request on a stream of HTTP/2, and its answer. The limits of its connection are in `grpc-connection.ts`.
  */
 import type { IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
 import { gunzipSync, inflateSync } from 'node:zlib'
@@ -41,9 +41,6 @@ const WHOLE_ARRIVAL_MS = 60_000
 /** What a call takes besides its headers, its request and its answer, and what a piece of a request takes besides its bytes. */
 const CALL_BYTES = 8 * 1024
 const PIECE_BYTES = 256
-/** A shorter piece is a scrap, unless it is among the first ones. Clients send up to 16 KiB at a time. */
-const SCRAP_BYTES = 1000
-const FIRST_PIECES = 10
 
 /**
  * Requests up to this length are small. A larger one, and a compressed one, which may unfold to any length, can have thousands of parts. They take up to
@@ -68,27 +65,28 @@ const methods: ReadonlyMap<string | undefined, GrpcMethod> = new Map(
 )
 
 export interface CallConnection {
-  readonly options: CallOptions
+  /** What all connections share. */
+  readonly all: {
+    readonly options: CallOptions
+    /** Reads of lists and large requests, counted until they are done. */
+    readonly turns: Turns
+    /** Large requests, one in each turn of the event loop. */
+    readonly largeRequests: Turns
+    /** Streams whose last transaction had a short answer. */
+    readonly shortStreams: Set<string>
+  }
   /** Clients need a certificate, and this one has none that the server accepts. */
-  readonly isStranger: boolean
+  readonly lacksCertificate: boolean
   readonly localAddress: Address | undefined
   readonly remoteAddress: Address | undefined
   /** See `Identify`. */
   readonly peer: string | undefined
   /** Reads of lists and large requests, counted until their answers are taken. */
   readonly lists: ByteBudget
-  /** The same of all connections, counted until they are done. */
-  readonly turns: Turns
-  /** Large requests of all connections, one in each turn of the event loop. */
-  readonly largeRequests: Turns
-  /** Streams whose last transaction had a short answer, on any connection. */
-  readonly shortStreams: Set<string>
   /** Accounts for memory; a negative number gives it back. */
   take(bytes: number): void
   /** Its client is no stranger any more, but this user, if anybody is asked. */
   admit(user: string | undefined): void
-  /** Called when a call begins, and for each scrap of a request. May close the connection. */
-  countBegun(): void
   /** Resolves when a call may be checked. Undefined if it need not wait, see `CallPace`. */
   turnToBeChecked(signal: AbortSignal): Promise<void> | undefined
   /** Called when it is known whether a call is admitted. */
@@ -119,28 +117,29 @@ export class GrpcCall {
     this.#connection = connection
     this.#stream = stream
     this.#headers = headers
-    connection.countBegun()
     let headerBytes = 0
     for (const name in headers) headerBytes += headers[name]?.length ?? 0
     this.#take(CALL_BYTES + headerBytes)
-    const { arrivalMs = ARRIVAL_MS, wholeArrivalMs = WHOLE_ARRIVAL_MS } = connection.options
+    const { arrivalMs = ARRIVAL_MS, wholeArrivalMs = WHOLE_ARRIVAL_MS } = connection.all.options
     const giveUp = (): void => this.#refuse(new ControllerError('unavailable', 'The request has not arrived'))
-    const timer = setTimeout(giveUp, wholeArrivalMs).unref()
+    // Not the time-out of the stream: it outlives a connection that is cut, and keeps all of its memory.
+    const timers = [arrivalMs, wholeArrivalMs].map((ms) => setTimeout(giveUp, ms).unref())
     stream.once('close', () => {
-      clearTimeout(timer)
+      timers.forEach(clearTimeout)
       this.#pieces = []
       this.#take(-this.#bytes)
       this.#closed.abort(CANCELLED)
     })
     // Nothing can be told to the client any more, and `close` follows.
     stream.on('error', () => undefined)
-    stream.on('data', (piece: Buffer) => this.#onData(piece))
+    stream.on('data', (piece: Buffer) => {
+      timers[0]!.refresh()
+      this.#onData(piece)
+    })
     stream.once('end', () => {
-      stream.setTimeout(0)
-      clearTimeout(timer)
+      timers.forEach(clearTimeout)
       void this.#serve()
     })
-    stream.setTimeout(arrivalMs, giveUp)
     this.#admitted =
       connection.turnToBeChecked(this.#closed.signal)?.then(() => this.#admit()) ?? this.#admit()
     // Reported when the request has arrived, as clients expect.
@@ -157,16 +156,15 @@ export class GrpcCall {
 
   #onData(piece: Buffer): void {
     this.#length += piece.length
-    if (piece.length < SCRAP_BYTES && this.#pieces.length >= FIRST_PIECES) this.#connection.countBegun()
     if (this.#length > 5 + REQUEST_BYTES_MAX) return this.#refuse(tooLong())
     this.#pieces.push(piece)
     this.#take(PIECE_BYTES + piece.length)
   }
 
   async #admit(): Promise<Admitted> {
-    const { options, isStranger } = this.#connection
+    const { options } = this.#connection.all
     const method = methods.get(this.#headers[':path'])
-    if (isStranger)
+    if (this.#connection.lacksCertificate)
       throw new ControllerError(
         'unauthenticated',
         'This server takes only clients with a certificate of its authority',
@@ -180,7 +178,7 @@ export class GrpcCall {
   }
 
   async #serve(): Promise<void> {
-    const { options } = this.#connection
+    const { options } = this.#connection.all
     try {
       const { method, context } = await this.#admitted
       if (this.#isLarge || this.#readsList(method)) await this.#inTurn(context, () => this.#call(method))
@@ -199,11 +197,12 @@ export class GrpcCall {
 
   #readsList(method: GrpcMethod): boolean {
     if (method.rpc !== 'createTransaction') return READS_LISTS.test(method.rpc)
-    return !this.#connection.shortStreams.has(streamOf(method.decodeRequest(this.#message())))
+    return !this.#connection.all.shortStreams.has(streamOf(method.decodeRequest(this.#message())))
   }
 
   async #inTurn({ identity }: CallContext, call: () => Promise<void>): Promise<void> {
-    const { lists, turns, largeRequests } = this.#connection
+    const { lists } = this.#connection
+    const { turns, largeRequests } = this.#connection.all
     const { signal } = this.#closed
     const whose = accountOf(identity) ?? this.#connection
     await lists.acquire(1, { signal })
@@ -223,7 +222,7 @@ export class GrpcCall {
 
   async #call(method: GrpcMethod): Promise<void> {
     if (!this.#isOpen) return
-    const { options, shortStreams } = this.#connection
+    const { options, shortStreams } = this.#connection.all
     // The request may have taken its time, and its turn as well. Who has lost their rights meanwhile must not use them any more.
     const { context } = await this.#admit()
     // A few bytes of a stranger may unfold to megabytes.
@@ -248,8 +247,8 @@ export class GrpcCall {
   }
 
   async #context(): Promise<CallContext> {
-    const { localAddress, remoteAddress, peer, options } = this.#connection
-    const identity = await options.identify?.(
+    const { localAddress, remoteAddress, peer, all } = this.#connection
+    const identity = await all.options.identify?.(
       this.#headers[AUTHORIZATION],
       remoteAddress,
       peer,
