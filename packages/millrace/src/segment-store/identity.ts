@@ -10,9 +10,9 @@ import { crc32 } from 'node:zlib'
 import { type Disk, DiskError, type Host } from '../base/host.ts'
 import { CONTAINERS_DEFAULT } from './limits.ts'
 import { type HeldFile, LogError } from './log/durable-log.ts'
-import { type DiskDirectory, readStart } from './log/files.ts'
+import { type DiskDirectory, readStart } from './log/files/files.ts'
 import { parseNames } from './log/format/names.ts'
-import { heldTwice, readEither, rewrite, writeTwice } from './log/two-copies.ts'
+import { heldTwice, readEither, rewrite, writeTwice } from './log/files/two-copies.ts'
 
 export const IDENTITY_NAME = 'store'
 /** An empty file. Stores without it are of earlier versions, which asked nobody who they are. */

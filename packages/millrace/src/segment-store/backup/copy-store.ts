@@ -4,8 +4,8 @@
  */
 import { type Disk, DiskError, type File, type Host } from '../../base/host.ts'
 import { type HeldFile, type HeldFiles, LogError } from '../log/durable-log.ts'
-import { isDamagedSince } from '../log/checkpoint-file.ts'
-import { createAnew, removeIfThere, withFile } from '../log/files.ts'
+import { isDamagedSince } from '../log/checkpoints/checkpoint-file.ts'
+import { createAnew, removeIfThere, withFile } from '../log/files/files.ts'
 import { PAGE_BYTES } from '../log/format/frame.ts'
 import { parseNames, unfinishedName } from '../log/format/names.ts'
 import { hasSameFrames } from '../log/recovery/same-frames.ts'

@@ -2,9 +2,9 @@
 import { crc32 } from 'node:zlib'
 import type { Disk } from '../../base/host.ts'
 import { LogError } from '../log/durable-log.ts'
-import { readStart, sizeOf } from '../log/files.ts'
+import { readStart, sizeOf } from '../log/files/files.ts'
 import { FORMAT_VERSION, PREFACE_BYTES, readPreface, writePreface } from '../log/format/preface.ts'
-import { readEither, writeTwice } from '../log/two-copies.ts'
+import { readEither, writeTwice } from '../log/files/two-copies.ts'
 
 export const MANIFEST_NAME = 'manifest'
 /** The directory of the files that a manifest names. */

@@ -13,7 +13,7 @@ import {
 } from '../identity.ts'
 import { addIndex, adoptCheckpoints, adoptFrames, type Owners } from '../log/adoption.ts'
 import { LogError } from '../log/durable-log.ts'
-import { removeIfThere, sizeOf, withFile } from '../log/files.ts'
+import { removeIfThere, sizeOf, withFile } from '../log/files/files.ts'
 import { readDamaged } from '../read-damaged.ts'
 import { Copier, type CopyProgress } from './copier.ts'
 import { type CopiedFile, FILES_NAME, type Manifest, readManifest } from './manifest.ts'

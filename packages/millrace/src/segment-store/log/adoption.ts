@@ -2,15 +2,15 @@
  * Makes the copy of a log the log of another store. The id of its store is in the header of every file and of every frame, so that no store
  * takes files of another one for its own. What is damaged stays as it is, and so stays damaged.
  */
-import { readCheckpoint, writeCheckpoint } from './checkpoint-file.ts'
+import { readCheckpoint, writeCheckpoint } from './checkpoints/checkpoint-file.ts'
 import { LogError } from './durable-log.ts'
-import { type DiskDirectory, replaceFile, withFile } from './files.ts'
+import { type DiskDirectory, replaceFile, withFile } from './files/files.ts'
 import { ANCHOR_BYTES_MAX, decodeAnchor, encodeAnchor } from './format/anchor.ts'
 import { endOf, HEADER_BYTES, PAGE_BYTES, readHeader, writeHeader } from './format/frame.ts'
 import { ANCHOR_NAME, indexName, parseNames } from './format/names.ts'
-import { decodeLogHeader, encodeLogHeader } from './log-file.ts'
+import { decodeLogHeader, encodeLogHeader } from './files/log-file.ts'
 import { scanIndex } from './recovery/scan-index.ts'
-import { readEither, writeTwice } from './two-copies.ts'
+import { readEither, writeTwice } from './files/two-copies.ts'
 
 /** Ids of stores. */
 export interface Owners {

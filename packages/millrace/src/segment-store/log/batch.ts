@@ -2,7 +2,7 @@
 import { roundUp } from '../../base/bytes.ts'
 import type { Frame } from './durable-log.ts'
 import { HEADER_BYTES, PAGE_BYTES } from './format/frame.ts'
-import type { LogFile } from './log-file.ts'
+import type { LogFile } from './files/log-file.ts'
 
 /** A batch of this size takes no further frame. */
 const BYTES_TARGET = 2 * 1024 * 1024

@@ -7,8 +7,8 @@
 import { assert } from '../../base/assert.ts'
 import { DiskError, type Host } from '../../base/host.ts'
 import { BlockReader } from './block-reader.ts'
-import { Checkpoints } from './checkpoints.ts'
-import { asLogError } from './disk-failure.ts'
+import { Checkpoints } from './checkpoints/checkpoints.ts'
+import { asLogError } from './files/disk-failure.ts'
 import {
   type Admission,
   BLOCK_BYTES_MAX,
@@ -24,18 +24,18 @@ import {
   LogError,
   type LogStats,
 } from './durable-log.ts'
-import { FilePreparer } from './file-preparer.ts'
-import { sizeOf } from './files.ts'
+import { FilePreparer } from './files/file-preparer.ts'
+import { sizeOf } from './files/files.ts'
 import { type Anchor, encodeAnchor } from './format/anchor.ts'
-import { FileSet } from './file-set.ts'
+import { FileSet } from './files/file-set.ts'
 import { NO_CONTAINER, PAGE_BYTES } from './format/frame.ts'
 import { type CheckpointId, ANCHOR_NAME, checkpointNames, logName } from './format/names.ts'
-import type { LogFile, LogRun } from './log-file.ts'
+import type { LogFile, LogRun } from './files/log-file.ts'
 import { LogWriter, WriterContainer } from './log-writer.ts'
 import type { RecoveredContainer } from './recovery/containers.ts'
 import { type StartedLog, startLog } from './recovery/start.ts'
-import { Reserve } from './reserve.ts'
-import { heldTwice } from './two-copies.ts'
+import { Reserve } from './files/reserve.ts'
+import { heldTwice } from './files/two-copies.ts'
 
 export interface FileLogOptions {
   readonly host: Host

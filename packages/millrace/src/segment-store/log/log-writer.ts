@@ -12,14 +12,14 @@ import { assert } from '../../base/assert.ts'
 import { roundUp } from '../../base/bytes.ts'
 import type { Clock, Timer } from '../../base/host.ts'
 import { Batch } from './batch.ts'
-import { asLogError, isFull } from './disk-failure.ts'
+import { asLogError, isFull } from './files/disk-failure.ts'
 import type { Admission, Frame, FrameSource, LogError } from './durable-log.ts'
-import type { FilePreparer } from './file-preparer.ts'
+import type { FilePreparer } from './files/file-preparer.ts'
 import type { LogPoint } from './format/anchor.ts'
 import { INDEX_ENTRIES_MAX } from './format/block-index.ts'
 import { encodeHead, encodeMark, type FramePlace, measureFrame, PAGE_BYTES } from './format/frame.ts'
-import { LAST_MARK_BYTES, type LogFile, type LogRun } from './log-file.ts'
-import { untilRoom } from './until-room.ts'
+import { LAST_MARK_BYTES, type LogFile, type LogRun } from './files/log-file.ts'
+import { untilRoom } from './files/until-room.ts'
 
 const LAST_PART_BYTES_MAX = 1024 * 1024
 

@@ -3,7 +3,7 @@
  * If many segments share the log, that one is far away: then little is read ahead.
  */
 import type { BlockKey, IndexEntry } from './format/block-index.ts'
-import type { LogFile } from './log-file.ts'
+import type { LogFile } from './files/log-file.ts'
 
 /** Blocks of this size are read alone. */
 const SMALL_BYTES = 16 * 1024

@@ -6,7 +6,7 @@
  * frame is left to tell, every container that may have lost one stays shut.
  */
 import type { Disk } from '../../../base/host.ts'
-import { hasCopy, readCheckpoint } from '../checkpoint-file.ts'
+import { hasCopy, readCheckpoint } from '../checkpoints/checkpoint-file.ts'
 import { type ContainerRecovery, type FileNumber, LogError, type RecoveredFrame } from '../durable-log.ts'
 import type { AnchorEntry, LogPoint } from '../format/anchor.ts'
 import { ENTRY_BYTES, type FrameBody, type FrameHeader, NO_CONTAINER, readEntry } from '../format/frame.ts'

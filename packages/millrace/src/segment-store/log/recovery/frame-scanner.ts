@@ -14,7 +14,7 @@ import {
   readBody,
   readHeader,
 } from '../format/frame.ts'
-import { FIRST_FRAME_POSITION } from '../log-file.ts'
+import { FIRST_FRAME_POSITION } from '../files/log-file.ts'
 
 const WINDOW_BYTES = 256 * 1024
 

@@ -7,7 +7,7 @@ import { readDamaged } from '../../read-damaged.ts'
 import { type Anchor, ANCHOR_BYTES_MAX, decodeAnchor } from '../format/anchor.ts'
 import { LogError } from '../durable-log.ts'
 import { FrameScanner } from './frame-scanner.ts'
-import { decodeLogHeader, type LogHeader } from '../log-file.ts'
+import { decodeLogHeader, type LogHeader } from '../files/log-file.ts'
 import {
   ANCHOR_NAME,
   checkpointNames,
@@ -17,8 +17,8 @@ import {
   parseNames,
 } from '../format/names.ts'
 import { type FileKind, FORMAT_VERSION, PREFACE_BYTES, readPreface } from '../format/preface.ts'
-import { readStart, withFile } from '../files.ts'
-import { readEither } from '../two-copies.ts'
+import { readStart, withFile } from '../files/files.ts'
+import { readEither } from '../files/two-copies.ts'
 
 export interface FoundFile {
   readonly fileNumber: number

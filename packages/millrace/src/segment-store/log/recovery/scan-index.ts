@@ -1,4 +1,4 @@
-import { asLogError } from '../disk-failure.ts'
+import { asLogError } from '../files/disk-failure.ts'
 import { LogError } from '../durable-log.ts'
 import { MemoryIndex } from '../format/block-index.ts'
 import { blocksPosition } from '../format/frame.ts'

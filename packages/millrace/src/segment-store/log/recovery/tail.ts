@@ -12,7 +12,7 @@
 import { roundUp } from '../../../base/bytes.ts'
 import type { Disk, File } from '../../../base/host.ts'
 import { readDamaged } from '../../read-damaged.ts'
-import { isFull } from '../disk-failure.ts'
+import { isFull } from '../files/disk-failure.ts'
 import { LogError } from '../durable-log.ts'
 import type { Anchor } from '../format/anchor.ts'
 import { blockCrc } from '../format/block-crc.ts'
@@ -34,8 +34,8 @@ import {
 } from '../format/frame.ts'
 import type { FoundFile } from './inventory.ts'
 import { checkNewestFile, type FoundLog, HiddenFrames, isGivenUp } from './lost-end.ts'
-import { removeIfThere, withFile } from '../files.ts'
-import { createLogFile, FIRST_FRAME_POSITION, type LogFile, type LogRun } from '../log-file.ts'
+import { removeIfThere, withFile } from '../files/files.ts'
+import { createLogFile, FIRST_FRAME_POSITION, type LogFile, type LogRun } from '../files/log-file.ts'
 
 export interface NewEpoch {
   readonly run: LogRun

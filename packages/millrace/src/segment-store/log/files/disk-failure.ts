@@ -1,6 +1,6 @@
-import { AssertionError } from '../../base/assert.ts'
-import { DiskError } from '../../base/host.ts'
-import { LogError } from './durable-log.ts'
+import { AssertionError } from '../../../base/assert.ts'
+import { DiskError } from '../../../base/host.ts'
+import { LogError } from '../durable-log.ts'
 
 /** The `LogError` that tells the users of the log about any failure. */
 export function asLogError(error: unknown): LogError {

@@ -4,20 +4,20 @@
  * A checkpoint counts once the anchor that names it is durable. Only then the previous checkpoint is removed and log files are
  * freed. A container that has logged nothing since its checkpoint needs no new one: each anchor moves its starting point on.
  */
-import { assert } from '../../base/assert.ts'
-import { SharedRuns } from '../../base/sharing/queues.ts'
-import type { Clock, Timer } from '../../base/host.ts'
+import { assert } from '../../../base/assert.ts'
+import { SharedRuns } from '../../../base/sharing/queues.ts'
+import type { Clock, Timer } from '../../../base/host.ts'
 import { CheckpointCopies, type Copy } from './checkpoint-copies.ts'
 import { lengthOf, removeCheckpoint, writeCheckpoint } from './checkpoint-file.ts'
 import { CheckpointRoom, roomFor } from './checkpoint-room.ts'
-import { asLogError, isFull } from './disk-failure.ts'
-import type { FileNumber, LogError } from './durable-log.ts'
-import { type Anchor, type AnchorEntry, encodeAnchor, type LogPoint, oldestFile } from './format/anchor.ts'
-import { ANCHOR_NAME, type CheckpointId } from './format/names.ts'
-import type { LogRun } from './log-file.ts'
-import type { LogWriter, WriterContainer } from './log-writer.ts'
-import type { RecoveredContainer } from './recovery/containers.ts'
-import { writeTwice } from './two-copies.ts'
+import { asLogError, isFull } from '../files/disk-failure.ts'
+import type { FileNumber, LogError } from '../durable-log.ts'
+import { type Anchor, type AnchorEntry, encodeAnchor, type LogPoint, oldestFile } from '../format/anchor.ts'
+import { ANCHOR_NAME, type CheckpointId } from '../format/names.ts'
+import type { LogRun } from '../files/log-file.ts'
+import type { LogWriter, WriterContainer } from '../log-writer.ts'
+import type { RecoveredContainer } from '../recovery/containers.ts'
+import { writeTwice } from '../files/two-copies.ts'
 
 /**
  * Containers make new checkpoints when a start would read this many times as much of the log as all checkpoints have. So these add at most

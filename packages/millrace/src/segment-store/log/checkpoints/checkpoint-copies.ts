@@ -3,8 +3,8 @@
  * may free more, such as a truncation, an anchor or another checkpoint.
  */
 import { isIntact, removeCheckpoint } from './checkpoint-file.ts'
-import type { CheckpointId } from './format/names.ts'
-import type { LogRun } from './log-file.ts'
+import type { CheckpointId } from '../format/names.ts'
+import type { LogRun } from '../files/log-file.ts'
 
 export interface Copy extends CheckpointId {
   readonly bytes: number

@@ -3,11 +3,11 @@
  * to make room for whatever frees some, such as truncations and checkpoints, and for what the log has accepted already. The log then
  * takes no appends until there is room for the whole reserve again.
  */
-import { roundUp } from '../../base/bytes.ts'
-import { DiskError, type File, type Random } from '../../base/host.ts'
+import { roundUp } from '../../../base/bytes.ts'
+import { DiskError, type File, type Random } from '../../../base/host.ts'
 import { isFull } from './disk-failure.ts'
-import { PAGE_BYTES } from './format/frame.ts'
-import { RESERVE_NAME } from './format/names.ts'
+import { PAGE_BYTES } from '../format/frame.ts'
+import { RESERVE_NAME } from '../format/names.ts'
 import { createAnew, type DiskDirectory, removeIfThere, withFile } from './files.ts'
 
 /** File systems that compress do so in parts of this size at most. */

@@ -4,8 +4,8 @@
  *
  * As the margin shrinks, first events are refused, then small changes. What frees room is always logged, but in ever smaller files.
  */
-import { PAGE_BYTES } from './format/frame.ts'
-import type { Reserve } from './reserve.ts'
+import { PAGE_BYTES } from '../format/frame.ts'
+import type { Reserve } from '../files/reserve.ts'
 
 /** For checkpoints of up to this share of the reserve no other room is kept. */
 const STATE_IN_RESERVE = 1 / 8

@@ -3,10 +3,10 @@
  * nothing. Two files would not do: after a crash they could differ, and the older one could need what was removed since. Older
  * versions wrote one copy.
  */
-import { roundUp } from '../../base/bytes.ts'
+import { roundUp } from '../../../base/bytes.ts'
 import { isFull } from './disk-failure.ts'
-import { type HeldFile, LogError } from './durable-log.ts'
-import { PAGE_BYTES } from './format/frame.ts'
+import { type HeldFile, LogError } from '../durable-log.ts'
+import { PAGE_BYTES } from '../format/frame.ts'
 import { type DiskDirectory, readWholeFile, replaceFile } from './files.ts'
 
 export function writeTwice(target: DiskDirectory, name: string, content: Buffer): Promise<void> {

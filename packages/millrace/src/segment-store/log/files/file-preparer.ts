@@ -6,12 +6,12 @@
  *
  * If the log uses up files nearly as fast as zeros can be written, and the volume has room for many more, the next file is sparse.
  */
-import { assert } from '../../base/assert.ts'
-import { roundUp } from '../../base/bytes.ts'
-import type { Clock } from '../../base/host.ts'
-import { pause } from '../../base/waiting.ts'
+import { assert } from '../../../base/assert.ts'
+import { roundUp } from '../../../base/bytes.ts'
+import type { Clock } from '../../../base/host.ts'
+import { pause } from '../../../base/waiting.ts'
 import { isFull } from './disk-failure.ts'
-import { PAGE_BYTES } from './format/frame.ts'
+import { PAGE_BYTES } from '../format/frame.ts'
 import {
   createLogFile,
   FIRST_FRAME_POSITION,

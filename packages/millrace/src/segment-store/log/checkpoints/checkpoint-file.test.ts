@@ -1,9 +1,9 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { simulate } from '../../testing/sim/simulate.ts'
-import { SimRandom } from '../../testing/sim/sim-random.ts'
+import { simulate } from '../../../testing/sim/simulate.ts'
+import { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { isIntact, readCheckpoint, writeCheckpoint } from './checkpoint-file.ts'
-import { replaceFile } from './files.ts'
+import { replaceFile } from '../files/files.ts'
 
 const CHUNK = 64 * 1024
 const NAME = 'checkpoint-3-8'

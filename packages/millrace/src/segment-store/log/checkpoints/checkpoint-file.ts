@@ -3,14 +3,14 @@
  * the log may not have the operations in it any more.
  */
 import { crc32 } from 'node:zlib'
-import { readSafeInt64, writeSafeInt64 } from '../../base/bytes.ts'
-import type { File } from '../../base/host.ts'
-import { readDamaged } from '../read-damaged.ts'
-import { LogError } from './durable-log.ts'
-import { asLogError, isFull } from './disk-failure.ts'
-import { type CheckpointId, checkpointNames } from './format/names.ts'
-import { PREFACE_BYTES, writePreface } from './format/preface.ts'
-import { type DiskDirectory, removeIfThere, replaceFile, sizeOf, withFile } from './files.ts'
+import { readSafeInt64, writeSafeInt64 } from '../../../base/bytes.ts'
+import type { File } from '../../../base/host.ts'
+import { readDamaged } from '../../read-damaged.ts'
+import { LogError } from '../durable-log.ts'
+import { asLogError, isFull } from '../files/disk-failure.ts'
+import { type CheckpointId, checkpointNames } from '../format/names.ts'
+import { PREFACE_BYTES, writePreface } from '../format/preface.ts'
+import { type DiskDirectory, removeIfThere, replaceFile, sizeOf, withFile } from '../files/files.ts'
 
 type Place = DiskDirectory & { readonly storeId: Buffer }
 

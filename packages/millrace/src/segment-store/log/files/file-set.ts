@@ -2,11 +2,11 @@
  * The files of the log. When the log has moved on from a file, its index is written beside it. A file is freed when every start
  * would begin after it and no container has bytes in it.
  */
-import type { Clock } from '../../base/host.ts'
-import type { BlockReader } from './block-reader.ts'
-import { type Block, type BlockAddress, type FileNumber, LogError } from './durable-log.ts'
+import type { Clock } from '../../../base/host.ts'
+import type { BlockReader } from '../block-reader.ts'
+import { type Block, type BlockAddress, type FileNumber, LogError } from '../durable-log.ts'
 import type { FilePreparer } from './file-preparer.ts'
-import { indexName, logName } from './format/names.ts'
+import { indexName, logName } from '../format/names.ts'
 import type { LogFile, LogRun } from './log-file.ts'
 import { removeIfThere, replaceFile } from './files.ts'
 import { untilRoom } from './until-room.ts'

@@ -1,7 +1,7 @@
 /** What the log does with files as a whole: opens, reads, replaces and removes them. */
-import { type Disk, DiskError, type File } from '../../base/host.ts'
-import { readDamaged } from '../read-damaged.ts'
-import { unfinishedName } from './format/names.ts'
+import { type Disk, DiskError, type File } from '../../../base/host.ts'
+import { readDamaged } from '../../read-damaged.ts'
+import { unfinishedName } from '../format/names.ts'
 
 /** A system call takes at most about a thousand pieces. */
 const PIECES_MAX = 900
