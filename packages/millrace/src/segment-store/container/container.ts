@@ -342,21 +342,28 @@ export class Container implements FrameSource {
   }
 
   *#makeCheckpoint(checkpoint: CheckpointInProgress): Generator<void> {
+    const { stateBytes } = this
     const state: Buffer[] = []
     for (const piece of this.#encodeState()) {
       state.push(piece)
       yield
     }
-    this.#onceDurable(() => void this.#saveCheckpoint(checkpoint, state))
+    this.#onceDurable(() => void this.#saveCheckpoint(checkpoint, state, stateBytes))
   }
 
   #encodeState(): Iterable<Buffer> {
     return encodeState({ state: this.#state, extents: this.#extents, operations: this.#accepted })
   }
 
-  async #saveCheckpoint(checkpoint: CheckpointInProgress, state: readonly Buffer[]): Promise<void> {
+  async #saveCheckpoint(
+    checkpoint: CheckpointInProgress,
+    state: readonly Buffer[],
+    bytesBefore: number,
+  ): Promise<void> {
     try {
       await checkpoint.save(state)
+      // It may be outdated already, and nothing else may happen for long.
+      if (this.stateBytes < bytesBefore) this.#onReleased()
       this.#onCheckpoint()
     } catch (error) {
       // A failed log tells its containers itself. On a full volume the log asks again when it begins its next file.
