@@ -1,7 +1,7 @@
 /**
  * Many processes, one after the other, change the segments of one store at random, with little memory and small log files, while clients
  * hold on to what they have read. Each process is killed or loses power at any moment, also while it starts; at times the disk is full,
- * or loses a sector. Every start must restore a state in which no acknowledged change is missing, with every byte. A store at rest may
+ * loses a sector, or has a damaged checkpoint that is repaired some starts later. Every start must restore a state in which no acknowledged change is missing, with every byte. A store at rest may
  * keep only what its segments need.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
@@ -19,6 +19,8 @@ import { checkLiveBytes, EMPTY_FILES_MAX, type LiveBytes, liveBytes, totalsOf } 
 
 const KB = 1024
 const LOG = 'data/log'
+/** Every checkpoint has it. */
+const CHECKPOINT_BYTE = 66
 /** Requests that connections also take while the disk is full, since they may free room. */
 const FREEING: readonly Change['request']['kind'][] = ['truncate', 'seal', 'delete', 'merge', 'table-remove']
 /** A sector may lie in two large blocks, with small ones between them. Each of them can be read only as a whole. */
@@ -48,6 +50,9 @@ class Lives {
   #store!: SegmentStore
   #changes = 0
   #sectorsLost = 0
+  /** Both copies of a checkpoint, until they are repaired. */
+  #damaged: { readonly container: number; readonly names: readonly string[]; wasStarted: boolean } | undefined
+  #shut = new Set<Container>()
   /** No file can be opened any more in this process, not even for a read. */
   #opensNothing = false
   /** What the log files held when the last process ended; undefined if it was not at rest. */
@@ -96,8 +101,12 @@ class Lives {
       else if (random.chance(0.2)) await this.#close()
       else if (random.chance(0.25)) await this.#closeWithoutRoom()
       else await this.#beginChanges()
-      this.#crash()
+      if (this.#damaged === undefined && random.chance(0.2)) await this.#damageCheckpoint()
+      else this.#crash()
+      if (random.chance(0.3)) this.#repair()
     }
+    this.#repair()
+    if (this.#shut.size > 0) this.#disk.capacityBytes = Number.POSITIVE_INFINITY
     await this.#start()
     await this.#rest()
     await this.#deleteAll()
@@ -110,7 +119,9 @@ class Lives {
   }
 
   get #containers(): (readonly [Container, ContainerModel])[] {
-    return this.#store.containers.map((container, index) => [container, this.#models[index]!])
+    return this.#store.containers.flatMap((container, index) =>
+      this.#shut.has(container) ? [] : [[container, this.#models[index]!] as const],
+    )
   }
 
   async #start(): Promise<void> {
@@ -123,7 +134,11 @@ class Lives {
       this.#heldAtRest &&= totalsOf(this.#heldAtRest)
     }
     this.#store = await this.#open()
-    if (this.#heldAtRest !== undefined)
+    const mayBeShut = ({ id, failure }: Container): boolean =>
+      id === this.#damaged?.container || failure!.message.includes('no room for its checkpoint')
+    this.#shut = new Set(this.#store.containers.filter((one) => one.failure !== undefined && mayBeShut(one)))
+    if (this.#damaged !== undefined) this.#damaged.wasStarted = true
+    if (this.#heldAtRest !== undefined && this.#shut.size === 0)
       checkLiveBytes(this.#heldAtRest, { containers: this.#store.containers, disk: this.#disk, path: LOG })
     this.#heldAtRest = undefined
     for (const [container, model] of this.#containers) {
@@ -169,8 +184,28 @@ class Lives {
     for (const end of ends) end()
   }
 
-  #crash(): void {
-    this.#node.crash({ power: this.#world.random.chance(0.7) })
+  /** After a power cut, so that the files are those that the next start finds. Some container always stays open. */
+  async #damageCheckpoint(): Promise<void> {
+    this.#crash({ power: true })
+    const container = this.#world.random.integer(this.#models.length)
+    const all = await this.#node.host.disk.list(LOG)
+    const names = all.filter((name) => name.startsWith(`checkpoint-${container}-`) && !name.endsWith('.new'))
+    const numbers = new Set(names.map((name) => name.replace('.copy', '')))
+    if (numbers.size !== 1 || this.#models.length === 1 || this.#shut.size > 0) return
+    for (const name of names) this.#disk.flipBit(`${LOG}/${name}`, CHECKPOINT_BYTE, 1)
+    this.#damaged = { container, names, wasStarted: false }
+  }
+
+  #repair(): void {
+    // A start removes a checkpoint that no anchor has named yet.
+    const isShut = [...this.#shut].some(({ id }) => id === this.#damaged?.container)
+    if (isShut || this.#damaged?.wasStarted === false)
+      for (const name of this.#damaged!.names) this.#disk.flipBit(`${LOG}/${name}`, CHECKPOINT_BYTE, 1)
+    this.#damaged = undefined
+  }
+
+  #crash({ power = this.#world.random.chance(0.7) } = {}): void {
+    this.#node.crash({ power })
     this.#node.restart()
     this.#opensNothing = false
   }
@@ -278,12 +313,12 @@ class Lives {
   async #rest(): Promise<void> {
     this.#disk.capacityBytes = Number.POSITIVE_INFINITY
     await this.#world.sleep(3000)
-    for (const model of this.#models) ok(model.isDurable, 'A change is still not durable')
+    for (const [, model] of this.#containers) ok(model.isDurable, 'A change is still not durable')
     const { inFlightBytes, pinnedBytes } = this.#store.stats()
     deepStrictEqual({ inFlightBytes, pinnedBytes }, { inFlightBytes: 0, pinnedBytes: 0 })
     await this.#compareBytes()
-    if (this.#world.random.chance(0.05)) await this.#loseSector()
-    this.#heldAtRest = this.#bytesHeld()
+    if (this.#shut.size === 0 && this.#world.random.chance(0.05)) await this.#loseSector()
+    this.#heldAtRest = this.#shut.size === 0 ? this.#bytesHeld() : undefined
   }
 
   async #deleteAll(): Promise<void> {

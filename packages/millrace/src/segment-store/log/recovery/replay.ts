@@ -67,7 +67,13 @@ class Replay {
     const { anchor, files, recover } = options
     this.#options = options
     const end = this.#withoutCut(anchor.end)
-    const entries = anchor.entries.map((entry) => ({ ...entry, replay: this.#withoutCut(entry.replay) }))
+    const entries = anchor.entries.map(({ replay: from, shutAt, ...entry }) => ({
+      ...entry,
+      replay: this.#withoutCut(from),
+      // Frames before it that were cut or written again: only the files from here on say so, and they would not be kept.
+      shutAt:
+        shutAt !== undefined && this.#sequenceAfter(shutAt.epoch) < shutAt.sequence ? options.end : shutAt,
+    }))
     this.#containers = new RecoveringContainers(recover, { end, entries })
     this.#expected = Math.min(end.sequence, ...entries.map((entry) => entry.replay.sequence))
     this.#expectedAt = { file: files[0]!, position: FIRST_FRAME_POSITION, indexes: [] }
@@ -94,6 +100,9 @@ class Replay {
     let first = Number.POSITIVE_INFINITY
     for (const { header } of this.#options.files)
       if (header !== undefined && header.epoch > epoch) first = Math.min(first, header.epochStart)
+    // The files that a container was shut after are kept, but perhaps none of the epoch in which that happened.
+    for (const { shutAt } of this.#options.anchor.entries)
+      if (shutAt !== undefined && shutAt.epoch > epoch) first = Math.min(first, shutAt.sequence)
     return first
   }
 
