@@ -118,7 +118,7 @@ export class GrpcCall {
     this.#stream = stream
     this.#headers = headers
     let headerBytes = 0
-    for (const name in headers) headerBytes += headers[name]?.length ?? 0
+    for (const name in headers) headerBytes += name.length + String(headers[name]).length
     this.#take(CALL_BYTES + headerBytes)
     const { arrivalMs = ARRIVAL_MS, wholeArrivalMs = WHOLE_ARRIVAL_MS } = connection.all.options
     const giveUp = (): void => this.#refuse(new ControllerError('unavailable', 'The request has not arrived'))
@@ -157,7 +157,10 @@ export class GrpcCall {
   #onData(piece: Buffer): void {
     this.#length += piece.length
     if (this.#length > 5 + REQUEST_BYTES_MAX) return this.#refuse(tooLong())
-    this.#pieces.push(piece)
+    // The piece is a view of all that was read with it, and a small buffer would be one of Node's pool.
+    const own = Buffer.allocUnsafeSlow(piece.length)
+    piece.copy(own)
+    this.#pieces.push(own)
     this.#take(PIECE_BYTES + piece.length)
   }
 

@@ -15,6 +15,7 @@ import { PacedSocket } from './paced-socket.ts'
 export interface ConnectionOptions extends CallOptions {
   /** For tests. */
   readonly strangerPauseMs?: number
+  readonly pingMs?: number
 }
 
 /** What the handshake of TLS has shown of a client. */
@@ -122,7 +123,7 @@ class GrpcConnection implements CallConnection {
     this.#session = performServerHandshake(this.#paced, SESSION_OPTIONS)
     this.#session.on('stream', (stream, headers) => new GrpcCall(this, stream, headers))
     this.#session.on('error', () => this.disconnect())
-    const timer = setInterval(() => this.#ping(), PING_MS).unref()
+    const timer = setInterval(() => this.#ping(), all.options.pingMs ?? PING_MS).unref()
     this.#paced.once('close', () => {
       clearInterval(timer)
       all.open.delete(this)
@@ -204,7 +205,8 @@ class GrpcConnection implements CallConnection {
     this.#refusedCalls = Math.floor(this.#refusedCalls / 2)
     if (this.#isSilent || this.#session.destroyed) return this.disconnect()
     this.#isSilent = true
-    this.#session.ping(() => (this.#isSilent = false))
+    // A session that is closing sends no pings, and calls back with an error.
+    this.#session.ping((error) => (this.#isSilent = error !== null))
   }
 }
 

@@ -575,6 +575,26 @@ test('what a client sends faster than it is read stays with the client', async (
   socket.resetAndDestroy()
 })
 
+test('a client that answers no ping loses its connection, also after it has said that it goes away', async (t) => {
+  const { server } = await serveWith(t, async () => ({}), { pingMs: 50 })
+  for (const frames of [[], [frame(7, 0, '0000000000000000', 0)]]) {
+    const socket = createConnection(server.address.port).on('error', () => undefined)
+    t.after(() => socket.destroy())
+    const begunMs = performance.now()
+    socket.resume().write(Buffer.concat([PREFACE, begins(1), ...frames]))
+    await new Promise((resolve) => socket.once('close', resolve))
+    ok(performance.now() - begunMs < 9000, 'It has lasted until its call was given up')
+  }
+})
+
+test('the names of headers count as memory of a call', async (t) => {
+  const { server } = await serveWith(t, async () => ({}))
+  const session = await connectRude(t, server)
+  begin(session, 'createScope', { ['x'.repeat(15_000)]: '' })
+  await seen(session)
+  ok(server.callBytes > 15_000)
+})
+
 test('a call is understood however its bytes are cut', async (t) => {
   const { server } = await serveWith(t, async () => ({ exists: true }))
   const socket = createConnection({ port: server.address.port, noDelay: true })

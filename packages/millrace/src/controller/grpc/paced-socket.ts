@@ -5,18 +5,24 @@
  * a few clients could keep the event loop for seconds.
  */
 import type { Socket } from 'node:net'
-import { Duplex } from 'node:stream'
+import { Duplex, getDefaultHighWaterMark } from 'node:stream'
 
 const FRAMES_PER_TURN = 4
-/** Three bytes of length, then type, flags and stream. */
-const LENGTH_BYTES = 3
-const HEADER_BYTES = 9
+/** A frame begins with three bytes of length, its type, its flags, and the number of its stream. */
+const STREAM_ID_BYTES = 4
+const HEADERS = 1
+const CONTINUATION = 9
+const END_HEADERS = 4
+/** Headers are compressed, and the session keeps them until their list ends. */
+const BYTES_PER_LIST_BYTE = 2
 /** What clients send before their first frame. */
 const PREFACE_BYTES = 24
 
 /** When so much waits, nothing more is read: the rest stays with the system and the client. */
 const WAITING_BYTES_MAX = 64 * 1024
-/** What Node reads all the same. */
+/** Node goes on reading until the buffer of a paused socket is full, if need be in chunks of one byte. So it is filled with this. */
+const FILLER = Buffer.alloc(getDefaultHighWaterMark(false))
+/** What it reads all the same. */
 const PAUSED_BYTES = 128 * 1024
 /** What a chunk takes besides its bytes. */
 const CHUNK_BYTES = 256
@@ -39,7 +45,8 @@ export class PacedSocket extends Duplex {
   #chunks: Buffer[] = []
   /** So much of the first chunk was handed over. */
   #offset = 0
-  #bytes = 0
+  #waitingBytes = 0
+  #takenBytes = 0
   /** The session takes nothing while what it has written is not on its way. */
   #isWanted = false
   #isHandingOver = false
@@ -71,22 +78,24 @@ export class PacedSocket extends Duplex {
     this.#socket.destroy()
     this.#closed.abort(CLOSED)
     this.#chunks = []
-    this.#take(-this.#bytes)
+    this.#account()
     done()
   }
 
-  #take(bytes: number): void {
-    this.#bytes += bytes
-    this.#options.take(bytes)
+  #account(): void {
+    const before = this.#takenBytes
+    const pausedBytes = this.#socket.isPaused() ? PAUSED_BYTES : 0
+    const listBytes = this.#frames.listBytes * BYTES_PER_LIST_BYTE
+    this.#takenBytes = this.destroyed ? 0 : this.#waitingBytes + pausedBytes + listBytes
+    this.#options.take(this.#takenBytes - before)
   }
 
   #receive(chunk: Buffer): void {
-    if (this.destroyed) return
+    if (this.destroyed || this.#socket.isPaused()) return
     this.#chunks.push(chunk)
-    const bytes = CHUNK_BYTES + chunk.length
-    const isFull = this.#bytes + bytes > WAITING_BYTES_MAX
-    if (isFull) this.#socket.pause()
-    this.#take(isFull ? bytes + PAUSED_BYTES : bytes)
+    this.#waitingBytes += CHUNK_BYTES + chunk.length
+    if (this.#waitingBytes > WAITING_BYTES_MAX) this.#socket.pause().unshift(FILLER)
+    this.#account()
     void this.#handOver()
   }
 
@@ -98,11 +107,13 @@ export class PacedSocket extends Duplex {
       if (this.destroyed) return
       this.#isWanted = false
       if (this.push(this.#nextFrames())) this.#isWanted = true
+      this.#account()
     }
     this.#isHandingOver = false
     if (this.#chunks.length > 0 || !this.#socket.isPaused()) return
-    this.#take(-this.#bytes)
+    this.#socket.read(FILLER.length)
     this.#socket.resume()
+    this.#account()
   }
 
   #nextFrames(): Buffer {
@@ -112,7 +123,7 @@ export class PacedSocket extends Duplex {
     this.#offset = end % chunk.length
     if (end === chunk.length) {
       this.#chunks.shift()
-      this.#take(-CHUNK_BYTES - chunk.length)
+      this.#waitingBytes -= CHUNK_BYTES + chunk.length
     }
     return chunk.subarray(start, end)
   }
@@ -120,28 +131,39 @@ export class PacedSocket extends Duplex {
 
 /** Knows where frames end, however their bytes are cut into chunks. */
 class FrameCounter {
+  /** Length of a list of headers that has begun and not ended. It may go on for several frames. */
+  listBytes = 0
   /** Bytes before the next frame. */
   #leftBytes = PREFACE_BYTES
-  /** The part of its length that has come. */
-  #length = 0
-  #lengthBytes = 0
+  #endsList = false
+  /** The part of its length, type and flags that has come. */
+  readonly #head = Buffer.alloc(5)
+  #headBytes = 0
 
   /** Returns where so many frames end, or the end of the chunk. */
   pass(chunk: Buffer, start: number, frames: number): number {
     let at = start
     for (let left = frames; left > 0 && at < chunk.length; ) {
-      if (this.#leftBytes > 0) {
-        const bytes = Math.min(this.#leftBytes, chunk.length - at)
-        this.#leftBytes -= bytes
-        at += bytes
-        left--
+      if (this.#leftBytes === 0) {
+        this.#head[this.#headBytes++] = chunk[at++]!
+        if (this.#headBytes === this.#head.length) this.#beginFrame()
         continue
       }
-      this.#length = this.#length * 256 + chunk[at++]!
-      if (++this.#lengthBytes < LENGTH_BYTES) continue
-      this.#leftBytes = HEADER_BYTES - LENGTH_BYTES + this.#length
-      this.#length = this.#lengthBytes = 0
+      const bytes = Math.min(this.#leftBytes, chunk.length - at)
+      this.#leftBytes -= bytes
+      if (this.#leftBytes === 0 && this.#endsList) this.listBytes = 0
+      at += bytes
+      left--
     }
     return at
+  }
+
+  #beginFrame(): void {
+    const length = this.#head.readUIntBE(0, 3)
+    const isOfList = this.#head[3] === HEADERS || this.#head[3] === CONTINUATION
+    if (isOfList) this.listBytes += length
+    this.#endsList = isOfList && (this.#head[4]! & END_HEADERS) !== 0
+    this.#leftBytes = STREAM_ID_BYTES + length
+    this.#headBytes = 0
   }
 }
