@@ -57,23 +57,32 @@ test('checkpoints of a large table write less than the log, and a start reads a 
   })
 })
 
-test('a table that is deleted while its checkpoint is written does not stay on the disk', async () => {
-  await simulate('deleted meanwhile', async (world) => {
-    const { host, disk } = world.node('server')
-    const store = await openSegmentStore({ host, directory: 'data', containers: 1 })
-    const container = store.containers[0]!
-    container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
-    const entries = [{ key: Buffer.from('key'), value: Buffer.alloc(TABLE_BYTES), version: LONG_MIN }]
-    container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries })
-    await world.sleep(5000)
-    disk.delays = { ...disk.delays, syncMs: 500 }
-    container.checkpointDue()
-    await world.sleep(50)
-    container.submit({ kind: 'delete', name: 'table', type: 'table', mustBeEmpty: false })
-    await world.sleep(60_000)
-    const names = (await host.disk.list('data/log')).filter((name) => name.startsWith('checkpoint'))
-    const sizes = names.map((name) => disk.tree.inode(`data/log/${name}`).length)
-    ok(Math.max(...sizes) < KB, `The checkpoints have ${sizes.join(' and ')} bytes`)
-    await store.close()
+for (const [when, afterMs] of [
+  ['while', 50],
+  ['after', 30_000],
+] as const)
+  test(`keys that are removed ${when} their checkpoint is written do not stay on the disk`, async () => {
+    await simulate('deleted meanwhile', async (world) => {
+      const { host, disk } = world.node('server')
+      const store = await openSegmentStore({ host, directory: 'data', containers: 1 })
+      const container = store.containers[0]!
+      container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+      const entries = [{ key: Buffer.from('key'), value: Buffer.alloc(TABLE_BYTES), version: LONG_MIN }]
+      container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries })
+      await world.sleep(5000)
+      disk.delays = { ...disk.delays, syncMs: 500 }
+      container.checkpointDue()
+      await world.sleep(afterMs)
+      container.submit({
+        kind: 'table-remove',
+        name: 'table',
+        tableOffset: -1,
+        keys: [{ key: Buffer.from('key'), version: LONG_MIN }],
+      })
+      await world.sleep(60_000)
+      const names = (await host.disk.list('data/log')).filter((name) => name.startsWith('checkpoint'))
+      const sizes = names.map((name) => disk.tree.inode(`data/log/${name}`).length)
+      ok(Math.max(...sizes) < KB, `The checkpoints have ${sizes.join(' and ')} bytes`)
+      await store.close()
+    })
   })
-})

@@ -67,7 +67,7 @@ export interface ContainerOptions {
   readonly onBroken?: (error: LogError) => void
   /** Called after a checkpoint, which may have freed files of the log. */
   readonly onCheckpoint?: () => void
-  /** Called when bytes are durably given up, so that compaction may free files of the log. */
+  /** Called when bytes are durably given up, so that compaction may free files of the log, or a checkpoint be smaller. */
   readonly onReleased?: () => void
   /** Merges copy segments up to this size instead of linking them. */
   readonly mergeCopyBytesMax?: number | undefined
@@ -100,6 +100,8 @@ export class Container implements FrameSource {
   #accepted = 0
   #durable = 0
   #checkpointing = false
+  /** When the last frame became durable. */
+  #stateBytesBefore = Number.POSITIVE_INFINITY
   /** The last record of the time that was stored. */
   #timeRecord: Buffer | undefined
   /** Frames that the log has not taken yet. */
@@ -488,6 +490,9 @@ export class Container implements FrameSource {
     }
     // The log pins the file for each frame with bytes, also if all of them were moved for an extent that is deleted by now.
     if (!this.#extents.holds(file)) this.#log?.unpin(file)
+    const { stateBytes } = this
+    if (stateBytes < this.#stateBytesBefore) this.#onReleased()
+    this.#stateBytesBefore = stateBytes
     this.#durable = frame.lastOperation
     while ((this.#waiting.next?.operation ?? Infinity) <= this.#durable)
       this.#waiting.shift()!.waiter.settle(undefined)
