@@ -1,4 +1,4 @@
-import { ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
@@ -14,7 +14,7 @@ const FIRST_BYTES = 140_000
 
 function open(world: World): Promise<SegmentStore> {
   const log = { fileBytesFirst: FILE_BYTES, fileBytesMax: FILE_BYTES }
-  return openSegmentStore({ host: world.node('a').host, directory: 'data', containers: 2, log })
+  return openSegmentStore({ host: world.node('a').host, directory: 'data', containers: 3, log })
 }
 
 async function append(container: Container, bytes: number): Promise<void> {
@@ -23,10 +23,10 @@ async function append(container: Container, bytes: number): Promise<void> {
 }
 
 /** Damages both copies, or repairs them. */
-async function flipCheckpoint(world: World): Promise<void> {
+async function flipCheckpoint(world: World, container = 0): Promise<void> {
   const node = world.node('a')
   for (const name of await node.host.disk.list(LOG))
-    if (name.startsWith('checkpoint-0-')) node.disk.flipBit(`${LOG}/${name}`, 66, 1)
+    if (name.startsWith(`checkpoint-${container}-`)) node.disk.flipBit(`${LOG}/${name}`, 66, 1)
 }
 
 /** The other container goes on for several starts, and the log frees all files that it may. */
@@ -72,4 +72,36 @@ test('writes that a power cut has torn stay cut when their container is repaired
       ok((await readAll(repaired, 's')).length >= FIRST_BYTES + 10)
       await store.close()
     })
+})
+
+test('a container that is repaired goes on while another one stays damaged', async () => {
+  await simulate('two damaged', async (world) => {
+    const much = [...Array<number>(18).fill(50_000), FIRST_BYTES]
+    /** Resolves with the containers that are shut. */
+    const live = async (appends: readonly number[]): Promise<number[]> => {
+      const store = await open(world)
+      const { containers } = store
+      for (const one of containers.filter(({ failure }) => failure === undefined)) {
+        if (one.find('s') !== undefined) continue
+        one.submit({ kind: 'create', name: 's', type: 'stream', attributes: [] })
+        await append(one, 100)
+      }
+      const busy = containers[2]!
+      for (const bytes of appends) await append(busy, bytes)
+      busy.submit({ kind: 'truncate', name: 's', offset: busy.find('s')!.length })
+      await world.sleep(3000)
+      for (const one of containers) one.checkpointDue()
+      await world.sleep(3000)
+      const shut = containers.filter(({ failure }) => failure !== undefined).map(({ id }) => id)
+      await store.close()
+      return shut
+    }
+    await live(much)
+    await flipCheckpoint(world, 0)
+    for (const appends of [much, much]) deepStrictEqual(await live(appends), [0])
+    await flipCheckpoint(world, 1)
+    for (const appends of [[10], much, much]) deepStrictEqual(await live(appends), [0, 1])
+    await flipCheckpoint(world, 1)
+    deepStrictEqual(await live([]), [0])
+  })
 })

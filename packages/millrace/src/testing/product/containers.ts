@@ -50,8 +50,8 @@ class Lives {
   #store!: SegmentStore
   #changes = 0
   #sectorsLost = 0
-  /** Both copies of a checkpoint, until they are repaired. */
-  #damaged: { readonly container: number; readonly names: readonly string[]; wasStarted: boolean } | undefined
+  /** The files of damaged checkpoints, by container. */
+  readonly #damaged = new Map<number, readonly string[]>()
   #shut = new Set<Container>()
   /** No file can be opened any more in this process, not even for a read. */
   #opensNothing = false
@@ -101,11 +101,11 @@ class Lives {
       else if (random.chance(0.2)) await this.#close()
       else if (random.chance(0.25)) await this.#closeWithoutRoom()
       else await this.#beginChanges()
-      if (this.#damaged === undefined && random.chance(0.2)) await this.#damageCheckpoint()
+      if (random.chance(0.25)) await this.#damageCheckpoint()
       else this.#crash()
-      if (random.chance(0.3)) this.#repair()
+      for (const container of this.#damaged.keys()) if (random.chance(0.25)) this.#repair(container)
     }
-    this.#repair()
+    for (const container of this.#damaged.keys()) this.#repair(container)
     if (this.#shut.size > 0) this.#disk.capacityBytes = Number.POSITIVE_INFINITY
     await this.#start()
     await this.#rest()
@@ -134,10 +134,13 @@ class Lives {
       this.#heldAtRest &&= totalsOf(this.#heldAtRest)
     }
     this.#store = await this.#open()
-    const mayBeShut = ({ id, failure }: Container): boolean =>
-      id === this.#damaged?.container || failure!.message.includes('no room for its checkpoint')
-    this.#shut = new Set(this.#store.containers.filter((one) => one.failure !== undefined && mayBeShut(one)))
-    if (this.#damaged !== undefined) this.#damaged.wasStarted = true
+    this.#shut = new Set()
+    for (const container of this.#store.containers) {
+      const lacksRoom = container.failure?.message.includes('no room for its checkpoint') === true
+      // A start removes a checkpoint that no anchor has named yet.
+      if (container.failure === undefined || lacksRoom) this.#damaged.delete(container.id)
+      if (lacksRoom || this.#damaged.has(container.id)) this.#shut.add(container)
+    }
     if (this.#heldAtRest !== undefined && this.#shut.size === 0)
       checkLiveBytes(this.#heldAtRest, { containers: this.#store.containers, disk: this.#disk, path: LOG })
     this.#heldAtRest = undefined
@@ -184,24 +187,25 @@ class Lives {
     for (const end of ends) end()
   }
 
-  /** After a power cut, so that the files are those that the next start finds. Some container always stays open. */
+  /** After a power cut, so that the files are those that the next start finds. */
   async #damageCheckpoint(): Promise<void> {
     this.#crash({ power: true })
     const container = this.#world.random.integer(this.#models.length)
     const all = await this.#node.host.disk.list(LOG)
     const names = all.filter((name) => name.startsWith(`checkpoint-${container}-`) && !name.endsWith('.new'))
     const numbers = new Set(names.map((name) => name.replace('.copy', '')))
-    if (numbers.size !== 1 || this.#models.length === 1 || this.#shut.size > 0) return
-    for (const name of names) this.#disk.flipBit(`${LOG}/${name}`, CHECKPOINT_BYTE, 1)
-    this.#damaged = { container, names, wasStarted: false }
+    if (numbers.size !== 1 || this.#damaged.has(container)) return
+    this.#damaged.set(container, names)
+    this.#flip(names)
   }
 
-  #repair(): void {
-    // A start removes a checkpoint that no anchor has named yet.
-    const isShut = [...this.#shut].some(({ id }) => id === this.#damaged?.container)
-    if (isShut || this.#damaged?.wasStarted === false)
-      for (const name of this.#damaged!.names) this.#disk.flipBit(`${LOG}/${name}`, CHECKPOINT_BYTE, 1)
-    this.#damaged = undefined
+  #repair(container: number): void {
+    this.#flip(this.#damaged.get(container)!)
+    this.#damaged.delete(container)
+  }
+
+  #flip(names: readonly string[]): void {
+    for (const name of names) this.#disk.flipBit(`${LOG}/${name}`, CHECKPOINT_BYTE, 1)
   }
 
   #crash({ power = this.#world.random.chance(0.7) } = {}): void {
@@ -230,6 +234,7 @@ class Lives {
 
   #useContainer(): void {
     const { random } = this.#world
+    if (this.#containers.length === 0) return
     const [container, model] = random.pick(this.#containers)
     for (let requests = random.between(1, 5); requests > 0; requests--) {
       this.#change(container, model)

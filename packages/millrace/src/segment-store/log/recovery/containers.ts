@@ -153,7 +153,9 @@ export class RecoveringContainers {
       for (const one of this.#containers.values()) {
         // A later frame would have told of a loss.
         if (one.lastSequence > gap.last || one.replay.sequence > gap.last) continue
-        if (one.shutAt !== undefined && one.shutAt.sequence <= gap.first) continue
+        // One that is shut needs only the frames from its checkpoint up to that point, which may be none.
+        if (one.shutAt !== undefined && one.shutAt.sequence <= Math.max(gap.first, one.replay.sequence))
+          continue
         shut(one, lossOf(gap, `Frames, perhaps of container ${one.container}, are`))
       }
     }
