@@ -86,6 +86,11 @@ export class FrameReader {
     this.#bytes.keep()
   }
 
+  /** Frees the buffered bytes. Nothing may be read afterwards. */
+  discard(): void {
+    this.#bytes = new ReceivedBytes()
+  }
+
   /** Undefined until the next frame is complete. Throws `ProtocolError`. */
   next(): WireFrame | undefined {
     if (this.#failure !== undefined) throw this.#failure
@@ -133,7 +138,7 @@ export class FrameReader {
   /** Frees the buffered bytes, too: without a known position they are useless. */
   #fail(code: ProtocolError['code'], message: string): never {
     this.#failure = new ProtocolError(code, message)
-    this.#bytes = new ReceivedBytes()
+    this.discard()
     throw this.#failure
   }
 }

@@ -8,6 +8,7 @@
 import type { ConnectionMemory } from '../../base/sharing/connection-memory.ts'
 import type { Connection, Timer } from '../../base/host.ts'
 import { Fifo } from '../../base/sharing/queues.ts'
+import { regionOf } from '../../base/sharing/region.ts'
 import { totalLength } from '../../base/received-bytes.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
@@ -197,6 +198,14 @@ export class ServerConnection implements ClientConnection {
 
   get user(): string | undefined {
     return this.#admission?.user
+  }
+
+  get strangerFrom(): string | undefined {
+    return this.#admission?.isOfStranger === true ? regionOf(this.#connection.remote) : undefined
+  }
+
+  get isInside(): boolean {
+    return this.#admission === undefined
   }
 
   get congested(): boolean {
@@ -442,11 +451,14 @@ export class ServerConnection implements ClientConnection {
     } catch (error) {
       this.#protocolFailed(error)
     }
-    if (whose !== undefined) this.#group.shares.use(whose, clock.monotonicMs() - startMs)
     this.#frames.keep()
     const heldBytes = this.#appends.heldBytes + (this.#early === undefined ? 0 : this.#requestBytes)
     const { bufferedBytes, missingBytes } = this.#frames
-    if (!this.#closed) this.#group.unfinished.note(this, bufferedBytes + heldBytes, missingBytes)
+    if (!this.#closed && !this.#ending)
+      this.#group.unfinished.note(this, bufferedBytes + heldBytes, missingBytes)
+    // At once: thousands more may be read before the connection is closed.
+    if (this.#ending) this.#frames.discard()
+    if (whose !== undefined) this.#group.shares.use(whose, clock.monotonicMs() - startMs)
     this.#showLifeWhile(missingBytes > 0)
     this.regulate()
   }
@@ -535,7 +547,7 @@ export class ServerConnection implements ClientConnection {
   }
 
   get #from(): 'inside' | 'outside' {
-    return this.#admission === undefined ? 'inside' : 'outside'
+    return this.isInside ? 'inside' : 'outside'
   }
 
   #request(message: AnyMessage): void {

@@ -1,4 +1,4 @@
-import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Clock } from '../../base/host.ts'
 import { type Sender, UnfinishedFrames } from './unfinished-frames.ts'
@@ -7,6 +7,8 @@ const KIB = 1024
 
 class FakeSender implements Sender {
   readonly user: string | undefined
+  strangerFrom: string | undefined
+  isInside = false
   awaitsDisk = false
   crowded = false
   failure: string | undefined
@@ -24,12 +26,14 @@ class FakeSender implements Sender {
   }
 }
 
-function setUp(): { frames: UnfinishedFrames; senders: FakeSender[]; elapse(): void } {
+/** What is deferred happens after each note, unless `isBusy` is set. */
+function setUp() {
+  const loop = { isBusy: false, deferred: [] as (() => void)[] }
   let due: (() => void) | undefined
   const clock: Clock = {
     now: () => 0,
     monotonicMs: () => 0,
-    defer: () => undefined,
+    defer: (callback) => void loop.deferred.push(callback),
     setTimer: (_delay, callback) => {
       due = callback
       return {
@@ -39,8 +43,17 @@ function setUp(): { frames: UnfinishedFrames; senders: FakeSender[]; elapse(): v
       }
     },
   }
-  const frames = new UnfinishedFrames({ clock, bytesMax: 1000 * KIB })
-  return { frames, senders: Array.from({ length: 4 }, () => new FakeSender()), elapse: () => due?.() }
+  const unfinished = new UnfinishedFrames({ clock, bytesMax: 1000 * KIB })
+  const frames = {
+    note(sender: Sender, bytes: number, missing?: number): void {
+      unfinished.note(sender, bytes, missing)
+      if (!loop.isBusy) for (const callback of loop.deferred.splice(0)) callback()
+    },
+    get bytes(): number {
+      return unfinished.bytes
+    },
+  }
+  return { loop, frames, senders: Array.from({ length: 4 }, () => new FakeSender()), elapse: () => due?.() }
 }
 
 function crowded(senders: readonly FakeSender[]): boolean[] {
@@ -131,4 +144,68 @@ test('a connection whose frames wait for the disk is not blamed for it', () => {
   a.awaitsDisk = false
   for (let i = 0; i < 2; i++) elapse()
   strictEqual(typeof a.failure, 'string')
+})
+
+test('the oldest frame of each user goes on, whatever others keep waiting', () => {
+  const { frames } = setUp()
+  for (let count = 0; count < 20; count++) frames.note(new FakeSender('mallory'), 70 * KIB, 16_000 * KIB)
+  const [first, second] = [new FakeSender('alice'), new FakeSender('alice')]
+  for (const sender of [first, second]) frames.note(sender, 70 * KIB, 3000 * KIB)
+  deepStrictEqual(crowded([first, second]), [false, true])
+})
+
+test('not all of hundreds of users go on at once', () => {
+  const { frames } = setUp()
+  frames.note(new FakeSender('first'), 1001 * KIB)
+  const senders = Array.from({ length: 24 }, (_, nth) => new FakeSender(`user ${nth}`))
+  for (const sender of senders) frames.note(sender, 70 * KIB, 16_300 * KIB)
+  const late = Array.from({ length: 100 }, (_, nth) => new FakeSender(`late ${nth}`))
+  for (const sender of late) frames.note(sender, 70 * KIB, 16_300 * KIB)
+  ok(late.filter((one) => !one.crowded && one.failure === undefined).length <= 1)
+})
+
+test('the frames are walked once in a turn of the event loop, and not for bytes that change nothing', () => {
+  const { frames, loop } = setUp()
+  const senders = Array.from({ length: 500 }, () => new FakeSender('mallory'))
+  for (const sender of senders) frames.note(sender, 70 * KIB, 100)
+  loop.isBusy = true
+  for (const sender of senders) frames.note(sender, 70 * KIB + 1, 99)
+  strictEqual(loop.deferred.length, 0)
+  for (const sender of senders) frames.note(sender, 70 * KIB + 2, 9000 * KIB)
+  for (const sender of senders) frames.note(sender, 0)
+  deepStrictEqual([loop.deferred.length, frames.bytes], [1, 0])
+})
+
+test('small frames on thousands of connections have a limit, of which a user leaves some to others', () => {
+  const { frames } = setUp()
+  const senders = Array.from({ length: 6000 }, () => new FakeSender('mallory'))
+  for (const sender of senders) frames.note(sender, 64 * KIB, 1)
+  const kept = senders.filter(({ failure }) => failure === undefined)
+  ok(kept.length > 4000 && kept.length < 5000, `${kept.length} connections are left`)
+  const [alice, inside, again] = [
+    new FakeSender('alice'),
+    new FakeSender('mallory'),
+    new FakeSender('mallory'),
+  ]
+  inside.isInside = true
+  for (const sender of [alice, inside]) frames.note(sender, 8000 * KIB, 1)
+  for (const sender of kept) frames.note(sender, 0)
+  frames.note(again, 64 * KIB, 1)
+  deepStrictEqual([alice.failure, inside.failure, again.failure], [undefined, undefined, undefined])
+})
+
+test('strangers have little memory of their own, make nobody wait, and may always send a short request', () => {
+  const { frames } = setUp()
+  const stranger = (from: string, bytes: number): FakeSender => {
+    const sender = new FakeSender()
+    sender.strangerFrom = from
+    frames.note(sender, bytes, 1000)
+    return sender
+  }
+  for (let count = 0; count < 2000; count++) stranger('10.0.0.1', 70 * KIB)
+  ok(frames.bytes <= 24 * KIB * KIB, `They have ${frames.bytes} bytes`)
+  const user = new FakeSender('alice')
+  frames.note(user, 70 * KIB, 16_000 * KIB)
+  const others = [stranger('10.0.0.1', 4 * KIB), stranger('10.0.0.2', 1000 * KIB), user]
+  ok(others.every((one) => one.failure === undefined && !one.crowded))
 })
