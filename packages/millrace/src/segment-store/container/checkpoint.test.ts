@@ -66,6 +66,16 @@ test('a number of events that a client has made up harms nothing', () => {
   }
 })
 
+test('segments that nobody has written to are encoded in pieces, too', () => {
+  const state = new ContainerState()
+  const effects = { changed: new Set<never>(), released: [], linked: 0 }
+  for (let id = 1; id <= 20_000; id++)
+    state.apply({ kind: 'create', id, name: `${id}`, type: 'stream', nowMs: id, attributes: [] }, effects)
+  const pieces = [...encodeState({ state, extents: new Extents(() => undefined), operations: 1 })]
+  const [largest = 0] = pieces.map(({ length }) => length).toSorted((one, other) => other - one)
+  ok(largest < Buffer.concat(pieces).length / 4, `A piece has ${largest} bytes`)
+})
+
 test('a checkpoint has the state of its beginning, whatever changes between its pieces', () => {
   const state = new ContainerState()
   const extents = new Extents(() => undefined)

@@ -54,6 +54,7 @@ export function* encodeState(parts: CheckpointParts & { readonly operations: num
   for (const segment of segments) {
     yield* writeSegment(to, segment)
     marks.add(segment)
+    if (to.length >= PIECE_BYTES) yield to.take()
   }
   yield* marks.finish(to, operations)
   const all = [...extents.values()]
@@ -72,6 +73,7 @@ export function* encodeState(parts: CheckpointParts & { readonly operations: num
   for (const [name, writers] of deletedWriters) {
     to.text(name)
     yield* writeWriters(to, writers.cut())
+    if (to.length >= PIECE_BYTES) yield to.take()
   }
   yield to.finish()
 }
