@@ -316,3 +316,17 @@ test('whoever asks for thousands of single old bytes leaves the disk to others',
   }
   for (const go of waiting) go()
 })
+
+test('an answer that is held back keeps no request open, and counts as a reply until it is sent or its client has gone', async (t) => {
+  const { store, server, clients, turns } = await serve(t, 1)
+  const client = clients[0]!
+  await client.call({ kind: 'hello', highVersion: 15, lowVersion: 5 }, 'hello')
+  const segment = `shop/orders/${'9'.repeat(50_000)}`
+  client.send({ kind: 'setup-append', ...head, writerId: WRITER_ID, segment })
+  await turns()
+  strictEqual(server.stats().requestBytes, 0)
+  ok(store.stats().replyBytes > 50_000)
+  client.connection.destroy()
+  await turns()
+  strictEqual(store.stats().replyBytes, 0)
+})

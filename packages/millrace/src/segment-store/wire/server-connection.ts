@@ -108,6 +108,8 @@ export class ServerConnection implements ClientConnection {
   #toAcknowledge: { flush(): void }[] = []
   /** Replies that wait until the socket has room; they are encoded only then. */
   #replies = new Fifo<Buffer | AnyMessage>()
+  /** Replies that are sent after a pause, with their memory. */
+  readonly #delayed = new Map<Timer, number>()
   #bytesOpen = 0
   #requestBytes = 0
   #congested = false
@@ -220,7 +222,20 @@ export class ServerConnection implements ClientConnection {
   }
 
   replyLater(reply: AnyMessage, delayMs: number): void {
-    this.store.host.clock.setTimer(delayMs, () => this.reply(reply))
+    if (this.#closed) return
+    const timer = this.store.host.clock.setTimer(delayMs, () => {
+      this.#forgetDelayed(timer)
+      this.reply(reply)
+    })
+    const bytes = heldBy(reply)
+    this.#delayed.set(timer, bytes)
+    this.#countReply(bytes)
+  }
+
+  #forgetDelayed(timer: Timer): void {
+    timer.cancel()
+    this.#countReply(-this.#delayed.get(timer)!)
+    this.#delayed.delete(timer)
   }
 
   sendPiece(piece: Uint8Array, release?: () => void): void {
@@ -232,17 +247,13 @@ export class ServerConnection implements ClientConnection {
   answer(container: Container, message: AnyMessage, pauseMs = 0): void {
     const bytes = this.#requestBytes + OPERATION_BYTES + itemsOf(message) * ITEM_BYTES
     this.charge(bytes)
-    const reply = (): void => {
-      this.charge(-bytes)
-      this.reply(message)
-    }
     container.whenDurable({
       settle: (failure) => {
-        if (failure !== undefined) {
-          this.charge(-bytes)
-          this.fail(failure)
-        } else if (pauseMs === 0) reply()
-        else this.store.host.clock.setTimer(pauseMs, reply)
+        // Before any pause: all clients wait while too many requests are open.
+        this.charge(-bytes)
+        if (failure !== undefined) this.fail(failure)
+        else if (pauseMs === 0) this.reply(message)
+        else this.replyLater(message, pauseMs)
       },
     })
   }
@@ -598,6 +609,7 @@ export class ServerConnection implements ClientConnection {
     this.#closed = true
     this.#deadline?.cancel()
     while (this.#replies.length > 0) this.#nextReply()
+    for (const timer of this.#delayed.keys()) this.#forgetDelayed(timer)
     this.#reads.cancel()
     this.#group.unfinished.note(this, 0)
     this.#group.paused.delete(this)
