@@ -1,4 +1,4 @@
-import { deepStrictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConnectionMemory } from './connection-memory.ts'
 
@@ -22,4 +22,23 @@ test('beyond the limit the connection that takes the most is closed, or the olde
 test('a user with many connections loses one before others lose theirs', () => {
   const many = Array.from({ length: 9 }, (_, index) => [`greedy@${index}`, 10] as const)
   deepStrictEqual(closedBy([['modest@1', 10], ...many, ['other', 1]]), ['greedy@0'])
+})
+
+test('a connection that is about to close is not chosen again, so the limit holds however much comes before it has', () => {
+  const closed = new Set<number>()
+  let looks = 0
+  const memory = new ConnectionMemory<number>({
+    bytesMax: 100_000,
+    disconnect: (connection) => closed.add(connection),
+    userOf: () => {
+      looks++
+      return 'eve'
+    },
+  })
+  for (let connection = 0; connection < 3000; connection++) memory.add(connection, 100)
+  ok(closed.size >= 2000 && closed.size < 2100, `${closed.size} connections are closed`)
+  ok(looks < 100_000, `It has looked at ${looks} connections`)
+  strictEqual(memory.bytes, 300_000)
+  for (const connection of closed) memory.add(connection, -100)
+  strictEqual(memory.bytes, 100 * (3000 - closed.size))
 })

@@ -3,12 +3,19 @@
  * a client that takes more and more harms only itself. Of those that take about as much it is the oldest one: thousands that stay must not
  * shut out whoever comes. Where users are known, it is a connection of the one whose connections take the most together.
  */
+
+/** To find that connection takes a walk through all of them. So more of its kind are closed, as long as they free at most this share of the limit. */
+const FREED_AT_ONCE = 1 / 16
+
 export class ConnectionMemory<C> {
   readonly #bytesMax: number
   readonly #disconnect: (connection: C) => void
   readonly #userOf: (connection: C) => string | undefined
   readonly #taken = new Map<C, number>()
+  /** Those that were told to close. They give their memory back in a later turn of the event loop, and must not be chosen again meanwhile. */
+  readonly #closing = new Map<C, number>()
   #total = 0
+  #closingBytes = 0
 
   constructor(options: {
     bytesMax: number
@@ -26,13 +33,38 @@ export class ConnectionMemory<C> {
 
   /** A connection takes so many bytes more, or fewer if the number is negative. */
   add(connection: C, bytes: number): void {
-    const taken = (this.#taken.get(connection) ?? 0) + bytes
+    const isClosing = this.#closing.has(connection)
+    const account = isClosing ? this.#closing : this.#taken
+    const taken = (account.get(connection) ?? 0) + bytes
     this.#total += bytes
-    if (taken === 0) this.#taken.delete(connection)
-    else this.#taken.set(connection, taken)
-    if (bytes <= 0 || this.#total <= this.#bytesMax) return
+    if (isClosing) this.#closingBytes += bytes
+    if (taken === 0) account.delete(connection)
+    else account.set(connection, taken)
+    if (bytes <= 0 || this.#total - this.#closingBytes <= this.#bytesMax) return
+    const chosen = this.#choose()
+    for (const [one, own] of chosen) {
+      this.#taken.delete(one)
+      this.#closing.set(one, own)
+      this.#closingBytes += own
+    }
+    for (const one of chosen.keys()) this.#disconnect(one)
+  }
+
+  /** With their bytes. */
+  #choose(): ReadonlyMap<C, number> {
     const greediest = this.#greediest()
-    if (greediest !== undefined) this.#disconnect(greediest)
+    if (greediest === undefined) return new Map()
+    const user = this.#userOf(greediest)
+    const bytes = this.#taken.get(greediest)!
+    const chosen = new Map<C, number>([[greediest, bytes]])
+    let leftBytes = this.#bytesMax * FREED_AT_ONCE - bytes
+    for (const [connection, own] of this.#taken) {
+      if (connection === greediest || 2 * own < bytes || this.#userOf(connection) !== user) continue
+      leftBytes -= own
+      if (leftBytes < 0) break
+      chosen.set(connection, own)
+    }
+    return chosen
   }
 
   #greediest(): C | undefined {

@@ -3,8 +3,6 @@ import { ok, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { memoryNetwork } from '../../base/memory-network.ts'
-import { nodeHost } from '../../base/node/host.ts'
 import type { TokenCheck } from '../../protocol/access/claims.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
 import { LONG_MIN, type Message } from '../../protocol/wire/commands.ts'
@@ -12,6 +10,7 @@ import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { WireClient } from '../../testing/scenes/wire-client.ts'
 import { MemoryLog } from '../../testing/stores/memory-log.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
+import { timelessHost } from '../../testing/stores/timeless-host.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { allDurable, appendTo, WRITER_ID } from '../../testing/stores/segments.ts'
 import {
@@ -48,8 +47,7 @@ async function serve(
   count: number,
   { tokens, memoryBytesMax = 16 * MIB }: { tokens?: TokenCheck; memoryBytesMax?: number } = {},
 ): Promise<Setting> {
-  const real = nodeHost()
-  const host = { ...real, network: memoryNetwork(real.clock) }
+  const host = timelessHost()
   const { store } = memoryStore(host, { memoryBytesMax })
   const server = await startSegmentServer({ host, store, inside })
   t.after(() => server.close())
@@ -58,7 +56,7 @@ async function serve(
     Array.from({ length: count }, () => WireClient.connect(host.network, address)),
   )
   const turns = async (): Promise<void> => {
-    for (let i = 0; i < 8; i++) await new Promise<void>((resolve) => real.clock.defer(resolve))
+    for (let i = 0; i < 8; i++) await new Promise<void>((resolve) => host.clock.defer(resolve))
   }
   return { store, server, clients, turns }
 }

@@ -1,5 +1,5 @@
 import { ok } from 'node:assert/strict'
-import { test } from 'node:test'
+import { test, type TestContext } from 'node:test'
 import { memoryNetwork } from '../../base/memory-network.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import type { TokenCheck } from '../../protocol/access/claims.ts'
@@ -11,17 +11,16 @@ import { startSegmentServer } from './segment-server.ts'
 const OUTSIDE = { host: 'outside', port: 1 }
 const CHECK_MS = 0.2
 
-test('strangers with many requests on many connections leave time to others in each turn of the event loop', async (t) => {
-  let checks = 0
-  const tokens: TokenCheck = {
-    areNeeded: true,
-    check() {
-      checks++
-      const endMs = performance.now() + CHECK_MS
-      while (performance.now() < endMs);
-      return 'refused'
-    },
-  }
+const request = { kind: 'get-stream-segment-info', segment: 'a/b/0', delegationToken: 'forged' } as const
+const nextTurn = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve))
+
+function work(): void {
+  const endMs = performance.now() + CHECK_MS
+  while (performance.now() < endMs);
+}
+
+/** Resolves with a function that connects. */
+async function serve(t: TestContext, tokens: TokenCheck): Promise<() => Promise<WireClient>> {
   const real = nodeHost()
   const network = memoryNetwork(real.clock)
   const host = { ...real, network }
@@ -32,19 +31,30 @@ test('strangers with many requests on many connections leave time to others in e
   })
   t.after(() => server.close())
   await network.listen(OUTSIDE, (connection) => server.take(connection, tokens))
+  return () => WireClient.connect(network, OUTSIDE)
+}
 
-  const request = { kind: 'get-stream-segment-info', segment: 'a/b/0', delegationToken: 'forged' } as const
-  const clients = await Promise.all(Array.from({ length: 40 }, () => WireClient.connect(network, OUTSIDE)))
+test('strangers with many requests on many connections leave time to others in each turn of the event loop', async (t) => {
+  let checks = 0
+  const tokens: TokenCheck = {
+    areNeeded: true,
+    check() {
+      checks++
+      work()
+      return 'refused'
+    },
+  }
+  const connect = await serve(t, tokens)
+  const clients = await Promise.all(Array.from({ length: 40 }, connect))
   const send = (count: number): void => {
     for (const client of clients)
       client.send(...Array.from({ length: count }, (_, id) => ({ ...request, requestId: requestIdOf(id) })))
   }
-  const nextTurn = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve))
   send(16)
   while (checks < 16 * clients.length) await nextTurn()
   checks = 0
   send(50)
-  const newcomer = await WireClient.connect(network, OUTSIDE)
+  const newcomer = await connect()
   await newcomer.call({ ...request, requestId: requestIdOf(0) }, 'auth-token-check-failed')
   ok(checks < 50, 'Whoever comes does not wait for them')
   let most = 0
@@ -53,4 +63,32 @@ test('strangers with many requests on many connections leave time to others in e
     most = Math.max(most, checks - before)
   }
   ok(most * CHECK_MS < 30, `${most} requests in one turn`)
+})
+
+test('where nobody is asked who they are, all clients together leave time to the rest of the server, however long their requests', async (t) => {
+  let looks = 0
+  const tokens: TokenCheck = {
+    get areNeeded() {
+      looks++
+      work()
+      return false
+    },
+    check: () => 'refused',
+  }
+  const connect = await serve(t, tokens)
+  const clients = await Promise.all(Array.from({ length: 100 }, connect))
+  const long = { ...request, segment: 'a'.repeat(16_000), requestId: requestIdOf(1) }
+  for (const client of clients) client.send(long, long, long, long, long)
+  let answered = 0
+  const answer = async (client: WireClient): Promise<void> => {
+    for (let count = 0; count < 5; count++, answered++) await client.receive('no-such-segment')
+  }
+  const all = Promise.all(clients.map(answer))
+  let most = 0
+  for (let before = 0; before < 500; before = answered) {
+    await nextTurn()
+    most = Math.max(most, answered - before)
+  }
+  await all
+  ok(looks >= 500 && most < 200, `${most} requests in one turn`)
 })

@@ -9,6 +9,8 @@ const USER_MS = 20
 export const CONNECTION_MS = 2
 const STRANGERS_MS: number = CONNECTION_MS
 export const STRANGERS = ''
+/** All clients of a server that asks nobody who they are. No user has such a name. */
+export const ANYBODY = '\n'
 
 interface WaitingConnection {
   /** Its turn has come. */

@@ -2,13 +2,12 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import type { Host } from '../../base/host.ts'
 import { deferred } from '../../base/deferred.ts'
-import { memoryNetwork } from '../../base/memory-network.ts'
-import { nodeHost } from '../../base/node/host.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
 import { LONG_MIN, type Message } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { MemoryLog } from '../../testing/stores/memory-log.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
+import { timelessHost } from '../../testing/stores/timeless-host.ts'
 import { leftIn } from '../../testing/product/at-rest.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { WireClient } from '../../testing/scenes/wire-client.ts'
@@ -45,8 +44,7 @@ async function serve(
     writerSessionsBytesMax?: number
   } = {},
 ): Promise<Setting> {
-  const real = nodeHost()
-  const host = { ...real, network: memoryNetwork(real.clock) }
+  const host = timelessHost()
   const { store, log } = memoryStore(host, options)
   const broken: string[] = []
   const onBroken = (_: string, reason: Error): void => void broken.push(reason.message)

@@ -33,7 +33,7 @@ import type { SegmentStore } from '../segment-store.ts'
 import type { Admission } from './admission.ts'
 import { Appends, type SharedByWriters } from './appends.ts'
 import type { ClientConnection } from './client-connection.ts'
-import { CONNECTION_MS, type LoopShares, STRANGERS } from './loop-shares.ts'
+import { ANYBODY, CONNECTION_MS, type LoopShares, STRANGERS } from './loop-shares.ts'
 import { type PausedConnections, SHOW_LIFE_MS } from './paused-connections.ts'
 import { Reads, type SharedByReads } from './reads.ts'
 import { damageReply, fullReply, heldBy, itemsOf, memoryFullReply, unsupportedReply } from './replies.ts'
@@ -49,10 +49,11 @@ const LAST_REPLIES_MS_MAX = 10_000
 const ANSWER_MS = 1000
 const UNTAKEN_MS_MAX = 60_000
 /**
- * After so many messages it looks at the time. The first ones of a connection need not wait for a share: whoever is still to show a token must not have to
- * queue behind strangers.
+ * After so many messages it looks at the time; a long one counts as several. The first ones of a stranger need not wait for a share: whoever is
+ * still to show a token must not have to queue behind other strangers.
  */
 const MESSAGES_TIMED = 16
+const BYTES_PER_MESSAGE = 1024
 /** What Pravega's Rust client says hello with. It sends no keep-alives, and takes one for the answer to its request (pravega.md 88). */
 const RUST_VERSION = 15
 
@@ -113,8 +114,9 @@ export class ServerConnection implements ClientConnection {
   #bytesOpen = 0
   #requestBytes = 0
   #congested = false
-  /** Messages that were handled. */
-  #handled = 0
+  /** Messages that were handled since it last looked at the time, and whether it ever has. */
+  #untimed = 0
+  #isNew = true
   /** Set while the connection waits for a later turn of the event loop, and whose share it waits for. */
   #waitsForShareOf: string | undefined
   /** Set while the connection waits until others have finished their frames. */
@@ -417,18 +419,22 @@ export class ServerConnection implements ClientConnection {
       return this.#protocolFailed(error)
     }
     const whose = this.#whose
-    if (this.#handled >= MESSAGES_TIMED && whose !== undefined && this.#group.shares.isUsedUp(whose))
-      this.#waitForShareOf(whose)
+    const isSpared = whose === undefined || (this.#isNew && whose === STRANGERS)
+    if (!isSpared && this.#group.shares.isUsedUp(whose)) this.#waitForShareOf(whose)
     this.#handleFrames()
   }
 
-  /** Whose share of the event loop its requests take. Undefined where nobody is asked who they are. */
+  /** Whose share of the event loop its requests take. Undefined for the controller. */
   get #whose(): string | undefined {
-    return this.#admission?.isOfStranger === true ? STRANGERS : this.#admission?.user
+    const admission = this.#admission
+    if (admission === undefined) return undefined
+    return admission.isOfStranger ? STRANGERS : (admission.user ?? ANYBODY)
   }
 
   #hasHadItsShare(whose: string, sinceMs: number): boolean {
-    const isNew = this.#handled === MESSAGES_TIMED
+    const isNew = this.#isNew
+    this.#isNew = false
+    this.#untimed = 0
     return (
       (isNew && this.#group.shares.isUsedUp(whose)) ||
       this.store.host.clock.monotonicMs() - sinceMs > CONNECTION_MS
@@ -447,17 +453,15 @@ export class ServerConnection implements ClientConnection {
     const whose = this.#whose
     try {
       while (!this.#closed && !this.#ending && !this.#mustWait) {
-        if (
-          whose !== undefined &&
-          ++this.#handled % MESSAGES_TIMED === 0 &&
-          this.#hasHadItsShare(whose, startMs)
-        )
-          this.#waitForShareOf(whose)
         if (this.#appends.submitHeld()) continue
         const message = this.#early?.message() ?? this.#nextMessage()
         if (message === undefined) break
         this.#early = undefined
         this.#handle(message)
+        if (whose === undefined) continue
+        this.#untimed += 1 + this.#requestBytes / BYTES_PER_MESSAGE
+        if (this.#untimed >= MESSAGES_TIMED && this.#hasHadItsShare(whose, startMs))
+          this.#waitForShareOf(whose)
       }
     } catch (error) {
       this.#protocolFailed(error)

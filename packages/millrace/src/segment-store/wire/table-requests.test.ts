@@ -1,10 +1,9 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { memoryNetwork } from '../../base/memory-network.ts'
-import { nodeHost } from '../../base/node/host.ts'
 import { LONG_MIN, type Long, type Message } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
+import { timelessHost } from '../../testing/stores/timeless-host.ts'
 import { WireClient } from '../../testing/scenes/wire-client.ts'
 import { Table } from '../state/table.ts'
 import { UNTAKEN_REPLIES_BYTES_MAX } from '../limits.ts'
@@ -21,8 +20,7 @@ const head = (): { requestId: string; segment: string; delegationToken: string }
 })
 
 async function openTable(t: TestContext): Promise<WireClient> {
-  const real = nodeHost()
-  const host = { ...real, network: memoryNetwork(real.clock) }
+  const host = timelessHost()
   const { store } = memoryStore(host)
   const server = await startSegmentServer({ host, store, inside: address })
   t.after(() => server.close())
@@ -288,8 +286,7 @@ test('a table takes no appends, and its bytes cannot be read', async (t) => {
 })
 
 test('listings that wait for the disk count for the memory of their entries, so only some are made at a time', async (t) => {
-  const real = nodeHost()
-  const host = { ...real, network: memoryNetwork(real.clock) }
+  const host = timelessHost()
   const { store, log } = memoryStore(host)
   const server = await startSegmentServer({ host, store, inside: address })
   t.after(() => server.close())
@@ -308,7 +305,7 @@ test('listings that wait for the disk count for the memory of their entries, so 
       suggestedCount: 1000,
       args,
     } as Message<'read-table-keys'>)
-  for (let turn = 0; turn < 20; turn++) await new Promise<void>((resolve) => real.clock.defer(resolve))
+  for (let turn = 0; turn < 20; turn++) await new Promise<void>((resolve) => host.clock.defer(resolve))
   const made = listings.mock.callCount()
   ok(made > 0 && made < 100, `${made} listings are in memory`)
   log.automatic = true
@@ -318,8 +315,7 @@ test('listings that wait for the disk count for the memory of their entries, so 
 })
 
 test('clients that ask for much of a table and take no reply are disconnected before they take all memory', async (t) => {
-  const real = nodeHost()
-  const host = { ...real, network: memoryNetwork(real.clock) }
+  const host = timelessHost()
   const { store } = memoryStore(host, { memoryBytesMax: 16 * 1024 * 1024 })
   const broken: string[] = []
   const server = await startSegmentServer({
@@ -340,7 +336,7 @@ test('clients that ask for much of a table and take no reply are disconnected be
     const greedy = await WireClient.connect(host.network, outside)
     greedy.connection.pause()
     greedy.send({ kind: 'read-table', ...head(), keys })
-    for (let turn = 0; turn < 8; turn++) await new Promise<void>((resolve) => real.clock.defer(resolve))
+    for (let turn = 0; turn < 8; turn++) await new Promise<void>((resolve) => host.clock.defer(resolve))
   }
   match(broken.join(), /leaves more replies untaken/)
   const { replyBytes } = store.stats()
@@ -349,8 +345,7 @@ test('clients that ask for much of a table and take no reply are disconnected be
 })
 
 test('entries in replies that wait for a client count, also if the table has others by now', async () => {
-  const real = nodeHost()
-  const host = { ...real, network: memoryNetwork(real.clock) }
+  const host = timelessHost()
   const { store, log } = memoryStore(host)
   const server = await startSegmentServer({ host, store, inside: address })
   const turns = async (): Promise<void> => {
