@@ -173,11 +173,12 @@ class Backup {
   async #isCopied(file: HeldFile, { copy, bytes }: CopiedFile): Promise<boolean> {
     const isLog = file.grows !== undefined
     // A full log file that is shorter than its copy was damaged.
-    if (isLog ? file.grows && bytes > file.bytes : bytes !== file.bytes) return false
+    if (file.grows === true && bytes > file.bytes) return false
     const path = `${this.#directory}/${copy}`
     try {
       return await this.#withSource(file, (source) =>
         withFile(this.#disk, path, 'read', async (copied) => {
+          if (!isLog && bytes !== file.bytes) return this.#isDamaged(file, copied, bytes)
           for (let at = 0; at < bytes; ) {
             const length = Math.min(COMPARED_BYTES, bytes - at)
             const [one, other] = [Buffer.alloc(length), Buffer.alloc(length)]

@@ -6,6 +6,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import type { SimNode, World } from '../../testing/sim/world.ts'
 import { allDurable, appendTo, readAll } from '../../testing/stores/segments.ts'
 import type { LogError } from '../log/durable-log.ts'
+import { withFile } from '../log/files/files.ts'
 import { openSegmentStore } from '../open-store.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { type CopiedStore, copyStore, type CopyStoreOptions } from './copy-store.ts'
@@ -393,16 +394,25 @@ for (const [what, bytes] of [
   })
 
 test('a checkpoint that is damaged after a backup does not replace its copies', async () => {
-  for (const position of [20, 100])
+  const cutTo = (bytes: number) => (node: SimNode, path: string) =>
+    withFile(node.host.disk, path, 'write', (file) => file.truncate(bytes))
+  const harms: ((node: SimNode, path: string) => unknown)[] = [
+    ({ disk }, path) => disk.flipBit(path, 20, 3),
+    ({ disk }, path) => disk.flipBit(path, 100, 3),
+    ({ host }, path) => host.disk.remove(path),
+    cutTo(0),
+    cutTo(100),
+  ]
+  for (const harm of harms)
     await withBackup(async (world, node, store) => {
       store.containers[0]!.checkpointDue()
       await world.sleep(1000)
       await backUp(store)
       await store.close()
-      const { host, disk } = node
+      const { host } = node
       const checkpoints = (await host.disk.list('data/log')).filter((name) => name.startsWith('checkpoint'))
       strictEqual(checkpoints.length, 2)
-      for (const name of checkpoints) disk.flipBit(`data/log/${name}`, position, 3)
+      for (const name of checkpoints) await harm(node, `data/log/${name}`)
       const damagedStore = await open(host)
       ok(damagedStore.containers[0]!.failure !== undefined)
       for (let backups = 0; backups < 2; backups++) {

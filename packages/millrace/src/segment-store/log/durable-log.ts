@@ -99,7 +99,7 @@ export interface HeldFile {
 
 export interface HeldLog {
   readonly files: readonly HeldFile[]
-  /** Names of log files that are not there, although containers have something in them, or may have. */
+  /** Names of log files and checkpoints that are not there, although containers have something in them, or may have. */
   readonly missing: readonly string[]
   /** Rejects if the store was closed before: what was read since may not be what was held. May be called again. */
   release(): Promise<void>

@@ -283,8 +283,13 @@ class FileLog implements DurableLog {
       files.push({ name: logName(fileNumber), bytes: fixedBytes, grows: !sealed || writesRunning > 0 })
     const missing = this.#missingFiles(anchor, logFiles).map(logName)
     try {
-      for (const { container, checkpoint } of anchor.entries)
-        files.push(...(await this.#checkpointFiles({ container, number: checkpoint })))
+      for (const { container, checkpoint: number } of anchor.entries) {
+        if (number === 0) continue
+        const found = await this.#checkpointFiles({ container, number })
+        files.push(...found)
+        // One of the two may have been given up for room.
+        if (found.length === 0) missing.push(...checkpointNames({ container, number }))
+      }
       return { files, missing, release }
     } catch (error) {
       await release()
@@ -340,7 +345,6 @@ class FileLog implements DurableLog {
   async #checkpointFiles(id: CheckpointId): Promise<HeldFile[]> {
     const { disk, directory } = this.#run
     const files: HeldFile[] = []
-    if (id.number === 0) return files
     for (const name of checkpointNames(id)) {
       const bytes = await sizeOf(disk, `${directory}/${name}`)
       if (bytes !== undefined) files.push({ name, bytes })
