@@ -328,3 +328,36 @@ test('an answer that is held back keeps no request open, and counts as a reply u
   await turns()
   strictEqual(store.stats().replyBytes, 0)
 })
+
+test('large answers for many connections at once count before they are encoded', async (t) => {
+  const { store, clients, turns } = await serve(t, 41)
+  const [honest, ...deaf] = clients as [WireClient, ...WireClient[]]
+  const table = { ...head, segment: 'shop/table/0' }
+  const entry = { key: Buffer.from('key'), version: LONG_MIN }
+  await honest.call(
+    { kind: 'create-table-segment', ...table, sortedDeprecated: false, keyLength: 0, rolloverBytes: 0 },
+    'segment-created',
+  )
+  let encoded = 0
+  const entries = [{ ...entry, value: Buffer.alloc(1_000_000) }]
+  await honest.call(
+    { kind: 'update-table-entries', ...table, entries, tableSegmentOffset: -1 },
+    'table-entries-updated',
+  )
+  const ask = { kind: 'read-table', ...table, keys: Array.from({ length: 15 }, () => entry) } as const
+  const before = process.memoryUsage().arrayBuffers
+  for (const client of deaf) {
+    client.connection.pause()
+    client.send(ask)
+  }
+  for (let turn = 0; turn < 10; turn++) {
+    await new Promise((resolve) => setImmediate(resolve))
+    encoded = Math.max(encoded, process.memoryUsage().arrayBuffers - before)
+  }
+  ok(encoded < 3 * UNTAKEN_REPLIES_BYTES_MAX, `${encoded} bytes were taken`)
+  for (const { connection } of deaf) connection.destroy()
+  await turns()
+  strictEqual((await honest.call(ask, 'table-read')).entries.length, 15)
+  await turns()
+  strictEqual(store.stats().replyBytes, 0)
+})

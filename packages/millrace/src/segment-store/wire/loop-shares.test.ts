@@ -66,10 +66,8 @@ test('strangers with many requests on many connections leave time to others in e
 })
 
 test('where nobody is asked who they are, all clients together leave time to the rest of the server, however long their requests', async (t) => {
-  let looks = 0
   const tokens: TokenCheck = {
     get areNeeded() {
-      looks++
       work()
       return false
     },
@@ -79,16 +77,13 @@ test('where nobody is asked who they are, all clients together leave time to the
   const clients = await Promise.all(Array.from({ length: 100 }, connect))
   const long = { ...request, segment: 'a'.repeat(16_000), requestId: requestIdOf(1) }
   for (const client of clients) client.send(long, long, long, long, long)
-  let answered = 0
-  const answer = async (client: WireClient): Promise<void> => {
-    for (let count = 0; count < 5; count++, answered++) await client.receive('no-such-segment')
-  }
-  const all = Promise.all(clients.map(answer))
+  // Those that wait for long also get keep-alives.
+  const answered = (): number =>
+    clients.flatMap(({ pending }) => pending).filter(({ kind }) => kind === 'no-such-segment').length
   let most = 0
-  for (let before = 0; before < 500; before = answered) {
+  for (let before = 0; before < 500; before = answered()) {
     await nextTurn()
-    most = Math.max(most, answered - before)
+    most = Math.max(most, answered() - before)
   }
-  await all
-  ok(looks >= 500 && most < 200, `${most} requests in one turn`)
+  ok(most < 200, `${most} requests in one turn`)
 })

@@ -43,6 +43,7 @@ import { answerTableRequest } from './table-requests.ts'
 import type { UnfinishedFrames } from './unfinished-frames.ts'
 
 const LARGE_REQUEST_BYTES = 16 * 1024
+const LARGE_REPLY_BYTES = 64 * 1024
 const HELLO_MS_MAX = 30_000
 const STRANGER_MS_MAX = 30_000
 const LAST_REPLIES_MS_MAX = 10_000
@@ -113,7 +114,9 @@ export class ServerConnection implements ClientConnection {
   readonly #delayed = new Map<Timer, number>()
   #bytesOpen = 0
   #requestBytes = 0
+  /** Replies have to wait: for the socket, or if `#repliesInTurn` is set, for a share of the event loop. */
   #congested = false
+  #repliesInTurn = false
   /** Messages that were handled since it last looked at the time, and whether it ever has. */
   #untimed = 0
   #isNew = true
@@ -218,9 +221,20 @@ export class ServerConnection implements ClientConnection {
 
   reply(reply: Buffer | AnyMessage): void {
     if (this.#closed) return
+    const bytes = heldBy(reply)
+    if (bytes > LARGE_REPLY_BYTES && !this.#congested) this.#replyInTurn()
     if (!this.#congested) return this.#encodeReply(reply)
     this.#replies.push(reply)
-    this.#countReply(heldBy(reply))
+    this.#countReply(bytes)
+  }
+
+  /** A short question may have an answer of megabytes. Hundreds of them at once must count before they are encoded, and most of them never are. */
+  #replyInTurn(): void {
+    const whose = this.#whose
+    if (whose === undefined) return
+    this.#congested = this.#repliesInTurn = true
+    if (this.#waitsForShareOf === undefined) this.#waitForShareOf(whose)
+    this.regulate()
   }
 
   replyLater(reply: AnyMessage, delayMs: number): void {
@@ -296,6 +310,7 @@ export class ServerConnection implements ClientConnection {
   fail(error: Error): void {
     if (this.#closed) return
     this.#ending = true
+    this.#repliesInTurn = false
     this.#connection.destroy(error)
   }
 
@@ -313,6 +328,7 @@ export class ServerConnection implements ClientConnection {
   /** It has waited for its share of the event loop. */
   goOn(): void {
     this.#waitsForShareOf = undefined
+    if (this.#repliesInTurn) this.#onDrain()
     this.regulate()
   }
 
@@ -595,7 +611,7 @@ export class ServerConnection implements ClientConnection {
   }
 
   #onDrain(): void {
-    this.#congested = false
+    this.#congested = this.#repliesInTurn = false
     while (this.#replies.length > 0 && !this.#congested) this.#encodeReply(this.#nextReply())
     if (this.#congested) return
     if (this.#ending) return this.#connection.end()
