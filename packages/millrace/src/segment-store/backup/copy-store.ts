@@ -4,7 +4,7 @@
  */
 import { type Disk, DiskError, type File, type Host } from '../../base/host.ts'
 import { type HeldFile, type HeldFiles, LogError } from '../log/durable-log.ts'
-import { isDamagedSince } from '../log/checkpoints/checkpoint-file.ts'
+import { isDamagedSince, isWhole } from '../log/checkpoints/checkpoint-file.ts'
 import { createAnew, removeIfThere, withFile } from '../log/files/files.ts'
 import { PAGE_BYTES } from '../log/format/frame.ts'
 import { parseNames, unfinishedName } from '../log/format/names.ts'
@@ -48,6 +48,9 @@ const COMPARED_BYTES = 64 * 1024
 /** What a first backup may leave that ended at once: that of the lock, and of the manifest. */
 const LEFT_NAMES: readonly string[] = ['lock', 'lock-holder', unfinishedName(MANIFEST_NAME)]
 
+/** Matches the name of the first file also in that of the second. */
+const CHECKPOINT = /^log\/checkpoint-\d+-\d+/
+
 type Source = Pick<File, 'read'>
 
 /** A file that is held, and what the last backup has of it. */
@@ -63,7 +66,7 @@ interface Step {
 
 /**
  * Rejects with the reason of the signal; with `DiskError`: `exists` if the folder is used for something else, `locked` if it is in use, `full`
- * and others; with `LogError`: `damaged` or `unknown-version` if the backup in the folder cannot be continued, `closed` if the store was closed
+ * and others; with `LogError`: `damaged` or `unknown-version` if the backup in the folder cannot be continued or would lose a container, `closed` if the store was closed
  * meanwhile. Whatever happens, the folder still has the last complete backup.
  */
 export async function copyStore(options: CopyStoreOptions): Promise<CopiedStore> {
@@ -121,6 +124,7 @@ class Backup {
     let files: readonly CopiedFile[]
     try {
       files = [...(await this.#copyAll(steps, copiedBytes)), ...this.#keepMissing()]
+      await this.#checkCheckpoints(files)
       // Only now it is sure that the files were held all the time.
       await held.release()
     } catch (error) {
@@ -145,6 +149,36 @@ class Backup {
     return kept
   }
 
+  /** Without its checkpoint a container has nothing, also not what an earlier backup had of it. */
+  async #checkCheckpoints(files: readonly CopiedFile[]): Promise<void> {
+    const { held, from, to, onDamage } = this.#options
+    const earlier = this.#last.files
+    const names = [...held.files.map(({ name }) => name), ...held.missing]
+    for (const name of new Set(names.flatMap((one) => CHECKPOINT.exec(one)?.[0] ?? []))) {
+      const isOfIt = (file: CopiedFile): boolean => CHECKPOINT.exec(file.name)?.[0] === name
+      const copies = files.filter(isOfIt)
+      const isOld = copies.length > 0 && copies.every(({ copy }) => earlier.some((one) => one.copy === copy))
+      if (isOld || (await this.#isAnyWhole(copies))) continue
+      const path = `${from}/${name}`
+      const problem = `${path} is lost or damaged, and so is its copy`
+      const ofContainer = name.slice(0, name.lastIndexOf('-') + 1)
+      if (earlier.some((file) => file.name.startsWith(ofContainer) && !isOfIt(file))) {
+        const message = `${problem}. The backup in ${to} stays as it is, since it has more of that container. Back up into another folder`
+        throw new LogError('damaged', message, { path })
+      }
+      onDamage?.(
+        new LogError('damaged', `${problem}. A store that is restored lacks that container`, { path }),
+      )
+    }
+  }
+
+  async #isAnyWhole(checkpoints: readonly CopiedFile[]): Promise<boolean> {
+    for (const { copy, bytes } of checkpoints)
+      if (await withFile(this.#disk, `${this.#directory}/${copy}`, 'read', (file) => isWhole(file, bytes)))
+        return true
+    return false
+  }
+
   async #plan(): Promise<Step[]> {
     const known = new Map(this.#last.files.map((file) => [file.name, file]))
     const steps: Step[] = []
@@ -155,8 +189,8 @@ class Backup {
       const isKnown = last !== undefined && (await this.#isCopied(file, last))
       const copy = `${name.slice(name.lastIndexOf('/') + 1)}.${this.#last.number + 1}`
       const anew = { name, copy, bytes: 0, crc: 0 }
-      // After a start the store does not know any more where a full log file ends.
-      const end = !isKnown || last.grows === true ? bytes : last.bytes
+      // Also of a full log file, which may have been cut short when it was copied. Of a checkpoint, more bytes are damage.
+      const end = isKnown && file.grows === undefined ? last.bytes : bytes
       if (!isKnown) steps.push({ file, copy: anew, end })
       else if (last.bytes > bytes) steps.push({ file, copy: last, end: last.bytes })
       // The disk may be able to read now what it could not before.

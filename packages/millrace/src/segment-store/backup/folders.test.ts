@@ -456,3 +456,59 @@ test('what is intact of a damaged backup can be restored', async () => {
     await store.close()
   })
 })
+
+async function pathsIn({ host }: SimNode, pattern: RegExp): Promise<string[]> {
+  const names = await host.disk.list('data/log')
+  return names.filter((name) => pattern.test(name)).map((name) => `data/log/${name}`)
+}
+
+for (const [what, pattern, bytes] of [
+  ['checkpoint', /^checkpoint/, 100],
+  ['log file', /^log-0+2$/, 32 * 1024],
+] as const)
+  test(`a ${what} that was copied while it was cut short is copied again once it is repaired`, async () => {
+    await simulate('repaired', async (world) => {
+      const node = world.node('server')
+      const { host } = node
+      const store = await open(host)
+      await write(store, 0, 40)
+      store.containers[0]!.checkpointDue()
+      await world.sleep(1000)
+      await store.close()
+      const contents = new Map<string, Buffer>()
+      for (const path of await pathsIn(node, pattern))
+        await withFile(host.disk, path, 'write', async (file) => {
+          contents.set(path, Buffer.alloc(await file.size()))
+          await file.read(contents.get(path)!, 0)
+          await file.truncate(bytes)
+        })
+      const backUpClosed = async (): Promise<void> => {
+        const again = await open(host)
+        await backUp(again)
+        await again.close()
+      }
+      await backUpClosed()
+      for (const [path, content] of contents)
+        await withFile(host.disk, path, 'write', (file) => file.write([content], 0))
+      await backUpClosed()
+      strictEqual(await restoredEvents(host, 'restored'), 40)
+    })
+  })
+
+test('a backup is not replaced by one that lacks a newer checkpoint, and another folder takes what there is', async () => {
+  for (const isRemoved of [false, true])
+    await withBackup(async (world, node, store) => {
+      await write(store, 40, 80)
+      store.containers[0]!.checkpointDue()
+      await world.sleep(1000)
+      for (const path of await pathsIn(node, /^checkpoint/))
+        if (isRemoved) await node.host.disk.remove(path)
+        else node.disk.flipBit(path, 100, 3)
+      await rejects(backUp(store), refusal('damaged', /checkpoint-0-\d+ is lost or damaged.*another folder/))
+      strictEqual(await restoredEvents(node.host, 'restored'), 40)
+      const said: string[] = []
+      await backUp(store, { to: 'other', onDamage: ({ message }) => said.push(message) })
+      match(said.join(), /is lost or damaged/)
+      await backUp(store, { to: 'other' })
+    })
+})

@@ -99,12 +99,32 @@ export async function isIntact(source: Place, id: CheckpointId): Promise<boolean
   }
 }
 
-/** Whether a copy of the same size differs from a checkpoint only where that was damaged since, and the copy is intact. */
+/** Whether so many bytes of a file are a checkpoint, of whatever store. */
+export async function isWhole(file: Pick<File, 'read'>, bytes: number): Promise<boolean> {
+  const header = Buffer.alloc(HEADER_BYTES)
+  await readDamaged(file, header, 0)
+  const stateBytes = isIntactHeader(header) ? readSafeInt64(header, 44) : undefined
+  if (stateBytes === undefined || bytes !== fileBytesOf(stateBytes)) return false
+  const stride = CHUNK_BYTES + CRC_BYTES
+  for (let at = HEADER_BYTES, chunk = 0; at < bytes; at += stride, chunk++) {
+    const part = Buffer.alloc(Math.min(stride, bytes - at))
+    await readDamaged(file, part, at)
+    if (!isIntactChunk(header, chunk, part)) return false
+  }
+  return true
+}
+
+function fileBytesOf(stateBytes: number): number {
+  return HEADER_BYTES + stateBytes + Math.ceil(stateBytes / CHUNK_BYTES) * CRC_BYTES
+}
+
+/** Whether a copy of so many bytes differs from a checkpoint only where that was damaged since, and the copy is intact. */
 export async function isDamagedSince(
   file: Pick<File, 'read'>,
   copy: Pick<File, 'read'>,
   bytes: number,
 ): Promise<boolean> {
+  if (!(await isWhole(copy, bytes))) return false
   const pair = (length: number): [Buffer, Buffer] => [Buffer.alloc(length), Buffer.alloc(length)]
   const read = async ([one, other]: [Buffer, Buffer], position: number): Promise<boolean> => {
     await readDamaged(file, one, position)
@@ -114,12 +134,11 @@ export async function isDamagedSince(
   const headers = pair(HEADER_BYTES)
   const isSame = await read(headers, 0)
   const [own, header] = headers
-  if (!isIntactHeader(header) || (!isSame && isIntactHeader(own))) return false
+  if (!isSame && isIntactHeader(own)) return false
   const stride = CHUNK_BYTES + CRC_BYTES
   for (let at = HEADER_BYTES, chunk = 0; at < bytes; at += stride, chunk++) {
     const chunks = pair(Math.min(stride, bytes - at))
-    if (await read(chunks, at)) continue
-    if (isIntactChunk(header, chunk, chunks[0]) || !isIntactChunk(header, chunk, chunks[1])) return false
+    if (!(await read(chunks, at)) && isIntactChunk(header, chunk, chunks[0])) return false
   }
   return true
 }
@@ -200,7 +219,7 @@ async function readState(source: Place, name: string, id: CheckpointId): Promise
     const stateBytes = readCheckpointHeader(header, source.storeId, id)
     if (stateBytes === undefined) throw damaged(0)
     const chunks = Math.ceil(stateBytes / CHUNK_BYTES)
-    if ((await file.size()) !== HEADER_BYTES + stateBytes + chunks * CRC_BYTES) throw damaged(HEADER_BYTES)
+    if ((await file.size()) !== fileBytesOf(stateBytes)) throw damaged(HEADER_BYTES)
     const state = Buffer.allocUnsafeSlow(stateBytes)
     const stride = CHUNK_BYTES + CRC_BYTES
     const window = Buffer.allocUnsafe(Math.min(chunks, READ_CHUNKS) * stride)
