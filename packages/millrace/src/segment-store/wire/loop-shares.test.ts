@@ -6,6 +6,7 @@ import type { TokenCheck } from '../../protocol/access/claims.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { WireClient } from '../../testing/scenes/wire-client.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
+import type { SegmentStore } from '../segment-store.ts'
 import { startSegmentServer } from './segment-server.ts'
 
 const OUTSIDE = { host: 'outside', port: 1 }
@@ -20,13 +21,19 @@ function work(): void {
 }
 
 /** Resolves with a function that connects. */
-async function serve(t: TestContext, tokens: TokenCheck): Promise<() => Promise<WireClient>> {
+async function serve(
+  t: TestContext,
+  tokens: TokenCheck,
+  prepare?: (store: SegmentStore) => void,
+): Promise<() => Promise<WireClient>> {
   const real = nodeHost()
   const network = memoryNetwork(real.clock)
   const host = { ...real, network }
+  const { store } = memoryStore(host)
+  prepare?.(store)
   const server = await startSegmentServer({
     host,
-    store: memoryStore(host).store,
+    store,
     inside: { host: 'inside', port: 1 },
   })
   t.after(() => server.close())
@@ -86,4 +93,32 @@ test('where nobody is asked who they are, all clients together leave time to the
     most = Math.max(most, answered() - before)
   }
   ok(most < 200, `${most} requests in one turn`)
+})
+
+test('the first requests of many new connections take the share of the user whose token they show', async (t) => {
+  const claim = {
+    name: 'eve',
+    resource: 'prn::/scope:a/stream:b',
+    permission: 'read',
+    isGood: () => true,
+  } as const
+  const tokens: TokenCheck = { areNeeded: true, check: () => claim }
+  let handled = 0
+  const connect = await serve(t, tokens, (store) => {
+    const containerOf = store.containerOf.bind(store)
+    store.containerOf = (name) => {
+      handled++
+      for (let count = 0; count < 5; count++) work()
+      return containerOf(name)
+    }
+  })
+  const clients = await Promise.all(Array.from({ length: 200 }, connect))
+  for (const client of clients)
+    client.send({ ...request, segment: 'a/b/0.#epoch.0', requestId: requestIdOf(1) })
+  let most = 0
+  for (let before = 0; before < 200; before = handled) {
+    await nextTurn()
+    most = Math.max(most, handled - before)
+  }
+  ok(most < 100, `${most} requests in one turn`)
 })

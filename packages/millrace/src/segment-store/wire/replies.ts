@@ -121,8 +121,12 @@ export function itemsOf(message: AnyMessage): number {
 
 /** Memory that a reply takes until it is encoded. The table of its entries may have others by now. */
 export function heldBy(reply: Buffer | AnyMessage): number {
-  if (Buffer.isBuffer(reply)) return 0
-  let bytes = ITEM_BYTES * (1 + itemsOf(reply))
+  return Buffer.isBuffer(reply) ? 0 : ITEM_BYTES * (1 + itemsOf(reply)) + payloadOf(reply)
+}
+
+/** Bytes of its names, keys and values. */
+export function payloadOf(reply: AnyMessage): number {
+  let bytes = 0
   for (const field of Object.values(reply)) if (typeof field === 'string') bytes += field.length
   if ('entries' in reply) for (const { key, value } of reply.entries) bytes += key.length + value.length
   if ('keys' in reply) for (const { key } of reply.keys) bytes += key.length

@@ -64,6 +64,7 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
     readReplies: new Shares(store.replyBytesMax),
     paused: new PausedConnections(store.host.clock),
     shares: new LoopShares(store.host.clock),
+    replyShares: new LoopShares(store.host.clock),
     requests: { bytes: 0 },
     createTransactionSegment: options.createTransactionSegment ?? (async () => undefined),
     unfinished: new UnfinishedFrames({ clock: store.host.clock, bytesMax: store.replyBytesMax }),

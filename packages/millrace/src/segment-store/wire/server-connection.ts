@@ -36,7 +36,15 @@ import type { ClientConnection } from './client-connection.ts'
 import { ANYBODY, CONNECTION_MS, type LoopShares, STRANGERS } from './loop-shares.ts'
 import { type PausedConnections, SHOW_LIFE_MS } from './paused-connections.ts'
 import { Reads, type SharedByReads } from './reads.ts'
-import { damageReply, fullReply, heldBy, itemsOf, memoryFullReply, unsupportedReply } from './replies.ts'
+import {
+  damageReply,
+  fullReply,
+  heldBy,
+  itemsOf,
+  memoryFullReply,
+  payloadOf,
+  unsupportedReply,
+} from './replies.ts'
 import { addsToMemory, awaitsRoom, lacksRoom } from './room.ts'
 import { answerSegmentRequest, finalAnswer } from './segment-requests.ts'
 import { answerTableRequest } from './table-requests.ts'
@@ -44,6 +52,7 @@ import type { UnfinishedFrames } from './unfinished-frames.ts'
 
 const LARGE_REQUEST_BYTES = 16 * 1024
 const LARGE_REPLY_BYTES = 64 * 1024
+const ENCODED_BYTES_PER_MS = 1024 * 1024
 const HELLO_MS_MAX = 30_000
 const STRANGER_MS_MAX = 30_000
 const LAST_REPLIES_MS_MAX = 10_000
@@ -63,6 +72,8 @@ export interface ConnectionGroup extends SharedByWriters, SharedByReads {
   readonly store: SegmentStore
   readonly paused: PausedConnections
   readonly shares: LoopShares
+  /** The same for encoding large replies. They have their own, or they would pile up behind requests that make further ones. */
+  readonly replyShares: LoopShares
   readonly unfinished: UnfinishedFrames
   /** Memory of requests that are not answered yet, also those of connections that have closed. */
   readonly requests: { bytes: number }
@@ -114,12 +125,12 @@ export class ServerConnection implements ClientConnection {
   readonly #delayed = new Map<Timer, number>()
   #bytesOpen = 0
   #requestBytes = 0
-  /** Replies have to wait: for the socket, or if `#repliesInTurn` is set, for a share of the event loop. */
+  /** Replies have to wait: for the socket, or for a share of the event loop. */
   #congested = false
-  #repliesInTurn = false
   /** Messages that were handled since it last looked at the time, and whether it ever has. */
   #untimed = 0
   #isNew = true
+  #isKnown = false
   /** Set while the connection waits for a later turn of the event loop, and whose share it waits for. */
   #waitsForShareOf: string | undefined
   /** Set while the connection waits until others have finished their frames. */
@@ -221,19 +232,21 @@ export class ServerConnection implements ClientConnection {
 
   reply(reply: Buffer | AnyMessage): void {
     if (this.#closed) return
-    const bytes = heldBy(reply)
-    if (bytes > LARGE_REPLY_BYTES && !this.#congested) this.#replyInTurn()
+    if (!this.#congested && !Buffer.isBuffer(reply)) this.#paceReply(reply)
     if (!this.#congested) return this.#encodeReply(reply)
     this.#replies.push(reply)
-    this.#countReply(bytes)
+    this.#countReply(heldBy(reply))
   }
 
-  /** A short question may have an answer of megabytes. Hundreds of them at once must count before they are encoded, and most of them never are. */
-  #replyInTurn(): void {
-    const whose = this.#whose
+  /** A short question may have an answer of megabytes. Of hundreds at once, most must count before they are encoded, and then never are. */
+  #paceReply(reply: AnyMessage): void {
+    const bytes = payloadOf(reply)
+    const whose = bytes > LARGE_REPLY_BYTES ? this.#whose : undefined
     if (whose === undefined) return
-    this.#congested = this.#repliesInTurn = true
-    if (this.#waitsForShareOf === undefined) this.#waitForShareOf(whose)
+    const { replyShares } = this.#group
+    if (!replyShares.isUsedUp(whose)) return replyShares.use(whose, bytes / ENCODED_BYTES_PER_MS)
+    this.#congested = true
+    replyShares.wait(whose, { goOn: () => this.#onDrain() })
     this.regulate()
   }
 
@@ -310,7 +323,8 @@ export class ServerConnection implements ClientConnection {
   fail(error: Error): void {
     if (this.#closed) return
     this.#ending = true
-    this.#repliesInTurn = false
+    // At once: much more may be handled before the connection is closed.
+    while (this.#replies.length > 0) this.#nextReply()
     this.#connection.destroy(error)
   }
 
@@ -328,7 +342,6 @@ export class ServerConnection implements ClientConnection {
   /** It has waited for its share of the event loop. */
   goOn(): void {
     this.#waitsForShareOf = undefined
-    if (this.#repliesInTurn) this.#onDrain()
     this.regulate()
   }
 
@@ -457,7 +470,18 @@ export class ServerConnection implements ClientConnection {
     )
   }
 
+  /** A stranger has not had to wait for a share so far. Now that it has shown whose it is, it may have to. */
+  #waitsAsNewUser(): boolean {
+    const { user } = this
+    if (this.#isKnown || user === undefined) return false
+    this.#isKnown = true
+    if (!this.#group.shares.isUsedUp(user)) return false
+    this.#waitForShareOf(user)
+    return true
+  }
+
   #waitForShareOf(whose: string): void {
+    if (this.#waitsForShareOf !== undefined) return
     this.#waitsForShareOf = whose
     this.#group.shares.wait(whose, this)
   }
@@ -466,7 +490,7 @@ export class ServerConnection implements ClientConnection {
   #handleFrames(): void {
     const { clock } = this.store.host
     const startMs = clock.monotonicMs()
-    const whose = this.#whose
+    let whose = this.#whose
     try {
       while (!this.#closed && !this.#ending && !this.#mustWait) {
         if (this.#appends.submitHeld()) continue
@@ -474,6 +498,7 @@ export class ServerConnection implements ClientConnection {
         if (message === undefined) break
         this.#early = undefined
         this.#handle(message)
+        if (whose === STRANGERS) whose = this.#whose
         if (whose === undefined) continue
         this.#untimed += 1 + this.#requestBytes / BYTES_PER_MESSAGE
         if (this.#untimed >= MESSAGES_TIMED && this.#hasHadItsShare(whose, startMs))
@@ -539,7 +564,9 @@ export class ServerConnection implements ClientConnection {
     }
     if (message.kind === 'append') return this.#appends.append(message)
     const refusal = this.#admission?.refusalOf(message)
+    const mustWait = this.#waitsAsNewUser()
     if (refusal !== undefined) return this.reply(refusal)
+    if (mustWait) return void (this.#early = { message: () => message, mustWait: () => false })
     switch (message.kind) {
       case 'hello':
         return this.#hello(message)
@@ -611,7 +638,8 @@ export class ServerConnection implements ClientConnection {
   }
 
   #onDrain(): void {
-    this.#congested = this.#repliesInTurn = false
+    if (this.#closed) return
+    this.#congested = false
     while (this.#replies.length > 0 && !this.#congested) this.#encodeReply(this.#nextReply())
     if (this.#congested) return
     if (this.#ending) return this.#connection.end()
