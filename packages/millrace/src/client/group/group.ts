@@ -289,7 +289,7 @@ export class GroupHandle<T> implements Group<T> {
   /** Undefined for the head. */
   async #cutOf(to: Checkpoint | Place, purpose?: { deletes: boolean }): Promise<Cut | undefined> {
     if (to === 'head') return undefined
-    if (typeof to === 'string' || !('cuts' in to)) return this.#parts.cutOf(to, {}, purpose)
+    if (typeof to !== 'object' || to === null || !('cuts' in to)) return this.#parts.cutOf(to, {}, purpose)
     const { metadata } = this.#identity
     const cut = to.cuts[metadata.stream]
     if (cut === undefined) throw invalidArgument(`The checkpoint ${to.name} has no cut of ${metadata.stream}`)

@@ -78,6 +78,11 @@ test('a cut that the stream never had is refused before it can harm a group', as
   await orders!.write(1)
   await group.create()
   await orders!.write(2)
+  for (const missing of [undefined, null])
+    await rejects(group.reset(missing as never), {
+      code: 'invalid-argument',
+      message: /A place in a stream is/,
+    })
   for (const cut of [partlyKnown, await later!.cut('tail')]) {
     await rejects(group.reset(cut), { code: 'invalid-argument' })
     await rejects(orders!.group('new', { from: cut }).create(), { code: 'invalid-argument' })
