@@ -1,6 +1,6 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { LONG_MIN, type Long, type Message } from '../../protocol/wire/commands.ts'
+import { type AnyMessage, LONG_MIN, type Long, type Message } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
 import { timelessHost } from '../../testing/stores/timeless-host.ts'
@@ -8,6 +8,7 @@ import { WireClient } from '../../testing/scenes/wire-client.ts'
 import { Table } from '../state/table.ts'
 import { UNTAKEN_REPLIES_BYTES_MAX } from '../limits.ts'
 import { startSegmentServer } from './segment-server.ts'
+import { answerTableRequest } from './table-requests.ts'
 
 const address = { host: 'store.millrace', port: 1 }
 const segment = 'rust-group_kvtable/0'
@@ -377,4 +378,27 @@ test('entries in replies that wait for a client count, also if the table has oth
   await turns()
   strictEqual(store.stats().replyBytes, 0)
   await server.close()
+})
+
+test('a reply keeps neither the values of the keys that it lists nor its request in memory', () => {
+  const container = memoryStore(timelessHost()).store.containerOf(segment)
+  const request = Buffer.alloc(100_000, 'k')
+  const entry = { key: request.subarray(0, 1), version: LONG_MIN }
+  container.submit({ kind: 'create', name: segment, type: 'table', attributes: [] })
+  container.submit({
+    kind: 'table-put',
+    name: segment,
+    tableOffset: -1,
+    entries: [{ ...entry, value: request }],
+  })
+  const answer = (message: object): AnyMessage | undefined =>
+    answerTableRequest({} as never, container, { ...head(), ...message } as AnyMessage)
+  const listed = answer({
+    kind: 'read-table-keys',
+    suggestedCount: 1,
+    args: { continuationToken: Buffer.alloc(0) },
+  })
+  deepStrictEqual((listed as Message<'table-keys-read'>).keys, [{ key: entry.key, version: 0 }])
+  const { entries } = answer({ kind: 'read-table', keys: [entry] }) as Message<'table-read'>
+  ok(entries[0]!.key.buffer !== request.buffer)
 })

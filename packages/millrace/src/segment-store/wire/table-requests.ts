@@ -123,7 +123,8 @@ function read(table: Table, message: Message<'read-table'>): AnyMessage {
         segment,
         `The entries of ${message.keys.length} keys take more than ${READ_REPLY_BYTES_MAX} bytes; ask for fewer`,
       )
-    entries.push(entry)
+    // A reply may wait for long. The key is a view of the request, which may have megabytes.
+    entries.push({ ...entry, key: Buffer.from(key) })
   }
   return { kind: 'table-read', requestId, segment, entries }
 }
@@ -141,9 +142,11 @@ function list(table: Table, message: Message<'read-table-keys'> | Message<'read-
   const { entries, next } = page(table, from, suggestedCount)
   const continuationToken = Buffer.alloc(8)
   continuationToken.writeBigInt64BE(BigInt(next))
-  return message.kind === 'read-table-keys'
-    ? { kind: 'table-keys-read', requestId, segment, keys: entries, continuationToken }
-    : { kind: 'table-entries-read', requestId, segment, entries, continuationToken }
+  if (message.kind === 'read-table-entries')
+    return { kind: 'table-entries-read', requestId, segment, entries, continuationToken }
+  // Without their values, which the reply would keep in memory although they do not count.
+  const keys = entries.map(({ key, version }) => ({ key, version }))
+  return { kind: 'table-keys-read', requestId, segment, keys, continuationToken }
 }
 
 function delta(table: Table, message: Message<'read-table-entries-delta'>): AnyMessage {
