@@ -8,7 +8,7 @@ import type { Socket } from 'node:net'
 import { Duplex, getDefaultHighWaterMark } from 'node:stream'
 
 const FRAMES_PER_TURN = 4
-/** A frame begins with three bytes of length, its type, its flags, and the number of its stream. */
+// A frame begins with three bytes of length, its type, its flags, and the number of its stream.
 const STREAM_ID_BYTES = 4
 const HEADERS = 1
 const CONTINUATION = 9
@@ -91,6 +91,7 @@ export class PacedSocket extends Duplex {
   }
 
   #receive(chunk: Buffer): void {
+    // A paused socket emits only what is read from it by hand, which is the filler.
     if (this.destroyed || this.#socket.isPaused()) return
     this.#chunks.push(chunk)
     this.#waitingBytes += CHUNK_BYTES + chunk.length

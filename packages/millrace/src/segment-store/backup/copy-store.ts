@@ -156,9 +156,7 @@ class Backup {
     const names = [...held.files.map(({ name }) => name), ...held.missing]
     for (const name of new Set(names.flatMap((one) => CHECKPOINT.exec(one)?.[0] ?? []))) {
       const isOfIt = (file: CopiedFile): boolean => CHECKPOINT.exec(file.name)?.[0] === name
-      const copies = files.filter(isOfIt)
-      const isOld = copies.length > 0 && copies.every(({ copy }) => earlier.some((one) => one.copy === copy))
-      if (isOld || (await this.#isAnyWhole(copies))) continue
+      if (await this.#isAnyWhole(files.filter(isOfIt))) continue
       const path = `${from}/${name}`
       const problem = `${path} is lost or damaged, and so is its copy`
       const ofContainer = name.slice(0, name.lastIndexOf('-') + 1)

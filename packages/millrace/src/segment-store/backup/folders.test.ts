@@ -506,9 +506,10 @@ test('a backup is not replaced by one that lacks a newer checkpoint, and another
         else node.disk.flipBit(path, 100, 3)
       await rejects(backUp(store), refusal('damaged', /checkpoint-0-\d+ is lost or damaged.*another folder/))
       strictEqual(await restoredEvents(node.host, 'restored'), 40)
-      const said: string[] = []
-      await backUp(store, { to: 'other', onDamage: ({ message }) => said.push(message) })
-      match(said.join(), /is lost or damaged/)
-      await backUp(store, { to: 'other' })
+      for (let backups = 0; backups < 2; backups++) {
+        const said: string[] = []
+        await backUp(store, { to: 'other', onDamage: ({ message }) => said.push(message) })
+        match(said.join(), /is lost or damaged/)
+      }
     })
 })

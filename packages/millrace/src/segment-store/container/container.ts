@@ -100,7 +100,7 @@ export class Container implements FrameSource {
   #accepted = 0
   #durable = 0
   #checkpointing = false
-  /** When the last frame became durable. */
+  /** Size of the state as of the last durable frame. */
   #stateBytesBefore = Number.POSITIVE_INFINITY
   /** The last record of the time that was stored. */
   #timeRecord: Buffer | undefined

@@ -288,7 +288,7 @@ export class ServerConnection implements ClientConnection {
   }
 
   noteGroupWrite(segment: string, events: readonly Uint8Array[], outcome: { isOvertaken: boolean }): void {
-    if (this.#admission !== undefined) this.#group.groupWriters?.wrote(this, { segment, events, ...outcome })
+    if (!this.isInside) this.#group.groupWriters?.wrote(this, { segment, events, ...outcome })
   }
 
   noteTransient(name: string): boolean {
@@ -406,7 +406,7 @@ export class ServerConnection implements ClientConnection {
   get awaitsDisk(): boolean {
     const { store } = this
     // The controller goes on whatever others have open: they may wait for it.
-    const open = this.#admission === undefined ? 0 : this.#group.requests.bytes
+    const open = this.isInside ? 0 : this.#group.requests.bytes
     return (
       this.#early?.mustWait() === true ||
       this.#bytesOpen > CONNECTION_BYTES_MAX ||
@@ -436,7 +436,7 @@ export class ServerConnection implements ClientConnection {
   #countReply(bytes: number): void {
     this.store.replies.bytes += bytes
     // The controller must not lose its connection because of others.
-    if (this.#admission !== undefined) this.#group.replyMemory.add(this, bytes)
+    if (!this.isInside) this.#group.replyMemory.add(this, bytes)
   }
 
   #onData(chunk: Buffer): void {
@@ -527,14 +527,22 @@ export class ServerConnection implements ClientConnection {
     if (append !== undefined) return append
     const refused = this.#refusedHead(frame)
     if (refused !== undefined) return refused
+    this.#meetStranger(frame)
     const { kind } = frame
     const requested = { bytes: this.#requestBytes, from: this.#from }
     const mustWait = (): boolean => awaitsRoom(this.store, kind, requested)
-    if (!mustWait()) return decodeMessage(frame)
+    if (!this.#waitsAsNewUser() && !mustWait()) return decodeMessage(frame)
     // Decoded, it may take ten times the memory.
     const own = { ...frame, payload: [Buffer.concat(frame.payload)] }
     this.#early = { message: () => decodeMessage(own), mustWait }
     return undefined
+  }
+
+  /** Looks at the token before the rest is decoded, so that a request waits for the share of its user as it came. Short ones are not worth it. */
+  #meetStranger(frame: WireFrame): void {
+    if (this.#admission?.isOfStranger !== true || this.#requestBytes <= BYTES_PER_MESSAGE) return
+    const head = decodeHead(frame)
+    if (head !== undefined) this.#admission.admits(head)
   }
 
   /** The first fields of a large request that is not allowed. Strangers could make the server decode thousands of entries, and find room for them. */
@@ -592,7 +600,7 @@ export class ServerConnection implements ClientConnection {
 
   /** See `StateMemory`. The controller decides itself, and what it has begun must come to an end. */
   memoryShortage(segment: string): string | undefined {
-    return this.#admission === undefined ? undefined : this.store.stateMemory.shortage(segment)
+    return this.isInside ? undefined : this.store.stateMemory.shortage(segment)
   }
 
   refuseShut(container: Container, requestId: string, segment: string): boolean {

@@ -70,9 +70,7 @@ class Replay {
     const entries = anchor.entries.map(({ replay: from, shutAt, ...entry }) => ({
       ...entry,
       replay: this.#withoutCut(from),
-      // Frames before it that were cut or written again: only the files from here on say so, and they would not be kept.
-      shutAt:
-        shutAt !== undefined && this.#sequenceAfter(shutAt.epoch) < shutAt.sequence ? options.end : shutAt,
+      shutAt: shutAt && this.#keptUpTo(shutAt),
     }))
     this.#containers = new RecoveringContainers(recover, { end, entries })
     this.#expected = Math.min(end.sequence, ...entries.map((entry) => entry.replay.sequence))
@@ -93,6 +91,14 @@ class Replay {
    */
   #withoutCut(point: LogPoint): LogPoint {
     return { ...point, sequence: Math.min(point.sequence, this.#sequenceAfter(point.epoch)) }
+  }
+
+  /**
+   * Files are kept for a shut container up to this point. If it was shut at frame 12 while 10 and 11 were not synced, a later start has cut these or
+   * written them again, and only the file of that start says so. So that file has to be kept, too.
+   */
+  #keptUpTo(shutAt: LogPoint): LogPoint {
+    return this.#sequenceAfter(shutAt.epoch) < shutAt.sequence ? this.#options.end : shutAt
   }
 
   /** The first sequence of the later epochs. Frames of this epoch do not count from there on. */
