@@ -1,7 +1,7 @@
-import { notStrictEqual, strictEqual } from 'node:assert/strict'
+import { notStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { setTimeout } from 'node:timers/promises'
 import { test } from 'node:test'
-import { giveBackMemory, tuneCollector } from './process-memory.ts'
+import { giveBackMemory, shrinkBufferPool, tuneCollector } from './process-memory.ts'
 
 test('giving back memory frees garbage at once', async () => {
   tuneCollector()
@@ -13,4 +13,11 @@ test('giving back memory frees garbage at once', async () => {
   strictEqual(dropped.deref(), undefined)
   notStrictEqual(kept.deref(), undefined)
   strictEqual(held.bytes.length, 1000)
+})
+
+test('a small buffer keeps little more memory than its own', () => {
+  shrinkBufferPool()
+  // The pool in use is still a large one.
+  const buffers = Array.from({ length: 2000 }, () => Buffer.allocUnsafe(100))
+  ok(buffers.at(-1)!.buffer.byteLength < 2000)
 })

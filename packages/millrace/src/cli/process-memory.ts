@@ -14,6 +14,14 @@ export function tuneCollector(): void {
   setFlagsFromString('--incremental-marking-hard-trigger=90')
 }
 
+/**
+ * Node cuts small buffers from a pool, and each keeps all of it, up to 64 KiB, as long as it lives. Clients decide how long a reply does. With a
+ * pool of this size, none keeps much more than it counts for.
+ */
+export function shrinkBufferPool(): void {
+  Buffer.poolSize = 1024
+}
+
 /** Frees memory that only the start of the process needed, 11 of 93 MiB; V8 would keep it for long. Takes about 25 ms. */
 export function giveBackMemory(): void {
   setFlagsFromString('--expose-gc')

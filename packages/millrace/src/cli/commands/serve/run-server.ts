@@ -12,7 +12,7 @@ import { type Server, type ServerEvent, type ServerOptions, startServer } from '
 import type { TlsEvent, TlsFiles } from '../../../server/tls-files.ts'
 import { showVolume, VolumeWatch } from '../../../server/monitoring/volume-watch.ts'
 import { CommandError, Exit } from '../../exit.ts'
-import { giveBackMemory } from '../../process-memory.ts'
+import { giveBackMemory, shrinkBufferPool } from '../../process-memory.ts'
 import { LimitedLines } from './limited-lines.ts'
 import { showRetention } from '../policy-options.ts'
 import { openAccess } from './serve-access.ts'
@@ -29,6 +29,7 @@ export async function serve(
   config: ServerConfig,
   { json }: { json: boolean },
 ): Promise<void> {
+  shrinkBufferPool()
   const stopping = terminal.stopSignal()
   const inWords = terminal.watched && !json
   const log = new ServerLog(config.logLevel, inWords ? terminal : undefined)
