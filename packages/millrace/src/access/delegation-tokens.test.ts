@@ -140,3 +140,14 @@ test('a token ends with what its holder has shown', async () => {
     equal(tokens.check(token), 'ended')
   })
 })
+
+test('a token is checked once, as long as it is among the last ten thousand', () => {
+  const tokens = tokensOf()
+  const token = tokens.issue(ORDERS, alice)
+  const claim = tokens.check(token)
+  equal(tokens.check(token), claim)
+  for (let count = 0; count < 10_000; count++)
+    tokens.check(tokens.issue({ ...ORDERS, resource: `${ORDERS.resource}${count}` }, alice))
+  notEqual(tokens.check(token), claim)
+  equal(typeof tokens.check(token), 'object')
+})

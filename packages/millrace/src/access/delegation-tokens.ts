@@ -11,6 +11,8 @@ import type { Claim, TokenCheck } from '../protocol/access/claims.ts'
 import { showPermission } from '../protocol/access/access-list.ts'
 import type { Right } from '../protocol/access/resources.ts'
 
+/** Each takes up to 2 KiB. */
+const CHECKED_MAX = 10_000
 /** A token is good for one to two of these. */
 const PERIOD_MS = 10 * 60_000
 
@@ -33,6 +35,8 @@ interface Payload {
 }
 
 export class DelegationTokens implements TokenCheck {
+  /** Good tokens, oldest first. Here and not with each connection, of which there may be tens of thousands. */
+  readonly #checked = new Map<string, Claim>()
   readonly #host: Pick<Host, 'clock' | 'random'>
   readonly #areNeeded: () => boolean
   readonly #key: Buffer
@@ -86,6 +90,17 @@ export class DelegationTokens implements TokenCheck {
   }
 
   check(token: string): Claim | 'ended' | 'refused' {
+    const known = this.#checked.get(token)
+    if (known?.isGood() === true) return known
+    this.#checked.delete(token)
+    const claim = this.#verify(token)
+    if (typeof claim === 'string') return claim
+    if (this.#checked.size >= CHECKED_MAX) this.#checked.delete(this.#checked.keys().next().value!)
+    this.#checked.set(token, claim)
+    return claim
+  }
+
+  #verify(token: string): Claim | 'ended' | 'refused' {
     const [header, payload, signature, ...more] = token.split('.')
     if (header === undefined || payload === undefined || signature === undefined || more.length > 0)
       return 'refused'

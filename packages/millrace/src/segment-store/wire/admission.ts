@@ -1,6 +1,6 @@
 /**
  * Decides what a client outside this process may do. Nobody reaches the system scope with the controller's tables. Where access is controlled, each request
- * shows a token for what it wants. A token is checked once for each connection.
+ * shows a token for what it wants.
  */
 import { showRight } from '../../protocol/access/access-list.ts'
 import type { AuditedRequest, Claim, TokenCheck } from '../../protocol/access/claims.ts'
@@ -13,8 +13,6 @@ import type { AnyMessage } from '../../protocol/wire/commands.ts'
 /** Codes of `auth-token-check-failed`. After the second one, clients ask for another token and try again. */
 const REFUSED = 0
 const ENDED = 1
-
-const CLAIMS_MAX = 100
 
 const CHANGES_MADE: ReadonlySet<AnyMessage['kind']> = new Set([
   'segment-created',
@@ -29,8 +27,8 @@ const CHANGES_MADE: ReadonlySet<AnyMessage['kind']> = new Set([
 export class Admission {
   /** Undefined: whoever reaches the connection may do everything else. */
   readonly #tokens: TokenCheck | undefined
-  /** By token. */
-  readonly #claims = new Map<string, Claim>()
+  /** That of the request in hand. */
+  #claim: Claim | undefined
   #user: string | undefined
   readonly #onAudit: ((request: AuditedRequest) => void) | undefined
   #onKnown: ((user?: string) => void) | undefined
@@ -82,6 +80,7 @@ export class Admission {
     })
     if (segmentsOf(message).some(isOfSystem))
       return refusal(REFUSED, 'The system scope belongs to the server')
+    this.#claim = undefined
     if (this.#isOpen()) return undefined
     const claim = this.#claimOf(delegationToken)
     if (claim === 'ended') return refusal(ENDED, 'The token has ended')
@@ -103,7 +102,7 @@ export class Admission {
     // The merges before the one that failed are made.
     if (!isDone && message.kind !== 'merge-segments-batch') return
     if (!needsToken(message) || !changesStream(message)) return
-    const claim = this.#claims.get(message.delegationToken)
+    const claim = this.#claim
     if (claim === undefined) return
     const outcome = isDone ? 'done' : 'unknown'
     this.#onAudit?.({ ...callerOf(claim), call: message.kind, resource: claim.resource, outcome })
@@ -117,12 +116,9 @@ export class Admission {
   }
 
   #claimOf(token: string): Claim | 'ended' | 'refused' {
-    const known = this.#claims.get(token)
-    if (known?.isGood() === true) return known
     const claim = this.#tokens?.check(token) ?? 'refused'
     if (typeof claim === 'string') return claim
-    if (this.#claims.size >= CLAIMS_MAX) this.#claims.delete(this.#claims.keys().next().value!)
-    this.#claims.set(token, claim)
+    this.#claim = claim
     if (this.#user === undefined) this.#onKnown?.(accountOf(claim))
     this.#user ??= accountOf(claim)
     return claim

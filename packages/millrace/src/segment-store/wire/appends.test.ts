@@ -53,6 +53,14 @@ test('the segment of a large event has none of its own, whose name would be long
     const { segment } = await client.call({ ...request, parentSegment: name }, 'segment-created')
     const { message } = await client.call({ ...request, parentSegment: segment }, 'error-message')
     match(message, /parts of their own/)
+    await client.call(
+      { kind: 'delete-segment', requestId: requestIdOf(2), segment, delegationToken: '' },
+      'segment-deleted',
+    )
+    ok(server.stats().writerBytes > 0, 'Its name counts as long as the connection keeps it')
+    client.connection.destroy()
+    await world.sleep(1000)
+    ok(server.stats().writerBytes === 0)
     await server.close()
   })
 })

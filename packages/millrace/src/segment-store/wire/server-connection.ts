@@ -53,6 +53,8 @@ import type { UnfinishedFrames } from './unfinished-frames.ts'
 const LARGE_REQUEST_BYTES = 16 * 1024
 const LARGE_REPLY_BYTES = 64 * 1024
 const ENCODED_BYTES_PER_MS = 1024 * 1024
+/** The name of a transient segment stays with its connection for a while, and takes as much memory as so many writers. */
+const WRITERS_PER_TRANSIENT = 2
 const HELLO_MS_MAX = 30_000
 const STRANGER_MS_MAX = 30_000
 const LAST_REPLIES_MS_MAX = 10_000
@@ -298,9 +300,12 @@ export class ServerConnection implements ClientConnection {
       if (checks-- === 0) break
       this.#transients.delete(earlier)
       if (this.store.containerOf(earlier).find(earlier) !== undefined) this.#transients.add(earlier)
+      else this.countWriters(-WRITERS_PER_TRANSIENT)
     }
     if (this.#transients.size >= TRANSIENTS_MAX) return false
+    if (this.#transients.has(name)) return true
     this.#transients.add(name)
+    this.countWriters(WRITERS_PER_TRANSIENT)
     return true
   }
 
@@ -672,6 +677,7 @@ export class ServerConnection implements ClientConnection {
     if (this.#waitsForShareOf !== undefined) this.#group.shares.leave(this.#waitsForShareOf, this)
     this.#appends.close()
     for (const name of this.#transients) this.#dropTransient(name)
+    this.countWriters(-WRITERS_PER_TRANSIENT * this.#transients.size)
     const by = error === undefined ? 'client' : 'network'
     this.#group.groupWriters?.closed(this, this.#ending ? 'server' : by)
     this.#group.onClosed(this, error ?? this.#reason)
