@@ -1,5 +1,5 @@
 /**
- * Delegation tokens: the controller gives them to its clients, who show them to the segment store. They are signed with a key that only this process has,
+ * Delegation tokens: the controller gives them to its clients, who show them to the segment store. They are signed with keys that only this process has,
  * so none of an earlier process is good any more. A client that shows one is told to ask for another.
  *
  * They are JSON web tokens as Pravega's clients expect them, which only read when they end. All that a client gets end at the same time, since the segment store
@@ -15,6 +15,8 @@ import type { Right } from '../protocol/access/resources.ts'
 const CHECKED_MAX = 10_000
 /** A token is good for one to two of these. */
 const PERIOD_MS = 10 * 60_000
+/** A key signs for so long, which is longer than a token lasts: so only the key before it is still needed. */
+const KEY_MS = 6 * PERIOD_MS
 
 /** If more end within the life of a token, all those for one scope become worthless together, or all that there are. */
 const ENDED_MAX = 10_000
@@ -34,14 +36,22 @@ interface Payload {
   readonly endsAtMs: number
 }
 
+interface Key {
+  readonly secret: Buffer
+  /** The first part of its tokens. Others are not looked at, whatever algorithm they name. */
+  readonly header: string
+  readonly madeAtMs: number
+}
+
 export class DelegationTokens implements TokenCheck {
   /** Good tokens, oldest first. Here and not with each connection, of which there may be tens of thousands. */
   readonly #checked = new Map<string, Claim>()
   readonly #host: Pick<Host, 'clock' | 'random'>
   readonly #areNeeded: () => boolean
-  readonly #key: Buffer
-  /** The first part of every token. Others are not looked at, whatever algorithm they name. */
-  readonly #header: string
+  /** Decides when the tokens of a holder end. */
+  readonly #salt: Buffer
+  /** The newest one first. */
+  #keys: readonly Key[] = []
   #seq = 0
   /** Tokens up to this one are worthless. */
   #endedUpTo = 0
@@ -51,8 +61,7 @@ export class DelegationTokens implements TokenCheck {
   constructor(host: Pick<Host, 'clock' | 'random'>, areNeeded: () => boolean) {
     this.#host = host
     this.#areNeeded = areNeeded
-    this.#key = host.random.bytes(64)
-    this.#header = encode({ alg: 'HS512', typ: 'JWT', kid: host.random.bytes(8).toString('hex') })
+    this.#salt = host.random.bytes(16)
   }
 
   get areNeeded(): boolean {
@@ -79,14 +88,25 @@ export class DelegationTokens implements TokenCheck {
     const { clock } = this.#host
     const { name, account, holder, untilMs = Number.POSITIVE_INFINITY, seq = this.nextSeq() } = options
     const nowMs = clock.monotonicMs()
-    const shiftMs = createHmac('sha512', this.#key).update(holder).digest().readUInt32BE() % PERIOD_MS
+    const shiftMs = createHmac('sha512', this.#salt).update(holder).digest().readUInt32BE() % PERIOD_MS
     const periodMs = (Math.floor((nowMs + shiftMs) / PERIOD_MS) + 2) * PERIOD_MS - shiftMs
     const endsAtMs = Math.min(periodMs, nowMs + untilMs - clock.now())
     const iat = Math.floor(clock.now() / 1000)
     const exp = iat + Math.floor((endsAtMs - nowMs) / 1000)
     const payload: Payload = { sub: name, account, aud: 'segmentstore', iat, exp, right, seq, endsAtMs }
-    const signed = `${this.#header}.${encode({ ...payload, [right.resource]: showPermission(right.permission) })}`
-    return `${signed}.${this.#sign(signed)}`
+    const key = this.#keyAt(nowMs)
+    const signed = `${key.header}.${encode({ ...payload, [right.resource]: showPermission(right.permission) })}`
+    return `${signed}.${sign(key, signed)}`
+  }
+
+  #keyAt(nowMs: number): Key {
+    const [last] = this.#keys
+    if (last !== undefined && nowMs - last.madeAtMs < KEY_MS) return last
+    const { random } = this.#host
+    const header = encode({ alg: 'HS512', typ: 'JWT', kid: random.bytes(8).toString('hex') })
+    const key = { secret: random.bytes(64), header, madeAtMs: nowMs }
+    this.#keys = last === undefined ? [key] : [key, last]
+    return key
   }
 
   check(token: string): Claim | 'ended' | 'refused' {
@@ -104,9 +124,10 @@ export class DelegationTokens implements TokenCheck {
     const [header, payload, signature, ...more] = token.split('.')
     if (header === undefined || payload === undefined || signature === undefined || more.length > 0)
       return 'refused'
-    if (header !== this.#header) return 'ended'
+    const key = this.#keys.find((one) => one.header === header)
+    if (key === undefined) return 'ended'
     // As texts, since several of them would stand for the same bytes.
-    const expected = Buffer.from(this.#sign(`${header}.${payload}`))
+    const expected = Buffer.from(sign(key, `${header}.${payload}`))
     const given = Buffer.from(signature)
     if (given.length !== expected.length || !timingSafeEqual(given, expected)) return 'refused'
     const {
@@ -163,10 +184,10 @@ export class DelegationTokens implements TokenCheck {
     const all = [resource, scope, `of ${name}`, `of ${owner}`]
     return all.every((whose) => seq > (this.#ended.get(whose)?.upTo ?? 0))
   }
+}
 
-  #sign(text: string): string {
-    return createHmac('sha512', this.#key).update(text).digest('base64url')
-  }
+function sign({ secret }: Key, text: string): string {
+  return createHmac('sha512', secret).update(text).digest('base64url')
 }
 
 function encode(part: object): string {
