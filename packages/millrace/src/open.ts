@@ -9,7 +9,7 @@ import { invalidArgument, MillraceError } from './client/errors.ts'
 import { embed, type Embedded } from './embedded.ts'
 import { checkOptions } from './client/options.ts'
 import type { ServerOptions } from './server/server.ts'
-import { lacksUsers } from './server/users.ts'
+import { hasUsers, lacksUsers } from './server/users.ts'
 
 export interface OpenOptions {
   /**
@@ -115,9 +115,12 @@ async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable
     tls,
     logins: insecure
       ? undefined
-      : async (onChange) => {
-          const { openLogins } = await import('./access/logins.ts')
-          return openLogins({ host: nodeHost(), file: users, onChange })
+      : {
+          isWanted: () => hasUsers(users),
+          async open(options) {
+            const { openLogins } = await import('./access/logins.ts')
+            return openLogins({ host: nodeHost(), file: users, ...options })
+          },
         },
   }
 }

@@ -5,7 +5,6 @@ import type { AuditedRequest } from '../protocol/access/claims.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import {
   EVERYTHING,
-  groupResource,
   includes,
   type Right,
   scopeResource,
@@ -60,33 +59,34 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
   return serviceOf(async (rpc, request, context) => {
     const call = (what = request): Promise<object> => callByName(service, { rpc, request: what, context })
     const identity = admit(rpc, context)
-    if (identity === undefined) return call()
+    const isAudited = AUDITED.test(rpc)
+    if (identity === undefined && !isAudited) return call()
     const seq = tokens.nextSeq()
     const { remoteAddress } = context
     const needed = (CALL_RIGHTS[rpc] as (request: object) => readonly Right[])(request)
-    const missing = needed.find((right) => !may(identity, right))
+    const missing = identity && needed.find((right) => !may(identity, right))
     const subject = missing ?? needed[0]
     const resource = subject?.or ?? subject?.resource ?? ''
     const audit = (outcome: AuditEvent['outcome']): void =>
       onAudit({
-        who: identity.name,
-        ...(identity.account === undefined ? {} : { account: identity.account }),
+        who: identity?.name,
+        ...(identity?.account === undefined ? {} : { account: identity.account }),
         from: remoteAddress,
         call: rpc,
         resource,
         outcome,
       })
-    if (missing !== undefined) {
+    if (identity !== undefined && missing !== undefined) {
       audit('refused')
       throw refusal(identity, missing)
     }
     try {
       const list = LISTS[rpc]
-      const response = await (list === undefined
+      const response = await (list === undefined || identity === undefined
         ? call()
         : visiblePart(list, { clock, request, call, identity }))
-      if (AUDITED.test(rpc)) audit('status' in response && response.status !== SUCCESS ? 'failed' : 'done')
-      if (!('delegationToken' in response)) return response
+      if (isAudited) audit('status' in response && response.status !== SUCCESS ? 'failed' : 'done')
+      if (identity === undefined || !('delegationToken' in response)) return response
       const holder = `${identity.name} ${remoteAddress?.host ?? ''}`
       const right = rightInToken(rpc, request, identity)
       return {
@@ -101,7 +101,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       }
     } catch (error) {
       // The work goes on when its caller no longer waits.
-      if (AUDITED.test(rpc)) audit(context.signal?.aborted === true ? 'unknown' : 'failed')
+      if (isAudited) audit(context.signal?.aborted === true ? 'unknown' : 'failed')
       throw error
     }
   })
@@ -193,27 +193,5 @@ async function visiblePart(
     page = { ...request, continuationToken }
     // There may be hundreds of such pages in memory, and others must not wait for all of them.
     await new Promise<void>((resolve) => clock.defer(resolve))
-  }
-}
-
-/** Ends the tokens for whatever is deleted, by whomever: something else may get its name. */
-export function endTokensOfDeleted(service: ControllerService, tokens: DelegationTokens): ControllerService {
-  const ended = async <T extends { readonly status: number }>(
-    deleting: Promise<T>,
-    resource: string | undefined,
-  ): Promise<T> => {
-    const outcome = await deleting
-    if (resource !== undefined && outcome.status === SUCCESS) tokens.endThoseFor(resource)
-    return outcome
-  }
-  return {
-    ...service,
-    deleteStream: (info, call) =>
-      ended(service.deleteStream(info, call), streamResource(info.scope, info.stream)),
-    deleteScope: (info, call) => ended(service.deleteScope(info, call), scopeResource(info.scope)),
-    deleteScopeRecursive: (info, call) =>
-      ended(service.deleteScopeRecursive(info, call), scopeResource(info.scope)),
-    deleteReaderGroup: (info, call) =>
-      ended(service.deleteReaderGroup(info, call), groupResource(info.scope, info.readerGroup)),
   }
 }

@@ -46,9 +46,11 @@ export interface LoginsOptions {
   /** Called after every change that took effect, so that those who are gone lose what they were given. */
   readonly onChange?: (names: readonly string[]) => void
   readonly onEvent?: (event: LoginEvent) => void
+  /** The file has come while the server runs, and is taken like any other change. */
+  readonly isLate?: boolean
 }
 
-/** Rejects with `UsersError` if the file has a wrong line, and with `DiskError` if there is one that cannot be read. */
+/** Rejects with `UsersError` if the file has a wrong line, and with `DiskError` if there is one that cannot be read, unless it is late. */
 export async function openLogins(options: LoginsOptions): Promise<OpenLogins> {
   const logins = new FileLogins(options)
   await logins.open()
@@ -80,6 +82,7 @@ class FileLogins implements OpenLogins {
   }
 
   async open(): Promise<void> {
+    if (this.#options.isLate === true) return this.#file.openAsNew()
     const text = await this.#file.open()
     try {
       this.#use(text)

@@ -38,6 +38,11 @@ export class WatchedFile {
     return this.#told?.toString()
   }
 
+  /** As if there had been no file so far. */
+  async openAsNew(): Promise<void> {
+    await this.#look()
+  }
+
   /** Looks now, for somebody who has just written the whole file. */
   async refresh(): Promise<void> {
     this.#timer?.cancel()

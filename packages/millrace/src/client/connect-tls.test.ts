@@ -11,7 +11,7 @@ import { openLogins } from '../access/logins.ts'
 import type { Address, Certificate, ClientTls, ServerTls } from '../base/host.ts'
 import { nodeHost } from '../base/node/host.ts'
 import { makeAuthority, makeCertificate } from '../cli/commands/access/certificates.ts'
-import type { OpeningLogins } from '../server/locks.ts'
+import type { LoginSource } from '../server/locks.ts'
 import { type Server, startServer } from '../server/server.ts'
 import { AUTHORITY, clientCertificate, days, serverCertificate } from '../testing/scenes/certificates.ts'
 import { failsWith } from '../testing/scenes/client.ts'
@@ -34,7 +34,9 @@ async function serve(t: TestContext, first: ServerTls | undefined, users?: strin
   const directory = await mkdtemp(join(tmpdir(), 'millrace-tls-'))
   const file = join(directory, 'users')
   if (users !== undefined) await writeFile(file, users)
-  const logins: OpeningLogins = (onChange) => openLogins({ host: nodeHost(), file, onChange })
+  const logins: LoginSource = {
+    open: (options) => openLogins({ host: nodeHost(), file, ...options }),
+  }
   let current = first
   const start = (controller: Address, segmentStore: Address): Promise<Server> => {
     const tls = first && ((): ServerTls => current!)

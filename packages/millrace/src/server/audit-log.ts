@@ -4,7 +4,6 @@ import type { Clock, Timer } from '../base/host.ts'
 import { pause } from '../base/waiting.ts'
 import { dateOf } from '../base/date.ts'
 import type { AuditEvent } from '../access/guarded-calls.ts'
-import { createStore } from '../client/store.ts'
 import type { Server } from './server.ts'
 
 export interface AuditLine {
@@ -172,7 +171,9 @@ export function auditFile(path: string): AuditTarget {
 
 /** The stream is created with the first line, which may come while the server is starting. */
 export function auditStream(starting: Promise<Server>, name: string): AuditTarget {
-  const opening = starting.then((server) => {
+  const opening = starting.then(async (server) => {
+    // Otherwise a server needs little of the client.
+    const { createStore } = await import('../client/store.ts')
     const store = createStore({ host: server.host, controller: server.connectController() })
     return { store, stream: store.stream<AuditLine>(name, { key: ({ who = '' }) => who }) }
   })

@@ -1,83 +1,136 @@
 /**
- * Access control on the ports of a server: who calls, what they may do, and the tokens that they show to the segment store. Nothing of it is asked while
- * there are no users. Programs in the same process or folder may do everything, since they could read its files as well.
+ * Access control on the ports of a server: who calls, what they may do, and the tokens that they show to the segment store. Nothing of it is loaded before
+ * there are users. Programs in the same process or folder may do everything, since they could read its files as well.
  */
-import type { Clock, Connection, Host, Timer } from '../base/host.ts'
-import { DelegationTokens } from '../access/delegation-tokens.ts'
-import { admitCallers, type AuditEvent, endTokensOfDeleted, guardCalls } from '../access/guarded-calls.ts'
+import type { DelegationTokens } from '../access/delegation-tokens.ts'
+import type { AuditEvent } from '../access/guarded-calls.ts'
 import type { OpenLogins } from '../access/identity.ts'
-import type { AuditedRequest } from '../protocol/access/claims.ts'
-import type { Admit, ControllerService, Identify } from '../protocol/controller/service.ts'
+import type { Connection, Host, Timer } from '../base/host.ts'
+import type { AuditedRequest, TokenCheck } from '../protocol/access/claims.ts'
+import { groupResource, scopeResource, streamResource } from '../protocol/access/resources.ts'
+import {
+  type Admit,
+  callByName,
+  type ControllerService,
+  type Identify,
+  serviceOf,
+} from '../protocol/controller/service.ts'
 import type { SegmentServer } from '../segment-store/wire/segment-server.ts'
 
-/** `onChange` is called whenever callers may have got or lost rights, with their names: see `DelegationTokens.endThoseOf`. */
-export type OpeningLogins = (onChange: (names: readonly string[]) => void) => Promise<OpenLogins>
+export interface LoginSource {
+  /** Asked every second; the logins are opened only when it says so. Absent: at the start. */
+  readonly isWanted?: (() => boolean) | undefined
+  open(options: {
+    /** Called whenever callers may have got or lost rights, with their names: see `DelegationTokens.endThoseOf`. */
+    readonly onChange: (names: readonly string[]) => void
+    /** The server runs already, so whatever is wrong with the users must not end it. */
+    readonly isLate: boolean
+  }): Promise<OpenLogins>
+  /** The logins could not be opened late, so the server stays open for now. Not called again while that lasts. */
+  onFailure?(error: Error): void
+}
 
-/** How long a client may go on after its token has ended. */
+export interface LocksOptions {
+  readonly host: Host
+  readonly logins: LoginSource
+  readonly onAudit: (event: AuditEvent) => void
+}
+
+/** How long a client may go on after its token has ended, and how soon a first file of users is found. */
 const CHECK_MS = 1000
+/** Of a deletion. */
+const SUCCESS = 0
+
+interface Loaded {
+  readonly logins: OpenLogins
+  readonly tokens: DelegationTokens
+  readonly admit: Admit
+  guard(service: ControllerService): ControllerService
+}
 
 export class Locks {
-  readonly tokens: DelegationTokens
-  readonly identify: Identify
-  readonly admit: Admit
-  /**
-   * Programs in the same folder need not say who they are. One that does has changed the users, and waits until that is in force.
-   */
-  readonly identifyNeighbour: Identify
-  readonly #clock: Clock
-  readonly #logins: OpenLogins
-  readonly #onAudit: (event: AuditEvent) => void
+  readonly #options: LocksOptions
+  readonly #tokens: TokenCheck
   /** Since the last check. A client can truncate a segment a hundred thousand times a second, which would crowd out the lines of others. */
   readonly #recentChanges = new Set<string>()
+  #loaded: Loaded | undefined
+  #loading: Promise<void> | undefined
   #segmentServer: SegmentServer | undefined
   #timer: Timer | undefined
+  #hasFailed = false
+  #closed = false
 
-  static async open(options: {
-    readonly host: Host
-    readonly openLogins: OpeningLogins
-    readonly onAudit: (event: AuditEvent) => void
-  }): Promise<Locks> {
-    let onChange = (_names: readonly string[]): void => undefined
-    const logins = await options.openLogins((names) => onChange(names))
-    const locks = new Locks(options.host, logins, options.onAudit)
-    onChange = (names) => locks.renew(names)
+  static async open(options: LocksOptions): Promise<Locks> {
+    const locks = new Locks(options)
+    if (options.logins.isWanted?.() ?? true) await locks.#load({ isLate: false })
     return locks
   }
 
-  private constructor(host: Host, logins: OpenLogins, onAudit: (event: AuditEvent) => void) {
-    this.#clock = host.clock
-    this.#logins = logins
-    this.#onAudit = onAudit
-    this.tokens = new DelegationTokens(host, () => logins.isLocked)
-    this.admit = admitCallers({ tokens: this.tokens, onAudit })
-    this.identify = (...call) => logins.identify(...call)
-    this.identifyNeighbour = async (authorization) => {
-      if (authorization !== undefined) await logins.refresh()
-      return undefined
+  private constructor(options: LocksOptions) {
+    this.#options = options
+    const tokens = (): DelegationTokens | undefined => this.#loaded?.tokens
+    this.#tokens = {
+      get areNeeded(): boolean {
+        return tokens()?.areNeeded === true
+      },
+      check: (token) => tokens()?.check(token) ?? 'refused',
     }
+  }
+
+  readonly identify: Identify = async (...call) => this.#loaded?.logins.identify(...call)
+
+  readonly admit: Admit = (rpc, caller) => this.#loaded?.admit(rpc, caller)
+
+  /** Programs in the same folder need not say who they are. One that does has changed the users, and waits until that is in force. */
+  readonly identifyNeighbour: Identify = async (authorization) => {
+    if (authorization === undefined) return undefined
+    await this.#loadIfWanted()
+    await this.#loaded?.logins.refresh()
+    return undefined
   }
 
   /** The calls as clients of the ports may make them. */
   guard(service: ControllerService): ControllerService {
-    return guardCalls({ clock: this.#clock, service, tokens: this.tokens, onAudit: this.#onAudit })
+    let guarded: ControllerService | undefined
+    return serviceOf((rpc, request, context) =>
+      callByName((guarded ??= this.#loaded?.guard(service)) ?? service, { rpc, request, context }),
+    )
   }
 
-  /** The same calls, but tokens for whatever they delete end. */
+  /** The same calls, but tokens end for whatever they delete: something else may get its name. */
   watchDeletions(service: ControllerService): ControllerService {
-    return endTokensOfDeleted(service, this.tokens)
+    const ended = async <T extends { readonly status: number }>(
+      deleting: Promise<T>,
+      resource: string | undefined,
+    ): Promise<T> => {
+      const outcome = await deleting
+      if (resource !== undefined && outcome.status === SUCCESS) this.#loaded?.tokens.endThoseFor(resource)
+      return outcome
+    }
+    return {
+      ...service,
+      deleteStream: (info, call) =>
+        ended(service.deleteStream(info, call), streamResource(info.scope, info.stream)),
+      deleteScope: (info, call) => ended(service.deleteScope(info, call), scopeResource(info.scope)),
+      deleteScopeRecursive: (info, call) =>
+        ended(service.deleteScopeRecursive(info, call), scopeResource(info.scope)),
+      deleteReaderGroup: (info, call) =>
+        ended(service.deleteReaderGroup(info, call), groupResource(info.scope, info.readerGroup)),
+    }
   }
 
   /** Serves a connection to the port of the segment store. */
   take(connection: Connection): void {
     const onAudit = (request: AuditedRequest): void => {
+      if (this.#loaded === undefined) return
       if (request.outcome !== 'refused') {
         const change = JSON.stringify(request)
         if (this.#recentChanges.has(change)) return
         this.#recentChanges.add(change)
       }
-      this.#onAudit({ ...request, from: connection.remote })
+      this.#options.onAudit({ ...request, from: connection.remote })
     }
-    this.#segmentServer?.take(connection, this.tokens, onAudit)
+    this.#segmentServer?.take(connection, this.#tokens, onAudit)
   }
 
   /** From now on, clients of the segment server whose tokens end have to show others. */
@@ -86,23 +139,51 @@ export class Locks {
     this.#check()
   }
 
-  /** These callers have to show new tokens, and get them if they still have the rights. */
-  renew(names: readonly string[]): void {
-    for (const name of names) this.tokens.endThoseOf(name)
-    this.#check()
-  }
-
   close(): void {
+    this.#closed = true
     this.#timer?.cancel()
     this.#segmentServer = undefined
-    this.#logins.close()
+    this.#loaded?.logins.close()
+  }
+
+  async #loadIfWanted(): Promise<void> {
+    try {
+      if (this.#loaded === undefined && this.#options.logins.isWanted?.() === true)
+        await (this.#loading ??= this.#load({ isLate: true }).finally(() => (this.#loading = undefined)))
+      this.#hasFailed = false
+    } catch (error) {
+      if (!this.#hasFailed) this.#options.logins.onFailure?.(error as Error)
+      this.#hasFailed = true
+    }
+  }
+
+  async #load({ isLate }: { readonly isLate: boolean }): Promise<void> {
+    const { host, logins: source, onAudit } = this.#options
+    const { DelegationTokens } = await import('../access/delegation-tokens.ts')
+    const { admitCallers, guardCalls } = await import('../access/guarded-calls.ts')
+    const logins = await source.open({ onChange: (names) => this.#renew(names), isLate })
+    if (this.#closed) return logins.close()
+    const tokens = new DelegationTokens(host, () => logins.isLocked)
+    this.#loaded = {
+      logins,
+      tokens,
+      admit: admitCallers({ tokens, onAudit }),
+      guard: (service) => guardCalls({ clock: host.clock, service, tokens, onAudit }),
+    }
+  }
+
+  /** These callers have to show new tokens, and get them if they still have the rights. */
+  #renew(names: readonly string[]): void {
+    for (const name of names) this.#loaded?.tokens.endThoseOf(name)
+    this.#check()
   }
 
   #check(): void {
     this.#timer?.cancel()
     this.#recentChanges.clear()
-    if (this.#segmentServer === undefined || !this.tokens.areNeeded) return
-    this.#segmentServer.checkTokens()
-    this.#timer = this.#clock.setTimer(CHECK_MS, () => this.#check(), { weak: true })
+    if (this.#segmentServer === undefined) return
+    if (this.#tokens.areNeeded) this.#segmentServer.checkTokens()
+    void this.#loadIfWanted()
+    this.#timer = this.#options.host.clock.setTimer(CHECK_MS, () => this.#check(), { weak: true })
   }
 }

@@ -31,7 +31,7 @@ import {
 } from '../segment-store/wire/segment-server.ts'
 import { type Front, type FrontOptions, openFront } from './front.ts'
 import { shareFiles } from './held-files.ts'
-import type { Locks, OpeningLogins } from './locks.ts'
+import type { Locks, LoginSource } from './locks.ts'
 import { locator } from './locate.ts'
 import { listenForRequests, socketFiles, startHolding } from './socket-files.ts'
 
@@ -57,7 +57,7 @@ export interface ServerOptions {
     /** The protocol of the controller's port: gRPC unless given; `local` between the nodes of a simulation. */
     readonly transport?: 'grpc' | 'local'
     /** Finds out who calls. Absent: nobody is asked, and everybody may do everything. */
-    readonly logins?: OpeningLogins | undefined
+    readonly logins?: LoginSource | undefined
     /** Encrypts both ports. Asked for each connection, so that the certificate can be replaced. */
     readonly tls?: (() => ServerTls) | undefined
   }
@@ -186,7 +186,7 @@ async function start(options: ServerOptions): Promise<Server> {
       const onAudit = (event: AuditEvent): void => onEvent({ kind: 'audit', event })
       // Loaded only where somebody may be asked who they are.
       const { Locks } = await import('./locks.ts')
-      const opened = await Locks.open({ host, openLogins: listen.logins, onAudit })
+      const opened = await Locks.open({ host, logins: listen.logins, onAudit })
       closing.push(async () => opened.close())
       locks = opened
     }

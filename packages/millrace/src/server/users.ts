@@ -1,5 +1,5 @@
 /** Whether a server has to have users. */
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { LOCKED_NAME } from '../segment-store/identity.ts'
 
@@ -14,6 +14,15 @@ export function lacksUsers(server: {
 }): boolean {
   if (isLoopback(server.host) || existsSync(server.users)) return false
   return !existsSync(join(server.data, 'store')) || existsSync(join(server.data, LOCKED_NAME))
+}
+
+/** Whether there is such a file, or may be one that cannot be seen. An idle server asks every second, and wakes no other thread for it. */
+export function hasUsers(path: string): boolean {
+  try {
+    return statSync(path, { throwIfNoEntry: false }) !== undefined
+  } catch {
+    return true
+  }
 }
 
 /** Whether only programs on this machine reach a server at this address. */

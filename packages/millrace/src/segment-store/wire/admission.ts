@@ -88,7 +88,7 @@ export class Admission {
     if (missing === undefined) return undefined
     const { resource } = missing
     onAudit?.({
-      ...(claim === 'refused' ? { who: undefined } : callerOf(claim)),
+      ...callerOf(claim === 'refused' ? undefined : claim),
       call: message.kind,
       resource,
       outcome: 'refused',
@@ -102,10 +102,14 @@ export class Admission {
     // The merges before the one that failed are made.
     if (!isDone && message.kind !== 'merge-segments-batch') return
     if (!needsToken(message) || !changesStream(message)) return
-    const claim = this.#claim
-    if (claim === undefined) return
+    const [right] = rightsOfRequest(message)
     const outcome = isDone ? 'done' : 'unknown'
-    this.#onAudit?.({ ...callerOf(claim), call: message.kind, resource: claim.resource, outcome })
+    this.#onAudit?.({
+      ...callerOf(this.#claim),
+      call: message.kind,
+      resource: right?.resource ?? '',
+      outcome,
+    })
   }
 
   /** Tells a writer or a read that was admitted with this token whether it may go on. */
@@ -125,8 +129,8 @@ export class Admission {
   }
 }
 
-function callerOf({ name: who, account }: Claim): Pick<AuditedRequest, 'who' | 'account'> {
-  return account === undefined ? { who } : { who, account }
+function callerOf(claim: Claim | undefined): Pick<AuditedRequest, 'who' | 'account'> {
+  return { who: claim?.name, ...(claim?.account === undefined ? {} : { account: claim.account }) }
 }
 
 function isOfSystem(segment: string): boolean {

@@ -153,9 +153,10 @@ export interface ReadyLine {
 export async function serveProcess(
   data: string,
   args: readonly string[] = [],
+  env: Readonly<Record<string, string>> = {},
 ): Promise<{ server: CommandProcess; ready: ReadyLine }> {
   const ports = ['--controller-port', '0', '--segment-store-port', '0']
-  const server = new CommandProcess(['serve', '--data', data, '--json', ...ports, ...args])
+  const server = new CommandProcess(['serve', '--data', data, '--json', ...ports, ...args], env)
   try {
     return { server, ready: JSON.parse(await server.line()) as ReadyLine }
   } catch (error) {

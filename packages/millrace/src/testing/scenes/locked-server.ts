@@ -5,7 +5,7 @@ import { withCredentials } from '../../client/wire/credentials.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { type AccessList, parseAccessList, permissionOn } from '../../protocol/access/access-list.ts'
 import { type ControllerClient, ControllerError } from '../../protocol/controller/service.ts'
-import type { OpeningLogins } from '../../server/locks.ts'
+import type { LoginSource } from '../../server/locks.ts'
 import { type Server, type ServerEvent, startServer } from '../../server/server.ts'
 import type { World } from '../sim/world.ts'
 
@@ -39,7 +39,7 @@ export async function lockedServer(
     changed([user])
   }
   for (const [user, access] of Object.entries(users)) grant(user, access)
-  const logins: OpeningLogins = async (onChange) => {
+  const open: LoginSource['open'] = async ({ onChange }) => {
     changed = onChange
     return {
       get isLocked(): boolean {
@@ -66,7 +66,12 @@ export async function lockedServer(
     const { who, call, outcome } = event.event
     audit.push(`${who} ${call} ${outcome}`)
   }
-  const listen = { controller: CONTROLLER, segmentStore: SEGMENT_STORE, transport: 'local', logins } as const
+  const listen = {
+    controller: CONTROLLER,
+    segmentStore: SEGMENT_STORE,
+    transport: 'local',
+    logins: { open },
+  } as const
   const server = await startServer({ host, data: 'data', containers: 2, listen, onEvent })
   const stores: Store[] = []
   const controllerFor = (user: string | undefined): ControllerClient => {

@@ -1,8 +1,15 @@
-import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
 import { chmod, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { CommandProcess, inDirectory, millrace, serveProcess } from '../../../testing/scenes/command-line.ts'
+import { setTimeout } from 'node:timers/promises'
+import {
+  CommandProcess,
+  inDirectory,
+  millrace,
+  type Outcome,
+  serveProcess,
+} from '../../../testing/scenes/command-line.ts'
 
 const OUTSIDE = ['--host', '0.0.0.0']
 
@@ -84,6 +91,48 @@ test('the password of the first user can come from a file, and --insecure leaves
     strictEqual((await millrace(write, { input: '1\n' })).status, 0)
     await millrace(['user', 'add', 'alice', '--generate', '--data', join(folder, 'open')])
     strictEqual((await millrace(write, { input: '2\n' })).status, 1)
+  }))
+
+test('a server without users loads nothing of the locks, and a file that comes by hand locks it as soon as it is right', () =>
+  inDirectory(async (folder) => {
+    const data = join(folder, 'data')
+    const hook = `import { registerHooks } from 'node:module'
+      registerHooks({ load: (url, context, next) => (console.error('loads', url), next(url, context)) })`
+    const env = {
+      NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(hook).replaceAll("'", '%27')}`,
+    }
+    const { server, ready } = await serveProcess(data, [], env)
+    await using _ = server
+    const write = (): Promise<Outcome> =>
+      millrace(['write', 'demo/x', ...reach(ready.controller)], { input: '1\n' })
+    const logged = async (line: RegExp): Promise<void> => {
+      while (!line.test(server.stderr)) await setTimeout(20)
+    }
+    strictEqual((await write()).status, 0)
+    await logged(/loads .*grpc-server/)
+    doesNotMatch(server.stderr, /loads .*(src\/access\/|audit-log|client\/store|tls|jose)/)
+
+    await writeFile(join(data, 'users'), 'nonsense\n')
+    await logged(/the users cannot be read/)
+    strictEqual((await write()).status, 0)
+    await writeFile(join(data, 'users'), 'alice:$certificate:\n')
+    await logged(/the users have changed/)
+    match((await write()).stderr, /asks who you are/)
+  }))
+
+test('changes are recorded also while there are no users', () =>
+  inDirectory(async (folder) => {
+    const audit = join(folder, 'audit')
+    const { server, ready } = await serveProcess(join(folder, 'data'), ['--audit-log', audit])
+    await using _ = server
+    await millrace(['scope', 'create', 'shop', ...reach(ready.controller)])
+    await server.end('SIGTERM')
+    const {
+      time: _time,
+      from: _from,
+      ...line
+    } = JSON.parse(await readFile(audit, 'utf8')) as Record<string, unknown>
+    deepStrictEqual(line, { call: 'createScope', resource: 'prn::/scope:shop', outcome: 'done' })
   }))
 
 test('a store of a version without users stays open, says so at each start, and is locked by the first user', () =>

@@ -8,14 +8,14 @@ import { nodeHost } from '../../../base/node/host.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
 import type { AuditLine, AuditLog } from '../../../server/audit-log.ts'
 import { ConfigError, type ServerConfig } from '../../../server/config.ts'
-import type { OpeningLogins } from '../../../server/locks.ts'
+import type { LoginSource } from '../../../server/locks.ts'
 import type { Server } from '../../../server/server.ts'
-import { isLoopback, lacksUsers } from '../../../server/users.ts'
+import { hasUsers, isLoopback, lacksUsers } from '../../../server/users.ts'
 import type { Terminal } from '../../terminal.ts'
 import type { ServerLog } from './server-log.ts'
 
 export interface ServedAccess {
-  readonly logins: OpeningLogins
+  readonly logins: LoginSource
   record(event: AuditEvent): void
   close(): Promise<void>
 }
@@ -49,25 +49,29 @@ export async function openAccess(options: {
       { host },
       `whoever reaches ${host} may do everything: add a user with \`millrace user add\`, or start with --insecure`,
     )
-  const audit = await openAudit(options)
-  const openLogins: OpeningLogins = async (onChange) => {
+  const onFailure = (error: Error): void =>
+    log.write('error', { err: error }, 'the users cannot be read; those that were known stay')
+  let audit: AuditLog | undefined
+  const open: LoginSource['open'] = async (opening) => {
+    audit ??= await openAudit(options)
     const { openLogins } = await import('../../../access/logins.ts')
     const onEvent = (event: LoginEvent): void => {
       if (event.kind === 'users-changed') log.write('info', { users: event.users }, 'the users have changed')
-      if (event.kind === 'users-failed')
-        log.write('error', { err: event.error }, 'the users cannot be read; those that were known stay')
+      if (event.kind === 'users-failed') onFailure(event.error)
       if (event.kind !== 'refused') return
       const { user: who, from, reason, detail } = event
       const resource = detail === undefined ? reason : `${reason}: ${detail}`
-      audit.add({ who, from, call: 'login', resource, outcome: 'refused' })
+      audit?.add({ who, from, call: 'login', resource, outcome: 'refused' })
     }
     const directory = await openDirectory(config, log)
-    return openLogins({ host: nodeHost(), file, directory, onChange, onEvent })
+    return openLogins({ host: nodeHost(), file, directory, onEvent, ...opening })
   }
+  const isWanted = (): boolean =>
+    config.oidcIssuer !== undefined || config.auditLog !== undefined || hasUsers(file)
   return {
-    logins: openLogins,
-    record: (event) => audit.add(event),
-    close: () => audit.close(),
+    logins: { isWanted, open, onFailure },
+    record: (event) => audit?.add(event),
+    close: async () => audit?.close(),
   }
 }
 
