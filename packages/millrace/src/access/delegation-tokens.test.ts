@@ -54,19 +54,23 @@ test('no token but those that were given out is good', () => {
 })
 
 test('the key is replaced every hour, and no token ends because of that', async () => {
-  await simulate('tokens', async (world) => {
-    const tokens = tokensOf(world.node('server').host)
-    const headers = new Set<string | undefined>()
-    let token = tokens.issue(ORDERS, alice)
-    for (let minutes = 0; minutes < 170; minutes += 9) {
-      await world.sleep(9 * MINUTE)
-      const next = tokens.issue(ORDERS, alice)
-      equal(typeof tokens.check(token), 'object')
-      headers.add(token.split('.')[0])
-      token = next
-    }
-    equal(headers.size, 3)
-  })
+  await simulate(
+    'tokens',
+    async (world) => {
+      const tokens = tokensOf(world.node('server').host)
+      const headers = new Set<string | undefined>()
+      let token = tokens.issue(ORDERS, alice)
+      for (let minutes = 0; minutes < 170; minutes += 9) {
+        await world.sleep(9 * MINUTE)
+        const next = tokens.issue(ORDERS, alice)
+        equal(typeof tokens.check(token), 'object')
+        headers.add(token.split('.')[0])
+        token = next
+      }
+      equal(headers.size, 3)
+    },
+    { limitMs: 180 * MINUTE },
+  )
 })
 
 test('tokens last ten to twenty minutes, whatever happens to the clock, and those of one client end together', async () => {
