@@ -4,7 +4,8 @@
  */
 import { spawnSync } from 'node:child_process'
 import { cpSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { dirname, isAbsolute, join } from 'node:path'
+import { build as rolldown } from 'rolldown'
 import { licences } from './licences.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -14,38 +15,42 @@ const SOURCE = join(ROOT, 'packages/millrace')
 export const PACKAGE: string = join(ROOT, 'dist/package')
 
 /** Entry points. Everything that they import is published. */
-const SHIPPED = ['src/index.ts', 'src/server/index.ts', 'src/testing/index.ts', 'src/cli/main.ts']
+const SHIPPED = ['index', 'server/index', 'testing/index', 'cli/main']
+/** One file of JavaScript for each of the sources. */
+const COMPILED = join(ROOT, 'dist/compiled')
 
 interface Manifest {
   readonly exports: Readonly<Record<string, string>>
   readonly [field: string]: unknown
 }
 
-export function build(): void {
-  rmSync(PACKAGE, { recursive: true, force: true })
+export async function build(): Promise<void> {
+  for (const directory of [PACKAGE, COMPILED]) rmSync(directory, { recursive: true, force: true })
   mkdirSync(PACKAGE, { recursive: true })
   const config = {
     extends: '../tsconfig.json',
     compilerOptions: {
       noEmit: false,
       noEmitOnError: true,
-      outDir: 'package/dist',
+      outDir: 'compiled',
+      declarationDir: 'package/dist',
       rootDir: '../packages/millrace/src',
       declaration: true,
       sourceMap: false,
     },
     include: [],
-    files: SHIPPED.map((file) => `../packages/millrace/${file}`),
+    files: SHIPPED.map((name) => `../packages/millrace/src/${name}.ts`),
     exclude: [],
   }
   writeFileSync(join(ROOT, 'dist/tsconfig.json'), JSON.stringify(config, undefined, 2))
   run('node_modules/.bin/tsc', ['-p', 'dist/tsconfig.json'])
   // Generated code is already JavaScript.
   for (const file of globSync('src/**/gen/*.{js,d.ts}', { cwd: SOURCE })) {
-    const target = join(PACKAGE, file.replace(/^src/, 'dist'))
+    const target = file.replace(/^src/, file.endsWith('.js') ? COMPILED : join(PACKAGE, 'dist'))
     mkdirSync(dirname(target), { recursive: true })
     cpSync(join(SOURCE, file), target)
   }
+  await bundle()
   mkdirSync(join(PACKAGE, 'bin'))
   const command = readFileSync(join(SOURCE, 'bin/millrace.js'), 'utf8')
   writeFileSync(
@@ -67,6 +72,23 @@ export function build(): void {
     writeFileSync(join(PACKAGE, file), forUsers(readFileSync(join(ROOT, file), 'utf8')))
   writeFileSync(join(PACKAGE, 'LICENSES.md'), licences(ROOT))
   writeFileSync(join(PACKAGE, 'package.json'), `${JSON.stringify(publishedManifest(), undefined, 2)}\n`)
+}
+
+/** Hundreds of files take long to load, and their comments stay in memory. What is loaded only when it is used keeps files of its own. */
+async function bundle(): Promise<void> {
+  await rolldown({
+    platform: 'node',
+    input: Object.fromEntries(SHIPPED.map((name) => [name, join(COMPILED, `${name}.js`)])),
+    cwd: COMPILED,
+    external: (name) => !name.startsWith('.') && !isAbsolute(name),
+    output: {
+      dir: join(PACKAGE, 'dist'),
+      // As deep as `cli/run-command.ts`, which finds the manifest from there.
+      chunkFileNames: 'code/[name].js',
+      comments: false,
+      minifyInternalExports: false,
+    },
+  })
 }
 
 /** Leaves out what only concerns a checkout. */
@@ -95,4 +117,4 @@ function run(command: string, args: readonly string[]): void {
     throw new Error(`${command} ${args.join(' ')} failed:\n${result.stdout}${result.stderr}`)
 }
 
-if (import.meta.main) build()
+if (import.meta.main) await build()

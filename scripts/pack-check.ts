@@ -28,7 +28,7 @@ const PRINTED = ['ada 1 12.5', 'bob 2 3', 'ada 3 7'].join('\n')
 async function packCheck(): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), 'millrace-pack-'))
   try {
-    build()
+    await build()
     const tarball = pack(directory)
     install(directory, tarball)
     compileFirstProgram(directory)
@@ -168,7 +168,7 @@ function checkImports(node: string, directory: string): void {
     `const store = await open('./imported')`,
     `await store.close()`,
     `const foreign = loaded.filter((url) => !url.startsWith('node:') && !url.includes('/node_modules/millrace/'))`,
-    `console.log(foreign.filter((url) => !url.endsWith('/imports.mjs')).concat(loaded.length > 10 ? [] : ['nothing']).join(' '))`,
+    `console.log(foreign.filter((url) => !url.endsWith('/imports.mjs')).concat(loaded.some((url) => url.includes('/millrace/')) ? [] : ['nothing']).join(' '))`,
   ]
   writeFileSync(join(directory, 'imports.mjs'), list.join('\n'))
   expect(
@@ -194,6 +194,8 @@ function checkTestStore(node: string, directory: string): void {
 
 async function checkCommands(node: string, directory: string): Promise<void> {
   const command = join(directory, 'node_modules/millrace/bin/millrace.js')
+  const { version } = JSON.parse(readFileSync(join(PACKAGE, 'package.json'), 'utf8')) as { version: string }
+  expect(run(node, [command, '--version'], { cwd: directory }).trim(), version, 'version')
   const data = join(directory, `data-${Math.random()}`)
   const ports = ['--controller-port', '0', '--segment-store-port', '0']
   const server = spawn(node, [command, 'serve', '--data', data, '--json', '--log-level', 'warn', ...ports], {

@@ -12,7 +12,7 @@ const ROOT = join(import.meta.dirname, '..')
 const MANIFEST = join(ROOT, 'packages/millrace/package.json')
 const CHANGELOG = join(ROOT, 'CHANGELOG.md')
 
-function release(version: string): void {
+async function release(version: string): Promise<void> {
   if (!/^\d+\.\d+\.\d+(-[a-z]+\.\d+)?$/.test(version))
     throw new Error(`A version is like 1.2.3 or 1.2.3-beta.1, not '${version}'`)
   if (run('git', 'status', '--porcelain') !== '') throw new Error('Commit or stash your changes first')
@@ -28,7 +28,7 @@ function release(version: string): void {
   )
   run('npm', 'install', '--package-lock-only', '--ignore-scripts')
   for (const step of ['test', 'pack:check']) run('npm', 'run', step)
-  build()
+  await build()
   run('npm', 'pack', '--silent', '--pack-destination', join(ROOT, 'dist'), PACKAGE)
   const tarball = join(ROOT, `dist/millrace-${version}.tgz`)
   // The next version must be able to give its stores back to this one.
@@ -53,7 +53,7 @@ function run(command: string, ...args: readonly string[]): string {
 }
 
 try {
-  release(process.argv[2] ?? '')
+  await release(process.argv[2] ?? '')
 } catch (error) {
   console.error(error instanceof Error ? error.message : error)
   process.exitCode = 1

@@ -26,6 +26,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^pino$/, /^packages\/millrace\/src\/(server|cli)\//],
   [/^commander$/, /^packages\/millrace\/src\/cli\//],
   [/^jose$/, /\/access\/(company-login|issuer-keys)\.ts$/],
+  [/^rolldown$/, /^scripts\/build\.ts$/],
   [/^fast-check$/, /\.test\.ts$|\/testing\//],
 ]
 const NODE_ANYWHERE = /^node:(async_hooks|buffer|zlib|test|assert(\/strict)?)$/
