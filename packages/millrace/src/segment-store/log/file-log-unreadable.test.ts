@@ -70,6 +70,25 @@ test('one bad sector anywhere in the newest file shuts one container at most, un
   deepStrictEqual(shut, [true, true, true])
 })
 
+test('a frame that is torn where it can be read is cut, although another page of it cannot', async () => {
+  await simulate('torn and unreadable', async (world) => {
+    const node = world.node('a')
+    const store = new LogStore(1)
+    await store.open(node.host, { fileBytesFirst: 128 * 1024 })
+    const container = store.container(0)
+    await putDurably(container)
+    await putDurably(container, { lengths: [20_000, 20_000] })
+    node.crash({ power: true })
+    // As if the power had gone before the sync returned.
+    container.acknowledged = 1
+    node.disk.damage(FIRST, (bytes) => void bytes.fill(0, 4 * 4096, 5 * 4096))
+    node.disk.losePage(FIRST, 10 * 4096)
+    await store.open(node.restart())
+    await checkAll(store)
+    strictEqual(container.through, 1)
+  })
+})
+
 test('a log whose end can never be read again goes on without it if a user has given it up', async () => {
   await simulate('given up', async (world) => {
     const { node, store } = await written(world, 'idle')

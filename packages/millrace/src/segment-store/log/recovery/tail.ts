@@ -360,13 +360,13 @@ async function* intactFrames(
         opened = await disk.open(file.path, 'read')
       }
       const bytes = Buffer.allocUnsafeSlow(header.totalBytes)
-      let pages = 0
-      const filled = await readDamaged(opened, bytes, header.position, () => {
-        pages++
-      })
-      if (pages > 0 && isWritten)
-        throw new HiddenFrames(file, header.position, { through: header.sequence, pages })
-      if (filled < bytes.length || !isIntact(header, bytes)) return
+      const unread: number[] = []
+      const filled = await readDamaged(opened, bytes, header.position, (_, position) =>
+        unread.push(position - header.position),
+      )
+      if (filled < bytes.length || !isIntact(header, bytes, isWritten ? unread : [])) return
+      if (unread.length > 0 && isWritten)
+        throw new HiddenFrames(file, header.position, { through: header.sequence, pages: unread.length })
       yield { file, header, bytes }
     }
     if (hidden !== undefined) throw hidden
@@ -375,14 +375,18 @@ async function* intactFrames(
   }
 }
 
-export function isIntact(header: FrameHeader, bytes: Buffer): boolean {
+/** What touches one of the pages that begin at `unread` in the bytes may be intact. */
+export function isIntact(header: FrameHeader, bytes: Buffer, unread: readonly number[] = []): boolean {
+  const isUnread = (start: number, length: number): boolean =>
+    unread.some((page) => page < start + length && start < page + PAGE_BYTES)
   const body = readBody(header, bytes.subarray(HEADER_BYTES, HEADER_BYTES + bodyBytes(header)))
-  if (body === undefined) return false
+  if (body === undefined) return isUnread(HEADER_BYTES, bodyBytes(header))
   let at = blocksPosition(header) - header.position
   for (let start = 0; start < body.table.length; start += ENTRY_BYTES) {
     const { extent, offset, length, crc } = readEntry(body.table, start)
     const block = { extent, offset, bytes: bytes.subarray(at, at + length) }
-    if (block.bytes.length !== length || blockCrc(header.container, block) !== crc) return false
+    if (block.bytes.length !== length) return false
+    if (blockCrc(header.container, block) !== crc && !isUnread(at, length)) return false
     at += length
   }
   return at === bytes.length
