@@ -24,11 +24,11 @@ export type LocalFrame =
 const FRAME_BYTES_MAX = 64 * 1024 * 1024
 
 export function textOfMessage(message: object): string {
-  return JSON.stringify(message, tag)
+  return JSON.stringify(tagged(message))
 }
 
 export function messageOfText(text: string): object {
-  return JSON.parse(text, untag) as object
+  return untagged(JSON.parse(text)) as object
 }
 
 export function encodeLocalFrame(frame: LocalFrame): Buffer {
@@ -64,15 +64,27 @@ export class LocalFrameReader {
   }
 }
 
-function tag(_key: string, value: unknown): unknown {
+// `JSON` takes ten times as long with a replacer or a reviver, and an answer may have ten thousand ids.
+
+function tagged(value: unknown): unknown {
   if (typeof value === 'bigint') return { $n: String(value) }
-  if (value instanceof Map) return { $m: [...(value as ReadonlyMap<unknown, unknown>)] }
-  return value
+  if (typeof value !== 'object' || value === null) return value
+  if (Array.isArray(value)) return value.map(tagged)
+  if (value instanceof Map) return { $m: [...(value as ReadonlyMap<unknown, unknown>)].map(tagged) }
+  return withFields({ ...value }, tagged)
 }
 
-function untag(_key: string, value: unknown): unknown {
+function untagged(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
+  if (Array.isArray(value)) return value.map(untagged)
   if ('$n' in value) return BigInt(value.$n as string)
-  if ('$m' in value) return new Map(value.$m as [unknown, unknown][])
-  return value
+  if ('$m' in value) return new Map(untagged(value.$m) as [unknown, unknown][])
+  return withFields(value, untagged)
+}
+
+/** Changes the object. */
+function withFields(object: object, change: (value: unknown) => unknown): object {
+  const fields = object as Record<string, unknown>
+  for (const key of Object.keys(fields)) fields[key] = change(fields[key])
+  return fields
 }

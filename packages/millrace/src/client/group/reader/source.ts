@@ -9,6 +9,7 @@
  * 4. Nothing is delivered while other readers may have removed this one.
  */
 import type { Host, Run } from '../../../base/host.ts'
+import { Turns } from '../../../base/sharing/turns.ts'
 import { orAborted, sleep } from '../../../base/waiting.ts'
 import { segmentIdOfName } from '../../../protocol/names.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
@@ -17,6 +18,7 @@ import type { Long } from '../../../protocol/wire/commands.ts'
 import { MillraceError, readerReplaced } from '../../errors.ts'
 import type { EventBatch } from '../../read/events.ts'
 import type { EventSource } from '../../read/reader.ts'
+import { SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
 import { SegmentReaders } from '../../read/segment-readers.ts'
 import type { Gap } from '../../read/stream-source.ts'
 import { openPool } from '../../store-context.ts'
@@ -76,6 +78,8 @@ export class GroupSource implements EventSource {
   readonly #holdings = new Map<string, Holding>()
   /** Segments that this reader has released and no other reader has acquired yet. */
   readonly #offered = new Set<string>()
+  /** About what follows segments. After thousands were merged into one, each answer names all of them. */
+  readonly #questions = new Turns(SEGMENTS_AT_ONCE)
   readonly #closing = new AbortController()
   readonly #stopListening: () => void
   readonly #alarm: Alarm
@@ -540,15 +544,15 @@ export class GroupSource implements EventSource {
       const segments = group.state.positions().get(metadata.stream)?.keys() ?? []
       return [...segments].map(segmentIdOfName)
     }
-    followingOf(metadata, { id: holding.id, reading }, { host: this.#host, signal }).then(
-      (following) => {
-        holding.end = { kind: 'ended', following }
-        this.#alarm.ring()
-      },
-      (error: unknown) => {
-        if (!signal.aborted && !holding.lost) this.#fail(error)
-      },
-    )
+    const find = async (): Promise<void> => {
+      if (signal.aborted || holding.lost) return
+      const following = await followingOf(metadata, { id: holding.id, reading }, { host: this.#host, signal })
+      holding.end = { kind: 'ended', following }
+      this.#alarm.ring()
+    }
+    this.#questions.run(this, find).catch((error: unknown) => {
+      if (!signal.aborted && !holding.lost) this.#fail(error)
+    })
   }
 
   #fail(error: unknown): void {
