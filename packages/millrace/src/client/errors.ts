@@ -205,6 +205,11 @@ export function txnOutcomeUnknown({ stream, transaction }: TransactionName, caus
   return new MillraceError('unknown-outcome', problem, { stream, transaction, cause })
 }
 
+export function eventsInDoubt(stream: string, segment: string): MillraceError {
+  const problem = `It is not known whether the events were stored: the connection broke, and ${segment} has been deleted since`
+  return new MillraceError('unknown-outcome', problem, { stream })
+}
+
 export function groupNotFound(group: string, cause?: unknown): MillraceError {
   return new MillraceError('group-not-found', `There is no reader group ${group}`, { group, cause })
 }

@@ -107,8 +107,8 @@ export const WRITERS_PER_GENERATION_MAX = 500_000
 export const WRITERS_KEPT_MS: number = 14 * 24 * 3_600_000
 
 /**
- * Writers of deleted segments that a container remembers, about 100 bytes each; a segment itself takes as much as three. With more, the
- * segment that was deleted first is forgotten.
+ * Writers of deleted segments that a container remembers, about 100 bytes each; a segment itself takes as much as three. Those of the segment
+ * that was deleted last come on top.
  */
 export const DELETED_WRITERS_MAX = 50_000
 

@@ -14,7 +14,7 @@ import { type Host, NetworkError } from '../../base/host.ts'
 import { Backoff } from '../../base/waiting.ts'
 import { encodeAppendBlockEnd } from '../../protocol/wire/bulk.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
-import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
+import { LONG_MIN, type Long, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
 import { BATCH_BYTES_FULL, EventQueue } from './event-queue.ts'
 import type { Locations } from '../wire/locations.ts'
 import { connectTo } from '../wire/segment-connection.ts'
@@ -52,14 +52,17 @@ export interface Source {
 export interface SegmentWriterOwner {
   /** Events have become durable; `bytes` is their size, headers included. */
   onDurable(bytes: number): void
-  /** The segment takes no more events. The owner moves those that are in the queue, and those still to come. */
-  onEnded(writer: SegmentWriter): void
+  /**
+   * The segment takes no more events. The owner moves those that are in the queue, and those still to come. `isInDoubt`: the segment is gone, and nobody
+   * knows whether it had some of them.
+   */
+  onEnded(writer: SegmentWriter, outcome: { readonly isInDoubt: boolean }): void
   /** The events in the queue were not appended and will not be. The owner fails them. */
   onFailed(writer: SegmentWriter, error: Error): void
 }
 
 /** Why a session ended. After `moved` another store may have the segment, or a new setup tells which event comes next. */
-type SessionEnd = 'broken' | 'moved' | 'ended' | Error
+type SessionEnd = 'broken' | 'moved' | 'ended' | 'in-doubt' | Error
 
 export class SegmentWriter {
   readonly segment: string
@@ -122,9 +125,9 @@ export class SegmentWriter {
       while (!this.#ended && this.queue.events > 0) {
         const end = await this.#attempt()
         if (this.#ended) return
-        if (end === 'ended') {
+        if (end === 'ended' || end === 'in-doubt') {
           this.#end()
-          this.#owner.onEnded(this)
+          this.#owner.onEnded(this, { isInDoubt: end === 'in-doubt' })
         } else if (end instanceof Error) this.#owner.onFailed(this, end)
         else {
           this.#parts.locations.forget(this.segment)
@@ -251,9 +254,16 @@ class Session {
     const { kind } = reply
     if (kind === 'append-setup') this.#onSetup(reply.lastEventNumber)
     else if (kind === 'data-appended') this.#onAppended(reply.eventNumber)
-    else if (kind === 'segment-is-sealed' || kind === 'no-such-segment') this.end('ended')
+    else if (kind === 'segment-is-sealed') this.end('ended')
+    else if (kind === 'no-such-segment') this.#onMissing(reply.serverStackTrace)
     else if (kind === 'wrong-host' || kind === 'invalid-event-number') this.end('moved')
     else this.end(failureOf(reply, this.#parts.segment))
+  }
+
+  #onMissing(remark: string): void {
+    // Before the setup is answered, what is in flight was sent by an earlier session.
+    const hasLostAnswers = this.#state === 'setup' && this.#parts.queue.batchesInFlight > 0
+    this.end(hasLostAnswers && remark !== NEVER_APPENDED ? 'in-doubt' : 'ended')
   }
 
   #onSetup(lastEventNumber: Long): void {

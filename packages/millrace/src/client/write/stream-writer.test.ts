@@ -6,6 +6,7 @@ import { segmentNameOfId } from '../../protocol/names.ts'
 import { FakeController } from '../../testing/fakes/controller.ts'
 import { FakeStore } from '../../testing/fakes/store.ts'
 import { failsWith } from '../../testing/scenes/client.ts'
+import { groupScene, idsOf } from '../../testing/scenes/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { retryingController } from '../wire/retrying-controller.ts'
@@ -283,3 +284,54 @@ test('events are stored exactly once and in order per key, while a stream splits
     })
   }
 })
+
+test(
+  'events in doubt are not sent again if nobody knows what their deleted segment had, and later ones go on',
+  inWorld(async (world) => {
+    const { create, controller, write, events, store } = await bench(world)
+    await create(1)
+    await write('a', 'first')
+    world.network.block('store', 'client')
+    const doubted = rejects(write('a', 'doubted'), failsWith('unknown-outcome', /has been deleted since/))
+    await world.sleep(100)
+    deepStrictEqual(events(0n), ['first', 'doubted'])
+    controller.scale('shop/orders', [0n], [1])
+    store.segments.delete(segmentNameOfId('shop', 'orders', 0n))
+    world.network.breakConnections('client')
+    world.network.heal()
+    await doubted
+    await write('a', 'later')
+    deepStrictEqual(events((1n << 32n) + 1n), ['later'])
+  }),
+)
+
+test(
+  'an event that never reached its segment is sent to the next one, also if that segment had no writers and is deleted',
+  groupScene(1, async ({ orders, ordersOf, world, client }) => {
+    const other = ordersOf('two')
+    await other.create()
+    const { network } = client('one').node.host
+    const connect = network.connect.bind(network)
+    // The setup is answered, and then nothing arrives any more.
+    mock.method(network, 'connect', async (...how: Parameters<typeof connect>) => {
+      const connection = await connect(...how)
+      const write = connection.write.bind(connection)
+      connection.write = (piece, release) => {
+        if (isFirst && Buffer.from(piece).includes('"customer"')) world.network.block('one', 'server')
+        return write(piece, release)
+      }
+      return connection
+    })
+    let isFirst = true
+    const written = orders.write({ id: 1, customer: 'x' })
+    await world.sleep(500)
+    isFirst = false
+    await other.scale(2)
+    deepStrictEqual(await idsOf(other.read({ until: 'tail' })), [])
+    await other.truncate('tail')
+    world.network.breakConnections('one')
+    world.network.heal()
+    await written
+    deepStrictEqual(await idsOf(other.read({ until: 'tail' })), [1])
+  }),
+)

@@ -10,7 +10,7 @@ import { firstIndexWhere } from '../../base/binary-search.ts'
 import { SharedRuns } from '../../base/sharing/queues.ts'
 import { Backoff } from '../../base/waiting.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
-import { asMillraceError, isMillraceError, MillraceError, storeClosed } from '../errors.ts'
+import { asMillraceError, eventsInDoubt, isMillraceError, MillraceError, storeClosed } from '../errors.ts'
 import { EventQueue } from './event-queue.ts'
 import { EventSink } from './event-sink.ts'
 import { routeOf } from '../wire/routes.ts'
@@ -112,7 +112,10 @@ export class StreamWriter {
     if (writer === undefined) {
       writer = new SegmentWriter(this.#parts, segment.name, {
         onDurable: (bytes) => this.sink.free(bytes),
-        onEnded: (ended) => void this.#replace(ended, segment),
+        onEnded: (ended, { isInDoubt }) => {
+          if (isInDoubt) this.#failQueue(ended.queue, eventsInDoubt(this.#metadata.stream, segment.name))
+          void this.#replace(ended, segment)
+        },
         onFailed: (failed, error) => {
           this.#failQueue(failed.queue, error)
           if (isSegmentError(error, 'data-loss')) void this.#leaveDamaged(failed, segment)

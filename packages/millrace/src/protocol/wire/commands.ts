@@ -14,6 +14,12 @@ export type Long = number | bigint
 /** As the value of an attribute: not set. As the version of a table key: any version. */
 export const LONG_MIN: bigint = -(2n ** 63n)
 
+/**
+ * The `serverStackTrace` of a `no-such-segment` that answers a setup, if the store knows that none of the writer's events were in the segment. Pravega's
+ * own server never knows.
+ */
+export const NEVER_APPENDED = 'It was deleted without any events of this writer'
+
 /** The newest and the oldest version that hello offers (pravega.md 1). */
 export const WIRE_VERSION = 16
 export const WIRE_VERSION_OLDEST = 5

@@ -43,7 +43,7 @@ export interface CheckpointParts {
 export function* encodeState(parts: CheckpointParts & { readonly operations: number }): Generator<Buffer> {
   const { state, extents, operations } = parts
   const segments = state.cut()
-  const deletedWriters = [...state.deletedWriters]
+  const deletedWriters = [...state.deletedWriters.byName]
   const to = new BinaryWriter(PIECE_BUFFER_BYTES)
   to.byte(VERSION)
   to.integer(operations)
@@ -111,7 +111,7 @@ export function decodeState(bytes: Buffer, into: CheckpointParts, nowMs: number)
   }
   if (version > 2)
     for (let left = countOf(from, 12); left > 0; left--)
-      into.state.keepWriters(from.text(), readWriters(from))
+      into.state.deletedWriters.keep(from.text(), readWriters(from))
   if (from.left > 0) throw new FormatError(`${from.left} bytes follow the end of a checkpoint`)
   return operations
 }

@@ -163,6 +163,11 @@ export class Container implements FrameSource {
     return this.#state.findDeleted(name, writerId)
   }
 
+  /** Whether `findDeleted` knows all writers of this segment. */
+  remembersDeleted(name: string): boolean {
+    return this.#state.deletedWriters.byName.has(name)
+  }
+
   /** May be gone through while they change. */
   get segments(): Iterable<Segment> {
     return this.#state.segments

@@ -41,7 +41,7 @@ export class StateMemory {
 const CONTROLLER_TABLE = /^_system\/_tables\/([^/]+)\//
 
 /** Tables need not have names that begin with a scope. */
-function scopeOf(segment: string): string {
+export function scopeOf(segment: string): string {
   const end = segment.indexOf('/')
   return CONTROLLER_TABLE.exec(segment)?.[1] ?? (end < 0 ? segment : segment.slice(0, end))
 }

@@ -325,9 +325,9 @@ test('a sealed segment that is deleted still tells its writers for two weeks whi
   store.state.forgetWriters(timeAt(20_014 * day))
   ok(store.state.findDeleted('a', WRITER) !== undefined)
   store.state.forgetWriters(timeAt(20_028 * day))
-  strictEqual(store.state.deletedWriters.size, 0)
+  strictEqual(store.state.deletedWriters.byName.size, 0)
 
-  store.state.keepWriters('b', deleted.writers)
+  store.state.deletedWriters.keep('b', deleted.writers)
   store.create('b')
   strictEqual(store.state.findDeleted('b', WRITER), undefined)
 })
@@ -337,29 +337,40 @@ test('of deleted segments a limited number of writers is remembered, however the
     const { state, memory } = new Store()
     const writers = (): Writers =>
       new Writers(new Map(Array.from({ length: writersEach }, (_, i) => [String(i), 7])))
-    const count = Math.ceil(DELETED_WRITERS_MAX / writersEach) + 1
-    for (let i = 0; i < count; i++) state.keepWriters(`${i}`, writers())
-    const kept = state.deletedWriters.size
-    ok(
-      kept === 1 || kept * writersEach <= DELETED_WRITERS_MAX,
-      `${kept} segments with ${writersEach} writers`,
-    )
+    state.deletedWriters.keep('other/0', new Writers(new Map([[WRITER, 7]])))
+    const count = Math.ceil(DELETED_WRITERS_MAX / writersEach) + 2
+    for (let i = 0; i < count; i++) state.deletedWriters.keep(`s/${i}`, writers())
+    ok(state.findDeleted('other/0', WRITER) !== undefined, 'Another scope has lost nothing')
+    const kept = state.deletedWriters.byName.size - 1
+    ok((kept - 1) * writersEach <= DELETED_WRITERS_MAX, `${kept} segments with ${writersEach} writers`)
     ok(kept * writersEach > DELETED_WRITERS_MAX / 5)
-    strictEqual(state.findDeleted('0', '0'), undefined)
-    ok(state.findDeleted(`${count - 1}`, '0') !== undefined)
+    strictEqual(state.findDeleted('s/0', '0'), undefined)
+    ok(state.findDeleted(`s/${count - 1}`, '0') !== undefined)
     ok(memory.bytes >= kept * writersEach * WRITER_BYTES, `${memory.bytes} bytes are counted`)
     for (const day of [14, 28]) state.forgetWriters(timeAt(day * 24 * 3_600_000))
     strictEqual(memory.bytes, 0)
   }
 })
 
+test('the last thousand deleted segments without writers are remembered, and take nothing from others', () => {
+  const { state, memory } = new Store()
+  const { deletedWriters } = state
+  deletedWriters.keep('s/written', new Writers(new Map([[WRITER, 7]])))
+  const { bytes } = memory
+  for (let i = 0; i < DELETED_WRITERS_MAX; i++) deletedWriters.keep(`s/${i}`, new Writers(new Map()))
+  deepStrictEqual([deletedWriters.byName.size, memory.bytes], [1001, bytes])
+  ok(deletedWriters.byName.has('s/written') && deletedWriters.byName.has(`s/${DELETED_WRITERS_MAX - 1}`))
+  for (const day of [14, 28]) state.forgetWriters(timeAt(day * 24 * 3_600_000))
+  deepStrictEqual([state.encodedBytes, memory.bytes], [0, 0])
+})
+
 test('writers are forgotten in time although the clock was once years ahead', () => {
   const day = 24 * 3_600_000
   const { state } = new Store()
   state.forgetWriters(timeAt(30_000 * day))
-  state.keepWriters('a', new Writers(new Map([[WRITER, 7]])))
+  state.deletedWriters.keep('a', new Writers(new Map([[WRITER, 7]])))
   for (const today of [20_000, 20_014, 20_028]) state.forgetWriters(timeAt(today * day))
-  strictEqual(state.deletedWriters.size, 0)
+  strictEqual(state.deletedWriters.byName.size, 0)
 })
 
 test('an operation that does not fit the state is an error', () => {

@@ -12,7 +12,8 @@ import { unreachable } from '../../base/assert.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { FormatError } from '../binary.ts'
 import type { Stretch } from '../container/extent.ts'
-import { DELETED_WRITERS_MAX, WRITER_BYTES, WRITERS_KEPT_MS } from '../limits.ts'
+import { WRITERS_KEPT_MS } from '../limits.ts'
+import { DeletedWriters } from './deleted-writers.ts'
 import type { StoreTime } from '../store-time.ts'
 import { eventsIn, sumOf } from './attributes.ts'
 import { runsBefore, runsOfMerge, stretchesOf } from './merged-runs.ts'
@@ -21,7 +22,6 @@ import { encodedBytesOf, memoryOf, newSegment, type Segment, setAttributes } fro
 import { cutSegment, type SegmentCut } from './segment-cut.ts'
 import { StateMemory } from './state-memory.ts'
 import type { Table } from './table.ts'
-import type { Writers } from './writers.ts'
 
 /** What an operation changes outside the state, once it is durable. */
 export interface Effects {
@@ -36,10 +36,7 @@ export interface Effects {
 export class ContainerState {
   readonly #byName = new Map<string, Segment>()
   readonly #byId = new Map<number, Segment>()
-  /** What sealed segments that were deleted knew of their writers, by name, the oldest first. */
-  readonly #deletedWriters = new Map<string, Writers>()
-  /** See `DELETED_WRITERS_MAX`. */
-  #deletedSize = 0
+  readonly deletedWriters: DeletedWriters
   #encodedBytes = 0
   #lastId = 0
   /** When writers were last forgotten. */
@@ -51,6 +48,7 @@ export class ContainerState {
 
   constructor(memory: StateMemory = new StateMemory()) {
     this.#memory = memory
+    this.deletedWriters = new DeletedWriters(memory)
   }
 
   get lastId(): number {
@@ -67,7 +65,7 @@ export class ContainerState {
 
   /** What all segments, and the writers of deleted ones, take in a checkpoint. */
   get encodedBytes(): number {
-    return this.#encodedBytes
+    return this.#encodedBytes + this.deletedWriters.encodedBytes
   }
 
   find(name: string): Segment | undefined {
@@ -83,13 +81,9 @@ export class ContainerState {
    * send them again, to the segment's successors. The segment takes nothing more.
    */
   findDeleted(name: string, writerId: string): Segment | undefined {
-    const writers = this.#deletedWriters.get(name)
+    const writers = this.deletedWriters.byName.get(name)
     if (writers?.get(writerId) === undefined) return undefined
     return { ...newSegment({ id: 0, name, type: 'stream', nowMs: 0 }), writers, sealed: true, deleted: true }
-  }
-
-  get deletedWriters(): ReadonlyMap<string, Writers> {
-    return this.#deletedWriters
   }
 
   /** The bytes that segments have, ascending for each extent. */
@@ -138,32 +132,6 @@ export class ContainerState {
     segment.counted = bytes
   }
 
-  /** Remembers the writers of a deleted segment. */
-  keepWriters(name: string, writers: Writers): void {
-    this.#forgetDeleted(name)
-    this.#deletedWriters.set(name, writers)
-    this.#countDeleted(name, writers, 1)
-    for (const oldest of this.#deletedWriters.keys()) {
-      if (this.#deletedSize <= DELETED_WRITERS_MAX || oldest === name) return
-      this.#forgetDeleted(oldest)
-    }
-  }
-
-  #forgetDeleted(name: string): void {
-    const writers = this.#deletedWriters.get(name)
-    if (writers === undefined) return
-    this.#deletedWriters.delete(name)
-    this.#countDeleted(name, writers, -1)
-  }
-
-  /** Also in `StateMemory`: the segment that was deleted last may have had a million writers, in each container. */
-  #countDeleted(name: string, writers: Writers, sign: 1 | -1): void {
-    const change = sign * sizeOfDeleted(writers)
-    this.#encodedBytes += sign * (12 + Buffer.byteLength(name) + 24 * writers.size)
-    this.#deletedSize += change
-    this.#memory.add(name, change * WRITER_BYTES)
-  }
-
   restoreLastId(lastId: number): void {
     this.#lastId = Math.max(this.#lastId, lastId)
   }
@@ -178,12 +146,7 @@ export class ContainerState {
       segment.writers.turn()
       this.#count(segment)
     }
-    for (const [name, writers] of this.#deletedWriters) {
-      this.#countDeleted(name, writers, -1)
-      writers.turn()
-      this.#countDeleted(name, writers, 1)
-      if (writers.size === 0) this.#forgetDeleted(name)
-    }
+    this.deletedWriters.turn()
   }
 
   apply(operation: Operation, effects: Effects): void {
@@ -228,7 +191,7 @@ export class ContainerState {
       case 'delete':
         release(effects, segment, segment.length)
         // Only a sealed segment has successors to which events could be sent again.
-        if (segment.sealed && segment.writers.size > 0) this.keepWriters(segment.name, segment.writers)
+        if (segment.sealed) this.deletedWriters.keep(segment.name, segment.writers)
         return this.#delete(segment)
       case 'table-put': {
         const table = tableOf(segment, operation.length)
@@ -251,7 +214,7 @@ export class ContainerState {
     if (operation.id <= this.#lastId || this.#byName.has(operation.name))
       throw new FormatError(`Segment ${operation.id}, ${operation.name}, is made twice`)
     const segment = newSegment(operation)
-    this.#forgetDeleted(segment.name)
+    this.deletedWriters.forget(segment.name)
     setAttributes(segment, operation.attributes)
     this.restore(segment)
   }
@@ -311,8 +274,4 @@ function tableOf(segment: Segment, length: number): Table {
   if (table === undefined || table.length !== length)
     throw new FormatError(`A change of table ${segment.name} at ${length}, where ${table?.length} is next`)
   return table
-}
-
-function sizeOfDeleted(writers: Writers): number {
-  return 3 + writers.size
 }

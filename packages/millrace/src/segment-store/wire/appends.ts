@@ -5,11 +5,11 @@
 import { totalLength } from '../../base/received-bytes.ts'
 import { isTransactionSegment } from '../../protocol/names.ts'
 import { type Append, withOwnData } from '../../protocol/wire/append.ts'
-import { LONG_MIN, type Message } from '../../protocol/wire/commands.ts'
+import { LONG_MIN, type Message, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
 import { attributeOf } from '../state/segment.ts'
 import { APPEND_BYTES_MAX, CREATION_BYTES } from '../limits.ts'
 import type { Admission } from '../log/durable-log.ts'
-import { errorMessage, fullReply, memoryFullReply, notCreatedReply, refusalReply } from './replies.ts'
+import { errorMessage, fullReply, memoryFullReply, notCreatedReply } from './replies.ts'
 import { isFullFor, weightIn } from './room.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { type SessionAppend, WriterSession } from './writer-session.ts'
@@ -105,12 +105,17 @@ export class Appends {
       return isFullFor(this.#connection.store.admission(0), weightIn(name, 0))
         ? this.#connection.reply(fullReply(requestId, name))
         : void this.#createAndSetUp(message)
-    if (segment === undefined)
-      return this.#connection.answer(
-        container,
-        refusalReply({ code: 'no-such-segment', segment: name }, requestId),
-        this.#connection.isRust ? MISSING_PAUSE_MS : 0,
-      )
+    if (segment === undefined) {
+      const serverStackTrace = container.remembersDeleted(name) ? NEVER_APPENDED : ''
+      const reply = {
+        kind: 'no-such-segment',
+        requestId,
+        segment: name,
+        serverStackTrace,
+        offset: -1,
+      } as const
+      return this.#connection.answer(container, reply, this.#connection.isRust ? MISSING_PAUSE_MS : 0)
+    }
     const lastEventNumber = attributeOf(segment, writerId) ?? LONG_MIN
     const goesOn = this.#connection.goesOn(message.delegationToken)
     const options = { writerId, segment, container, lastEventNumber, goesOn }
