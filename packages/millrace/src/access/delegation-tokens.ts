@@ -55,6 +55,8 @@ export class DelegationTokens implements TokenCheck {
   #seq = 0
   /** Tokens up to this one are worthless. */
   #endedUpTo = 0
+  /** How often tokens were made worthless. */
+  #ends = 0
   /** The same for tokens for these resources and all that is in them, and for those of these callers. The oldest entry comes first. */
   readonly #ended = new Map<string, { readonly upTo: number; readonly atMs: number }>()
 
@@ -137,7 +139,7 @@ export class DelegationTokens implements TokenCheck {
       seq,
       endsAtMs,
     } = JSON.parse(Buffer.from(payload, 'base64url').toString()) as Payload
-    const isGood = (): boolean => this.#isGood({ name, resource: right.resource, seq, endsAtMs })
+    const isGood = this.#isGoodWhile({ name, resource: right.resource, seq, endsAtMs })
     return isGood() ? { ...right, name, ...(account === undefined ? {} : { account }), isGood } : 'ended'
   }
 
@@ -160,6 +162,7 @@ export class DelegationTokens implements TokenCheck {
       if (nowMs - atMs < 2 * PERIOD_MS) break
       this.#ended.delete(before)
     }
+    this.#ends++
     this.#ended.delete(whose)
     this.#ended.set(whose, { upTo: this.#seq, atMs: nowMs })
     if (this.#ended.size <= ENDED_MAX) return
@@ -174,15 +177,24 @@ export class DelegationTokens implements TokenCheck {
     this.#ended.clear()
   }
 
-  #isGood(token: { name: string; resource: string; seq: number; endsAtMs: number }): boolean {
-    const { name, resource, seq, endsAtMs } = token
-    if (seq <= this.#endedUpTo || this.#host.clock.monotonicMs() >= endsAtMs) return false
-    if (this.#ended.size === 0) return true
+  /** Every second it is asked for each writer and each read, of which there may be hundreds of thousands. */
+  #isGoodWhile(token: { name: string; resource: string; seq: number; endsAtMs: number }): () => boolean {
+    let knownEnds: number | undefined
+    let isEnded = false
+    return () => {
+      if (knownEnds !== this.#ends) isEnded ||= this.#isEnded(token)
+      knownEnds = this.#ends
+      return !isEnded && this.#host.clock.monotonicMs() < token.endsAtMs
+    }
+  }
+
+  #isEnded({ name, resource, seq }: { name: string; resource: string; seq: number }): boolean {
+    if (seq <= this.#endedUpTo) return true
     const scope = resource.slice(0, resource.lastIndexOf('/'))
     // Users of Pravega's file may have a slash in their own names.
     const owner = name.replace(/:.*|\/[^/]*$/s, '')
     const all = [resource, scope, `of ${name}`, `of ${owner}`]
-    return all.every((whose) => seq > (this.#ended.get(whose)?.upTo ?? 0))
+    return all.some((whose) => seq <= (this.#ended.get(whose)?.upTo ?? 0))
   }
 }
 

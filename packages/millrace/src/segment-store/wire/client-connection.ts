@@ -9,7 +9,7 @@ export interface ClientConnection {
   readonly isRust: boolean
   /** Whose token the client has shown first; undefined if it needs none. */
   readonly user: string | undefined
-  /** Whether the socket has no room. */
+  /** Whether replies have to wait. */
   readonly congested: boolean
   /** Sends a reply, or queues it until the socket has room. Replies keep their order. */
   reply(reply: Buffer | AnyMessage): void

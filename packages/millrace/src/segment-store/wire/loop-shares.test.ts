@@ -122,3 +122,32 @@ test('the first requests of many new connections take the share of the user whos
   }
   ok(most < 100, `${most} requests in one turn`)
 })
+
+test('the transient segments of many connections that close at once are deleted in turns', async (t) => {
+  let deleted = 0
+  const connect = await serve(t, { areNeeded: false, check: () => 'refused' }, (store) => {
+    const parent = 'a/b/0.#epoch.0'
+    store.containerOf(parent).submit({ kind: 'create', name: parent, type: 'stream', attributes: [] })
+    for (const container of store.containers) {
+      const submit = container.submit.bind(container)
+      t.mock.method(container, 'submit', (...how: Parameters<typeof submit>) => {
+        if (how[0].kind === 'delete') {
+          deleted++
+          for (let count = 0; count < 5; count++) work()
+        }
+        return submit(...how)
+      })
+    }
+  })
+  const clients = await Promise.all(Array.from({ length: 200 }, connect))
+  const begin = { requestId: requestIdOf(1), writerId: 'w'.repeat(16), parentSegment: 'a/b/0.#epoch.0' }
+  for (const client of clients)
+    await client.call({ kind: 'create-transient-segment', ...begin, delegationToken: '' }, 'segment-created')
+  for (const { connection } of clients) connection.destroy()
+  let most = 0
+  for (let before = 0; before < 200; before = deleted) {
+    await nextTurn()
+    most = Math.max(most, deleted - before)
+  }
+  ok(most < 100, `${most} segments in one turn`)
+})

@@ -6,11 +6,18 @@ import type { Clock } from '../../base/host.ts'
 
 /** In one turn of the event loop. Node accepts one connection in each, so strangers must not make them long for whoever comes. */
 const USER_MS = 20
-export const CONNECTION_MS = 2
+const CONNECTION_MS = 2
 const STRANGERS_MS: number = CONNECTION_MS
 export const STRANGERS = ''
 /** All clients of a server that asks nobody who they are. No user has such a name. */
 export const ANYBODY = '\n'
+
+/**
+ * After so many messages a connection looks at the time; a long one counts as several. The first ones of a stranger need not wait for a share: whoever is
+ * still to show a token must not have to queue behind other strangers.
+ */
+const MESSAGES_TIMED = 16
+export const BYTES_PER_MESSAGE = 1024
 
 interface WaitingConnection {
   /** Its turn has come. */
@@ -45,6 +52,17 @@ export class LoopShares {
     this.#shareOf(user).waiting.add(connection)
   }
 
+  /** Does some work now, or in its turn. */
+  run(user: string, work: () => void): void {
+    const goOn = (): void => {
+      const startMs = this.#clock.monotonicMs()
+      work()
+      this.use(user, this.#clock.monotonicMs() - startMs)
+    }
+    if (this.isUsedUp(user)) this.wait(user, { goOn })
+    else goOn()
+  }
+
   /** The connection is closed. */
   leave(user: string, connection: WaitingConnection): void {
     this.#shares.get(user)?.waiting.delete(connection)
@@ -73,6 +91,68 @@ export class LoopShares {
     }
     if (this.#shares.size > 0) this.#clock.defer(() => this.#nextTurn())
     for (const connection of next) connection.goOn()
+  }
+}
+
+/** Decides when the requests of one connection have to wait for a share. */
+export class ConnectionTurn {
+  readonly #shares: LoopShares
+  readonly #clock: Clock
+  readonly #onTurn: () => void
+  /** Messages that were handled since it last looked at the time, and whether it never has. */
+  #untimed = 0
+  #isNew = true
+  #isKnown = false
+  #waitsForShareOf: string | undefined
+
+  constructor(shares: LoopShares, clock: Clock, onTurn: () => void) {
+    this.#shares = shares
+    this.#clock = clock
+    this.#onTurn = onTurn
+  }
+
+  get isAwaited(): boolean {
+    return this.#waitsForShareOf !== undefined
+  }
+
+  /** Bytes have come. */
+  noteArrival(whose: string): void {
+    const isSpared = this.#isNew && whose === STRANGERS
+    if (!isSpared && this.#shares.isUsedUp(whose)) this.#wait(whose)
+  }
+
+  /** `sinceMs` is when the connection began to handle messages this time. */
+  noteHandled(whose: string, bytes: number, sinceMs: number): void {
+    this.#untimed += 1 + bytes / BYTES_PER_MESSAGE
+    if (this.#untimed < MESSAGES_TIMED) return
+    const isOverdue = this.#isNew && this.#shares.isUsedUp(whose)
+    this.#isNew = false
+    this.#untimed = 0
+    if (isOverdue || this.#clock.monotonicMs() - sinceMs > CONNECTION_MS) this.#wait(whose)
+  }
+
+  /** A stranger has not had to wait for a share so far. Now that it has shown whose it is, it may have to. */
+  waitsAsNew(user: string | undefined): boolean {
+    if (this.#isKnown || user === undefined) return false
+    this.#isKnown = true
+    if (!this.#shares.isUsedUp(user)) return false
+    this.#wait(user)
+    return true
+  }
+
+  goOn(): void {
+    this.#waitsForShareOf = undefined
+    this.#onTurn()
+  }
+
+  close(): void {
+    if (this.#waitsForShareOf !== undefined) this.#shares.leave(this.#waitsForShareOf, this)
+  }
+
+  #wait(whose: string): void {
+    if (this.isAwaited) return
+    this.#waitsForShareOf = whose
+    this.#shares.wait(whose, this)
   }
 }
 

@@ -7,13 +7,12 @@
  */
 import type { ConnectionMemory } from '../../base/sharing/connection-memory.ts'
 import type { Connection, Timer } from '../../base/host.ts'
-import { Fifo } from '../../base/sharing/queues.ts'
 import { regionOf } from '../../base/sharing/region.ts'
 import { totalLength } from '../../base/received-bytes.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { type Append, decodeAppend, withOwnData } from '../../protocol/wire/append.ts'
-import { decodeHead, decodeMessage, encodeMessage, type WireFrame } from '../../protocol/wire/codec.ts'
+import { decodeHead, decodeMessage, type WireFrame } from '../../protocol/wire/codec.ts'
 import {
   type AnyMessage,
   type Message,
@@ -33,26 +32,17 @@ import type { SegmentStore } from '../segment-store.ts'
 import type { Admission } from './admission.ts'
 import { Appends, type SharedByWriters } from './appends.ts'
 import type { ClientConnection } from './client-connection.ts'
-import { ANYBODY, CONNECTION_MS, type LoopShares, STRANGERS } from './loop-shares.ts'
+import { ANYBODY, BYTES_PER_MESSAGE, ConnectionTurn, type LoopShares, STRANGERS } from './loop-shares.ts'
+import { Outbox } from './outbox.ts'
 import { type PausedConnections, SHOW_LIFE_MS } from './paused-connections.ts'
 import { Reads, type SharedByReads } from './reads.ts'
-import {
-  damageReply,
-  fullReply,
-  heldBy,
-  itemsOf,
-  memoryFullReply,
-  payloadOf,
-  unsupportedReply,
-} from './replies.ts'
+import { damageReply, fullReply, itemsOf, memoryFullReply, unsupportedReply } from './replies.ts'
 import { addsToMemory, awaitsRoom, lacksRoom } from './room.ts'
 import { answerSegmentRequest, finalAnswer } from './segment-requests.ts'
 import { answerTableRequest } from './table-requests.ts'
 import type { UnfinishedFrames } from './unfinished-frames.ts'
 
 const LARGE_REQUEST_BYTES = 16 * 1024
-const LARGE_REPLY_BYTES = 64 * 1024
-const ENCODED_BYTES_PER_MS = 1024 * 1024
 /** The name of a transient segment stays with its connection for a while, and takes as much memory as so many writers. */
 const WRITERS_PER_TRANSIENT = 2
 const HELLO_MS_MAX = 30_000
@@ -60,12 +50,6 @@ const STRANGER_MS_MAX = 30_000
 const LAST_REPLIES_MS_MAX = 10_000
 const ANSWER_MS = 1000
 const UNTAKEN_MS_MAX = 60_000
-/**
- * After so many messages it looks at the time; a long one counts as several. The first ones of a stranger need not wait for a share: whoever is
- * still to show a token must not have to queue behind other strangers.
- */
-const MESSAGES_TIMED = 16
-const BYTES_PER_MESSAGE = 1024
 /** What Pravega's Rust client says hello with. It sends no keep-alives, and takes one for the answer to its request (pravega.md 88). */
 const RUST_VERSION = 15
 
@@ -74,7 +58,7 @@ export interface ConnectionGroup extends SharedByWriters, SharedByReads {
   readonly store: SegmentStore
   readonly paused: PausedConnections
   readonly shares: LoopShares
-  /** The same for encoding large replies. They have their own, or they would pile up behind requests that make further ones. */
+  /** See `Outbox`. */
   readonly replyShares: LoopShares
   readonly unfinished: UnfinishedFrames
   /** Memory of requests that are not answered yet, also those of connections that have closed. */
@@ -114,6 +98,8 @@ export class ServerConnection implements ClientConnection {
   /** Absent if the client is in this process, as the controller is: then it may do everything. */
   readonly #admission: Admission | undefined
   readonly #frames = new FrameReader({ beforeHello: true })
+  readonly #turn: ConnectionTurn
+  readonly #outbox: Outbox
   readonly #reads: Reads
   readonly #appends: Appends
   /** Segments that are deleted when the connection is closed. */
@@ -121,20 +107,8 @@ export class ServerConnection implements ClientConnection {
   /** A message of a writer whose segment is still being created, or one for which there may be no room. It is handled next. */
   #early: { readonly message: () => AnyMessage | Append; readonly mustWait: () => boolean } | undefined
   #toAcknowledge: { flush(): void }[] = []
-  /** Replies that wait until the socket has room; they are encoded only then. */
-  #replies = new Fifo<Buffer | AnyMessage>()
-  /** Replies that are sent after a pause, with their memory. */
-  readonly #delayed = new Map<Timer, number>()
   #bytesOpen = 0
   #requestBytes = 0
-  /** Replies have to wait: for the socket, or for a share of the event loop. */
-  #congested = false
-  /** Messages that were handled since it last looked at the time, and whether it ever has. */
-  #untimed = 0
-  #isNew = true
-  #isKnown = false
-  /** Set while the connection waits for a later turn of the event loop, and whose share it waits for. */
-  #waitsForShareOf: string | undefined
   /** Set while the connection waits until others have finished their frames. */
   #crowded = false
   /** Since when a request has been arriving, or since the last sign of life meanwhile. */
@@ -142,8 +116,6 @@ export class ServerConnection implements ClientConnection {
   #receivedMs = 0
   #isRust = false
   #closed = false
-  /** How much the client had taken when it took something last, and since when that is. */
-  #untaken: { readonly sentBytes: number; readonly sinceMs: number } | undefined
   /** Set when the connection will close after its last replies. Further requests are ignored. */
   #ending = false
   #reason: Error | undefined
@@ -160,6 +132,17 @@ export class ServerConnection implements ClientConnection {
     this.#appends = new Appends(this, group)
     this.#connection = connection
     const { clock } = this.store.host
+    this.#turn = new ConnectionTurn(group.shares, clock, () => this.regulate())
+    this.#outbox = new Outbox({
+      clock,
+      socket: connection,
+      shares: group.replyShares,
+      whose: () => this.#whose,
+      count: (bytes) => this.#countReply(bytes),
+      onCongested: () => this.regulate(),
+      onFree: () => this.#onRepliesSent(),
+      onFailure: (error) => this.fail(error),
+    })
     this.#deadline = clock.setTimer(
       HELLO_MS_MAX,
       () => this.fail(new Error(`No hello within ${HELLO_MS_MAX} ms`)),
@@ -168,7 +151,7 @@ export class ServerConnection implements ClientConnection {
     connection.setKeepsAlive(false)
     connection.start({
       data: (chunk) => this.#onData(chunk),
-      drain: () => this.#onDrain(),
+      drain: () => this.#outbox.drain(),
       closed: (error) => this.#onClosed(error),
     })
   }
@@ -200,7 +183,7 @@ export class ServerConnection implements ClientConnection {
   /** Closes the connection once all replies are sent, or when the client does not take them. */
   close(): void {
     this.#ending = true
-    if (this.#replies.length === 0) return this.#connection.end()
+    if (this.#outbox.isEmpty) return this.#connection.end()
     const destroy = (): void => this.#connection.destroy(this.#reason)
     this.#deadline?.cancel()
     this.#deadline = this.store.host.clock.setTimer(LAST_REPLIES_MS_MAX, destroy, { weak: true })
@@ -229,50 +212,19 @@ export class ServerConnection implements ClientConnection {
   }
 
   get congested(): boolean {
-    return this.#congested
+    return this.#outbox.isCongested
   }
 
   reply(reply: Buffer | AnyMessage): void {
-    if (this.#closed) return
-    if (!this.#congested && !Buffer.isBuffer(reply)) this.#paceReply(reply)
-    if (!this.#congested) return this.#encodeReply(reply)
-    this.#replies.push(reply)
-    this.#countReply(heldBy(reply))
-  }
-
-  /** A short question may have an answer of megabytes. Of hundreds at once, most must count before they are encoded, and then never are. */
-  #paceReply(reply: AnyMessage): void {
-    const bytes = payloadOf(reply)
-    const whose = bytes > LARGE_REPLY_BYTES ? this.#whose : undefined
-    if (whose === undefined) return
-    const { replyShares } = this.#group
-    if (!replyShares.isUsedUp(whose)) return replyShares.use(whose, bytes / ENCODED_BYTES_PER_MS)
-    this.#congested = true
-    replyShares.wait(whose, { goOn: () => this.#onDrain() })
-    this.regulate()
+    this.#outbox.send(reply)
   }
 
   replyLater(reply: AnyMessage, delayMs: number): void {
-    if (this.#closed) return
-    const timer = this.store.host.clock.setTimer(delayMs, () => {
-      this.#forgetDelayed(timer)
-      this.reply(reply)
-    })
-    const bytes = heldBy(reply)
-    this.#delayed.set(timer, bytes)
-    this.#countReply(bytes)
-  }
-
-  #forgetDelayed(timer: Timer): void {
-    timer.cancel()
-    this.#countReply(-this.#delayed.get(timer)!)
-    this.#delayed.delete(timer)
+    this.#outbox.sendLater(reply, delayMs)
   }
 
   sendPiece(piece: Uint8Array, release?: () => void): void {
-    if (this.#connection.write(piece, release) || this.#congested) return
-    this.#congested = true
-    this.regulate()
+    this.#outbox.sendPiece(piece, release)
   }
 
   answer(container: Container, message: AnyMessage, pauseMs = 0): void {
@@ -329,7 +281,7 @@ export class ServerConnection implements ClientConnection {
     if (this.#closed) return
     this.#ending = true
     // At once: much more may be handled before the connection is closed.
-    while (this.#replies.length > 0) this.#nextReply()
+    this.#outbox.close()
     this.#connection.destroy(error)
   }
 
@@ -341,12 +293,6 @@ export class ServerConnection implements ClientConnection {
   /** Makes the connection wait while too many frames are incomplete. */
   setCrowded(crowded: boolean): void {
     this.#crowded = crowded
-    this.regulate()
-  }
-
-  /** It has waited for its share of the event loop. */
-  goOn(): void {
-    this.#waitsForShareOf = undefined
     this.regulate()
   }
 
@@ -381,31 +327,19 @@ export class ServerConnection implements ClientConnection {
   showLife(): void {
     this.#endIfStuck()
     const isGreeted = this.#deadline === undefined
-    if (isGreeted && !this.#isRust && !this.#congested) this.reply({ kind: 'keep-alive' })
+    if (isGreeted && !this.#isRust && !this.congested) this.reply({ kind: 'keep-alive' })
   }
 
   /** Ends the connection if its client takes nothing for long, and so keeps memory from clients that read. */
   #endIfStuck(): void {
     const { store } = this
-    const { sentBytes } = this.#connection
-    const nowMs = store.host.clock.monotonicMs()
-    if (!this.#congested || sentBytes !== this.#untaken?.sentBytes)
-      this.#untaken = { sentBytes, sinceMs: nowMs }
-    else if (
-      nowMs - this.#untaken.sinceMs >= UNTAKEN_MS_MAX &&
-      (store.replies.bytes > store.replyBytesMax || this.#reads.areCrowded)
-    )
+    const isAwaited = store.replies.bytes > store.replyBytesMax || this.#reads.areCrowded
+    if (this.#outbox.untakenMs() >= UNTAKEN_MS_MAX && isAwaited)
       this.fail(new Error(`It has taken no reply for ${UNTAKEN_MS_MAX} ms, while others waited for memory`))
   }
 
   get #mustWait(): boolean {
-    return (
-      this.#waitsForShareOf !== undefined ||
-      this.#congested ||
-      this.#crowded ||
-      this.#reads.areMany ||
-      this.awaitsDisk
-    )
+    return this.#turn.isAwaited || this.congested || this.#crowded || this.#reads.areMany || this.awaitsDisk
   }
 
   get awaitsDisk(): boolean {
@@ -420,21 +354,6 @@ export class ServerConnection implements ClientConnection {
       // Clients that have nothing open share some more.
       open > store.inFlightBytesMax + CONNECTION_BYTES_MAX
     )
-  }
-
-  #encodeReply(reply: Buffer | AnyMessage): void {
-    // Acknowledgements do not count, so that they are fast. They are short, and each has cost the client an append.
-    if (Buffer.isBuffer(reply)) return this.sendPiece(reply)
-    let frame: Buffer
-    try {
-      frame = encodeMessage(reply)
-    } catch (error) {
-      // No frame can hold the reply. Whatever is wrong with it harms nobody else.
-      return this.fail(error as Error)
-    }
-    const bytes = frame.length + ITEM_BYTES
-    this.#countReply(bytes)
-    this.sendPiece(frame, () => this.#countReply(-bytes))
   }
 
   /** These replies cannot be shortened like those to reads. */
@@ -453,8 +372,7 @@ export class ServerConnection implements ClientConnection {
       return this.#protocolFailed(error)
     }
     const whose = this.#whose
-    const isSpared = whose === undefined || (this.#isNew && whose === STRANGERS)
-    if (!isSpared && this.#group.shares.isUsedUp(whose)) this.#waitForShareOf(whose)
+    if (whose !== undefined) this.#turn.noteArrival(whose)
     this.#handleFrames()
   }
 
@@ -463,32 +381,6 @@ export class ServerConnection implements ClientConnection {
     const admission = this.#admission
     if (admission === undefined) return undefined
     return admission.isOfStranger ? STRANGERS : (admission.user ?? ANYBODY)
-  }
-
-  #hasHadItsShare(whose: string, sinceMs: number): boolean {
-    const isNew = this.#isNew
-    this.#isNew = false
-    this.#untimed = 0
-    return (
-      (isNew && this.#group.shares.isUsedUp(whose)) ||
-      this.store.host.clock.monotonicMs() - sinceMs > CONNECTION_MS
-    )
-  }
-
-  /** A stranger has not had to wait for a share so far. Now that it has shown whose it is, it may have to. */
-  #waitsAsNewUser(): boolean {
-    const { user } = this
-    if (this.#isKnown || user === undefined) return false
-    this.#isKnown = true
-    if (!this.#group.shares.isUsedUp(user)) return false
-    this.#waitForShareOf(user)
-    return true
-  }
-
-  #waitForShareOf(whose: string): void {
-    if (this.#waitsForShareOf !== undefined) return
-    this.#waitsForShareOf = whose
-    this.#group.shares.wait(whose, this)
   }
 
   /** Handles the frames that have come, until the client has to wait. */
@@ -504,10 +396,7 @@ export class ServerConnection implements ClientConnection {
         this.#early = undefined
         this.#handle(message)
         if (whose === STRANGERS) whose = this.#whose
-        if (whose === undefined) continue
-        this.#untimed += 1 + this.#requestBytes / BYTES_PER_MESSAGE
-        if (this.#untimed >= MESSAGES_TIMED && this.#hasHadItsShare(whose, startMs))
-          this.#waitForShareOf(whose)
+        if (whose !== undefined) this.#turn.noteHandled(whose, this.#requestBytes, startMs)
       }
     } catch (error) {
       this.#protocolFailed(error)
@@ -536,7 +425,7 @@ export class ServerConnection implements ClientConnection {
     const { kind } = frame
     const requested = { bytes: this.#requestBytes, from: this.#from }
     const mustWait = (): boolean => awaitsRoom(this.store, kind, requested)
-    if (!this.#waitsAsNewUser() && !mustWait()) return decodeMessage(frame)
+    if (!this.#turn.waitsAsNew(this.user) && !mustWait()) return decodeMessage(frame)
     // Decoded, it may take ten times the memory.
     const own = { ...frame, payload: [Buffer.concat(frame.payload)] }
     this.#early = { message: () => decodeMessage(own), mustWait }
@@ -577,7 +466,7 @@ export class ServerConnection implements ClientConnection {
     }
     if (message.kind === 'append') return this.#appends.append(message)
     const refusal = this.#admission?.refusalOf(message)
-    const mustWait = this.#waitsAsNewUser()
+    const mustWait = this.#turn.waitsAsNew(this.user)
     if (refusal !== undefined) return this.reply(refusal)
     if (mustWait) return void (this.#early = { message: () => message, mustWait: () => false })
     switch (message.kind) {
@@ -650,44 +539,42 @@ export class ServerConnection implements ClientConnection {
     for (const session of sessions) session.flush()
   }
 
-  #onDrain(): void {
-    if (this.#closed) return
-    this.#congested = false
-    while (this.#replies.length > 0 && !this.#congested) this.#encodeReply(this.#nextReply())
-    if (this.#congested) return
+  #onRepliesSent(): void {
     if (this.#ending) return this.#connection.end()
     this.#reads.resume()
     this.regulate()
   }
 
-  #nextReply(): Buffer | AnyMessage {
-    const reply = this.#replies.shift()!
-    this.#countReply(-heldBy(reply))
-    return reply
-  }
-
   #onClosed(error: Error | undefined): void {
     this.#closed = true
     this.#deadline?.cancel()
-    while (this.#replies.length > 0) this.#nextReply()
-    for (const timer of this.#delayed.keys()) this.#forgetDelayed(timer)
+    this.#outbox.close()
     this.#reads.cancel()
     this.#group.unfinished.note(this, 0)
     this.#group.paused.delete(this)
-    if (this.#waitsForShareOf !== undefined) this.#group.shares.leave(this.#waitsForShareOf, this)
+    this.#turn.close()
     this.#appends.close()
-    for (const name of this.#transients) this.#dropTransient(name)
-    this.countWriters(-WRITERS_PER_TRANSIENT * this.#transients.size)
+    this.#dropTransients()
     const by = error === undefined ? 'client' : 'network'
     this.#group.groupWriters?.closed(this, this.#ending ? 'server' : by)
     this.#group.onClosed(this, error ?? this.#reason)
   }
 
-  #dropTransient(name: string): void {
-    const container = this.store.containerOf(name)
-    if (container.failure !== undefined || this.store.closed) return
-    if (container.find(name)?.type === 'transient')
-      container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
+  /** Somebody may close hundreds of connections at once, each with a thousand of them. */
+  #dropTransients(): void {
+    if (this.#transients.size === 0) return
+    this.countWriters(-WRITERS_PER_TRANSIENT * this.#transients.size)
+    const drop = (): void => {
+      for (const name of this.#transients) {
+        const container = this.store.containerOf(name)
+        if (container.failure !== undefined || this.store.closed) continue
+        if (container.find(name)?.type === 'transient')
+          container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
+      }
+    }
+    const whose = this.#whose
+    if (whose === undefined) drop()
+    else this.#group.shares.run(whose, drop)
   }
 }
 
