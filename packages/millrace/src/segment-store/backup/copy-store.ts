@@ -123,7 +123,7 @@ class Backup {
     const copiedBytes = steps.reduce((total, { copy, end }) => total + end - copy.bytes, 0)
     let files: readonly CopiedFile[]
     try {
-      files = [...(await this.#copyAll(steps, copiedBytes)), ...this.#keepMissing()]
+      files = [...(await this.#copyAll(steps, copiedBytes)), ...(await this.#keepMissing())]
       await this.#checkCheckpoints(files)
       // Only now it is sure that the files were held all the time.
       await held.release()
@@ -137,16 +137,19 @@ class Backup {
     return { files: files.length, bytes: files.reduce((total, { bytes }) => total + bytes, 0), copiedBytes }
   }
 
-  /** The only copies of what the store has lost. */
-  #keepMissing(): readonly CopiedFile[] {
+  /** The only copies of what the store has lost. One that is gone, too, would make every restore fail. */
+  async #keepMissing(): Promise<readonly CopiedFile[]> {
     const { held, from, onDamage } = this.#options
-    const kept = this.#last.files.filter(({ name }) => held.missing.includes(name))
-    for (const { name } of kept) {
+    const copies = new Set(await this.#disk.list(this.#directory))
+    const missing = this.#last.files.filter(({ name }) => held.missing.includes(name))
+    for (const { name, copy } of missing) {
       const path = `${from}/${name}`
-      const message = `${path} is missing. The backup keeps what it has of it, and a store that is restored has that again`
+      const message = copies.has(copy)
+        ? `${path} is missing. The backup keeps what it has of it, and a store that is restored has that again`
+        : `${path} is missing, and so is its copy in the backup`
       onDamage?.(new LogError('damaged', message, { path }))
     }
-    return kept
+    return missing.filter(({ copy }) => copies.has(copy))
   }
 
   /** Without its checkpoint a container has nothing, also not what an earlier backup had of it. */

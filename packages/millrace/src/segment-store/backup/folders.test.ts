@@ -10,7 +10,7 @@ import { withFile } from '../log/files/files.ts'
 import { openSegmentStore } from '../open-store.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { type CopiedStore, copyStore, type CopyStoreOptions } from './copy-store.ts'
-import { readManifest, writeManifest } from './manifest.ts'
+import { FILES_NAME, readManifest, writeManifest } from './manifest.ts'
 import { restoreStore } from './restore-store.ts'
 
 const NAME = 'events'
@@ -348,6 +348,24 @@ for (const isShut of [false, true])
       await store.close()
     })
   })
+
+test('a file that is missing in the store and in the backup is named, and the rest can be restored', async () => {
+  await simulate('missing twice', async (world) => {
+    const { host } = world.node('server')
+    const first = await open(host)
+    await write(first, 0, 80)
+    await backUp(first)
+    await first.close()
+    await host.disk.remove('data/log/log-0000000003')
+    await host.disk.remove(`backup/${FILES_NAME}/log-0000000003.1`)
+    const store = await open(host)
+    const lost: string[] = []
+    await backUp(store, { onDamage: ({ message }) => lost.push(message) })
+    deepStrictEqual(lost, ['data/log/log-0000000003 is missing, and so is its copy in the backup'])
+    await restoreStore({ host, from: 'backup', to: 'restored' })
+    await store.close()
+  })
+})
 
 test('a log file that is damaged after a backup does not replace its copy', async () => {
   for (const [from, position] of [
