@@ -36,7 +36,8 @@ const READ_BYTES_MAX = 256 * 1024
 /** How long the peer may still send after `end`. Closing at once could make it lose the last bytes that were sent to it. */
 const LINGER_MS = 1000
 
-const BACKLOG = 4096
+/** For every port. Otherwise workers of `node:cluster` would share one, and each get some of its connections. */
+export const LISTENING = { exclusive: true, backlog: 4096 } as const
 const KEEP_ALIVE_MS = 60_000
 /**
  * How long Node waits for each address of a name but the last, which is often one of a kind that this machine cannot reach. By itself it waits
@@ -161,8 +162,7 @@ function listen(
     }
     server.once('error', onError)
     const where = file === undefined ? address : { path: file.name }
-    // Otherwise workers of `node:cluster` would share one port, and each get some of its connections.
-    server.listen({ ...where, exclusive: true, backlog: BACKLOG }, () => {
+    server.listen({ ...where, ...LISTENING }, () => {
       server.off('error', onError)
       // A failure to accept one connection must not stop the listener; the kernel notifies the peer.
       server.on('error', () => undefined)

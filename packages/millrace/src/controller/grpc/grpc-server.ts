@@ -10,6 +10,7 @@
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
 import { type Address, NetworkError, type ServerTls } from '../../base/host.ts'
 import { noteStranger, reserveFiles } from '../../base/node/file-room.ts'
+import { LISTENING } from '../../base/node/network.ts'
 import { type Certified, type ConnectionOptions, GrpcConnections } from './grpc-connection.ts'
 
 export interface GrpcServer {
@@ -87,7 +88,7 @@ function listen(server: Server, address: Address): Promise<number> {
   return new Promise((resolve, reject) => {
     // Stays for the life of the server: a connection that cannot be accepted must not end it.
     server.on('error', (error: NodeJS.ErrnoException) => reject(listenError(error, address)))
-    server.listen({ host: address.host, port: address.port }, () => {
+    server.listen({ host: address.host, port: address.port, ...LISTENING }, () => {
       resolve((server.address() as AddressInfo).port)
     })
   })
