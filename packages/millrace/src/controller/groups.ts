@@ -154,13 +154,12 @@ export class Groups {
     return { state: { kind: 'active' }, config }
   }
 
-  /** False if one of the streams does not exist. Throws if its scope has no memory for another subscriber. */
+  /** False if one of the streams does not exist. */
   async #maySubscribe(config: ReaderGroupConfiguration): Promise<boolean> {
     for (const name of subscriptionsOf(config)) {
       const { scope, name: stream } = parseScopedName(name)
       const open = await this.#scopes.open(scope)
       if (open === undefined || (await this.#streams.read(open, stream)) === undefined) return false
-      this.#streams.requireMemory(scope)
     }
     return true
   }

@@ -18,7 +18,7 @@ import {
   KEEPS_SCALING,
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
-import { anyNameProblem, isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
+import { anyNameProblem, isInternalName, parseScopedName, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { NoTableError } from '../records/records.ts'
 import { settingsOf } from './requests.ts'
 import type { Scopes } from '../scopes.ts'
@@ -173,7 +173,8 @@ export function streamCalls(
     async updateSubscriberStreamCut({ subscriber, generation, readerGroupId, streamCut }) {
       const { streamInfo, cut } = streamCut
       const noted = { name: subscriber, groupId: readerGroupId, generation, cut }
-      const requireMemory = (): void => streams.requireMemory(streamInfo.scope)
+      // Only asked if there is such a subscriber.
+      const requireMemory = (): void => streams.requireMemory(parseScopedName(subscriber).scope)
       return {
         status: subscriberStatus(
           await withSubscribers(streamInfo, (all) => all.noteCut(noted, requireMemory)),

@@ -28,6 +28,12 @@ export class StateMemory {
     this.#scopes.take(scopeOf(segment), bytes)
   }
 
+  /** An entry of a table with subscribers counts for the scope of its group, whose name is its key: that may only read the stream. */
+  passToSubscriber(table: string, key: Buffer, bytes: number): void {
+    this.add(table, -bytes)
+    this.add(key.toString(), bytes)
+  }
+
   /** Why nothing more may be added to the scope of a segment; undefined if it may. */
   shortage(segment: string): string | undefined {
     const scope = scopeOf(segment)
@@ -39,6 +45,10 @@ export class StateMemory {
 
 /** What the controller knows of a scope is memory of that scope. */
 const CONTROLLER_TABLE = /^_system\/_tables\/([^/]+)\//
+
+export function hasSubscribers(table: string): boolean {
+  return table.endsWith('/subscribers') && CONTROLLER_TABLE.test(table)
+}
 
 /** Tables need not have names that begin with a scope. */
 export function scopeOf(segment: string): string {

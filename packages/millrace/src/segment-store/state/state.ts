@@ -12,7 +12,7 @@ import { unreachable } from '../../base/assert.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { FormatError } from '../binary.ts'
 import type { Stretch } from '../container/extent.ts'
-import { WRITERS_KEPT_MS } from '../limits.ts'
+import { TABLE_ENTRY_BYTES, WRITERS_KEPT_MS } from '../limits.ts'
 import { DeletedWriters } from './deleted-writers.ts'
 import type { StoreTime } from '../store-time.ts'
 import { eventsIn, sumOf } from './attributes.ts'
@@ -20,7 +20,7 @@ import { runsBefore, runsOfMerge, stretchesOf } from './merged-runs.ts'
 import type { Operation } from './operation.ts'
 import { encodedBytesOf, memoryOf, newSegment, type Segment, setAttributes } from './segment.ts'
 import { cutSegment, type SegmentCut } from './segment-cut.ts'
-import { StateMemory } from './state-memory.ts'
+import { hasSubscribers, StateMemory } from './state-memory.ts'
 import type { Table } from './table.ts'
 
 /** What an operation changes outside the state, once it is durable. */
@@ -115,6 +115,7 @@ export class ContainerState {
     this.#byId.set(segment.id, segment)
     this.#lastId = Math.max(this.#lastId, segment.id)
     this.#count(segment)
+    this.#countSubscribers(segment, 1)
   }
 
   /** After marks were restored. */
@@ -130,6 +131,16 @@ export class ContainerState {
     if (bytes === segment.counted) return
     this.#memory.add(segment.name, bytes - segment.counted)
     segment.counted = bytes
+  }
+
+  /** The one with this key, or all, if the segment is a table of subscribers. */
+  #countSubscribers({ name, table }: Segment, sign: 1 | -1, only?: Buffer): void {
+    if (table === undefined || !hasSubscribers(name)) return
+    for (const entry of only === undefined ? table.from(0) : [table.get(only)]) {
+      if (entry === undefined) continue
+      const { key, value } = entry
+      this.#memory.passToSubscriber(name, key, sign * (key.length + value.length + TABLE_ENTRY_BYTES))
+    }
   }
 
   restoreLastId(lastId: number): void {
@@ -195,13 +206,20 @@ export class ContainerState {
         return this.#delete(segment)
       case 'table-put': {
         const table = tableOf(segment, operation.length)
-        for (const { key, value } of operation.entries) table.put(key, value)
+        for (const { key, value } of operation.entries) {
+          this.#countSubscribers(segment, -1, key)
+          table.put(key, value)
+          this.#countSubscribers(segment, 1, key)
+        }
         segment.length = table.length
         return
       }
       case 'table-remove': {
         const table = tableOf(segment, operation.length)
-        for (const key of operation.keys) table.remove(key)
+        for (const key of operation.keys) {
+          this.#countSubscribers(segment, -1, key)
+          table.remove(key)
+        }
         segment.length = table.length
         return
       }
@@ -244,6 +262,7 @@ export class ContainerState {
     segment.deleted = true
     this.#byId.delete(segment.id)
     this.#byName.delete(segment.name)
+    this.#countSubscribers(segment, -1)
     this.#count(segment)
   }
 

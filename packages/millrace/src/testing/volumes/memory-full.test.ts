@@ -186,6 +186,49 @@ test('groups that retention waits for cannot fill the memory by reporting wide c
   })
 })
 
+test('groups that subscribe to the streams of another scope take the memory of their own, also after a restart', async () => {
+  await simulate('foreign subscribers', async (world) => {
+    const node = world.node('server')
+    let server = await serve(node)
+    const { host } = world.node('client')
+    const store = connect(host)
+    const controller = connectLocalController(host, CONTROLLER)
+    const streams = Array.from({ length: 20 }, (_, nth) => ({ scope: 'modest', stream: `s${nth}` }))
+    for (const { stream } of streams) await store.stream(`modest/${stream}`, { key: null }).create()
+    const own = store.stream('greedy/own', { key: null })
+    await own.create()
+    await own.group('model', { keeps: 'unreleased' }).create()
+    const { config } = await controller.getReaderGroupConfig({
+      scope: 'greedy',
+      readerGroup: 'model',
+      readerGroupId: '',
+      generation: 0n,
+    })
+    const startingStreamCuts = streams.map((streamInfo) => ({ streamInfo, cut: new Map() }))
+    const subscribe = (nth: number): Promise<unknown> =>
+      controller.createReaderGroup({
+        ...config!,
+        readerGroupName: `g${nth}`,
+        startingStreamCuts,
+        endingStreamCuts: [],
+      })
+    ok(isFull(await failureOf(subscribe)))
+    for (const name of ['before', 'after']) {
+      await store.stream<string>(`modest/${name}`, { key: null }).write('event')
+      await rejects(subscribe(-1), isFull)
+      await server.close()
+      node.crash()
+      node.restart()
+      server = await serve(node)
+    }
+    await controller.deleteScopeRecursive({ scope: 'modest' })
+    await store.stream<string>('greedy/again', { key: null }).write('event')
+    await controller.close()
+    await store.close()
+    await server.close()
+  })
+})
+
 test('streams that are created or changed at the same time take no more memory than one after the other', async () => {
   await simulate('wide streams', async (world) => {
     const server = await serve(world.node('server'))
