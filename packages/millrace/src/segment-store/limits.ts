@@ -56,7 +56,7 @@ export const UNTAKEN_REPLIES_BYTES_MAX: number = 64 * 1024 * 1024
 /** Reads that one connection has open. Further ones at the tail of a segment are answered at once, without bytes. */
 export const READS_MAX = 4_000
 
-/** Reads that all connections have open, some 1700 bytes each. With more, a connection may have only a few. */
+/** Reads that all connections have open, some 1700 bytes each. With more, or beyond the share of its user, a connection may have only a few. */
 export const READS_OF_ALL_MAX = 50_000
 export const READS_FEW = 10
 

@@ -489,9 +489,11 @@ export class Container implements FrameSource {
     const releasing = this.#releaseAll(frame.released)
     if (releasing.next().done !== true) this.#doLater(releasing)
     for (const { segment, length, sealed } of frame.shown) {
+      // Tens of thousands of reads may wait, and a change of attributes is nothing to them.
+      const isNews = length !== segment.durableLength || sealed || segment.deleted
       segment.durableLength = length
       segment.durablySealed = sealed
-      this.#reader.wake(segment)
+      if (isNews) this.#reader.wake(segment)
     }
     // The log pins the file for each frame with bytes, also if all of them were moved for an extent that is deleted by now.
     if (!this.#extents.holds(file)) this.#log?.unpin(file)

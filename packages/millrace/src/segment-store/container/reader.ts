@@ -50,6 +50,8 @@ export class ContainerReader {
   readonly #extents: Extents
   /** Reads that wait at the end of their segment. */
   readonly #tailReads = new Map<Segment, Set<ReadRequest>>()
+  /** How many of them wait for bytes beyond the end. */
+  readonly #farReads = new Map<Segment, number>()
   /** Reads from the log that are under way, by extent and offset. */
   readonly #diskReads = new Map<string, Promise<Block>>()
 
@@ -67,7 +69,7 @@ export class ContainerReader {
 
   /**
    * Answers with bytes from `offset` on: as many as are there and have room. At the end of a segment that is not sealed it waits
-   * for the next bytes, without a limit; when the read is cancelled, the answer has no bytes.
+   * for the next bytes, without a limit; when the read is cancelled, or is one of many beyond the end, the answer has no bytes.
    */
   async read(request: ReadRequest): Promise<ReadAnswer> {
     const { segment, offset } = request
@@ -82,11 +84,15 @@ export class ContainerReader {
         await request.roomGrown()
         continue
       }
-      if (segment.durablySealed || isCancelled)
+      const isFar = offset > segment.length
+      const isOneTooMany = isFar && (this.#farReads.get(segment) ?? 0) >= FAR_READS_MAX
+      if (segment.durablySealed || isCancelled || isOneTooMany)
         return { ...NO_BYTES, atTail: true, endOfSegment: segment.durablySealed }
       const failure = this.#parts.failure()
       if (failure !== undefined) throw failure
+      if (isFar) this.#countFar(segment, 1)
       await this.#nextChange(request)
+      if (isFar) this.#countFar(segment, -1)
       if (request.isCancelled?.() === true) this.#tailReads.get(segment)?.delete(request)
     }
   }
@@ -97,6 +103,12 @@ export class ContainerReader {
     if (reads === undefined) return
     this.#tailReads.delete(segment)
     for (const read of reads) wakeRead(read)
+  }
+
+  #countFar(segment: Segment, change: number): void {
+    const count = (this.#farReads.get(segment) ?? 0) + change
+    if (count === 0) this.#farReads.delete(segment)
+    else this.#farReads.set(segment, count)
   }
 
   #nextChange(request: ReadRequest): Promise<void> {
@@ -263,6 +275,9 @@ export class ContainerReader {
     if (failure !== undefined && failure.code !== 'damaged') throw failure
   }
 }
+
+/** For each segment. Every append wakes them, and they may wait for ever. */
+const FAR_READS_MAX = 16
 
 /** What is read ahead for one read, and how many blocks are read ahead at a time for all. */
 const AHEAD_BYTES = 3 * BLOCK_BYTES_MAX

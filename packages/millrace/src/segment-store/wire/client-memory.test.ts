@@ -1,5 +1,5 @@
 /** Many clients together take limited memory, and do not stop each other. */
-import { ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -35,6 +35,7 @@ const head = { requestId: requestIdOf(1), delegationToken: '' }
 
 interface Setting {
   readonly store: SegmentStore
+  readonly log: MemoryLog
   readonly server: SegmentServer
   readonly clients: readonly WireClient[]
   /** Lets the server handle everything that has arrived. */
@@ -48,7 +49,7 @@ async function serve(
   { tokens, memoryBytesMax = 16 * MIB }: { tokens?: TokenCheck; memoryBytesMax?: number } = {},
 ): Promise<Setting> {
   const host = timelessHost()
-  const { store } = memoryStore(host, { memoryBytesMax })
+  const { store, log } = memoryStore(host, { memoryBytesMax })
   const server = await startSegmentServer({ host, store, inside })
   t.after(() => server.close())
   await host.network.listen(address, (connection) => server.take(connection, tokens))
@@ -58,7 +59,7 @@ async function serve(
   const turns = async (): Promise<void> => {
     for (let i = 0; i < 8; i++) await new Promise<void>((resolve) => host.clock.defer(resolve))
   }
-  return { store, server, clients, turns }
+  return { store, log, server, clients, turns }
 }
 
 function createSegment(store: SegmentStore, name: string): void {
@@ -148,6 +149,91 @@ test('all connections together have a limited number of reads open, and beyond i
   for (const { connection } of clients) connection.destroy()
   await turns()
   strictEqual(server.stats().reads, 0)
+})
+
+test('a user with very many reads leaves some to others', async (t) => {
+  const tokens: TokenCheck = {
+    areNeeded: true,
+    check: (name) => ({
+      name,
+      resource: 'prn::/scope:shop/stream:orders',
+      permission: 'read',
+      isGood: () => true,
+    }),
+  }
+  const { store, clients, turns } = await serve(t, 14, { tokens })
+  createSegment(store, QUIET)
+  const readsOf = (user: string, length: number): Buffer => {
+    const read = { kind: 'read-segment', ...head, segment: QUIET, offset: 0, suggestedLength: 1 } as const
+    return Buffer.concat(Array.from({ length }, () => encodeMessage({ ...read, delegationToken: user })))
+  }
+  const [honest, ...greedy] = clients as [WireClient, ...WireClient[]]
+  for (const { connection } of greedy) connection.write(readsOf('eve', READS_MAX))
+  await turns()
+  ok(greedy.at(-1)!.pending.length > 0)
+  honest.connection.write(readsOf('ann', 100))
+  await turns()
+  strictEqual(honest.pending.length, 0)
+})
+
+test('reads that an append cannot answer are few, and a change of attributes wakes none', async (t) => {
+  const { store, server, clients, turns } = await serve(t, 1)
+  const [client] = clients as [WireClient]
+  const container = store.containerOf(QUIET)
+  createSegment(store, QUIET)
+  for (let nth = 1; nth <= 100; nth++)
+    client.send({ kind: 'read-segment', ...head, segment: QUIET, offset: nth, suggestedLength: 1 })
+  await turns()
+  deepStrictEqual([server.stats().reads, client.pending.length], [16, 84])
+
+  let looks = 0
+  const isCancelled = (): boolean => ++looks < 0
+  const read = container.read({
+    segment: container.find(QUIET)!,
+    offset: 0,
+    isCancelled,
+    room: () => 1,
+    roomGrown: async () => undefined,
+  })
+  container.submit({ kind: 'policy', name: QUIET, values: [{ id: 'a'.repeat(16), value: 1 }] })
+  await allDurable(container)
+  await turns()
+  strictEqual(looks, 1)
+  appendTo(container, QUIET, { eventNumber: 1, data: Buffer.alloc(17) })
+  const answer = await read
+  ok('release' in answer)
+  answer.release()
+  while (server.stats().reads > 0) await turns()
+})
+
+test('the keys of listings that wait for the disk count as memory of their requests', async (t) => {
+  const { server, log, clients, turns } = await serve(t, 1)
+  const [client] = clients as [WireClient]
+  const table = { ...head, segment: 'shop/table/0' }
+  await client.call(
+    { kind: 'create-table-segment', ...table, sortedDeprecated: false, keyLength: 0, rolloverBytes: 0 },
+    'segment-created',
+  )
+  const entries = Array.from({ length: 100 }, (_, nth) => ({
+    key: Buffer.alloc(8000, nth),
+    value: Buffer.alloc(1),
+    version: LONG_MIN,
+  }))
+  const put = { kind: 'update-table-entries', ...table, tableSegmentOffset: -1 } as const
+  await client.call({ ...put, entries }, 'table-entries-updated')
+  log.automatic = false
+  const none = Buffer.alloc(0)
+  const args = { continuationToken: none, fromKey: none, toKey: none }
+  client.send(
+    { ...put, entries: entries.slice(0, 1) },
+    { kind: 'read-table-keys', ...table, suggestedCount: 100, args },
+  )
+  await turns()
+  ok(server.stats().requestBytes > 800_000, `${server.stats().requestBytes} bytes are open`)
+  log.automatic = true
+  log.settle()
+  await client.receive('table-entries-updated')
+  await client.receive('table-keys-read')
 })
 
 test('clients that take no replies leave limited memory in these, however many they are, and get all of them later', async (t) => {

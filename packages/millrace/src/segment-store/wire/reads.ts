@@ -10,22 +10,15 @@ import type { Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
 import type { ReadRequest, ReadResult } from '../container/reader.ts'
 import type { Segment } from '../state/segment.ts'
-import {
-  READ_BYTES_MAX,
-  READ_BYTES_SHORT,
-  READS_FEW,
-  READS_MAX,
-  READS_OF_ALL_MAX,
-  READS_UNDER_WAY_MAX,
-} from '../limits.ts'
+import { READ_BYTES_MAX, READ_BYTES_SHORT, READS_FEW, READS_MAX, READS_UNDER_WAY_MAX } from '../limits.ts'
 import { BLOCK_BYTES_MAX, LogError } from '../log/durable-log.ts'
 import { damageReply, errorMessage, refusalReply } from './replies.ts'
 import type { ClientConnection } from './client-connection.ts'
 
 /** What the reads of all connections share. */
 export interface SharedByReads {
-  /** Reads that are not answered yet, also those that wait at the end of a segment. */
-  readonly reads: { count: number }
+  /** Reads that are not answered yet, also those that wait at the end of a segment, by the users who asked. */
+  readonly reads: Shares<string | undefined>
   /** Bytes of replies that clients have not taken yet, by the users who asked. */
   readonly readReplies: Shares<string | undefined>
 }
@@ -73,7 +66,7 @@ export class Reads {
   }
 
   get #readsMax(): number {
-    return this.#shared.reads.count < READS_OF_ALL_MAX ? READS_MAX : READS_FEW
+    return this.#mayTakeMore(this.#shared.reads) ? READS_MAX : READS_FEW
   }
 
   read(message: Message<'read-segment'>): void {
@@ -122,7 +115,7 @@ export class Reads {
     const { segment, offset, requestId } = read
     if (!isAtTail) this.#underWay++
     this.#pending.add(read)
-    this.#shared.reads.count++
+    this.#shared.reads.take(read.user, 1)
     try {
       const answer = await container.read(read)
       if (!('refused' in answer)) this.#reply(read, answer)
@@ -138,7 +131,7 @@ export class Reads {
       else connection.fail(error)
     }
     this.#pending.delete(read)
-    this.#shared.reads.count--
+    this.#shared.reads.take(read.user, -1)
     if (!isAtTail && this.#underWay-- >= READS_FEW) connection.regulate()
     this.#release(read)
   }
@@ -197,9 +190,12 @@ export class Reads {
    * slows down the reads of others by taking no replies, on however many connections.
    */
   get areCrowded(): boolean {
-    const { readReplies } = this.#shared
+    return !this.#mayTakeMore(this.#shared.readReplies)
+  }
+
+  #mayTakeMore(shares: Shares<string | undefined>): boolean {
     const { user } = this.#connection
-    return user === undefined ? readReplies.taken > readReplies.total : !readReplies.mayTakeMore(user)
+    return user === undefined ? shares.taken < shares.total : shares.mayTakeMore(user)
   }
 
   #count({ user }: PendingRead, bytes: number): void {

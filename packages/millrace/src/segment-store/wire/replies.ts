@@ -128,8 +128,15 @@ export function heldBy(reply: Buffer | AnyMessage): number {
 export function payloadOf(reply: AnyMessage): number {
   let bytes = 0
   for (const field of Object.values(reply)) if (typeof field === 'string') bytes += field.length
-  if ('entries' in reply) for (const { key, value } of reply.entries) bytes += key.length + value.length
-  if ('keys' in reply) for (const { key } of reply.keys) bytes += key.length
+  if ('entries' in reply) for (const { value } of reply.entries) bytes += value.length
   if ('merges' in reply) for (const { source } of reply.merges) bytes += source.length
+  return bytes + keyBytesOf(reply)
+}
+
+/** Unlike the values, which are those of the table, the keys of a listing are copies. */
+export function keyBytesOf(reply: AnyMessage): number {
+  let bytes = 0
+  if ('entries' in reply) for (const { key } of reply.entries) bytes += key.length
+  if ('keys' in reply) for (const { key } of reply.keys) bytes += key.length
   return bytes
 }

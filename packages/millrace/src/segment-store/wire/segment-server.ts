@@ -2,7 +2,7 @@
 import { ConnectionMemory } from '../../base/sharing/connection-memory.ts'
 import type { Address, Connection, Host } from '../../base/host.ts'
 import { Shares } from '../../base/sharing/shares.ts'
-import { UNTAKEN_REPLIES_BYTES_MAX, WRITER_SESSIONS_BYTES_MAX } from '../limits.ts'
+import { READS_OF_ALL_MAX, UNTAKEN_REPLIES_BYTES_MAX, WRITER_SESSIONS_BYTES_MAX } from '../limits.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { Admission } from './admission.ts'
@@ -60,7 +60,7 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
   const group: ConnectionGroup = {
     store,
     writers: new Map(),
-    reads: { count: 0 },
+    reads: new Shares(READS_OF_ALL_MAX),
     readReplies: new Shares(store.replyBytesMax),
     paused: new PausedConnections(store.host.clock),
     shares: new LoopShares(store.host.clock),
@@ -99,7 +99,7 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
         pausedConnections: group.paused.size,
         writers: group.writers.size,
         writerBytes: group.writerMemory.bytes,
-        reads: group.reads.count,
+        reads: group.reads.taken,
         requestBytes: group.requests.bytes,
         unfinishedBytes: group.unfinished.bytes,
       }

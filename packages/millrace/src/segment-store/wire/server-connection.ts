@@ -36,7 +36,7 @@ import { ANYBODY, BYTES_PER_MESSAGE, ConnectionTurn, type LoopShares, STRANGERS 
 import { Outbox } from './outbox.ts'
 import { type PausedConnections, SHOW_LIFE_MS } from './paused-connections.ts'
 import { Reads, type SharedByReads } from './reads.ts'
-import { damageReply, fullReply, itemsOf, memoryFullReply, unsupportedReply } from './replies.ts'
+import { damageReply, fullReply, itemsOf, keyBytesOf, memoryFullReply, unsupportedReply } from './replies.ts'
 import { addsToMemory, awaitsRoom, lacksRoom } from './room.ts'
 import { answerSegmentRequest, finalAnswer } from './segment-requests.ts'
 import { answerTableRequest } from './table-requests.ts'
@@ -228,7 +228,7 @@ export class ServerConnection implements ClientConnection {
   }
 
   answer(container: Container, message: AnyMessage, pauseMs = 0): void {
-    const bytes = this.#requestBytes + OPERATION_BYTES + itemsOf(message) * ITEM_BYTES
+    const bytes = this.#requestBytes + OPERATION_BYTES + itemsOf(message) * ITEM_BYTES + keyBytesOf(message)
     this.charge(bytes)
     container.whenDurable({
       settle: (failure) => {
