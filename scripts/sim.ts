@@ -4,6 +4,7 @@
  * command that reproduces it.
  */
 import { parseArgs } from 'node:util'
+import { absence } from '../packages/millrace/src/testing/streams/absence.ts'
 import { containers } from '../packages/millrace/src/testing/product/containers.ts'
 import { crashes } from '../packages/millrace/src/testing/failures/crashes.ts'
 import { damage } from '../packages/millrace/src/testing/failures/damage.ts'
@@ -19,6 +20,7 @@ import type { World } from '../packages/millrace/src/testing/sim/world.ts'
 type Scenario = (world: World) => Promise<number>
 
 const SCENARIOS: Readonly<Record<string, Scenario>> = {
+  absence,
   containers,
   crashes,
   damage: async (world) => (await damage(world)).events,

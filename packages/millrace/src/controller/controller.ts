@@ -41,7 +41,7 @@ import { isNeededByMany, SCOPE_CODEC, Scopes } from './scopes.ts'
 import { segmentQueries, type Whereabouts } from './calls/segments.ts'
 import { streamCalls } from './calls/streams.ts'
 import { PostponedWork } from './stream/postponed-work.ts'
-import { StreamRecords } from './stream/records.ts'
+import { type HistoryLimits, StreamRecords } from './stream/records.ts'
 import type { ScopeMemory } from './stream/segment-memory.ts'
 import { type ScopeTable, Streams } from './stream/streams.ts'
 import { Subscribers } from './stream/subscribers.ts'
@@ -76,6 +76,8 @@ export interface ControllerOptions extends Whereabouts {
   readonly memory?: ScopeMemory
   /** Default: Pravega's limits. */
   readonly transactions?: Partial<TransactionLimits>
+  /** For tests. */
+  readonly history?: HistoryLimits | undefined
   /** If absent, streams scale only on request. */
   readonly autoScaling?: {
     readonly loads: LoadSource
@@ -344,7 +346,7 @@ function assemble(
     segments,
     clock,
     queue,
-    records: new StreamRecords(stored, { cacheBytesMax: cacheBytesMax * (11 / 16) }),
+    records: new StreamRecords(stored, { cacheBytesMax: cacheBytesMax * (11 / 16), limits: options.history }),
     tombstones: new Tombstones({ ...stored, clock }, { cacheBytesMax: cacheBytesMax / 16 }),
     postponed: new PostponedWork({ ...stored, clock }),
     subscribers: new Subscribers(stored, {

@@ -16,7 +16,12 @@ import { createSegmentCalls } from '../client/wire/segment-client.ts'
 import type { AuditEvent } from '../access/guarded-calls.ts'
 import type { AutoScaleEvent } from '../controller/autoscale/auto-scaler.ts'
 import type { AutoScaleSettings } from '../controller/autoscale/settings.ts'
-import { type Controller, type ControllerStats, createController } from '../controller/controller.ts'
+import {
+  type Controller,
+  type ControllerOptions,
+  type ControllerStats,
+  createController,
+} from '../controller/controller.ts'
 import type { RetentionEvent } from '../controller/retention/retainer.ts'
 import { ReaderWatch } from '../controller/reader-watch.ts'
 import { startLocalServer } from '../controller/calls/local-server.ts'
@@ -78,6 +83,7 @@ export interface ServerOptions {
   /** For tests. */
   readonly log?: SegmentStoreOptions['log']
   readonly mergeCopyBytesMax?: number | undefined
+  readonly history?: ControllerOptions['history']
 }
 
 /** Events for the operator of a server. */
@@ -327,6 +333,7 @@ function startController(parts: {
     hasRoom: () => !store.lacksRoom,
     deleteAllIn: (scope) => store.deleteAllIn(scope),
     memory: store.stateMemory,
+    history: options.history,
     autoScaling: {
       loads: store.loads,
       settings: options.autoScaling,

@@ -374,7 +374,8 @@ test(
     deepStrictEqual(sorted(await idsOf(orders.read({ from, until: 'tail' }))), idRange(30, 40))
     deepStrictEqual(sorted(await idsOf(billing.reader({ until: 'tail' }))), idRange(30, 40))
     const missed = diagnostics.flatMap((one) => (one.kind === 'events-missed' ? [one.segment] : []))
-    ok(missed.every((segment) => /epoch\.(0|11)$/.test(segment)))
+    ok(missed.some((segment) => segment.endsWith('epoch.0')))
+    ok(!missed.some((segment) => segment.endsWith('epoch.1')), 'That epoch is forgotten')
   }),
 )
 

@@ -8,11 +8,12 @@ import {
   ControllerError,
   type ControllerErrorCode,
   type ControllerService,
+  OR_FIRST_KNOWN,
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
 import { byKey, type KeyRange } from '../../protocol/key-range.ts'
 import { scopedName, segmentNameOfId, splitSegmentId, type StreamName } from '../../protocol/names.ts'
-import { invalidArgument, streamNotFound, streamSealed } from '../errors.ts'
+import { invalidArgument, isMillraceError, streamNotFound, streamSealed } from '../errors.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
 export interface Segment extends KeyRange {
@@ -34,6 +35,14 @@ export interface Successor extends Segment {
  */
 export type After = readonly Successor[] | 'sealed' | 'replaced' | 'forgotten'
 
+/** The first epoch that a stream has not forgotten. */
+export interface FirstKnown {
+  /** Sorted by key. */
+  readonly segments: readonly Segment[]
+  /** Whether a segment of the stream was sealed before it. */
+  isForgotten(id: bigint): boolean
+}
+
 /** Errors with which controllers refuse a call because the stream is sealed, among other reasons. */
 const MAY_MEAN_SEALED: readonly ControllerErrorCode[] = [
   'unknown',
@@ -52,6 +61,15 @@ export class StreamMetadata {
   readonly #firstNumbers: SharedRuns<number> = new SharedRuns(async () => {
     const numbers = [...(await this.head()).keys()].map((id) => splitSegmentId(id).number)
     return numbers.reduce((one, other) => Math.min(one, other))
+  })
+
+  /** Thousands of segments may be forgotten together. */
+  readonly #firstKnown: SharedRuns<FirstKnown> = new SharedRuns(async () => {
+    const segments = await this.#ofEpochOrLater(0, {})
+    const ids = new Set(segments.map(({ id }) => id))
+    // Each epoch has a new segment.
+    const epoch = segments.reduce((last, { id }) => Math.max(last, splitSegmentId(id).epoch), 0)
+    return { segments, isForgotten: (id) => splitSegmentId(id).epoch < epoch && !ids.has(id) }
   })
 
   constructor(controller: ControllerService, name: StreamName) {
@@ -76,9 +94,46 @@ export class StreamMetadata {
 
   /** The segments of the current epoch or an earlier one, sorted by key. Rejects `stream-not-found`. */
   async ofEpoch(epoch: number, { signal }: Wait = {}): Promise<readonly Segment[]> {
-    const response = this.#controller.getEpochSegments({ streamInfo: this.info, epoch }, { signal })
+    return this.#ofEpoch(epoch, { signal })
+  }
+
+  #ofEpochOrLater(epoch: number, { signal }: Wait): Promise<readonly Segment[]> {
+    return this.#ofEpoch(epoch, { signal, metadata: { [OR_FIRST_KNOWN]: 'yes' } })
+  }
+
+  async #ofEpoch(epoch: number, context: CallContext): Promise<readonly Segment[]> {
+    const response = this.#controller.getEpochSegments({ streamInfo: this.info, epoch }, context)
     const { segmentRanges } = await this.#orNotFound(response)
     return segmentRanges.map((range) => this.segment(range)).toSorted(byKey)
+  }
+
+  firstKnown({ signal }: Wait = {}): Promise<FirstKnown> {
+    return orAborted(this.#firstKnown.run(), signal)
+  }
+
+  /** The keys of those of these segments that the stream knows. */
+  async rangesOf(ids: readonly bigint[], wait: Wait): Promise<ReadonlyMap<bigint, KeyRange>> {
+    const ranges = new Map<bigint, KeyRange>()
+    const wanted = new Set(ids)
+    const note = (segments: readonly Segment[]): void => {
+      for (const { id, low, high } of segments) if (wanted.has(id)) ranges.set(id, { low, high })
+    }
+    note(await this.current(wait))
+    let asked = Number.POSITIVE_INFINITY
+    // Most segments of a cut were open when the last one was created.
+    for (const id of ids.toSorted((one, other) => (one > other ? -1 : 1))) {
+      const { epoch } = splitSegmentId(id)
+      if (ranges.has(id) || epoch >= asked) continue
+      const segments = await this.#ofEpochOrLater(epoch, wait).catch((error: unknown) => {
+        // It has no such epoch.
+        if (isMillraceError(error) && error.code === 'stream-not-found') return []
+        throw error
+      })
+      note(segments)
+      // If that was a later epoch, all earlier ones are forgotten, too.
+      asked = segments.some((one) => splitSegmentId(one.id).epoch > epoch) ? 0 : epoch
+    }
+    return ranges
   }
 
   /** The position of the first event that has not been truncated. */

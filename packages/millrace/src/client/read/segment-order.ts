@@ -7,7 +7,7 @@
  */
 import { mapInParallel } from '../../base/sharing/queues.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
+import type { Cut, FirstKnown, StreamMetadata } from '../metadata/metadata.ts'
 
 /** So many are asked about at the same time. Thousands of calls at once would hold up all other clients of the server. */
 export const SEGMENTS_AT_ONCE = 256
@@ -108,11 +108,24 @@ export async function passedBy(metadata: StreamMetadata, cut: Cut, wait: Wait): 
   return { read, next }
 }
 
+/** The first known epoch without the segments that are among `ids` or come before one of these. Some of `ids` are forgotten. */
+export async function unreadOfFirstKnown(
+  metadata: StreamMetadata,
+  ids: readonly bigint[],
+  wait: Wait,
+): Promise<FirstKnown> {
+  const cut = new Map(ids.map((id) => [id, 0]))
+  // In this order, since the stream may forget more meanwhile.
+  const unread = await metadata.between(cut, new Map(), wait)
+  const first = await metadata.firstKnown(wait)
+  return { ...first, segments: first.segments.filter(({ id }) => unread.has(id) && !cut.has(id)) }
+}
+
 /**
- * Where to go on with the keys of forgotten segments: at the head of the stream. `ids` are all segments that are being read. Segments
+ * Where events of the keys of forgotten segments are next: at the head of the stream. `ids` are all segments that are being read. Segments
  * of the head that come before one of these are left out.
  */
-export async function headAfter(metadata: StreamMetadata, ids: Iterable<bigint>, wait: Wait): Promise<Cut> {
+async function headAfter(metadata: StreamMetadata, ids: Iterable<bigint>, wait: Wait): Promise<Cut> {
   const head = await metadata.head(wait)
   const unread = await metadata.between(new Map([...ids].map((id) => [id, 0])), new Map(), wait)
   return new Map([...head].filter(([id]) => unread.has(id)))

@@ -6,7 +6,7 @@ import { streamReplaced } from '../errors.ts'
 import type { Claim, EventBatch } from './events.ts'
 import type { EventSource } from './reader.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
-import { headAfter, type Part, partBetween, passedBy, readersCut } from './segment-order.ts'
+import { type Part, partBetween, passedBy, readersCut, unreadOfFirstKnown } from './segment-order.ts'
 import { SegmentReaders } from './segment-readers.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 
@@ -55,16 +55,14 @@ export class StreamSource implements EventSource {
   #from: Cut | undefined
   /** What to read if there is an `until`; known once reading has started. */
   #part: Part | undefined
-  /** Segments of `from` and, if reading had to go on at the head of the stream, of the head. They are not read again as successors. */
-  readonly #starts = new Set<bigint>()
   /** If `from` is a cut amid a merge, the segments that it has passed. Known once a segment of `from` has been read to its end. */
   #passed: ReadonlySet<bigint> | undefined
   /** Segments that are being read, or have been read as far as there is anything for this reader. */
   readonly #reading = new Map<bigint, Place>()
   /** Successors of segments that have been read to their ends. They wait for other predecessors. */
   readonly #waiting = new Map<bigint, Waiting>()
-  /** What was being read when a segment turned out to be forgotten. If others of them are forgotten too, their keys are read already. */
-  #overtaken: ReadonlySet<bigint> = new Set()
+  /** As far as is known. */
+  #isForgotten = (_id: bigint): boolean => false
 
   constructor(parts: ConnectionParts, metadata: StreamMetadata, options: StreamSourceOptions) {
     this.#parts = parts
@@ -139,7 +137,6 @@ export class StreamSource implements EventSource {
   }
 
   async #readFrom(cut: Cut, signal: AbortSignal | undefined): Promise<void> {
-    for (const id of cut.keys()) this.#starts.add(id)
     for (const [id, offset] of cut)
       if (offset >= 0) this.#read(id, offset)
       else this.#reading.set(id, new Place(offset))
@@ -166,26 +163,45 @@ export class StreamSource implements EventSource {
     const following = await this.#metadata.awaitSuccessors(id, { host: this.#parts.host, signal })
     if (following === 'sealed') return
     if (following === 'replaced') throw streamReplaced(this.#metadata.stream)
-    if (following === 'forgotten') return this.#readFromHead(id, signal)
+    if (following === 'forgotten') return this.#readFromFirstKnown(id, signal)
     if (this.#from?.has(id) === true) await this.#skipPassed(signal)
     this.#reading.delete(id)
     if (this.#passed?.has(id) === true) return
     for (const successor of following) this.#readWhenReady(successor.id, successor.predecessors, id)
   }
 
-  /** Goes on after a segment that was truncated away so long ago that its successors are forgotten. */
-  async #readFromHead(id: bigint, signal: AbortSignal | undefined): Promise<void> {
-    const known = new Set(this.#reading.keys())
-    known.delete(id)
-    if (this.#overtaken.has(id)) return void this.#reading.delete(id)
-    this.#overtaken = new Set(known)
-    // What waits for the forgotten segment is at the head or before it.
-    for (const [each, { predecessors, unread }] of this.#waiting)
-      if (unread.has(id)) this.#waiting.delete(each)
-      else for (const read of predecessors) if (!unread.has(read)) known.add(read)
-    const head = await headAfter(this.#metadata, [id, ...known], { signal })
+  /**
+   * Goes on after a segment that was truncated away so long ago that its successors are forgotten. With the last of such segments, it continues in the
+   * first known epoch, and from successor to successor like those that were not forgotten.
+   */
+  async #readFromFirstKnown(id: bigint, signal: AbortSignal | undefined): Promise<void> {
+    if (!this.#hasOtherForgotten(id)) {
+      const known = new Set(this.#reading.keys())
+      for (const { predecessors, unread } of this.#waiting.values())
+        for (const read of predecessors) if (!unread.has(read)) known.add(read)
+      const { segments, isForgotten } = await unreadOfFirstKnown(this.#metadata, [...known], { signal })
+      this.#isForgotten = isForgotten
+      if (!this.#hasOtherForgotten(id)) {
+        for (const [each, { predecessors }] of this.#waiting)
+          if (predecessors.some(isForgotten)) this.#waiting.delete(each)
+        for (const segment of segments) this.#read(segment.id, 0)
+      }
+    }
     this.#reading.delete(id)
-    await this.#readFrom(new Map([...head].filter(([each]) => !known.has(each))), signal)
+  }
+
+  /** Those at which reading stops are never passed. */
+  #hasOtherForgotten(id: bigint): boolean {
+    const { segments, limits } = this.#part ?? {}
+    for (const other of this.#reading.keys())
+      if (
+        other !== id &&
+        this.#isForgotten(other) &&
+        segments?.has(other) !== false &&
+        limits?.has(other) !== true
+      )
+        return true
+    return false
   }
 
   /** If `from` is a cut amid a merge, the segments that it has passed are not read again. */
@@ -198,7 +214,7 @@ export class StreamSource implements EventSource {
 
   /** Reads a segment once all its predecessors have been read to their ends, as `ended` has been. */
   #readWhenReady(id: bigint, predecessors: readonly bigint[], ended?: bigint): void {
-    if (this.#starts.has(id)) return
+    if (this.#from!.has(id)) return
     const unread =
       this.#waiting.get(id)?.unread ??
       new Set(predecessors.filter((each) => this.#passed?.has(each) !== true))

@@ -12,6 +12,7 @@ import {
   type CallContext,
   ControllerError,
   type ControllerService,
+  OR_FIRST_KNOWN,
 } from '../../protocol/controller/service.ts'
 import { segmentNameOfId } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
@@ -20,6 +21,7 @@ import { headOf, type StreamRecord } from '../stream/life.ts'
 import {
   currentSegments,
   findEpoch,
+  firstKnownEpoch,
   findSegment,
   isForgotten,
   segmentsOfEpoch,
@@ -94,12 +96,13 @@ export function segmentQueries(
       return rangesOf(streamInfo, openSegments(await describe(streamInfo)))
     },
 
-    async getEpochSegments({ streamInfo, epoch }) {
+    async getEpochSegments({ streamInfo, epoch }, context = {}) {
       if (epoch < 0) throw new ControllerError('invalid-argument', `There is no epoch ${epoch}`)
-      const [segments, began] = await ask(
-        streamInfo,
-        (record) => [segmentsOfEpoch(record, epoch), findEpoch(record, epoch)] as const,
-      )
+      const isExact = context.metadata?.[OR_FIRST_KNOWN] === undefined
+      const [segments, began] = await ask(streamInfo, (record) => {
+        const known = isExact ? epoch : Math.max(epoch, firstKnownEpoch(record))
+        return [segmentsOfEpoch(record, known), findEpoch(record, known)] as const
+      })
       if (segments === undefined || began === undefined)
         throw new ControllerError(
           'not-found',

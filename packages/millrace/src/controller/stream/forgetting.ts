@@ -4,7 +4,7 @@
  *
  * A reader that was away while the stream was truncated finds the way to the present from successor to successor (pravega.md 81). No
  * summary could replace the segments in between, since each answer depends on which of them the reader's group still has. So the
- * last pages stay although truncation has passed them. Readers that were away for longer go on at the head of the stream.
+ * last pages stay although truncation has passed them. Our readers that were away for longer find that way from the first known epoch on.
  */
 import type { Frontier } from './cut.ts'
 import { currentEpoch, findSegment, firstKnownEpoch, firstNumber, type History } from './history.ts'
@@ -19,7 +19,11 @@ const PAGES_KEPT = 8
  */
 export function forgetPassed(
   history: History,
-  { head, inUseSince, pagesKept = PAGES_KEPT }: { head: Frontier; inUseSince: number; pagesKept?: number },
+  {
+    head,
+    inUseSince,
+    pagesKept = PAGES_KEPT,
+  }: { head: Frontier; inUseSince: number; pagesKept?: number | undefined },
 ): { readonly history: History; readonly pages: readonly string[] } {
   const { past } = history
   if (past.length <= pagesKept) return { history, pages: [] }

@@ -126,7 +126,12 @@ interface Configuration {
 export type StreamUpdate =
   | ({ readonly kind: 'configure'; readonly nowMs: number } & Configuration)
   /** Epochs from `inUseSince` on may have transactions. */
-  | { readonly kind: 'truncate'; readonly cut: CutMap; readonly inUseSince: number }
+  | {
+      readonly kind: 'truncate'
+      readonly cut: CutMap
+      readonly inUseSince: number
+      readonly pagesKept?: number | undefined
+    }
   | ({ readonly kind: 'scale'; readonly nowMs: number } & Scale)
   | ({ readonly kind: 'roll'; readonly nowMs: number } & Roll)
   /** Refused unless the stream is sealed. */
@@ -385,7 +390,7 @@ function scale(record: StreamRecord, event: Scale & { nowMs: number }): StreamCh
 
 function truncate(
   record: StreamRecord,
-  { cut, inUseSince }: { cut: CutMap; inUseSince: number },
+  { cut, inUseSince, pagesKept }: StreamEvent & { kind: 'truncate' },
 ): StreamChange {
   if (record.state.kind === 'sealed') return refuse('sealed', 'A sealed stream cannot be truncated')
   const to = frontierOf(record, cut)
@@ -402,7 +407,7 @@ function truncate(
   const passed = withoutDivided(segmentsBetween(record, { from, to }), to)
   const obsolete = passed.length <= OBSOLETE_IDS_MAX ? passed : { sinceEpoch: epochsOf(from).first }
   // What this truncation passes is still to be deleted, so only what earlier ones have passed is forgotten.
-  const { history, pages } = forgetPassed(record, { head: from, inUseSince })
+  const { history, pages } = forgetPassed(record, { head: from, inUseSince, pagesKept })
   const state = {
     kind: 'truncating',
     cut: cutOf(to),

@@ -26,11 +26,16 @@ export const HISTORIES_TABLES: readonly string[] = withSpares('_system/_tables/s
 const PAGES_REMOVED = 500
 
 export class StreamRecords implements RecordStore<StreamRecord> {
+  readonly limits: HistoryLimits
   readonly #segments: SegmentCalls
   readonly #records: Records<StreamRecord>
   readonly #pages: Records<PastContent>
 
-  constructor(dependencies: { segments: SegmentCalls; random: Random }, options: { cacheBytesMax: number }) {
+  constructor(
+    dependencies: { segments: SegmentCalls; random: Random },
+    options: { cacheBytesMax: number; limits?: HistoryLimits | undefined },
+  ) {
+    this.limits = options.limits ?? HISTORY_LIMITS
     this.#segments = dependencies.segments
     const cacheBytesMax = options.cacheBytesMax / 2
     this.#records = new Records(dependencies, {
@@ -82,7 +87,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
   async remove(key: RecordKey, expected: StoredRecord<StreamRecord>): Promise<boolean> {
     const { record } = expected
     // The last change may have written a page, and then failed.
-    const { pages } = splitPast(record, { ...PAGE_LIMITS, kept: 0 })
+    const { pages } = splitPast(record, { ...this.limits, kept: 0 })
     await this.removePages(key, [...record.past.map(({ id }) => id), ...pages.map(pageId)])
     return this.#records.remove(key, expected)
   }
@@ -105,7 +110,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
 
   /** Moves old segments to pages, and leaves out the content of pages, which has a cache of its own. */
   async #withPast(key: RecordKey, record: StreamRecord): Promise<StreamRecord> {
-    const { pages, rest } = splitPast(record, PAGE_LIMITS)
+    const { pages, rest } = splitPast(record, this.limits)
     const added = pages.map((content) => pageOf(pageId(content), content))
     try {
       for (const [i, { id }] of added.entries())
@@ -206,7 +211,13 @@ interface PageLimits {
   readonly page: number
 }
 
-const PAGE_LIMITS: PageLimits = { kept: 256, page: 512 }
+/** How much of its past a stream keeps where. Only tests have others than `HISTORY_LIMITS`. */
+export interface HistoryLimits extends PageLimits {
+  /** See `forgetPassed`. */
+  readonly pagesKept?: number
+}
+
+const HISTORY_LIMITS: HistoryLimits = { kept: 256, page: 512 }
 
 /**
  * Takes old segments and epochs out of the history. `pages` is empty while the history is short. What is in a page depends only on what

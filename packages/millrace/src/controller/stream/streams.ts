@@ -275,7 +275,12 @@ export class Streams {
     } & Meant,
   ): Promise<StreamOutcome> {
     const { inUseSince, isKept, ...event } = asked
-    const eventNow = (): StreamEvent => ({ ...event, kind: 'truncate', inUseSince: inUseSince() })
+    const eventNow = (): StreamEvent => ({
+      ...event,
+      kind: 'truncate',
+      inUseSince: inUseSince(),
+      pagesKept: this.#records.limits.pagesKept,
+    })
     const problemOf = async (record: StreamRecord): Promise<Refused | undefined> => {
       // Only now: a scale that was waiting may have created the segments that the cut names.
       if (record.state.kind === 'sealed' || 'refused' in frontierOf(record, event.cut)) return undefined

@@ -100,6 +100,9 @@ export const ONLY_ONCE: ReadonlySet<RpcName> = new Set<RpcName>([
  */
 export const SEGMENT_NUMBER = 'millrace-segment-number'
 
+/** With this name in its metadata, `getEpochSegments` answers with the first epoch that the stream knows if it has forgotten the one in question. */
+export const OR_FIRST_KNOWN = 'millrace-or-first-known'
+
 /**
  * The name, in the metadata of `updateStream`, of a mark that the update is not about scaling: the stream keeps its scaling policy and its
  * segments, whatever the request says. Pravega's controllers do not know it, and its clients always mean the policy that they send.

@@ -30,7 +30,7 @@ export class CrashingServer {
   readonly #world: World
   readonly #node: SimNode
   readonly #planted: Planted
-  readonly #options: Pick<ServerOptions, 'mergeCopyBytesMax'>
+  readonly #options: Pick<ServerOptions, 'mergeCopyBytesMax' | 'history'>
   #server: Server | undefined
   #failed: Promise<void> = Promise.resolve()
   #autoScalesBefore = 0
@@ -41,7 +41,11 @@ export class CrashingServer {
   /** Hardships of the disk so far. */
   #hardshipsBegun = 0
 
-  constructor(world: World, planted: Planted = {}, options: Pick<ServerOptions, 'mergeCopyBytesMax'> = {}) {
+  constructor(
+    world: World,
+    planted: Planted = {},
+    options: Pick<ServerOptions, 'mergeCopyBytesMax' | 'history'> = {},
+  ) {
     this.#world = world
     this.#node = world.node('server')
     this.#planted = planted

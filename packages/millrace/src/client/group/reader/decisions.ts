@@ -9,13 +9,11 @@
  *   the last acknowledged event, because the group remembers that position.
  * - Ours record the position of a segment that they keep by releasing and acquiring it in one write.
  */
-import type { KeyRange } from '../../../protocol/key-range.ts'
-import { parseSegmentName, segmentIdOfName, segmentNameOfId } from '../../../protocol/names.ts'
 import { isSilentCheckpoint } from '../../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate, RangedOffset } from '../../../protocol/reader-group/group-updates.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
-import type { Following, FollowingSegment } from './following.ts'
+import { Completions } from './completions.ts'
 import { HEARTBEAT_MS, needsHeartbeats, removalOf } from './heartbeats.ts'
 import type { Holding } from './holding.ts'
 import { type Member, RECORD_MS, type Timers } from './member.ts'
@@ -209,11 +207,8 @@ function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecisio
   const completed = [...holdings.values()].filter(isComplete)
   if (completed.length > 0) {
     // After a scale of the whole stream there may be thousands.
-    const present = presentIn(state)
-    for (const holding of completed) {
-      updates.push(complete(state, reader, { holding, present }))
-      present.completed.add(holding.segment)
-    }
+    const completions = new Completions(state, reader)
+    for (const holding of completed) updates.push(completions.of(holding))
   }
   const { released, releaseMs, offeredUntilMs } = toRelease(state, member)
   for (const { segment, position } of released)
@@ -260,75 +255,6 @@ function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecisio
 
 function isComplete({ end }: Holding): boolean {
   return end?.kind === 'at-group-end' || (end?.kind === 'ended' && end.following !== undefined)
-}
-
-/** The segments that a group has. */
-interface Present {
-  /** Also those that wait for others to be read, and those that this decision adds. */
-  readonly all: Set<string>
-  /** Those that this decision has completed so far. */
-  readonly completed: Set<string>
-  /** Segments that others wait for, and that the group gets when it has read what comes before them. */
-  readonly awaited: Set<bigint>
-}
-
-function presentIn(state: GroupState): Present {
-  const reading = [...state.positions().values()].flatMap((segments) => [...segments.keys()])
-  const all = new Set([...reading, ...state.future.keys()])
-  const known = new Set([...all].map(segmentIdOfName))
-  const awaited = [...state.future.values()].flatMap((ids) => [...ids].filter((id) => !known.has(id)))
-  return { all, completed: new Set(), awaited: new Set(awaited) }
-}
-
-function complete(
-  state: GroupState,
-  reader: string,
-  { holding, present }: { holding: Holding; present: Present },
-): GroupUpdate {
-  const { segment, end } = holding
-  const following = end?.kind === 'ended' ? end.following : undefined
-  const isLast = state.endSegments.has(segment) || following === undefined
-  const next = isLast
-    ? []
-    : [...lostSegments(segment, following, present), ...nextSegments(following, present)]
-  const ranges = new Map<string, KeyRange | undefined>([[segment, state.rangeOf(segment)]])
-  for (const { segment: name, range } of next) ranges.set(name, range)
-  const successors = new Map(next.map(({ segment: name, predecessors }) => [name, predecessors]))
-  return { kind: 'complete-segment', reader, segment, successors, ranges }
-}
-
-/**
- * Once a stream was deleted, or has forgotten a segment, nobody finds out any more what came after that. So the group gets those that
- * others wait for, and its readers pass them.
- */
-function lostSegments(
-  segment: string,
-  following: Following,
-  { all, awaited }: Present,
-): readonly FollowingSegment[] {
-  if (following.kind === 'successors') return []
-  const { scope, stream } = parseSegmentName(segment)
-  const lost = [...awaited].filter((id) => !following.known.has(id))
-  return lost.map((id) => {
-    const name = segmentNameOfId(scope, stream, id)
-    awaited.delete(id)
-    all.add(name)
-    return { segment: name, range: undefined, predecessors: [] }
-  })
-}
-
-/** The segments that the group must add. When a stream was replaced, the new one waits for all segments of the old one. */
-function nextSegments(following: Following, present: Present): readonly FollowingSegment[] {
-  const { all, completed } = present
-  const next = following.kind === 'successors' ? following.successors : following.head
-  const added = next.filter(({ segment }) => !all.has(segment))
-  if (added.length === 0) return added
-  const unread = [...all].filter((segment) => !completed.has(segment))
-  // Each names all segments that it waits for. If the others that have ended repeated that, the update could be too large.
-  for (const { segment } of added) all.add(segment)
-  if (following.kind === 'successors') return added
-  const predecessors = unread.map(segmentIdOfName).filter((id) => !following.known.has(id))
-  return added.map((segment) => ({ ...segment, predecessors }))
 }
 
 /** Updates that are written together take effect together, so no other reader sees the segment unassigned. */

@@ -23,7 +23,7 @@ export async function boundsAt(
   const present = new Set([...state.positions().values()].flatMap((segments) => [...segments.keys()]))
   for (const [segment, awaited] of state.future) {
     present.add(segment)
-    // Readers may get these, too, if the stream was deleted (`lostSegments` in decisions.ts).
+    // Readers may get these, too, if the stream was deleted or has forgotten them (completions.ts).
     for (const id of awaited) present.add(metadata.nameOf(id))
   }
   const cut = await readersCut(metadata, until, wait)

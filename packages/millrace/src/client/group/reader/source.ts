@@ -540,7 +540,8 @@ export class GroupSource implements EventSource {
     const { signal } = this.#closing
     const { identity, group } = this.#parts
     const { metadata } = identity
-    const reading = (): readonly bigint[] => {
+    const reading = (): readonly bigint[] | undefined => {
+      if (group.state.rangeOf(holding.segment) !== undefined) return undefined
       const segments = group.state.positions().get(metadata.stream)?.keys() ?? []
       return [...segments].map(segmentIdOfName)
     }

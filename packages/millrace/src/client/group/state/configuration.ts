@@ -4,7 +4,9 @@
  */
 import type { ReaderGroupConfiguration, StreamCut as SentCut } from '../../../protocol/controller/messages.ts'
 import { GroupRetention } from '../../../protocol/controller/messages.ts'
+import type { KeyRange } from '../../../protocol/key-range.ts'
 import {
+  segmentIdOfName,
   parseScopedName,
   scopedName,
   segmentNameOfId,
@@ -118,9 +120,11 @@ export async function startOf(config: GroupConfig, metadata: StreamMetadata, wai
   const start = await readersCut(metadata, whole, wait)
   const common = { config, endSegments: endSegmentsOf(config), updatingConfig: false }
   const passed = await passedBy(metadata, start, wait)
-  if (passed.read.size > 0) return { ...common, ...amidMerge(metadata, start, passed) }
+  // Java records none. They tell what the group has not read if the stream forgets these segments.
+  const ranges = await metadata.rangesOf([...start.keys(), ...passed.next.keys()], wait)
+  if (passed.read.size > 0) return { ...common, ...amidMerge(metadata, start, { ...passed, ranges }) }
   const segments = [...start].map(
-    ([id, offset]) => [metadata.nameOf(id), { offset, range: undefined }] as const,
+    ([id, offset]) => [metadata.nameOf(id), { offset, range: ranges.get(id) }] as const,
   )
   return { ...common, kind: 'start', segments: new Map(segments) }
 }
@@ -132,7 +136,7 @@ export async function startOf(config: GroupConfig, metadata: StreamMetadata, wai
 function amidMerge(
   metadata: StreamMetadata,
   start: Cut,
-  { read, next }: Passed,
+  { read, next, ranges }: Passed & { readonly ranges: ReadonlyMap<bigint, KeyRange> },
 ): Omit<CompactGroup, 'config' | 'endSegments' | 'updatingConfig'> {
   const unassigned = new Map<string, number>()
   for (const [id, offset] of start) if (!read.has(id)) unassigned.set(metadata.nameOf(id), offset)
@@ -151,7 +155,12 @@ function amidMerge(
     assigned: new Map(),
     unassigned,
     lastRead: unassigned,
-    ranges: new Map([...unassigned.keys(), ...future.keys()].map((segment) => [segment, undefined])),
+    ranges: new Map(
+      [...unassigned.keys(), ...future.keys()].map((segment) => [
+        segment,
+        ranges.get(segmentIdOfName(segment)),
+      ]),
+    ),
   }
 }
 

@@ -1,0 +1,120 @@
+/** Makes the updates that complete segments, and give the group what follows them. */
+import type { KeyRange } from '../../../protocol/key-range.ts'
+import { parseSegmentName, segmentIdOfName, segmentNameOfId } from '../../../protocol/names.ts'
+import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
+import type { GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
+import type { Following, FollowingSegment } from './following.ts'
+import type { Holding } from './holding.ts'
+
+/** For updates that are written together: each knows what those before it add. */
+export class Completions {
+  readonly #state: GroupState
+  readonly #reader: string
+  /** The segments that the group has, with their keys: also those that wait for others, and those that these updates add or complete. */
+  readonly #present = new Map<string, KeyRange | undefined>()
+  readonly #completed = new Set<string>()
+  /** Segments that the group gets when it has read what comes before them, each with one that waits for it. */
+  readonly #awaited = new Map<bigint, string>()
+
+  constructor(state: GroupState, reader: string) {
+    this.#state = state
+    this.#reader = reader
+    const reading = [...state.positions().values()].flatMap((segments) => [...segments.keys()])
+    for (const name of [...reading, ...state.future.keys()]) this.#present.set(name, state.rangeOf(name))
+    const known = new Set([...this.#present.keys()].map(segmentIdOfName))
+    for (const [name, ids] of state.future)
+      for (const id of ids) if (!known.has(id)) this.#awaited.set(id, name)
+  }
+
+  of({ segment, end }: Holding): GroupUpdate {
+    const following = end?.kind === 'ended' ? end.following : undefined
+    const isLast = this.#state.endSegments.has(segment) || following === undefined
+    const next = isLast ? [] : this.#after(segment, following)
+    this.#completed.add(segment)
+    const ranges = new Map([[segment, this.#state.rangeOf(segment)]])
+    for (const { segment: name, range } of next) ranges.set(name, range)
+    const successors = new Map(next.map(({ segment: name, predecessors }) => [name, predecessors]))
+    return { kind: 'complete-segment', reader: this.#reader, segment, successors, ranges }
+  }
+
+  #after(segment: string, following: Following): readonly FollowingSegment[] {
+    if (following.kind === 'successors') return this.#add(following.successors)
+    return following.kind === 'replaced'
+      ? this.#inNewStream(segment, following)
+      : this.#inFirstKnown(segment, following)
+  }
+
+  /** The new stream waits for all segments of the old one. */
+  #inNewStream(
+    segment: string,
+    { head, known }: Following & { kind: 'replaced' },
+  ): readonly FollowingSegment[] {
+    const isOld = (id: bigint): boolean => !known.has(id)
+    const lost = this.#addLost(segment, isOld)
+    const added = this.#add(head)
+    if (added.length === 0) return lost
+    const predecessors = this.#unfinished(isOld).map(({ id }) => id)
+    return [...lost, ...added.map((one) => ({ ...one, predecessors }))]
+  }
+
+  /**
+   * The group has begun no segment that comes after this one and has some of its keys. Each waits for all forgotten ones with its keys: when such a
+   * one is completed, it would else be added again.
+   */
+  #inFirstKnown(
+    segment: string,
+    { unread, isForgotten }: Following & { kind: 'forgotten' },
+  ): readonly FollowingSegment[] {
+    const lost = this.#addLost(segment, isForgotten)
+    const keys = this.#present.get(segment)
+    const next = unread.filter((one) => shareKeys(one, keys))
+    const added = this.#add(
+      next.map(({ name, low, high }) => ({ segment: name, range: { low, high }, predecessors: [] })),
+    )
+    if (lost.length + added.length === 0) return []
+    const forgotten = this.#unfinished(isForgotten)
+    return [...lost, ...added].map((one) => {
+      const own = segmentIdOfName(one.segment)
+      const before = forgotten.filter(({ id, range }) => id < own && shareKeys(range, one.range))
+      return { ...one, predecessors: before.map(({ id }) => id) }
+    })
+  }
+
+  /**
+   * Nobody finds out any more what came after a segment that is lost. So the group gets those that others wait for, and its readers pass them. Their
+   * keys are not known: they stand for those of the segment that waits.
+   */
+  #addLost(completed: string, isLost: (id: bigint) => boolean): readonly FollowingSegment[] {
+    const { scope, stream } = parseSegmentName(completed)
+    const lost = [...this.#awaited].filter(([id]) => isLost(id))
+    for (const [id] of lost) this.#awaited.delete(id)
+    return this.#add(
+      lost.map(([id, waiting]) => ({
+        segment: segmentNameOfId(scope, stream, id),
+        range: this.#present.get(waiting),
+        predecessors: [],
+      })),
+    )
+  }
+
+  /** Returns those that are new. Each names all segments that it waits for: if thousands that have ended repeated that, the update could be too large. */
+  #add(segments: readonly FollowingSegment[]): readonly FollowingSegment[] {
+    const added = segments.filter(({ segment }) => !this.#present.has(segment))
+    for (const { segment, range } of added) this.#present.set(segment, range)
+    return added
+  }
+
+  #unfinished(
+    isMeant: (id: bigint) => boolean,
+  ): readonly { readonly id: bigint; readonly range: KeyRange | undefined }[] {
+    return [...this.#present]
+      .filter(([name]) => !this.#completed.has(name))
+      .map(([name, range]) => ({ id: segmentIdOfName(name), range }))
+      .filter(({ id }) => isMeant(id))
+  }
+}
+
+/** Keys that are not known may be any. */
+function shareKeys(one: KeyRange | undefined, other: KeyRange | undefined): boolean {
+  return one === undefined || other === undefined || (one.low < other.high && other.low < one.high)
+}

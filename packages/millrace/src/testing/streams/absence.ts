@@ -1,0 +1,128 @@
+/**
+ * Readers come now and then for a few events, while their stream scales and is truncated. It keeps so little of its past that it often has forgotten
+ * where they were. They get no event twice or out of order, and miss only what was truncated away.
+ */
+import { deepStrictEqual, ok } from 'node:assert/strict'
+import type { Event } from '../../client/read/events.ts'
+import type { Stream } from '../../client/stream.ts'
+import type { StreamCut } from '../../client/read/cuts.ts'
+import { closeAtRest } from '../product/at-rest.ts'
+import { connect, CrashingServer } from '../product/crashing-server.ts'
+import type { World } from '../sim/world.ts'
+
+const KEYS = 24
+const STEPS = 60
+const SEGMENTS_MAX = 5
+
+/** The events are numbered in the order in which they are written. */
+const keyOf = (number: number): string => String(number % KEYS)
+
+/** What a reader, or the readers of a group, have got. */
+class Received {
+  readonly #name: string
+  readonly #numbers = new Set<number>()
+  readonly #last = new Map<string, number>()
+
+  constructor(name: string) {
+    this.#name = name
+  }
+
+  async take(
+    events: AsyncIterable<Event<number>>,
+    count = Infinity,
+    onEvent = (event: Event<number>): void => event.ack(),
+  ): Promise<void> {
+    let left = count
+    for await (const event of events) {
+      const { value } = event
+      const last = this.#last.get(keyOf(value)) ?? -1
+      ok(value > last, `${this.#name} gets ${value} after ${last}`)
+      this.#last.set(keyOf(value), value)
+      this.#numbers.add(value)
+      onEvent(event)
+      if (--left === 0) break
+    }
+  }
+
+  checkHas(from: number, to: number): void {
+    const all = Array.from({ length: to - from }, (_, index) => from + index)
+    deepStrictEqual(
+      all.filter((number) => !this.#numbers.has(number)),
+      [],
+      `${this.#name} misses events`,
+    )
+  }
+}
+
+/** Runs the scenario. Resolves with the number of events. */
+export async function absence(world: World): Promise<number> {
+  const { random } = world
+  const server = new CrashingServer(world, {}, { history: { kept: 1, page: 2, pagesKept: 1 } })
+  await server.start()
+  const store = connect(world.node('client').host)
+  const orders = store.stream<number>('shop/orders', { key: keyOf })
+  await orders.create({ scaling: { segments: 1 } })
+  await orders.scale(random.between(2, 4))
+  const group = orders.group('billing', { from: 'tail' })
+  await group.create()
+  const [byCut, byGroup] = [new Received('The reader'), new Received('The group')]
+  let from = await orders.cut('tail')
+  let written = 0
+  /** The tail, and how many events are before it. */
+  let marked: { readonly cut: StreamCut; readonly written: number } = { cut: from, written }
+  let truncated = 0
+  const steps: readonly (() => Promise<unknown>)[] = [
+    () => orders.writeAll(Array.from({ length: random.between(1, 15) }, () => written++)),
+    () => scaleSome(world, orders),
+    () => scaleSome(world, orders),
+    async () => {
+      const next = { cut: await orders.cut('tail'), written }
+      if (random.chance(0.5)) marked = next
+      await orders.truncate(marked.cut)
+      truncated = marked.written
+      marked = next
+    },
+    async () => {
+      if (random.chance(0.6)) return
+      const reader = orders.read({ from, until: 'tail' })
+      await byCut.take(reader, random.between(1, 12), () => (from = reader.cut()))
+    },
+    async () => {
+      if (random.chance(0.6)) return
+      const readers = Array.from({ length: random.between(1, 2) }, () => group.reader({ until: 'tail' }))
+      await Promise.all(readers.map((reader) => byGroup.take(reader, random.between(1, 12))))
+    },
+    async () => random.chance(0.2) && server.crash(),
+  ]
+  for (let step = 0; step < STEPS; step++) await random.pick(steps)()
+  const isSealed = random.chance(0.5)
+  if (isSealed) await orders.seal()
+  const end = isSealed ? {} : ({ until: 'tail' } as const)
+  await byCut.take(orders.read({ from, ...end }))
+  await byGroup.take(group.reader(end))
+  for (const received of [byCut, byGroup]) received.checkHas(truncated, written)
+  await closeAtRest(world, [store])
+  await server.stopAtRest()
+  return written
+}
+
+/** Mostly the last keys, so that the segments of others outlast many epochs. */
+async function scaleSome({ random }: World, orders: Stream<number>): Promise<void> {
+  for (let left = random.between(1, 4); left > 0; left--) {
+    const { segments } = (await orders.info()).topology
+    const first = random.chance(0.7)
+      ? Math.max(0, segments.length - random.between(1, 2))
+      : random.integer(segments.length)
+    const sealed = segments.slice(first, first + random.between(1, 2))
+    const [low, high] = [sealed[0]!.range.low, sealed.at(-1)!.range.high]
+    const middle = (low + high) / 2
+    const splits = segments.length < SEGMENTS_MAX && random.chance(0.5)
+    const into = splits
+      ? [
+          { low, high: middle },
+          { low: middle, high },
+        ]
+      : [{ low, high }]
+    await orders.scale({ seal: sealed.map(({ id }) => id), into })
+  }
+}
