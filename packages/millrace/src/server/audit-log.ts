@@ -1,6 +1,7 @@
 /** Keeps a record of each change, each refused call and each wrong password: in a file, or in a stream of the store itself. */
 import { appendFile } from 'node:fs/promises'
 import type { Clock, Timer } from '../base/host.ts'
+import { useReservedFile } from '../base/node/file-room.ts'
 import { pause } from '../base/waiting.ts'
 import { dateOf } from '../base/date.ts'
 import type { AuditEvent } from '../access/guarded-calls.ts'
@@ -163,8 +164,16 @@ function cut(text: string, length: number): string {
 /** Opens the file for each write, so that it can be moved away at any time. Only its owner can read it. */
 export function auditFile(path: string): AuditTarget {
   return {
-    write: (lines) =>
-      appendFile(path, lines.map((line) => `${JSON.stringify(line)}\n`).join(''), { mode: 0o600 }),
+    async write(lines) {
+      const text = lines.map((line) => `${JSON.stringify(line)}\n`).join('')
+      for (;;)
+        try {
+          return await appendFile(path, text, { mode: 0o600 })
+        } catch (error) {
+          // Connections may have all other files.
+          if ((error as NodeJS.ErrnoException).code !== 'EMFILE' || !useReservedFile()) throw error
+        }
+    },
     close: async () => undefined,
   }
 }

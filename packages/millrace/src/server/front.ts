@@ -44,6 +44,8 @@ export interface Front {
   readonly callBytes: number
   /** Admits the waiting clients and all later ones. */
   serve(services: Services): void
+  /** Cuts the connections over gRPC. */
+  disconnectCallers(): void
   /** Closes the ports and ends all calls. */
   close(): Promise<void>
 }
@@ -78,6 +80,7 @@ export async function openFront(options: FrontOptions): Promise<Front> {
         for (const connection of waiting.splice(0)) take(connection)
         controller.resolve(services.controller)
       },
+      disconnectCallers: () => calls.disconnectAll?.(),
       async close() {
         controller.reject(new ControllerError('unavailable', 'The server could not start'))
         await calls.close()
@@ -94,7 +97,12 @@ export async function openFront(options: FrontOptions): Promise<Front> {
 async function listenForCalls(
   { host, controller: address, transport, tls, identify, admit, onFailure }: FrontOptions,
   service: ControllerService,
-): Promise<{ readonly address: Address; readonly callBytes?: number; close(): Promise<void> }> {
+): Promise<{
+  readonly address: Address
+  readonly callBytes?: number
+  disconnectAll?(): void
+  close(): Promise<void>
+}> {
   if (transport === 'local') return startLocalServer({ host, service, address, identify })
   // gRPC is loaded only to listen or to connect.
   const { startGrpcServer } = await import('../controller/grpc/grpc-server.ts')

@@ -3,11 +3,14 @@ import { test } from 'node:test'
 import type { Diagnostic } from '../client/diagnostics.ts'
 import { createStore, type Store } from '../client/store.ts'
 import type { Stream } from '../client/stream.ts'
+import { connectLocalController } from '../client/wire/local-controller.ts'
 import { requestIdOf } from '../protocol/wire/request-id.ts'
 import { TRANSIENTS_MAX } from '../segment-store/limits.ts'
-import { lockedServer, SEGMENT_STORE } from '../testing/scenes/locked-server.ts'
+import { CONTROLLER, lockedServer, SEGMENT_STORE } from '../testing/scenes/locked-server.ts'
 import { WireClient } from '../testing/scenes/wire-client.ts'
 import { simulate } from '../testing/sim/simulate.ts'
+import type { LoginSource } from './locks.ts'
+import { startServer } from './server.ts'
 
 const MINUTE = 60_000
 const FULL = 'prn::*,READ_UPDATE'
@@ -217,5 +220,67 @@ test('a connection without a valid token is closed after a while, and one that h
     await world.sleep(30 * MINUTE)
     deepStrictEqual(open, ['admin'])
     await locked.close()
+  })
+})
+
+test('the first user ends the connections that count for nobody', async () => {
+  await simulate('first user', async (world) => {
+    const locked = await lockedServer(world, {})
+    const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
+    locked.grant('admin', FULL)
+    await client.closed
+    ok(world.nowMs < 1000)
+    await locked.close()
+  })
+})
+
+test('a server whose first users cannot be loaded lets nobody in until they can', async () => {
+  await simulate('not loaded', async (world) => {
+    const failures: string[] = []
+    let [isWanted, hasFiles] = [false, false]
+    const logins: LoginSource = {
+      isWanted: () => isWanted,
+      async open() {
+        if (!hasFiles) throw new Error('EMFILE')
+        return {
+          isLocked: true,
+          identify: async () => undefined,
+          refresh: async () => undefined,
+          close: () => undefined,
+        }
+      },
+      onFailure: ({ message }) => failures.push(message),
+    }
+    const listen = {
+      controller: CONTROLLER,
+      segmentStore: SEGMENT_STORE,
+      transport: 'local',
+      logins,
+    } as const
+    const server = await startServer({ host: world.node('server').host, data: 'data', containers: 1, listen })
+    const { host } = world.node('client')
+    const controller = connectLocalController(host, CONTROLLER)
+    const before = await WireClient.connect(host.network, SEGMENT_STORE)
+    await controller.createScope({ scope: 'before' })
+    isWanted = true
+    await before.closed
+    await world.sleep(3100)
+    await rejects(controller.createScope({ scope: 'meanwhile' }), { code: 'unavailable' })
+    const meanwhile = await WireClient.connect(host.network, SEGMENT_STORE)
+    await meanwhile.call(
+      {
+        kind: 'get-stream-segment-info',
+        requestId: requestIdOf(1),
+        segment: 'a/b/0.#epoch.0',
+        delegationToken: '',
+      },
+      'auth-token-check-failed',
+    )
+    hasFiles = true
+    await world.sleep(2000)
+    await rejects(controller.createScope({ scope: 'after' }), { code: 'unauthenticated' })
+    deepStrictEqual(failures, ['EMFILE'])
+    await controller.close()
+    await server.close()
   })
 })

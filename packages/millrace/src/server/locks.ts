@@ -11,6 +11,7 @@ import { groupResource, scopeResource, streamResource } from '../protocol/access
 import {
   type Admit,
   callByName,
+  ControllerError,
   type ControllerService,
   type Identify,
   serviceOf,
@@ -26,7 +27,7 @@ export interface LoginSource {
     /** The server runs already, so whatever is wrong with the users must not end it. */
     readonly isLate: boolean
   }): Promise<OpenLogins>
-  /** The logins could not be opened late, so the server stays open for now. Not called again while that lasts. */
+  /** The logins could not be opened late, so the server refuses everybody for now. Not called again while that lasts. */
   onFailure?(error: Error): void
 }
 
@@ -57,7 +58,11 @@ export class Locks {
   #loading: Promise<void> | undefined
   #segmentServer: SegmentServer | undefined
   #timer: Timer | undefined
+  /** There seem to be users, but nothing is loaded yet: nobody gets in. */
+  #isShut = false
+  #wasLocked = false
   #hasFailed = false
+  #disconnectCallers: (() => void) | undefined
   #closed = false
 
   static async open(options: LocksOptions): Promise<Locks> {
@@ -69,15 +74,23 @@ export class Locks {
   private constructor(options: LocksOptions) {
     this.#options = options
     const tokens = (): DelegationTokens | undefined => this.#loaded?.tokens
+    const isShut = (): boolean => this.#isShut
     this.#tokens = {
       get areNeeded(): boolean {
-        return tokens()?.areNeeded === true
+        return tokens()?.areNeeded ?? isShut()
       },
-      check: (token) => tokens()?.check(token) ?? 'refused',
+      check: (token) => tokens()?.check(token) ?? 'ended',
     }
   }
 
-  readonly identify: Identify = async (...call) => this.#loaded?.logins.identify(...call)
+  readonly identify: Identify = async (...call) => {
+    if (this.#loaded === undefined && this.#isShut) {
+      await this.#loading?.catch(() => undefined)
+      if (this.#loaded === undefined)
+        throw new ControllerError('unavailable', 'The server cannot read its users')
+    }
+    return this.#loaded?.logins.identify(...call)
+  }
 
   readonly admit: Admit = (rpc, caller) => this.#loaded?.admit(rpc, caller)
 
@@ -134,7 +147,9 @@ export class Locks {
   }
 
   /** From now on, clients of the segment server whose tokens end have to show others. */
-  watch(segmentServer: SegmentServer): void {
+  watch(segmentServer: SegmentServer, disconnectCallers: () => void): void {
+    this.#disconnectCallers = disconnectCallers
+    this.#wasLocked = this.#tokens.areNeeded
     this.#segmentServer = segmentServer
     this.#check()
   }
@@ -147,11 +162,14 @@ export class Locks {
   }
 
   async #loadIfWanted(): Promise<void> {
+    if (this.#loaded !== undefined) return
+    this.#isShut ||= this.#options.logins.isWanted?.() === true
+    if (!this.#isShut) return
     try {
-      if (this.#loaded === undefined && this.#options.logins.isWanted?.() === true)
-        await (this.#loading ??= this.#load({ isLate: true }).finally(() => (this.#loading = undefined)))
-      this.#hasFailed = false
+      await (this.#loading ??= this.#load({ isLate: true }).finally(() => (this.#loading = undefined)))
     } catch (error) {
+      // They may have all the files that the process can open.
+      this.#disconnectAll()
       if (!this.#hasFailed) this.#options.logins.onFailure?.(error as Error)
       this.#hasFailed = true
     }
@@ -175,7 +193,15 @@ export class Locks {
   /** These callers have to show new tokens, and get them if they still have the rights. */
   #renew(names: readonly string[]): void {
     for (const name of names) this.#loaded?.tokens.endThoseOf(name)
+    // Whoever has connected so far counts for no user, and could keep all the connections that there are.
+    if (!this.#wasLocked && this.#tokens.areNeeded) this.#disconnectAll()
+    this.#wasLocked = this.#tokens.areNeeded
     this.#check()
+  }
+
+  #disconnectAll(): void {
+    this.#disconnectCallers?.()
+    this.#segmentServer?.disconnectOutside()
   }
 
   #check(): void {

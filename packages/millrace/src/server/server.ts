@@ -243,7 +243,7 @@ async function start(options: ServerOptions): Promise<Server> {
     // A failed store no longer answers.
     await Promise.race([controller.catchUp(), storeFailed.promise])
     door?.serve({ controller: service, takeConnection: (connection) => segmentServer.take(connection) })
-    locks?.watch(segmentServer)
+    locks?.watch(segmentServer, () => front?.disconnectCallers())
     front?.serve({
       controller: locks?.guard(service) ?? service,
       takeConnection: (connection) => (locks ?? segmentServer).take(connection),

@@ -98,3 +98,23 @@ if (existsSync('/bin/sh')) {
     strictEqual(connectWhileFull(t, 'stranger'), `${before}, accepted, accepted`)
   })
 }
+
+test('a connection from the same port to another address of the server is another one', () => {
+  const socketAt = (localAddress: string): Socket =>
+    Object.assign(new EventEmitter(), {
+      localAddress,
+      localPort: 1,
+      remoteAddress: 'a',
+      remotePort: 2,
+    }) as Socket
+  const [first, second] = [socketAt('one'), socketAt('other')]
+  for (const socket of [first, second]) noteStranger(socket)
+  second.emit('close')
+  noteKnown(first, 'ann')
+  strictEqual(
+    first.listenerCount('close'),
+    2,
+    'It was still known as that of a stranger, and counts for its user now',
+  )
+  first.emit('close')
+})

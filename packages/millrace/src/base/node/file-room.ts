@@ -17,7 +17,7 @@ const RESERVED_FILES = 64
 const reserve: number[] = []
 
 /** The ends of a connection name it, also where one socket stands for another, as with TLS. */
-type Ends = Pick<Socket, 'localPort' | 'remoteAddress' | 'remotePort'>
+type Ends = Pick<Socket, 'localAddress' | 'localPort' | 'remoteAddress' | 'remotePort'>
 
 /** Connections whose clients have not shown who they are, the oldest first. */
 const strangers = new Map<string, Pick<Socket, 'destroy' | 'once'>>()
@@ -83,8 +83,8 @@ function filesMax(): number {
   return typeof soft === 'number' ? soft : Infinity
 }
 
-function nameOf({ localPort, remoteAddress, remotePort }: Ends): string {
-  return `${localPort} ${remoteAddress} ${remotePort}`
+function nameOf({ localAddress, localPort, remoteAddress, remotePort }: Ends): string {
+  return `${localAddress} ${localPort} ${remoteAddress} ${remotePort}`
 }
 
 /** Makes room for one file. Returns false if the reserve is used up, or if there never was one because no server listens. */

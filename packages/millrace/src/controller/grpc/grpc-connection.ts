@@ -19,7 +19,10 @@ export interface ConnectionOptions extends CallOptions {
 }
 
 /** What the handshake of TLS has shown of a client. */
-export type Certified = Pick<CallConnection, 'peer' | 'lacksCertificate'>
+export interface Certified extends Pick<CallConnection, 'peer' | 'lacksCertificate'> {
+  /** When its certificate expires. */
+  readonly untilMs: number
+}
 
 /**
  * Calls that a connection may have under way. Clients keep further ones to themselves until others are answered. The second connection of a user
@@ -97,6 +100,7 @@ class GrpcConnection implements CallConnection {
   readonly remoteAddress: Address | undefined
   readonly region: string
   readonly lists: ByteBudget = new ByteBudget({ bytesMax: LISTS_AT_ONCE })
+  readonly #untilMs: number
   readonly #socket: Socket
   readonly #paced: PacedSocket
   readonly #session: ServerHttp2Session
@@ -108,10 +112,11 @@ class GrpcConnection implements CallConnection {
   #refusedCalls = 0
   #isSilent = false
 
-  constructor(all: GrpcConnections, socket: Socket, { peer, lacksCertificate }: Certified) {
+  constructor(all: GrpcConnections, socket: Socket, { peer, lacksCertificate, untilMs }: Certified) {
     this.all = all
     this.peer = peer
     this.lacksCertificate = lacksCertificate
+    this.#untilMs = untilMs
     this.localAddress = addressOf(socket.localAddress, socket.localPort)
     this.remoteAddress = addressOf(socket.remoteAddress, socket.remotePort)
     this.region = regionOf(this.remoteAddress)
@@ -203,7 +208,8 @@ class GrpcConnection implements CallConnection {
 
   #ping(): void {
     this.#refusedCalls = Math.floor(this.#refusedCalls / 2)
-    if (this.#isSilent || this.#session.destroyed) return this.disconnect()
+    const hasExpired = nodeClock.now() > this.#untilMs
+    if (this.#isSilent || hasExpired || this.#session.destroyed) return this.disconnect()
     this.#isSilent = true
     // A session that is closing sends no pings, and calls back with an error.
     this.#session.ping((error) => (this.#isSilent = error !== null))

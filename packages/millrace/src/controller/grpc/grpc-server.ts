@@ -18,6 +18,8 @@ export interface GrpcServer {
   readonly address: Address
   /** Memory of all calls under way, see `ConnectionMemory`. */
   readonly callBytes: number
+  /** Cuts all connections. Their clients make others, and repeat their calls. */
+  disconnectAll(): void
   /** Accepts no more calls, and waits up to `graceMs` for those under way. */
   close(): Promise<void>
 }
@@ -51,6 +53,9 @@ export async function startGrpcServer(options: GrpcServerOptions): Promise<GrpcS
     get callBytes(): number {
       return connections.bytes
     },
+    disconnectAll() {
+      for (const connection of connections.open) connection.disconnect()
+    },
     async close() {
       isClosing = true
       // Not the sessions: once they are closing, they would wait for their clients even then.
@@ -71,7 +76,7 @@ async function createSocketServer(
 ): Promise<Server> {
   if (tls === undefined)
     return createServer({ noDelay: true }, (socket) =>
-      accept(socket, { peer: undefined, lacksCertificate: false }),
+      accept(socket, { peer: undefined, lacksCertificate: false, untilMs: Number.POSITIVE_INFINITY }),
     )
   const { createTlsServer, peerOf } = await import('../../base/node/tls.ts')
   // Clients without a certificate are told so by their calls. If the connection was closed, they would try again for ever.
@@ -79,6 +84,9 @@ async function createSocketServer(
   return server.on('secureConnection', (socket) => {
     accept(socket, {
       peer: peerOf(socket),
+      untilMs: socket.authorized
+        ? Date.parse(socket.getPeerCertificate().valid_to)
+        : Number.POSITIVE_INFINITY,
       lacksCertificate: tls().clientCa !== undefined && !socket.authorized,
     })
   })

@@ -36,6 +36,8 @@ export interface SegmentServer {
   take(connection: Connection, tokens?: TokenCheck, onAudit?: (request: AuditedRequest) => void): void
   /** Closes the connections of clients that rely on tokens which have ended, or have not shown any for long. */
   checkTokens(): void
+  /** Closes all connections that `take` has got. */
+  disconnectOutside(): void
   /** Accepts no more connections, and closes the open ones once their replies are sent. */
   close(): Promise<void>
 }
@@ -108,6 +110,9 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
       serve(connection, new Admission(tokens, onAudit, (user) => connection.setKnown?.(user))),
     checkTokens() {
       for (const connection of connections) connection.checkToken()
+    },
+    disconnectOutside() {
+      for (const connection of connections) if (!connection.isInside) connection.close()
     },
     close: async () => {
       await listener.close()

@@ -50,14 +50,15 @@ export async function openAccess(options: {
       `whoever reaches ${host} may do everything: add a user with \`millrace user add\`, or start with --insecure`,
     )
   const onFailure = (error: Error): void =>
-    log.write('error', { err: error }, 'the users cannot be read; those that were known stay')
+    log.write('error', { err: error }, 'the users cannot be loaded; nobody gets in until they can')
   let audit: AuditLog | undefined
   const open: LoginSource['open'] = async (opening) => {
     audit ??= await openAudit(options)
     const { openLogins } = await import('../../../access/logins.ts')
     const onEvent = (event: LoginEvent): void => {
       if (event.kind === 'users-changed') log.write('info', { users: event.users }, 'the users have changed')
-      if (event.kind === 'users-failed') onFailure(event.error)
+      if (event.kind === 'users-failed')
+        log.write('error', { err: event.error }, 'the users cannot be read; those that were known stay')
       if (event.kind !== 'refused') return
       const { user: who, from, reason, detail } = event
       const resource = detail === undefined ? reason : `${reason}: ${detail}`
