@@ -91,7 +91,7 @@ async function laterSegments(
   const ends = new Set([...endSegments.keys()].map(segmentIdOfName))
   try {
     if (ends.size > 0 || !(await metadata.coversAllKeys(cut, wait)))
-      return (await allSuccessors(metadata, cut.keys(), { ...wait, ends })).keys()
+      return (await allSuccessors(metadata, cut.keys(), { ...wait, ends, orHead: true })).keys()
     const after = await metadata.between(cut, new Map(), wait)
     const present = await metadata.between(await metadata.head(wait), new Map(), wait)
     return [...after].filter((id) => present.has(id))

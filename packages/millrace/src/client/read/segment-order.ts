@@ -14,12 +14,17 @@ export const SEGMENTS_AT_ONCE = 256
 
 /**
  * All segments after the given ones, each with its predecessors. Segments after those in `ends`, and those that were created later than
- * the segment `last`, are left out.
+ * the segment `last`, are left out. So are those after forgotten segments, unless the head is to stand for them (`orHead`).
  */
 export async function allSuccessors(
   metadata: StreamMetadata,
   ids: Iterable<bigint>,
-  { signal, ends, last }: Wait & { ends?: ReadonlySet<bigint>; last?: bigint },
+  {
+    signal,
+    ends,
+    last,
+    orHead = false,
+  }: Wait & { ends?: ReadonlySet<bigint>; last?: bigint; orHead?: boolean },
 ): Promise<ReadonlyMap<bigint, readonly bigint[]>> {
   const found = new Map<bigint, readonly bigint[]>()
   const asked = new Set<bigint>()
@@ -31,7 +36,7 @@ export async function allSuccessors(
     const successors = await mapInParallel(open, SEGMENTS_AT_ONCE, (id) =>
       metadata.knownSuccessors(id, { signal }),
     )
-    if (successors.includes('forgotten'))
+    if (orHead && successors.includes('forgotten'))
       for (const id of (await headAfter(metadata, first, { signal })).keys()) found.set(id, [])
     for (const each of successors)
       if (each !== 'forgotten') for (const { id, predecessors } of each) found.set(id, predecessors)

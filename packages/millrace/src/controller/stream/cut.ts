@@ -59,7 +59,8 @@ export function frontierOf(history: History, cut: CutMap): Frontier | Refused {
 /**
  * Of the segments that share a key, the latest reached one counts: a cut can name a segment together with one of its successors, since
  * another successor may still wait for other predecessors. Keys without a reached segment have the next waiting one, at -1.
- * Forgotten segments have all keys that no reached segment has.
+ * Forgotten segments have all keys that no reached segment has. Nothing waits for them: only Pravega's controller names waiting segments, and it
+ * forgets none.
  */
 function dividedBy(history: History, cut: CutMap): Frontier | Refused {
   if (cut.size === 0) return refuse('invalid-cut', 'The cut is empty')
@@ -76,8 +77,7 @@ function dividedBy(history: History, cut: CutMap): Frontier | Refused {
     const { low, high } = segment
     named.push({ id, offset: offset === -1 ? END : offset, low, high })
   }
-  // Whether a segment at -1 waits for a forgotten one is not known.
-  const segments = named.filter(({ offset }) => rest === undefined || offset !== END).toSorted(byKey)
+  const segments = named.toSorted(byKey)
   // Most cuts name one segment for each key.
   const isNext = ({ low }: KeyRange, i: number): boolean => low === (segments[i - 1]?.high ?? 0)
   if (rest === undefined && segments.every(isNext) && segments.at(-1)?.high === 1) return segments

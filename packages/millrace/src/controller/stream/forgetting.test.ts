@@ -7,7 +7,7 @@ import { splitEvenly } from '../../protocol/key-range.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { drawScale, readingCuts } from '../../testing/models/scaled-history.ts'
 import { fixed } from '../../testing/scenes/controller.ts'
-import { type Frontier, frontierOf, headCut, isBefore, segmentsBetween, tailFrontier } from './cut.ts'
+import { cutOf, type Frontier, frontierOf, headCut, isBefore, segmentsBetween, tailFrontier } from './cut.ts'
 import { forgetPassed } from './forgetting.ts'
 import {
   currentEpoch,
@@ -173,12 +173,12 @@ function compare(compared: { full: History; known: History; head: CutMap; cuts: 
     deepStrictEqual(findEpoch(known, epoch), findEpoch(full, epoch))
   }
   strictEqual(segmentsOfEpoch(known, firstKnownEpoch(known) - 1), undefined)
-  for (const cut of cuts) {
+  for (const given of cuts) {
+    const isKnown = [...given.keys()].every((id) => findSegment(known, id) !== undefined)
+    // Cuts of a stream that forgets are those of readers.
+    const cut = isKnown ? given : cutOf(frontier(full, given))
     const [expected, found] = [after(full, cut), after(known, cut)]
-    // If a cut names forgotten segments, those that it has not reached do not tell what was read before them.
-    const isKnown = [...cut.keys()].every((id) => findSegment(known, id) !== undefined)
-    const isExact = isKnown || [...cut.values()].every((offset) => offset >= 0)
-    for (const id of present) if (isExact || expected.has(id)) strictEqual(found.has(id), expected.has(id))
+    for (const id of present) strictEqual(found.has(id), expected.has(id))
     strictEqual(
       isBefore(frontier(known, cut), frontier(known, head)),
       isBefore(frontier(full, cut), frontier(full, head)),

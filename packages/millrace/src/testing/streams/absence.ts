@@ -1,8 +1,9 @@
 /**
- * Readers come now and then for a few events, while their stream scales and is truncated. It keeps so little of its past that it often has forgotten
+ * Readers come now and then for a few events, while their stream scales and is truncated, also amid merges, or is deleted and created again. It keeps so little of its past that it often has forgotten
  * where they were. They get no event twice or out of order, and miss only what was truncated away.
  */
 import { deepStrictEqual, ok } from 'node:assert/strict'
+import { isMillraceError } from '../../client/errors.ts'
 import type { Event } from '../../client/read/events.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { StreamCut } from '../../client/read/cuts.ts'
@@ -44,10 +45,10 @@ class Received {
     }
   }
 
-  checkHas(from: number, to: number): void {
-    const all = Array.from({ length: to - from }, (_, index) => from + index)
+  checkHas(written: number, gone: ReadonlySet<number>): void {
+    const all = Array.from({ length: written }, (_, number) => number)
     deepStrictEqual(
-      all.filter((number) => !this.#numbers.has(number)),
+      all.filter((number) => !this.#numbers.has(number) && !gone.has(number)),
       [],
       `${this.#name} misses events`,
     )
@@ -61,8 +62,11 @@ export async function absence(world: World): Promise<number> {
   await server.start()
   const store = connect(world.node('client').host)
   const orders = store.stream<number>('shop/orders', { key: keyOf })
-  await orders.create({ scaling: { segments: 1 } })
-  await orders.scale(random.between(2, 4))
+  const create = async (): Promise<void> => {
+    await orders.create({ scaling: { segments: 1 } })
+    await orders.scale(random.between(2, 4))
+  }
+  await create()
   const group = orders.group('billing', { from: 'tail' })
   await group.create()
   const [byCut, byGroup] = [new Received('The reader'), new Received('The group')]
@@ -70,7 +74,11 @@ export async function absence(world: World): Promise<number> {
   let written = 0
   /** The tail, and how many events are before it. */
   let marked: { readonly cut: StreamCut; readonly written: number } = { cut: from, written }
-  let truncated = 0
+  /** Events that were truncated away or deleted. */
+  const gone = new Set<number>()
+  const loseBefore = (end: number): void => {
+    for (let number = 0; number < end; number++) gone.add(number)
+  }
   const steps: readonly (() => Promise<unknown>)[] = [
     () => orders.writeAll(Array.from({ length: random.between(1, 15) }, () => written++)),
     () => scaleSome(world, orders),
@@ -78,8 +86,9 @@ export async function absence(world: World): Promise<number> {
     async () => {
       const next = { cut: await orders.cut('tail'), written }
       if (random.chance(0.5)) marked = next
-      await orders.truncate(marked.cut)
-      truncated = marked.written
+      // A reader's cut may have gone further for some keys.
+      const isDone = await orders.truncate(marked.cut).then(() => true, unlessInvalid)
+      if (isDone) loseBefore(marked.written)
       marked = next
     },
     async () => {
@@ -92,6 +101,24 @@ export async function absence(world: World): Promise<number> {
       const readers = Array.from({ length: random.between(1, 2) }, () => group.reader({ until: 'tail' }))
       await Promise.all(readers.map((reader) => byGroup.take(reader, random.between(1, 12))))
     },
+    async () => {
+      if (random.chance(0.5)) return
+      const reader = orders.read({ until: 'tail' })
+      let left = random.between(1, 8)
+      for await (const { value } of reader) {
+        gone.add(value)
+        if (--left === 0) break
+      }
+      await orders.truncate(reader.cut())
+    },
+    async () => {
+      if (random.chance(0.9)) return
+      await orders.delete()
+      await create()
+      from = await orders.cut('tail')
+      marked = { cut: from, written }
+      loseBefore(written)
+    },
     async () => random.chance(0.2) && server.crash(),
   ]
   for (let step = 0; step < STEPS; step++) await random.pick(steps)()
@@ -100,10 +127,15 @@ export async function absence(world: World): Promise<number> {
   const end = isSealed ? {} : ({ until: 'tail' } as const)
   await byCut.take(orders.read({ from, ...end }))
   await byGroup.take(group.reader(end))
-  for (const received of [byCut, byGroup]) received.checkHas(truncated, written)
+  for (const received of [byCut, byGroup]) received.checkHas(written, gone)
   await closeAtRest(world, [store])
   await server.stopAtRest()
   return written
+}
+
+function unlessInvalid(error: unknown): false {
+  if (isMillraceError(error) && error.code === 'invalid-argument') return false
+  throw error
 }
 
 /** Mostly the last keys, so that the segments of others outlast many epochs. */

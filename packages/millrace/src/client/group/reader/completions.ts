@@ -1,6 +1,12 @@
 /** Makes the updates that complete segments, and give the group what follows them. */
 import type { KeyRange } from '../../../protocol/key-range.ts'
-import { parseSegmentName, segmentIdOfName, segmentNameOfId } from '../../../protocol/names.ts'
+import {
+  parseSegmentName,
+  segmentIdOfName,
+  segmentNameOfId,
+  splitSegmentId,
+} from '../../../protocol/names.ts'
+import type { Segment } from '../../metadata/metadata.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
 import type { Following, FollowingSegment } from './following.ts'
@@ -45,13 +51,12 @@ export class Completions {
   }
 
   /** The new stream waits for all segments of the old one. */
-  #inNewStream(
-    segment: string,
-    { head, known }: Following & { kind: 'replaced' },
-  ): readonly FollowingSegment[] {
-    const isOld = (id: bigint): boolean => !known.has(id)
+  #inNewStream(segment: string, { first }: Following & { kind: 'replaced' }): readonly FollowingSegment[] {
+    // Those of the new stream have greater numbers.
+    const least = first.reduce((number, { id }) => Math.min(number, splitSegmentId(id).number), Infinity)
+    const isOld = (id: bigint): boolean => splitSegmentId(id).number < least
     const lost = this.#addLost(segment, isOld)
-    const added = this.#add(head)
+    const added = this.#add(first.map(asFollowing))
     if (added.length === 0) return lost
     const predecessors = this.#unfinished(isOld).map(({ id }) => id)
     return [...lost, ...added.map((one) => ({ ...one, predecessors }))]
@@ -67,10 +72,7 @@ export class Completions {
   ): readonly FollowingSegment[] {
     const lost = this.#addLost(segment, isForgotten)
     const keys = this.#present.get(segment)
-    const next = unread.filter((one) => shareKeys(one, keys))
-    const added = this.#add(
-      next.map(({ name, low, high }) => ({ segment: name, range: { low, high }, predecessors: [] })),
-    )
+    const added = this.#add(unread.filter((one) => shareKeys(one, keys)).map(asFollowing))
     if (lost.length + added.length === 0) return []
     const forgotten = this.#unfinished(isForgotten)
     return [...lost, ...added].map((one) => {
@@ -112,6 +114,10 @@ export class Completions {
       .map(([name, range]) => ({ id: segmentIdOfName(name), range }))
       .filter(({ id }) => isMeant(id))
   }
+}
+
+function asFollowing({ name, low, high }: Segment): FollowingSegment {
+  return { segment: name, range: { low, high }, predecessors: [] }
 }
 
 /** Keys that are not known may be any. */

@@ -14,6 +14,7 @@ import {
 import { nextDueMs } from './member.ts'
 import { Heartbeats } from './heartbeats.ts'
 import { markedReader } from './reader-id.ts'
+import type { Following } from './following.ts'
 import type { ReadingBounds } from './reading-bounds.ts'
 
 test('the first reader acquires all segments, and later ones get their share within seconds', () => {
@@ -126,6 +127,13 @@ test('a reader looks through the segments of its group once, however many of its
   strictEqual(looks[1], looks[0])
 })
 
+function replacedBy(names: readonly string[]): Following {
+  return {
+    kind: 'replaced',
+    first: names.map((name) => ({ name, id: segmentIdOfName(name), low: 0, high: 1 })),
+  }
+}
+
 test('when a stream was created anew, its segments are added once, however many of the old ones have ended', () => {
   const count = 50
   const state = newGroupState(count)
@@ -137,10 +145,7 @@ test('when a stream was created anew, its segments are added once, however many 
   })
   anna.play(state, 0)
   const names = Array.from({ length: count }, (_, index) => segmentOf(count + index))
-  const head = names.map((segment) => ({ segment, range: undefined, predecessors: [] }))
-  const known = new Set(names.map(segmentIdOfName))
-  for (const holding of anna.holdings.values())
-    holding.end = { kind: 'ended', following: { kind: 'replaced', head, known } }
+  for (const holding of anna.holdings.values()) holding.end = { kind: 'ended', following: replacedBy(names) }
   anna.play(state, 100)
   deepStrictEqual(added, names)
   deepStrictEqual([...anna.holdings.keys()], names)
@@ -172,8 +177,7 @@ test('a new stream does not wait for a segment of the old one that was completed
   // When the first one ended, the old stream was only sealed.
   first!.end = { kind: 'ended', following: { kind: 'successors', successors: [] } }
   const next = segmentOf(2)
-  const head = [{ segment: next, range: undefined, predecessors: [] }]
-  const following = { kind: 'replaced', head, known: new Set([segmentIdOfName(next)]) } as const
+  const following = replacedBy([next])
   second!.end = { kind: 'ended', following }
   anna.play(state, 100)
   deepStrictEqual([...anna.holdings.keys()], [next])
@@ -189,9 +193,7 @@ test('a new stream does not wait for ever for segments of the old one that nobod
   const merged = { segment: waiting, range: undefined, predecessors: [segmentIdOfName(unfound)] }
   second!.end = { kind: 'ended', following: { kind: 'successors', successors: [merged] } }
   anna.play(state, 100)
-  const head = [{ segment: next, range: undefined, predecessors: [] }]
-  const known = new Set([segmentIdOfName(next)])
-  const following = { kind: 'replaced', head, known } as const
+  const following = replacedBy([next])
   let holding = first!
   for (const expected of [unfound, waiting, next]) {
     holding.end = { kind: 'ended', following }

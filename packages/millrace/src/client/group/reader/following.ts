@@ -8,12 +8,11 @@ import type { Wait } from '../../wire/segment-calls.ts'
 export type Following =
   /** The segments that took over its keys; none if the stream was sealed. */
   | { readonly kind: 'successors'; readonly successors: readonly FollowingSegment[] }
-  /** The stream was deleted and created again. The group goes on at `head`, and `known` holds the ids of all segments from there on. */
-  | {
-      readonly kind: 'replaced'
-      readonly head: readonly FollowingSegment[]
-      readonly known: ReadonlySet<bigint>
-    }
+  /**
+   * The stream was deleted and created again. The group goes on with the `first` known epoch of the new one, and passes what was truncated away: the
+   * head itself may be amid a merge, and moves while readers ask.
+   */
+  | { readonly kind: 'replaced'; readonly first: readonly Segment[] }
   /**
    * The segment was truncated away so long ago that the stream no longer knows what came next. The group finds its way from successor to successor as
    * ever, but from the first known epoch on. `unread` are those of its segments that the group may not have come to.
@@ -35,7 +34,7 @@ export async function followingOf(
 ): Promise<Following> {
   const following = await metadata.awaitSuccessors(id, wait)
   if (following === 'sealed') return { kind: 'successors', successors: [] }
-  if (following === 'replaced') return restart(metadata, wait)
+  if (following === 'replaced') return { kind: 'replaced', first: (await metadata.firstKnown(wait)).segments }
   if (following === 'forgotten') {
     const ids = reading()
     const { segments, isForgotten } = await (ids === undefined
@@ -49,15 +48,4 @@ export async function followingOf(
     predecessors,
   }))
   return { kind: 'successors', successors }
-}
-
-async function restart(metadata: StreamMetadata, wait: Wait): Promise<Following> {
-  const start = await metadata.head(wait)
-  const known = await metadata.between(start, new Map(), wait)
-  const head = [...start.keys()].map((id) => ({
-    segment: metadata.nameOf(id),
-    range: undefined,
-    predecessors: [],
-  }))
-  return { kind: 'replaced', head, known }
 }
