@@ -171,3 +171,13 @@ test('a token is checked once, as long as it is among the last ten thousand', ()
   notEqual(tokens.check(token), claim)
   equal(typeof tokens.check(token), 'object')
 })
+
+test('whoever has deleted ten thousand streams ends no tokens of another scope, whatever is deleted next', () => {
+  for (const next of ['prn::/scope:evil', 'prn::/scope:shop/stream:returns']) {
+    const tokens = tokensOf()
+    const token = tokens.issue(ORDERS, alice)
+    for (let nth = 0; nth < 10_000; nth++) tokens.endThoseFor(`prn::/scope:evil/stream:${nth}`)
+    tokens.endThoseFor(next)
+    equal(typeof tokens.check(token), 'object')
+  }
+})

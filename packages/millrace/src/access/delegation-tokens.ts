@@ -18,7 +18,7 @@ const PERIOD_MS = 10 * 60_000
 /** A key signs for so long, which is longer than a token lasts: so only the key before it is still needed. */
 const KEY_MS = 6 * PERIOD_MS
 
-/** If more end within the life of a token, all those for one scope become worthless together, or all that there are. */
+/** If more end within the life of a token, all those for the scope with the most become worthless together, or all that there are. */
 const ENDED_MAX = 10_000
 
 interface Payload {
@@ -167,9 +167,12 @@ export class DelegationTokens implements TokenCheck {
     this.#ended.set(whose, { upTo: this.#seq, atMs: nowMs })
     if (this.#ended.size <= ENDED_MAX) return
     // Whoever deletes streams all day harms only those who use the same scope.
-    const [, scope] = /^(prn::\/scope:[^/]+)\//.exec(whose) ?? []
-    if (scope !== undefined) {
-      for (const name of this.#ended.keys()) if (name.startsWith(`${scope}/`)) this.#ended.delete(name)
+    const byScope = Map.groupBy(this.#ended.keys(), (name) => /^(prn::\/scope:[^/]+)\//.exec(name)?.[1])
+    byScope.delete(undefined)
+    const [largest] = [...byScope].toSorted(([, one], [, other]) => other.length - one.length)
+    if (largest?.[0] !== undefined) {
+      const [scope, names] = largest
+      for (const name of [...names, scope]) this.#ended.delete(name)
       this.#ended.set(scope, { upTo: this.#seq, atMs: nowMs })
     }
     if (this.#ended.size <= ENDED_MAX) return
