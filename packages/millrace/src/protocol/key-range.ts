@@ -24,6 +24,11 @@ export function splitEvenly(parts: number, { low, high }: KeyRange = ALL_KEYS): 
   return Array.from({ length: parts }, (_, i) => ({ low: borders[i]!, high: borders[i + 1]! }))
 }
 
+/** Keys that are not known may be any. */
+export function shareKeys(one: KeyRange | undefined, other: KeyRange | undefined): boolean {
+  return one === undefined || other === undefined || (one.low < other.high && other.low < one.high)
+}
+
 export function byKey(a: KeyRange, b: KeyRange): number {
   return a.low - b.low
 }

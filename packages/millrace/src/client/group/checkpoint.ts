@@ -1,6 +1,7 @@
 /** Checkpoints: positions in a stream with all events that a group has acknowledged before them, and all others after them. */
 import { orAborted, pause } from '../../base/waiting.ts'
 import { GroupRetention, UpdateSubscriberStatus } from '../../protocol/controller/messages.ts'
+import { type KeyRange, shareKeys } from '../../protocol/key-range.ts'
 import { segmentIdOfName } from '../../protocol/names.ts'
 import { isSilentCheckpoint, type Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
@@ -8,8 +9,8 @@ import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'
 import { groupOfDeletedStream, groupWasReset, invalidArgument } from '../errors.ts'
 import { showCut, type StreamCut } from '../read/cuts.ts'
-import { omittedPredecessors } from '../read/segment-order.ts'
-import type { Cut } from '../metadata/metadata.ts'
+import { omittedPredecessors, unreadOfFirstKnown } from '../read/segment-order.ts'
+import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import { knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import { failed, type GroupIdentity } from './state/access.ts'
 import { finishedCut } from './state/finished.ts'
@@ -38,13 +39,13 @@ export async function takeCheckpoint(
   for (let first = true; ; first = false) {
     await start(identity, group, { checkpoint, signal, first })
     while (!group.state.checkpoints.isComplete(checkpoint)) await waitForChange(identity, group, signal)
-    const positions = await group.update((state) => finish(state, checkpoint))
+    const reported = await group.update((state) => finish(state, checkpoint))
     // A reset or a later checkpoint has made the group forget this one before it could be read here. Take it again.
-    if (positions === undefined) continue
+    if (reported === undefined) continue
     const { context, metadata } = identity
     const cut =
-      positions.size > 0
-        ? await completeCut(identity, positions, { signal })
+      reported.positions.size > 0
+        ? await completeCut(identity, reported, { signal })
         : await finishedCut({ metadata, segments: context.segments }, group.state, { signal })
     const { stream, info } = metadata
     return { name: checkpoint, cuts: { [stream]: showCut(info, cut) } }
@@ -73,14 +74,30 @@ async function start(
 }
 
 /** Returns the reported positions, and makes the group forget older checkpoints. */
-function finish({ checkpoints }: GroupState, checkpoint: string): Proposal<Offsets | undefined> {
+function finish(state: GroupState, checkpoint: string): Proposal<Reported | undefined> {
+  const { checkpoints } = state
   const positions = checkpoints.positionsOfCompleted(checkpoint)
   if (positions === undefined) return { updates: [], result: undefined }
   const isOldest = checkpoints.ids[0] === checkpoint
   return {
     updates: isOldest ? [] : [{ kind: 'clear-checkpoints-before', checkpoint }],
-    result: new Map(positions),
+    result: reportedIn(state, positions),
   }
+}
+
+interface Reported {
+  readonly positions: Offsets
+  /** The keys of these segments and of those that wait for them. None if the group has gone on to other segments since. */
+  readonly ranges: ReadonlyMap<bigint, KeyRange | undefined> | undefined
+}
+
+function reportedIn(state: GroupState, positions: Offsets): Reported {
+  const now = [...state.positions().values()].flatMap((segments) => [...segments.keys()])
+  const isSame = now.length === positions.size && now.every((segment) => positions.has(segment))
+  const ranges = [...now, ...state.future.keys()].map(
+    (name) => [segmentIdOfName(name), state.rangeOf(name)] as const,
+  )
+  return { positions: new Map(positions), ranges: isSame ? new Map(ranges) : undefined }
 }
 
 /** Removes dead readers: there may be no other reader to do so. */
@@ -119,13 +136,19 @@ async function waitForChange(
  * Turns reported positions into a cut that covers all keys. In the middle of a merge, a group forgets segments that were read to
  * their ends while the merged segment still waits for others. The cut names them, with their ends as positions.
  */
-async function completeCut(identity: GroupIdentity, positions: Offsets, wait: Wait): Promise<Cut> {
+async function completeCut(
+  identity: GroupIdentity,
+  { positions, ranges }: Reported,
+  wait: Wait,
+): Promise<Cut> {
   const { metadata } = identity
   const cut = new Map([...positions].map(([segment, offset]) => [segmentIdOfName(segment), offset]))
   const ended = [...cut].flatMap(([id, offset]) => (offset < 0 ? [id] : []))
   // One call tells that most cuts lack nothing. Otherwise all segments from there on have to be asked for.
   const isComplete = await metadata.coversAllKeys(cut, wait)
-  const missing = isComplete ? new Set<bigint>() : await omittedPredecessors(metadata, cut, wait)
+  const missing = isComplete
+    ? await omittedBesideForgotten(metadata, { cut, ranges }, wait)
+    : await omittedPredecessors(metadata, cut, wait)
   for (const id of [...ended, ...missing]) {
     const end = await endOf(identity, metadata.nameOf(id), wait)
     if (end !== undefined) cut.set(id, end)
@@ -133,6 +156,23 @@ async function completeCut(identity: GroupIdentity, positions: Offsets, wait: Wa
     else if (missing.has(id)) cut.set(id, 0)
   }
   return cut
+}
+
+/** To the controller, a forgotten segment stands for all keys that the cut lacks. */
+async function omittedBesideForgotten(
+  metadata: StreamMetadata,
+  { cut, ranges }: { readonly cut: Cut } & Pick<Reported, 'ranges'>,
+  wait: Wait,
+): Promise<ReadonlySet<bigint>> {
+  const ids = [...cut.keys()]
+  if (!ids.some((await metadata.firstKnown(wait)).isForgotten)) return new Set()
+  const { segments, isForgotten } = await unreadOfFirstKnown(metadata, ids, wait)
+  const keys =
+    ranges === undefined
+      ? [undefined]
+      : [...ranges].flatMap(([id, range]) => (isForgotten(id) ? [range] : []))
+  const unread = segments.filter((segment) => keys.some((range) => shareKeys(range, segment)))
+  return omittedPredecessors(metadata, new Map([...cut, ...unread.map(({ id }) => [id, 0] as const)]), wait)
 }
 
 /** Undefined if the segment was truncated away. */
@@ -183,7 +223,11 @@ export async function publishLastCheckpoint(
   const { last, lastPublished } = checkpoints
   if (config.retention !== GroupRetention.AUTOMATIC || lastPublished) return
   if (last === undefined || last.size === 0) return
-  const status = await publishCut(identity, config, await completeCut(identity, last, {}))
+  const status = await publishCut(
+    identity,
+    config,
+    await completeCut(identity, reportedIn(group.state, last), {}),
+  )
   // The controller refuses if the group was reset in the meantime. The next checkpoint will do.
   if (status !== UpdateSubscriberStatus.SUCCESS) return
   await group.write((state) =>
@@ -198,7 +242,7 @@ export async function publishRest(identity: GroupIdentity, { state }: GroupSynch
   if (config.retention !== GroupRetention.AUTOMATIC || state.readers.length > 0) return
   if (positions === undefined || positions.size === 0) return
   // The reader has left all the same. If this fails, the next one does it.
-  await completeCut(identity, positions, {})
+  await completeCut(identity, reportedIn(state, positions), {})
     .then((cut) => publishCut(identity, config, cut))
     .catch(() => undefined)
 }

@@ -11,6 +11,7 @@ import { closeAtRest } from '../product/at-rest.ts'
 import { connect, CrashingServer } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
 
+const NAME = 'shop/orders'
 const KEYS = 24
 const STEPS = 60
 const SEGMENTS_MAX = 5
@@ -45,6 +46,13 @@ class Received {
     }
   }
 
+  copy(name: string): Received {
+    const copy = new Received(name)
+    for (const number of this.#numbers) copy.#numbers.add(number)
+    for (const [key, number] of this.#last) copy.#last.set(key, number)
+    return copy
+  }
+
   checkHas(written: number, gone: ReadonlySet<number>): void {
     const all = Array.from({ length: written }, (_, number) => number)
     deepStrictEqual(
@@ -61,7 +69,7 @@ export async function absence(world: World): Promise<number> {
   const server = new CrashingServer(world, {}, { history: { kept: 1, page: 2, pagesKept: 1 } })
   await server.start()
   const store = connect(world.node('client').host)
-  const orders = store.stream<number>('shop/orders', { key: keyOf })
+  const orders = store.stream<number>(NAME, { key: keyOf })
   const create = async (): Promise<void> => {
     await orders.create({ scaling: { segments: 1 } })
     await orders.scale(random.between(2, 4))
@@ -72,6 +80,7 @@ export async function absence(world: World): Promise<number> {
   const [byCut, byGroup] = [new Received('The reader'), new Received('The group')]
   let from = await orders.cut('tail')
   let written = 0
+  let wasDeleted = false
   /** The tail, and how many events are before it. */
   let marked: { readonly cut: StreamCut; readonly written: number } = { cut: from, written }
   /** Events that were truncated away or deleted. */
@@ -114,10 +123,21 @@ export async function absence(world: World): Promise<number> {
     async () => {
       if (random.chance(0.9)) return
       await orders.delete()
+      wasDeleted = true
       await create()
       from = await orders.cut('tail')
       marked = { cut: from, written }
       loseBefore(written)
+    },
+    async () => {
+      if (random.chance(0.5)) return
+      const checkpoint = await group.checkpoint()
+      // It may be one of the stream that was deleted.
+      if (wasDeleted) return
+      if (random.chance(0.5)) return group.reset(checkpoint)
+      const rest = byGroup.copy('A reader from the checkpoint')
+      await rest.take(orders.read({ from: checkpoint.cuts[NAME]!, until: 'tail' }))
+      rest.checkHas(written, gone)
     },
     async () => random.chance(0.2) && server.crash(),
   ]

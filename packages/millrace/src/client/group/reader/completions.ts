@@ -1,5 +1,5 @@
 /** Makes the updates that complete segments, and give the group what follows them. */
-import type { KeyRange } from '../../../protocol/key-range.ts'
+import { type KeyRange, shareKeys } from '../../../protocol/key-range.ts'
 import {
   parseSegmentName,
   segmentIdOfName,
@@ -118,9 +118,4 @@ export class Completions {
 
 function asFollowing({ name, low, high }: Segment): FollowingSegment {
   return { segment: name, range: { low, high }, predecessors: [] }
-}
-
-/** Keys that are not known may be any. */
-function shareKeys(one: KeyRange | undefined, other: KeyRange | undefined): boolean {
-  return one === undefined || other === undefined || (one.low < other.high && other.low < one.high)
 }
