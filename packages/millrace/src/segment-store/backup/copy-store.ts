@@ -8,7 +8,7 @@ import { isDamagedSince, isWhole } from '../log/checkpoints/checkpoint-file.ts'
 import { createAnew, removeIfThere, withFile } from '../log/files/files.ts'
 import { PAGE_BYTES } from '../log/format/frame.ts'
 import { parseNames, unfinishedName } from '../log/format/names.ts'
-import { hasSameFrames } from '../log/recovery/same-frames.ts'
+import { hasFrame, hasSameFrames } from '../log/recovery/same-frames.ts'
 import { readDamaged } from '../read-damaged.ts'
 import { Copier, type CopyProgress } from './copier.ts'
 import {
@@ -43,7 +43,7 @@ export interface CopiedStore {
   readonly copiedBytes: number
 }
 
-/** Of a log file, so much at the start and at the end tells whether it is the one that was copied before. */
+/** Files are compared with their copies in pieces of this length. */
 const COMPARED_BYTES = 64 * 1024
 /** What a first backup may leave that ended at once: that of the lock, and of the manifest. */
 const LEFT_NAMES: readonly string[] = ['lock', 'lock-holder', unfinishedName(MANIFEST_NAME)]
@@ -214,13 +214,19 @@ class Backup {
       return await this.#withSource(file, (source) =>
         withFile(this.#disk, path, 'read', async (copied) => {
           if (!isLog && bytes !== file.bytes) return this.#isDamaged(file, copied, bytes)
-          for (let at = 0; at < bytes; ) {
-            const length = Math.min(COMPARED_BYTES, bytes - at)
-            const [one, other] = [Buffer.alloc(length), Buffer.alloc(length)]
+          const fileNumber = numberOf(file.name)
+          const storeId = Buffer.from(this.#options.held.storeId, 'hex')
+          // From the end, where a log file may have much that was never used, to its last frame. Then its start.
+          for (let end = bytes; end > 0; ) {
+            const at = Math.floor((end - 1) / COMPARED_BYTES) * COMPARED_BYTES
+            const [one, other] = [Buffer.alloc(end - at), Buffer.alloc(end - at)]
             await source.read(one, at)
-            if ((await copied.read(other, at)) < length) return false
+            if ((await copied.read(other, at)) < other.length) return false
             if (!one.equals(other)) return await this.#isDamaged(file, copied, bytes)
-            at = Math.max(at + length, isLog ? bytes - COMPARED_BYTES : 0)
+            const isFound =
+              fileNumber !== undefined &&
+              hasFrame(one, { storeId, fileNumber, position: at, fileBytes: bytes })
+            end = isFound ? Math.min(at, COMPARED_BYTES) : at
           }
           return true
         }),
@@ -238,7 +244,7 @@ class Backup {
     if (content !== undefined) return false
     const { from, held, onDamage } = this.#options
     const path = `${from}/${name}`
-    const [fileNumber] = parseNames([name.slice(name.lastIndexOf('/') + 1)]).fileNumbers
+    const fileNumber = numberOf(name)
     const storeId = Buffer.from(held.storeId, 'hex')
     const isSame = await withFile(this.#disk, path, 'read', (file) =>
       fileNumber === undefined
@@ -344,4 +350,9 @@ class Backup {
       if (!(error instanceof DiskError)) throw error
     }
   }
+}
+
+/** Undefined unless it is a log file. */
+function numberOf(name: string): number | undefined {
+  return parseNames([name.slice(name.lastIndexOf('/') + 1)]).fileNumbers[0]
 }

@@ -121,6 +121,23 @@ test('a store that was put back to an older state, and went on from there, is co
   })
 })
 
+test('a file that a start has sealed is copied again if it has other frames before its unused end', async () => {
+  await simulate('sealed', async (world) => {
+    const node = world.node('server')
+    const log = { fileBytesFirst: 512 * 1024, fileBytesMax: 512 * 1024 }
+    const start = (directory: string): Promise<SegmentStore> => {
+      node.crash()
+      return openSegmentStore({ host: node.restart(), directory, containers: 1, log })
+    }
+    const store = await start('data')
+    await write(store, 0, 24)
+    await copyFolder(node.host, 'data', 'earlier')
+    await write(store, 24, 28)
+    for (const directory of ['earlier', 'data']) await backUp(await start(directory))
+    strictEqual(await restoredEvents(node.host, 'restored'), 28)
+  })
+})
+
 async function copyFolder({ disk }: Host, from: string, to: string): Promise<void> {
   await disk.makeDirectory(`${to}/log`)
   for (const name of ['store', ...(await disk.list(`${from}/log`)).map((file) => `log/${file}`)]) {

@@ -1,6 +1,6 @@
 import type { File } from '../../../base/host.ts'
 import { readDamaged } from '../../read-damaged.ts'
-import type { FrameHeader } from '../format/frame.ts'
+import { type FrameHeader, HEADER_BYTES, PAGE_BYTES, readHeader } from '../format/frame.ts'
 import { FrameScanner, type ScannedFile } from './frame-scanner.ts'
 import { isIntact } from './tail.ts'
 
@@ -16,6 +16,18 @@ export async function hasSameFrames(of: ScannedFile, copy: File): Promise<boolea
   }
   const first = await intactFrames({ ...of, file: copy }).next()
   return first.done !== true
+}
+
+/** Whether a frame begins in these pages of a log file. Its header has a checksum of all that is in it. */
+export function hasFrame(pages: Buffer, first: Parameters<typeof readHeader>[1]): boolean {
+  for (let at = 0; at + HEADER_BYTES <= pages.length; at += PAGE_BYTES) {
+    const header = readHeader(pages.subarray(at, at + HEADER_BYTES), {
+      ...first,
+      position: first.position + at,
+    })
+    if (header?.kind === 'frame') return true
+  }
+  return false
 }
 
 async function* intactFrames(of: ScannedFile): AsyncGenerator<{ header: FrameHeader; bytes: Buffer }, void> {
