@@ -52,6 +52,8 @@ export interface ValueIssue {
 }
 
 export interface ErrorDetails {
+  /** Not `retryable`, whatever its code. */
+  readonly isFinal?: boolean
   /** `scope/stream` */
   readonly stream?: string | undefined
   /** `scope/group` */
@@ -87,7 +89,7 @@ export class MillraceError extends Error {
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause })
     this.code = code
-    this.retryable = RETRYABLE[code] && details.written === undefined
+    this.retryable = RETRYABLE[code] && details.written === undefined && details.isFinal !== true
     if (details.stream !== undefined) this.stream = details.stream
     if (details.group !== undefined) this.group = details.group
     if (details.segment !== undefined) this.segment = details.segment
@@ -184,6 +186,17 @@ export interface TransactionName {
 export function txnAborted({ stream, transaction }: TransactionName): MillraceError {
   const problem = `The transaction ${transaction} of ${stream} was aborted`
   return new MillraceError('txn-aborted', problem, { stream, transaction })
+}
+
+/** What a transaction says from then on if one of its writes has failed. Trying again does not help. */
+export function txnLacksEvents(cause: unknown): Error {
+  if (!isMillraceError(cause) || !cause.retryable) return cause as Error
+  const { code, message, stream } = cause
+  return new MillraceError(
+    code,
+    `An earlier write of the transaction has failed, so abort it and begin another: ${message}`,
+    { stream, cause, isFinal: true },
+  )
 }
 
 export function txnCommitted({ stream, transaction }: TransactionName): MillraceError {

@@ -240,7 +240,7 @@ test(
     }
     await rejects(transaction.write(order(2)), failsWith('disk-full'))
     segments.intercept = undefined
-    await rejects(transaction.flush(), failsWith('disk-full'))
+    await rejects(transaction.flush(), { code: 'disk-full', retryable: false, message: /abort it/ })
     await rejects(transaction.commit(), failsWith('disk-full'))
     strictEqual(controller.transactions.get(transaction.id).state, 'open')
   }),

@@ -12,6 +12,7 @@ import {
   storeClosed,
   txnAborted,
   txnCommitted,
+  txnLacksEvents,
   txnNotFound,
 } from '../errors.ts'
 import { checkOptions, checkValues } from '../options.ts'
@@ -287,7 +288,7 @@ class TransactionHandle<T> implements Transaction<T> {
     try {
       await completion.done()
     } catch (error) {
-      this.#failure ??= error as Error
+      this.#failure ??= txnLacksEvents(error)
       throw error
     }
   }
