@@ -5,7 +5,7 @@ import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { ATTRIBUTES_PER_SEGMENT_MAX, TABLE_KEYS_MAX } from '../limits.ts'
 import { type AttributeUpdate, sumOf, updated } from './attributes.ts'
 import type { AttributeValue, Operation, SegmentType } from './operation.ts'
-import { attributeOf, type Segment } from './segment.ts'
+import { attributeOf, type Segment, writerOfMerge } from './segment.ts'
 import type { ContainerState } from './state.ts'
 import { type Table, versionFits } from './table.ts'
 
@@ -125,7 +125,8 @@ function acceptMerge(state: ContainerState, request: Request & { kind: 'merge' }
     if (value === undefined) return refuse({ code: 'attribute', segment: target.name })
     values.push({ id: update.id, value })
   }
-  const added = values.filter(({ id }) => !target.attributes.has(id)).length
+  const writer = writerOfMerge(source, target, values)
+  const added = values.filter((one) => one !== writer && attributeOf(target, one.id) === undefined).length
   if (added > 0 && target.attributes.size + added > ATTRIBUTES_PER_SEGMENT_MAX)
     return tooManyAttributes(target)
   const events = source.attributes.get(EVENT_COUNT)

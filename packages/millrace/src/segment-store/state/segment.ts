@@ -1,4 +1,5 @@
 /** What a container knows of a segment, besides where its bytes are. */
+import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import {
   ATTRIBUTE_BYTES,
@@ -94,6 +95,17 @@ export function encodedBytesOf({ name, attributes, writers, runs, marks, table }
 /** Pravega has the last event number of a writer as an attribute whose id is the writer's. */
 export function attributeOf({ writers, attributes }: Segment, id: string): Long | undefined {
   return writers.get(id) ?? attributes.get(id)
+}
+
+/** The merge of a large event sets one attribute: the event number of its writer, who may not have appended anything. */
+export function writerOfMerge(
+  source: Segment,
+  target: Segment,
+  values: readonly AttributeValue[],
+): AttributeValue | undefined {
+  const [only, other] = values.filter(({ id }) => id !== EVENT_COUNT)
+  if (source.type !== 'transient' || only === undefined || other !== undefined) return undefined
+  return only.value === LONG_MIN || target.attributes.has(only.id) ? undefined : only
 }
 
 /** Sets attributes to the values of an operation, where `LONG_MIN` removes one. */

@@ -306,6 +306,20 @@ test('a writer is remembered for two weeks after its last append, and not for ev
   deepStrictEqual(known[30]!.includes(busy), true)
 })
 
+test('writers of nothing but large events are writers like others: there may be many, and a deleted segment remembers them', () => {
+  const store = new Store()
+  store.create('a')
+  const idOf = (nth: number): string => String(nth).padStart(16, 'w')
+  for (let nth = 0; nth <= ATTRIBUTES_PER_SEGMENT_MAX; nth++) {
+    store.submit({ kind: 'create', name: 'parts', type: 'transient', attributes: [] })
+    const updates = [{ id: idOf(nth), type: UpdateType.replaceIfEquals, value: 1, expected: LONG_MIN }]
+    strictEqual(store.submit({ kind: 'merge', target: 'a', source: 'parts', updates }), 'ok')
+  }
+  store.submit({ kind: 'seal', name: 'a' })
+  store.submit(remove('a'))
+  strictEqual(store.state.findDeleted('a', idOf(0))?.writers.get(idOf(0)), 1)
+})
+
 test('a sealed segment that is deleted still tells its writers for two weeks which events it had', () => {
   const day = 24 * 3_600_000
   const store = new Store()

@@ -18,7 +18,14 @@ import type { StoreTime } from '../store-time.ts'
 import { eventsIn, sumOf } from './attributes.ts'
 import { runsBefore, runsOfMerge, stretchesOf } from './merged-runs.ts'
 import type { Operation } from './operation.ts'
-import { encodedBytesOf, memoryOf, newSegment, type Segment, setAttributes } from './segment.ts'
+import {
+  encodedBytesOf,
+  memoryOf,
+  newSegment,
+  type Segment,
+  setAttributes,
+  writerOfMerge,
+} from './segment.ts'
 import { cutSegment, type SegmentCut } from './segment-cut.ts'
 import { hasSubscribers, StateMemory } from './state-memory.ts'
 import type { Table } from './table.ts'
@@ -252,6 +259,8 @@ export class ContainerState {
     }
     target.length += source.length
     target.lastModifiedMs = operation.nowMs
+    const writer = writerOfMerge(source, target, operation.values)
+    if (writer !== undefined) target.writers.set(writer.id, writer.value)
     setAttributes(target, operation.values)
     this.#delete(source)
     this.#count(target)

@@ -133,6 +133,9 @@ function createTransient(
   if (parent.type === 'transient')
     return errorMessage(requestId, parentSegment, 'The parts of a large event cannot have parts of their own')
   const name = transientSegmentName(parentSegment, writerId, randomUuid(connection.store.host.random))
+  // Of a parent whose name only looks like that of a transaction's segment.
+  if (connection.store.containerOf(name) !== container)
+    return errorMessage(requestId, parentSegment, 'A segment with this name cannot have large events')
   if (!connection.noteTransient(name))
     return errorMessage(
       requestId,
