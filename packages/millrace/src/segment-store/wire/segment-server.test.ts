@@ -763,10 +763,12 @@ test('an append to a segment that was sealed before the set-up is refused after 
   await createSegment(client)
   await client.call(simple('seal-segment'), 'segment-sealed')
   await setUp(client)
+  const timers = t.mock.method(host.clock, 'setTimer', () => ({ cancel: () => undefined }))
   client.send(blockEnd('late', 1))
   await turns(host)
   deepStrictEqual(client.pending, [])
   await createSegment(client, 'shop/orders/1.#epoch.0')
+  timers.mock.calls[0]!.arguments[1]!()
   strictEqual((await client.receive('segment-is-sealed')).segment, segment)
 })
 
