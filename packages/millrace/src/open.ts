@@ -9,7 +9,7 @@ import { invalidArgument, MillraceError } from './client/errors.ts'
 import { embed, type Embedded } from './embedded.ts'
 import { checkOptions } from './client/options.ts'
 import type { ServerOptions } from './server/server.ts'
-import { hasUsers, lacksUsers } from './server/users.ts'
+import { mayHaveUsers, lacksUsers } from './server/users.ts'
 
 export interface OpenOptions {
   /**
@@ -116,7 +116,7 @@ async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable
     logins: insecure
       ? undefined
       : {
-          isWanted: () => hasUsers(users),
+          isWanted: () => mayHaveUsers(users),
           async open(options) {
             const { openLogins } = await import('./access/logins.ts')
             return openLogins({ host: nodeHost(), file: users, ...options })

@@ -26,7 +26,7 @@ export function splitEvenly(parts: number, { low, high }: KeyRange = ALL_KEYS): 
 
 /** Keys that are not known may be any. */
 export function shareKeys(one: KeyRange | undefined, other: KeyRange | undefined): boolean {
-  return one === undefined || other === undefined || (one.low < other.high && other.low < one.high)
+  return one === undefined || other === undefined || overlap(one, other)
 }
 
 export function byKey(a: KeyRange, b: KeyRange): number {

@@ -1,6 +1,6 @@
 /**
  * Access control on the ports of a server: who calls, what they may do, and the tokens that they show to the segment store. Nothing of it is loaded before
- * there are users. Programs in the same process or folder may do everything, since they could read its files as well.
+ * the logins are wanted. Programs in the same process or folder may do everything, since they could read its files as well.
  */
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { AuditEvent } from '../access/guarded-calls.ts'
@@ -39,7 +39,7 @@ export interface LocksOptions {
 
 /** How long a client may go on after its token has ended, and how soon a first file of users is found. */
 const CHECK_MS = 1000
-/** Of a deletion. */
+/** All deletions answer it if they were made. */
 const SUCCESS = 0
 
 interface Loaded {
@@ -58,7 +58,7 @@ export class Locks {
   #loading: Promise<void> | undefined
   #segmentServer: SegmentServer | undefined
   #timer: Timer | undefined
-  /** There seem to be users, but nothing is loaded yet: nobody gets in. */
+  /** The logins are wanted: nobody gets in until they are loaded, and decide that. A first file with a wrong line leaves the server open. */
   #isShut = false
   #wasLocked = false
   #hasFailed = false

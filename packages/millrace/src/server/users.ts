@@ -17,7 +17,7 @@ export function lacksUsers(server: {
 }
 
 /** Whether there is such a file, or may be one that cannot be seen. An idle server asks every second, and wakes no other thread for it. */
-export function hasUsers(path: string): boolean {
+export function mayHaveUsers(path: string): boolean {
   try {
     return statSync(path, { throwIfNoEntry: false }) !== undefined
   } catch {

@@ -61,7 +61,7 @@ export class StreamSource implements EventSource {
   readonly #reading = new Map<bigint, Place>()
   /** Successors of segments that have been read to their ends. They wait for other predecessors. */
   readonly #waiting = new Map<bigint, Waiting>()
-  /** As far as is known. */
+  /** From the last answer. Of thousands of forgotten segments, only the first and the last one need to ask. */
   #isForgotten = (_id: bigint): boolean => false
 
   constructor(parts: ConnectionParts, metadata: StreamMetadata, options: StreamSourceOptions) {

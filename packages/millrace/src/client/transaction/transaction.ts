@@ -42,6 +42,7 @@ export interface Transaction<T> extends AsyncDisposable {
   readonly id: string
   /** Resolves when the event is durable in the transaction. Events of one key become readable in the order of their writes. */
   write(value: T, options?: Wait & WriteOptions): Promise<void>
+  /** If a value is invalid, those before it stay in the transaction: go on behind them, or abort it. */
   writeAll(values: Iterable<T>, options?: Wait): Promise<void>
   /**
    * Resolves when everything written before is durable in the transaction, with all values of a `writeAll` that has not ended.

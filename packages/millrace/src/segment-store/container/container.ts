@@ -163,7 +163,7 @@ export class Container implements FrameSource {
     return this.#state.findDeleted(name, writerId)
   }
 
-  /** Whether `findDeleted` knows all writers of this segment. */
+  /** Whether `findDeleted` knows the writers of this segment, as far as the segment itself did. */
   remembersDeleted(name: string): boolean {
     return this.#state.deletedWriters.byName.has(name)
   }

@@ -11,7 +11,7 @@ export interface ClientConnection {
   readonly user: string | undefined
   /** Whether replies have to wait. */
   readonly congested: boolean
-  /** Sends a reply, or queues it until the socket has room. Replies keep their order. */
+  /** Sends a reply, or queues it while replies have to wait. Replies keep their order. */
   reply(reply: Buffer | AnyMessage): void
   /** The client waits for the reply, so the timer keeps the process alive until it is sent. */
   replyLater(reply: AnyMessage, delayMs: number): void

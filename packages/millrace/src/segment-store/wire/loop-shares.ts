@@ -111,7 +111,7 @@ export class ConnectionTurn {
     this.#onTurn = onTurn
   }
 
-  get isAwaited(): boolean {
+  get isWaiting(): boolean {
     return this.#waitsForShareOf !== undefined
   }
 
@@ -150,7 +150,7 @@ export class ConnectionTurn {
   }
 
   #wait(whose: string): void {
-    if (this.isAwaited) return
+    if (this.isWaiting) return
     this.#waitsForShareOf = whose
     this.#shares.wait(whose, this)
   }

@@ -333,13 +333,13 @@ export class ServerConnection implements ClientConnection {
   /** Ends the connection if its client takes nothing for long, and so keeps memory from clients that read. */
   #endIfStuck(): void {
     const { store } = this
-    const isAwaited = store.replies.bytes > store.replyBytesMax || this.#reads.areCrowded
-    if (this.#outbox.untakenMs() >= UNTAKEN_MS_MAX && isAwaited)
+    const othersWait = store.replies.bytes > store.replyBytesMax || this.#reads.areCrowded
+    if (this.#outbox.untakenMs() >= UNTAKEN_MS_MAX && othersWait)
       this.fail(new Error(`It has taken no reply for ${UNTAKEN_MS_MAX} ms, while others waited for memory`))
   }
 
   get #mustWait(): boolean {
-    return this.#turn.isAwaited || this.congested || this.#crowded || this.#reads.areMany || this.awaitsDisk
+    return this.#turn.isWaiting || this.congested || this.#crowded || this.#reads.areMany || this.awaitsDisk
   }
 
   get awaitsDisk(): boolean {

@@ -3,6 +3,7 @@ import { createServer, type RequestListener, type Server as WebServer, type Serv
 import type { AddressInfo, Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { type Address, NetworkError, type ServerTls, showAddress } from '../../base/host.ts'
+import { LISTENING } from '../../base/node/network.ts'
 import { Metrics } from './metrics.ts'
 import type { Server } from '../server.ts'
 import { showVolume, type VolumeWatch } from './volume-watch.ts'
@@ -66,7 +67,7 @@ export async function startHttp(
         }),
       )
     })
-    http.listen({ host: address.host, port: address.port }, resolve)
+    http.listen({ host: address.host, port: address.port, ...LISTENING }, resolve)
   })
   return {
     address: { host: address.host, port: (http.address() as AddressInfo).port },

@@ -10,7 +10,7 @@ import type { AuditLine, AuditLog } from '../../../server/audit-log.ts'
 import { ConfigError, type ServerConfig } from '../../../server/config.ts'
 import type { LoginSource } from '../../../server/locks.ts'
 import type { Server } from '../../../server/server.ts'
-import { hasUsers, isLoopback, lacksUsers } from '../../../server/users.ts'
+import { mayHaveUsers, isLoopback, lacksUsers } from '../../../server/users.ts'
 import type { Terminal } from '../../terminal.ts'
 import type { ServerLog } from './server-log.ts'
 
@@ -68,7 +68,7 @@ export async function openAccess(options: {
     return openLogins({ host: nodeHost(), file, directory, onEvent, ...opening })
   }
   const isWanted = (): boolean =>
-    config.oidcIssuer !== undefined || config.auditLog !== undefined || hasUsers(file)
+    config.oidcIssuer !== undefined || config.auditLog !== undefined || mayHaveUsers(file)
   return {
     logins: { isWanted, open, onFailure },
     record: (event) => audit?.add(event),

@@ -32,7 +32,7 @@ export class Completions {
       for (const id of ids) if (!known.has(id)) this.#awaited.set(id, name)
   }
 
-  of({ segment, end }: Holding): GroupUpdate {
+  add({ segment, end }: Holding): GroupUpdate {
     const following = end?.kind === 'ended' ? end.following : undefined
     const isLast = this.#state.endSegments.has(segment) || following === undefined
     const next = isLast ? [] : this.#after(segment, following)
@@ -44,7 +44,7 @@ export class Completions {
   }
 
   #after(segment: string, following: Following): readonly FollowingSegment[] {
-    if (following.kind === 'successors') return this.#add(following.successors)
+    if (following.kind === 'successors') return this.#addNew(following.successors)
     return following.kind === 'replaced'
       ? this.#inNewStream(segment, following)
       : this.#inFirstKnown(segment, following)
@@ -56,7 +56,7 @@ export class Completions {
     const least = first.reduce((number, { id }) => Math.min(number, splitSegmentId(id).number), Infinity)
     const isOld = (id: bigint): boolean => splitSegmentId(id).number < least
     const lost = this.#addLost(segment, isOld)
-    const added = this.#add(first.map(asFollowing))
+    const added = this.#addNew(first.map(asFollowing))
     if (added.length === 0) return lost
     const predecessors = this.#unfinished(isOld).map(({ id }) => id)
     return [...lost, ...added.map((one) => ({ ...one, predecessors }))]
@@ -72,7 +72,7 @@ export class Completions {
   ): readonly FollowingSegment[] {
     const lost = this.#addLost(segment, isForgotten)
     const keys = this.#present.get(segment)
-    const added = this.#add(unread.filter((one) => shareKeys(one, keys)).map(asFollowing))
+    const added = this.#addNew(unread.filter((one) => shareKeys(one, keys)).map(asFollowing))
     if (lost.length + added.length === 0) return []
     const forgotten = this.#unfinished(isForgotten)
     return [...lost, ...added].map((one) => {
@@ -90,7 +90,7 @@ export class Completions {
     const { scope, stream } = parseSegmentName(completed)
     const lost = [...this.#awaited].filter(([id]) => isLost(id))
     for (const [id] of lost) this.#awaited.delete(id)
-    return this.#add(
+    return this.#addNew(
       lost.map(([id, waiting]) => ({
         segment: segmentNameOfId(scope, stream, id),
         range: this.#present.get(waiting),
@@ -100,7 +100,7 @@ export class Completions {
   }
 
   /** Returns those that are new. Each names all segments that it waits for: if thousands that have ended repeated that, the update could be too large. */
-  #add(segments: readonly FollowingSegment[]): readonly FollowingSegment[] {
+  #addNew(segments: readonly FollowingSegment[]): readonly FollowingSegment[] {
     const added = segments.filter(({ segment }) => !this.#present.has(segment))
     for (const { segment, range } of added) this.#present.set(segment, range)
     return added

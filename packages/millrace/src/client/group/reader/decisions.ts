@@ -208,7 +208,7 @@ function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecisio
   if (completed.length > 0) {
     // After a scale of the whole stream there may be thousands.
     const completions = new Completions(state, reader)
-    for (const holding of completed) updates.push(completions.of(holding))
+    for (const holding of completed) updates.push(completions.add(holding))
   }
   const { released, releaseMs, offeredUntilMs } = toRelease(state, member)
   for (const { segment, position } of released)
