@@ -13,7 +13,7 @@ import { omittedPredecessors, unreadOfFirstKnown } from '../read/segment-order.t
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import { knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import { failed, type GroupIdentity } from './state/access.ts'
-import { finishedCut } from './state/finished.ts'
+import { finishedCut, isReplaced } from './state/finished.ts'
 import { removalOf } from './reader/heartbeats.ts'
 import { shownReader } from './reader/reader-id.ts'
 import type { GroupSynchronizer, Proposal } from './state/synchronizer.ts'
@@ -42,14 +42,26 @@ export async function takeCheckpoint(
     const reported = await group.update((state) => finish(state, checkpoint))
     // A reset or a later checkpoint has made the group forget this one before it could be read here. Take it again.
     if (reported === undefined) continue
-    const { context, metadata } = identity
-    const cut =
-      reported.positions.size > 0
-        ? await completeCut(identity, reported, { signal })
-        : await finishedCut({ metadata, segments: context.segments }, group.state, { signal })
-    const { stream, info } = metadata
+    const cut = await cutOf(identity, group.state, reported, { signal })
+    const { stream, info } = identity.metadata
     return { name: checkpoint, cuts: { [stream]: showCut(info, cut) } }
   }
+}
+
+async function cutOf(
+  identity: GroupIdentity,
+  state: GroupState,
+  reported: Reported,
+  wait: Wait,
+): Promise<Cut> {
+  const { context, metadata } = identity
+  const { positions } = reported
+  if (positions.size === 0) return finishedCut({ metadata, segments: context.segments }, state, wait)
+  const { endSegments } = state
+  const isNew =
+    endSegments.size === 0 &&
+    (await isReplaced(metadata, { positions, endSegments, lastCompleted: undefined }, wait))
+  return isNew ? metadata.head(wait) : completeCut(identity, reported, wait)
 }
 
 async function start(

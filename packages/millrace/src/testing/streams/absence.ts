@@ -80,7 +80,6 @@ export async function absence(world: World): Promise<number> {
   const [byCut, byGroup] = [new Received('The reader'), new Received('The group')]
   let from = await orders.cut('tail')
   let written = 0
-  let wasDeleted = false
   /** The tail, and how many events are before it. */
   let marked: { readonly cut: StreamCut; readonly written: number } = { cut: from, written }
   /** Events that were truncated away or deleted. */
@@ -123,7 +122,6 @@ export async function absence(world: World): Promise<number> {
     async () => {
       if (random.chance(0.9)) return
       await orders.delete()
-      wasDeleted = true
       await create()
       from = await orders.cut('tail')
       marked = { cut: from, written }
@@ -132,8 +130,6 @@ export async function absence(world: World): Promise<number> {
     async () => {
       if (random.chance(0.5)) return
       const checkpoint = await group.checkpoint()
-      // It may be one of the stream that was deleted.
-      if (wasDeleted) return
       if (random.chance(0.5)) return group.reset(checkpoint)
       const rest = byGroup.copy('A reader from the checkpoint')
       await rest.take(orders.read({ from: checkpoint.cuts[NAME]!, until: 'tail' }))
