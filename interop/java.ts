@@ -12,8 +12,9 @@ const GOALS = [
   '-DoutputDirectory=target/lib',
 ]
 const BUILD_MS_MAX = 600_000
+/** The client swallows an OutOfMemoryError, and may then wait for ever as if the server did not answer. */
+const OPTIONS = ['-Xmx1g', '-XX:+ExitOnOutOfMemoryError', '-XX:TieredStopAtLevel=1']
 /** By default the client has as many threads as the machine has cores, too few for several pending checkpoints. */
-const OPTIONS = ['-Xmx1g', '-XX:TieredStopAtLevel=1']
 const CLIENT_THREADS = '-Dpravega.client.internal.threadpool.size=8'
 
 function missingPrograms(): string[] {

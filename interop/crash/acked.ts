@@ -1,9 +1,11 @@
 /**
  * `acked.ts URI SCOPE STREAM LOG SEED plain|elastic`: the counterpart of `Acked.java` with our client. Writers and a reader work while the
  * server is killed, until the standard input ends. Acknowledged, sent and read events are listed in LOG, LOG.sent and LOG.read. With
- * `elastic` the program also scales the stream at times and writes transactions, listed in LOG.transactions.
+ * `elastic` the program also scales the stream at times and writes transactions, listed in LOG.transactions. The lines "behind" and "level" of
+ * `Acked.java` on the standard input hold its scales back and let them go on.
  */
 import { createWriteStream } from 'node:fs'
+import { createInterface } from 'node:readline'
 import { finished } from 'node:stream/promises'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect, type ScaleTo, type Topology } from 'millrace'
@@ -21,6 +23,8 @@ const SEGMENTS_MIN = 2
 const SEGMENTS_MAX = 8
 const SCALE_PAUSE_MS_MIN = 2000
 const SCALE_PAUSE_MS_MAX = 8000
+/** As in `Acked.java`. */
+const SCALE_WAIT_MS_MAX = 30_000
 const UNDER_WAY_MAX = 256
 const EVENTS_PER_PAUSE = 8
 const PAUSE_MS = 4
@@ -35,8 +39,11 @@ const logs = {
 let acked = 0
 let failed = 0
 let told = 0
+let isJavaBehind = false
 const stopping = new AbortController()
-process.stdin.resume().once('end', () => stopping.abort())
+createInterface({ input: process.stdin })
+  .on('line', (line) => (isJavaBehind = line === 'behind'))
+  .once('close', () => stopping.abort())
 
 const store = await connect(uri)
 const stream = sizedStream(store, `${scope}/${streamName}`)
@@ -48,9 +55,10 @@ await Promise.all(writing)
 await reading
 clearInterval(telling)
 tell()
+const { topology } = await stream.info()
 await store.close()
 for (const log of Object.values(logs)) await finished(log.end())
-console.log(`done ${acked} acknowledged, ${failed} given up by the client`)
+console.log(`done ${acked} acknowledged, ${failed} given up by the client, ${topology.epoch + 1} epochs`)
 
 async function write(writer: number): Promise<void> {
   const random = seededRandom(Number(seed) * 31 + writer)
@@ -102,6 +110,8 @@ async function scale(): Promise<void> {
   const { signal } = stopping
   while (!signal.aborted) {
     await pause(SCALE_PAUSE_MS_MIN + random() * (SCALE_PAUSE_MS_MAX - SCALE_PAUSE_MS_MIN))
+    const endMs = performance.now() + SCALE_WAIT_MS_MAX
+    while (isJavaBehind && !signal.aborted && performance.now() < endMs) await pause(TELL_MS)
     try {
       const { topology } = await stream.info({ signal })
       await stream.scale(someScale(topology.segments, random), { signal })

@@ -28,13 +28,19 @@ export interface LoadOptions {
 /** Starts a program with the Java client and one with ours. */
 export function startLoads(options: LoadOptions): Load[] {
   const java = new ProgramLoad('the Java client', join(options.directory, 'java'), (log, onLine) =>
-    startJava('Acked', argumentsOf(options, log), { onLine }),
+    startJava('Acked', argumentsOf(options, log), {
+      onLine: (line) => (line === 'behind' || line === 'level' ? typescript.tell(line) : onLine(line)),
+    }),
   )
   const program = join(import.meta.dirname, 'acked.ts')
-  const typescript = new ProgramLoad('our client', join(options.directory, 'typescript'), (log, onLine) => {
-    const args = [program, ...argumentsOf(options, log)]
-    return new Child({ name: 'acked.ts', command: process.execPath, args, onLine })
-  })
+  const typescript: ProgramLoad = new ProgramLoad(
+    'our client',
+    join(options.directory, 'typescript'),
+    (log, onLine) => {
+      const args = [program, ...argumentsOf(options, log)]
+      return new Child({ name: 'acked.ts', command: process.execPath, args, onLine })
+    },
+  )
   return [java, typescript]
 }
 
@@ -63,6 +69,10 @@ class ProgramLoad implements Load {
       throw this.#child.failure(`ended with ${status} while it should write`)
     })
     await Promise.race([next, ended])
+  }
+
+  tell(line: string): void {
+    this.#child.tell(line)
   }
 
   async finish(): Promise<void> {

@@ -33,10 +33,7 @@ const POWER = values.power || BUG
 const SCOPE = 'crash'
 const STREAM = 'stream'
 
-/**
- * Time from a restart to the next acknowledgement. Java's writers go through the segments of all epochs that they have missed, one by one, while
- * our client goes on scaling: on a busy machine it took them a minute to catch up.
- */
+/** Time from a restart to the next acknowledgement. Java's writers may have to catch up with several scales (pravega.md 90). */
 const FIRST_ACK_MS_MAX = 150_000
 const KILL_AT_START_CHANCE = 0.2
 const KILL_AT_START_MS_MAX = 300

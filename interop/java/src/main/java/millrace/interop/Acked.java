@@ -21,6 +21,7 @@ import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
 import java.util.concurrent.Executors;
@@ -29,12 +30,15 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.AtomicLongArray;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 
 /**
  * {@code Acked URI SCOPE STREAM LOG SEED plain|elastic}: writers and a reader that work while the server is killed, until the standard
  * input ends. Acknowledged, sent and read events are listed in LOG, LOG.sent and LOG.read, one per line with writer, key and sequence, for
  * {@link Check}. The program prints the number of acknowledgements when it grows. With {@code elastic} it also scales the stream at times
- * and writes transactions, listed in LOG.transactions.
+ * and writes transactions, listed in LOG.transactions. It prints "behind" when one of its writers lags, and "level" when none does any more.
  */
 public final class Acked {
     private static final int WRITERS = 4;
@@ -49,11 +53,16 @@ public final class Acked {
     private static final int TRANSACTION_WRITERS = 1;
     private static final int SCALE_PAUSE_MS_MIN = 2_000;
     private static final int SCALE_PAUSE_MS_MAX = 8_000;
+    /** A writer that lags has had no acknowledgement for so long. */
+    private static final long BEHIND_SECONDS = 5;
+    /** Scales wait for writers that lag, or these would never catch up on a busy machine (pravega.md 90). */
+    private static final long SCALE_WAIT_SECONDS_MAX = 30;
     /** Unacknowledged events per writer. More would only make the lists longer. */
     private static final int UNDER_WAY_MAX = 256;
     private static final int EVENTS_PER_PAUSE = 8;
     private static final long PAUSE_MS = 4;
     private static final long LAST_ACKS_SECONDS_MAX = 120;
+    private static final long SILENT_SECONDS_MAX = 45;
 
     private final ClientConfig config;
     private final String scope;
@@ -63,6 +72,8 @@ public final class Acked {
     private final AtomicBoolean stopping = new AtomicBoolean();
     private final AtomicLong acked = new AtomicLong();
     private final AtomicLong failed = new AtomicLong();
+    /** For each writer, by System.nanoTime. */
+    private final AtomicLongArray ackedAt = new AtomicLongArray(WRITERS);
     private final Log ackLog;
     private final Log sentLog;
     private final Log readLog;
@@ -118,6 +129,7 @@ public final class Acked {
         List<Thread> writers = new ArrayList<>();
         for (int i = 0; i < WRITERS; i++) {
             int writer = i;
+            ackedAt.set(writer, System.nanoTime());
             writers.add(new Thread(() -> write(writer), "writer-" + i));
         }
         for (int i = 0; elastic && i < TRANSACTION_WRITERS; i++) {
@@ -209,6 +221,7 @@ public final class Acked {
                 if (failure == null) {
                     ackLog.add(writer, key, sequence);
                     acked.incrementAndGet();
+                    ackedAt.set(writer, System.nanoTime());
                 } else {
                     failed.incrementAndGet();
                     broken.set(true);
@@ -252,6 +265,9 @@ public final class Acked {
                         connections.getInternalExecutor())) {
             while (!stopping.get()) {
                 pause(SCALE_PAUSE_MS_MIN + random.nextInt(SCALE_PAUSE_MS_MAX - SCALE_PAUSE_MS_MIN));
+                for (long since = System.nanoTime(); isBehind() && secondsSince(since) < SCALE_WAIT_SECONDS_MAX;) {
+                    pause(20);
+                }
                 try {
                     Scaling.Plan plan = Scaling.random(controller, scaled, random, SEGMENTS, SEGMENTS_MAX);
                     Scaling.scale(controller, scaled, plan.seal, plan.into, executor);
@@ -262,16 +278,47 @@ public final class Acked {
         }
     }
 
+    private boolean isBehind() {
+        return IntStream.range(0, WRITERS).anyMatch(writer -> secondsSince(ackedAt.get(writer)) >= BEHIND_SECONDS);
+    }
+
+    private static long secondsSince(long nanoTime) {
+        return TimeUnit.NANOSECONDS.toSeconds(System.nanoTime() - nanoTime);
+    }
+
     private void tell() {
+        boolean toldBehind = false;
         long told = 0;
+        long toldAt = System.nanoTime();
         while (true) {
             long count = acked.get();
             if (count > told) {
                 System.out.println("acked " + count);
                 told = count;
+                toldAt = System.nanoTime();
+            } else if (secondsSince(toldAt) >= SILENT_SECONDS_MAX) {
+                tellStacks();
+                toldAt = System.nanoTime();
+            }
+            if (isBehind() != toldBehind) {
+                toldBehind = !toldBehind;
+                System.out.println(toldBehind ? "behind" : "level");
             }
             pause(20);
         }
+    }
+
+    /** Without them, nobody could tell from a failed run whether the client waited for the server or for itself. */
+    private static void tellStacks() {
+        System.out.println("no acknowledgement for " + SILENT_SECONDS_MAX + " s");
+        Thread.getAllStackTraces().forEach((thread, stack) -> {
+            List<String> calls = Arrays.stream(stack)
+                    .filter(call -> call.getClassName().startsWith("io.pravega.client") && !call.getClassName().contains("$$Lambda"))
+                    .map(call -> call.getFileName() + ":" + call.getLineNumber() + " " + call.getMethodName()).collect(Collectors.toList());
+            if (!calls.isEmpty() && !thread.getName().startsWith("ClientSocketReaders")) {
+                System.out.println(thread.getName() + " is " + thread.getState() + " in " + String.join(" < ", calls));
+            }
+        });
     }
 
     private static void pause(long ms) {
