@@ -1,6 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
+import { promiseHooks } from 'node:v8'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { segmentIdOf } from '../protocol/names.ts'
 import { parseStreamCut } from '../protocol/stream-cut.ts'
@@ -545,15 +546,15 @@ test(
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     await using writer = orders.writer()
-    const startMs = performance.now()
+    let promises = 0
+    const stopCounting = promiseHooks.onInit(() => promises++) as () => void
     const requests = Array.from({ length: 2000 }, (_, id) => {
       void writer.push(order(id))
       return writer.flush()
     })
-    await Promise.all(requests)
-    // If each flush waited for every earlier one, this would take ten seconds.
-    const tookMs = performance.now() - startMs
-    ok(tookMs < 3000, `${tookMs} ms`)
+    await Promise.all(requests).finally(stopCounting)
+    // If each flush waited for every earlier one, there would be millions.
+    ok(promises < 100_000, `${promises} promises`)
   }),
 )
 

@@ -223,6 +223,18 @@ test('a connection without a valid token is closed after a while, and one that h
   })
 })
 
+test('direct changes of segments are recorded also while there are no users', async () => {
+  await simulate('open changes', async (world) => {
+    const open = await lockedServer(world, {})
+    await open.connect(undefined).stream('shop/orders', { key: null }).write('an order')
+    const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
+    const request = { requestId: requestIdOf(1), segment: 'shop/orders/0.#epoch.0', delegationToken: '' }
+    await client.call({ kind: 'seal-segment', ...request }, 'segment-sealed')
+    ok(open.audit.includes('undefined seal-segment done'), open.audit.join())
+    await open.close()
+  })
+})
+
 test('the first user ends the connections that count for nobody', async () => {
   await simulate('first user', async (world) => {
     const locked = await lockedServer(world, {})

@@ -39,6 +39,18 @@ const PROGRAM = `
   await connect()
   process.exit()`
 
+const AUDIT = `
+  const { openSync, readFileSync } = await import('node:fs')
+  const { reserveFiles } = await import(process.argv[1])
+  const { auditFile } = await import(process.argv[2])
+  const { stdout } = process
+  reserveFiles()
+  try {
+    for (;;) openSync('/dev/null')
+  } catch {}
+  await auditFile(process.argv[3]).write([{ call: 'sealStream' }])
+  stdout.write(readFileSync(process.argv[3]))`
+
 const USERS = `
   const { EventEmitter } = await import('node:events')
   const { noteKnown, noteStranger } = await import(process.argv[1])
@@ -79,15 +91,22 @@ if (existsSync('/bin/sh')) {
     const { stdout, stderr } = spawnSync('sh', [...command, program, ...parameters], { encoding: 'utf8' })
     return stdout.trim().replaceAll('\n', ', ') + stderr
   }
-  const connectWhileFull = (t: TestContext, client: 'known' | 'stranger'): string => {
+  const urlOf = (module: string): string => new URL(module, import.meta.url).href
+  const newPath = (t: TestContext): string => {
     const directory = mkdtempSync(join(tmpdir(), 'millrace-files-'))
     t.after(() => rmSync(directory, { recursive: true }))
-    const host = new URL('host.ts', import.meta.url).href
-    return runWithFewFiles(PROGRAM, host, join(directory, 'file'), client)
+    return join(directory, 'file')
   }
+  const connectWhileFull = (t: TestContext, client: 'known' | 'stranger'): string =>
+    runWithFewFiles(PROGRAM, urlOf('host.ts'), newPath(t), client)
+
+  test('the audit log is written with as many files open as allowed', (t) => {
+    const modules = ['file-room.ts', '../../server/audit-log.ts'].map(urlOf)
+    strictEqual(runWithFewFiles(AUDIT, ...modules, newPath(t)), '{"call":"sealStream"}')
+  })
 
   test('a user who opens all the connections they can leaves some to others', () => {
-    strictEqual(runWithFewFiles(USERS, new URL('file-room.ts', import.meta.url).href), '102 26, true')
+    strictEqual(runWithFewFiles(USERS, urlOf('file-room.ts')), '102 26, true')
   })
 
   test('with as many files open as allowed the disk can still open some, and connections are refused', (t) => {

@@ -21,6 +21,7 @@ import {
 } from '../../testing/scenes/group.ts'
 import { showCut } from '../read/cuts.ts'
 import type { Event } from '../read/events.ts'
+import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import { connectLocalController } from '../wire/local-controller.ts'
 import { createStore } from '../store.ts'
 
@@ -278,6 +279,32 @@ test(
     await billing.checkpoint()
     strictEqual((await billing.lag()).events, 10)
     ok(calls < 20, `${calls} calls`)
+    await store.close()
+  }),
+)
+
+test(
+  'a reader asks for the successors of a limited number of segments at a time',
+  groupScene(1, async ({ orders, world }) => {
+    await orders.create()
+    await orders.scale(3 * SEGMENTS_AT_ONCE)
+    await orders.scale(1)
+    await orders.writeAll(numbered(0, 5))
+    const { host } = world.node('two')
+    const controller = connectLocalController(host, { host: 'server', port: 9090 })
+    let [open, most] = [0, 0]
+    const slow = serviceOf(async (rpc, request, context) => {
+      if (rpc.endsWith('Following')) {
+        most = Math.max(most, ++open)
+        await world.sleep(1000)
+        open--
+      }
+      return callByName(controller, { rpc, request, context })
+    })
+    const store = createStore({ host, controller: { ...controller, ...slow } })
+    const billing = store.stream<Order>('shop/orders', { key: null }).group('billing')
+    deepStrictEqual(await idsOf(billing.reader({ until: 'tail' })), idRange(0, 5))
+    ok(most > 1 && most <= SEGMENTS_AT_ONCE, `${most} calls at a time`)
     await store.close()
   }),
 )

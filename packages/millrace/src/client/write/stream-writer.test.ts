@@ -21,6 +21,7 @@ import { StreamMetadata } from '../metadata/metadata.ts'
 interface Bench {
   readonly store: FakeStore
   readonly controller: FakeController
+  readonly metadata: StreamMetadata
   readonly sink: EventSink
   write(key: string, text: string): Promise<void>
   events(id: bigint): string[]
@@ -51,6 +52,7 @@ async function bench(world: World, options: { bytesMax?: number } = {}): Promise
   return {
     store,
     controller,
+    metadata,
     sink,
     write(key, text) {
       const completion = new Completion()
@@ -219,20 +221,25 @@ test(
 test(
   'the end of thousands of segments at once does not stop the program',
   inWorld(async (world) => {
-    const { create, controller, write } = await bench(world)
-    const ids = Array.from({ length: 10_000 }, (_, id) => BigInt(id))
-    const writeAll = async (): Promise<number> => {
-      const startMs = performance.now()
-      await Promise.all(ids.map((id) => write(`key ${id}`, 'event')))
-      return performance.now() - startMs
-    }
+    const { create, controller, metadata, write } = await bench(world)
+    const ids = Array.from({ length: 2000 }, (_, id) => BigInt(id))
+    const writeAll = (): Promise<unknown> => Promise.all(ids.map((id) => write(`key ${id}`, 'event')))
+    let looks = 0
+    const segmentOf = metadata.segment.bind(metadata)
+    metadata.segment = (range) =>
+      new Proxy(segmentOf(range), {
+        get(segment, field) {
+          looks++
+          return segment[field as keyof typeof segment]
+        },
+      })
     await create(ids.length)
-    const firstMs = await writeAll()
+    await writeAll()
     const borders = ids.map((_, index) => (index + 1) / ids.length)
     controller.scale('shop/orders', ids, borders)
-    const nextMs = await writeAll()
-    // If each of them looked at all others, it would take more than five times as long.
-    ok(nextMs < 3 * firstMs, `${nextMs} ms after ${firstMs} ms`)
+    await writeAll()
+    // If each of them looked at all others, there would be millions.
+    ok(looks < 200 * ids.length, `${looks} looks`)
   }),
 )
 

@@ -7,6 +7,7 @@ import { test, type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import { NetworkError } from '../../base/host.ts'
+import { nodeClock } from '../../base/node/clock.ts'
 import { connectGrpcController } from '../../client/wire/grpc-controller.ts'
 import {
   type CallContext,
@@ -17,6 +18,7 @@ import {
   serviceOf,
 } from '../../protocol/controller/service.ts'
 import { GRPC_METHODS } from '../../protocol/controller/grpc-messages.ts'
+import { AUTHORITY, clientCertificate, days, serverCertificate } from '../../testing/scenes/certificates.ts'
 import { type GrpcServer, type GrpcServerOptions, startGrpcServer } from './grpc-server.ts'
 
 type Handler = (rpc: RpcName, request: object, context: CallContext) => Promise<object>
@@ -585,6 +587,23 @@ test('a client that answers no ping loses its connection, also after it has said
     await new Promise((resolve) => socket.once('close', resolve))
     ok(performance.now() - begunMs < 9000, 'It has lasted until its call was given up')
   }
+})
+
+test('a client loses its connection when its certificate expires, and not before', async (t) => {
+  const tls = { ...serverCertificate(), clientCa: AUTHORITY.cert }
+  const { server } = await serveWith(t, async () => ({}), { pingMs: 200, tls: () => tls })
+  const certificate = clientCertificate('ann', AUTHORITY, days(-1, 1))
+  const session = connect(`https://127.0.0.1:${server.address.port}`, { ...certificate, ca: AUTHORITY.cert })
+  t.after(() => session.destroy())
+  session.on('error', () => undefined)
+  const next = (): Promise<string> =>
+    new Promise((resolve) =>
+      session.once('ping', () => resolve('ping')).once('close', () => resolve('close')),
+    )
+  strictEqual(await next(), 'ping')
+  const { toMs } = days(0, 2)
+  t.mock.method(nodeClock, 'now', () => toMs)
+  strictEqual(await next(), 'close')
 })
 
 test('the names of headers count as memory of a call', async (t) => {

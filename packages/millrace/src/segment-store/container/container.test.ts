@@ -6,6 +6,7 @@ import { MemoryLog } from '../../testing/stores/memory-log.ts'
 import { allDurable, appendTo, readAll, WRITER_ID } from '../../testing/stores/segments.ts'
 import { LogError } from '../log/durable-log.ts'
 import { StoreTime } from '../store-time.ts'
+import type { CacheBlock } from './extent.ts'
 import { BlockCache } from './block-cache.ts'
 import { Container, type ContainerOptions, type Waiting } from './container.ts'
 import { Ranges } from './ranges.ts'
@@ -181,13 +182,19 @@ test('segments that always have something on its way to a slow disk take no more
   }
 })
 
-test('it takes no longer to make room where ten thousands of blocks are on their way to the disk', () => {
+test('making room does not look at all the blocks that are on their way to the disk', () => {
   const cache = new BlockCache({ bytesMax: 1024 * 1024 })
-  const startMs = performance.now()
-  for (let id = 1; id <= 60_000; id++)
-    cache.pin(cache.tail({ id, ranges: new Ranges(), blocks: [], openPiece: undefined }, 0, 1))
-  const tookMs = performance.now() - startMs
-  ok(tookMs < 5000, `${tookMs} ms`)
+  const add = (id: number): CacheBlock =>
+    cache.tail({ id, ranges: new Ranges(), blocks: [], openPiece: undefined }, 0, 1)
+  const pinned = Array.from({ length: 10_000 }, (_, id) => {
+    const block = add(id)
+    cache.pin(block)
+    return block
+  })
+  let looks = 0
+  for (const block of pinned) Object.defineProperty(block, 'pins', { get: () => ++looks })
+  add(pinned.length)
+  ok(looks > 0 && looks < pinned.length / 10, `${looks} looks`)
 })
 
 test('a merge copies a small segment, and links one that is large or not in memory', async () => {

@@ -1,5 +1,6 @@
 import { match, ok } from 'node:assert/strict'
 import { test } from 'node:test'
+import { transientSegmentName } from '../../protocol/names.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { WireClient } from '../../testing/scenes/wire-client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -61,6 +62,30 @@ test('the segment of a large event has none of its own, whose name would be long
     client.connection.destroy()
     await world.sleep(1000)
     ok(server.stats().writerBytes === 0)
+    await server.close()
+  })
+})
+
+test('a large event is refused if its parts would be in another container than its segment', async () => {
+  await simulate(1, async (world) => {
+    const { host } = world.node('server')
+    const inside = { host: 'server', port: 1 }
+    const { store } = memoryStore(host)
+    const server = await startSegmentServer({ host, store, inside })
+    const client = await WireClient.connect(world.node('client').host.network, inside)
+    // With what the server appends, such a name is long enough for that of a transaction's segment.
+    const name = Array.from({ length: 20 }, (_, nth) => `shop/orders/${nth}#transaction.`).find(
+      (one) => store.containerOf(one) !== store.containerOf(transientSegmentName(one, WRITER_ID, WRITER_ID)),
+    )!
+    store.containerOf(name).submit({ kind: 'create', name, type: 'stream', attributes: [] })
+    const request = {
+      requestId: requestIdOf(1),
+      writerId: WRITER_ID,
+      parentSegment: name,
+      delegationToken: '',
+    }
+    const { message } = await client.call({ kind: 'create-transient-segment', ...request }, 'error-message')
+    match(message, /cannot have large events/)
     await server.close()
   })
 })

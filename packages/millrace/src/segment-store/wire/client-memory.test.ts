@@ -66,6 +66,16 @@ function createSegment(store: SegmentStore, name: string): void {
   store.containerOf(name).submit({ kind: 'create', name, type: 'stream', attributes: [] })
 }
 
+/** Resolves with what each request to it has. */
+async function createTable(client: WireClient): Promise<typeof head & { readonly segment: string }> {
+  const table = { ...head, segment: 'shop/table/0' }
+  await client.call(
+    { kind: 'create-table-segment', ...table, sortedDeprecated: false, keyLength: 0, rolloverBytes: 0 },
+    'segment-created',
+  )
+  return table
+}
+
 function usedHeap(): number {
   collectGarbage()
   return getHeapStatistics().used_heap_size
@@ -209,11 +219,7 @@ test('reads that an append cannot answer are few, and a change of attributes wak
 test('the keys of listings that wait for the disk count as memory of their requests', async (t) => {
   const { server, log, clients, turns } = await serve(t, 1)
   const [client] = clients as [WireClient]
-  const table = { ...head, segment: 'shop/table/0' }
-  await client.call(
-    { kind: 'create-table-segment', ...table, sortedDeprecated: false, keyLength: 0, rolloverBytes: 0 },
-    'segment-created',
-  )
+  const table = await createTable(client)
   const entries = Array.from({ length: 100 }, (_, nth) => ({
     key: Buffer.alloc(8000, nth),
     value: Buffer.alloc(1),
@@ -263,12 +269,8 @@ test('clients that take no replies leave limited memory in these, however many t
 test('when clients leave too many small replies untaken, those with most of them are disconnected', async (t) => {
   const { store, server, clients, turns } = await serve(t, 80)
   const [honest, ...deaf] = clients as [WireClient, ...WireClient[]]
-  const table = { ...head, segment: 'shop/table/0' }
+  const table = await createTable(honest)
   const entry = { key: Buffer.from('key'), version: LONG_MIN }
-  await honest.call(
-    { kind: 'create-table-segment', ...table, sortedDeprecated: false, keyLength: 0, rolloverBytes: 0 },
-    'segment-created',
-  )
   const entries = [{ ...entry, value: Buffer.alloc(15_000) }]
   await honest.call(
     { kind: 'update-table-entries', ...table, entries, tableSegmentOffset: -1 },
@@ -418,12 +420,8 @@ test('an answer that is held back keeps no request open, and counts as a reply u
 test('large answers for many connections at once count before they are encoded', async (t) => {
   const { store, clients, turns } = await serve(t, 41)
   const [honest, ...deaf] = clients as [WireClient, ...WireClient[]]
-  const table = { ...head, segment: 'shop/table/0' }
+  const table = await createTable(honest)
   const entry = { key: Buffer.from('key'), version: LONG_MIN }
-  await honest.call(
-    { kind: 'create-table-segment', ...table, sortedDeprecated: false, keyLength: 0, rolloverBytes: 0 },
-    'segment-created',
-  )
   let encoded = 0
   const entries = [{ ...entry, value: Buffer.alloc(1_000_000) }]
   await honest.call(

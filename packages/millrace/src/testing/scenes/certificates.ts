@@ -19,6 +19,10 @@ export function serverCertificate(
   return makeCertificate(AUTHORITY, { name: 'server', hosts, ...validity })
 }
 
-export function clientCertificate(name: string, authority: Certificate = AUTHORITY): Certificate {
-  return makeCertificate(authority, { name, ...days(-1, 100) })
+export function clientCertificate(
+  name: string,
+  authority: Certificate = AUTHORITY,
+  validity: Validity = days(-1, 100),
+): Certificate {
+  return makeCertificate(authority, { name, ...validity })
 }
