@@ -10,6 +10,9 @@ import { uuidHex, uuidOfHex } from './uuid.ts'
 /** The scope of the streams that servers keep for themselves. */
 export const SYSTEM_SCOPE = '_system'
 
+/** Ends the names of the controller's tables with subscribers. The segment store counts their entries for other scopes than the table's. */
+export const SUBSCRIBERS_SUFFIX = '/subscribers'
+
 const GROUP_PREFIX = '_RG'
 const MARK_PREFIX = '_MARK'
 const TABLE_SUFFIX = '_kvtable'

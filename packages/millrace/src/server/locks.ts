@@ -7,7 +7,7 @@ import type { AuditEvent } from '../access/guarded-calls.ts'
 import type { OpenLogins } from '../access/identity.ts'
 import type { Connection, Host, Timer } from '../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../protocol/access/claims.ts'
-import { groupResource, scopeResource, streamResource } from '../protocol/access/resources.ts'
+import { watchDeletions } from '../protocol/access/deletions.ts'
 import {
   type Admit,
   callByName,
@@ -39,8 +39,6 @@ export interface LocksOptions {
 
 /** How long a client may go on after its token has ended, and how soon a first file of users is found. */
 const CHECK_MS = 1000
-/** All deletions answer it if they were made. */
-const SUCCESS = 0
 
 interface Loaded {
   readonly logins: OpenLogins
@@ -110,26 +108,9 @@ export class Locks {
     )
   }
 
-  /** The same calls, but tokens end for whatever they delete: something else may get its name. */
+  /** The same calls, but tokens end for whatever they delete. */
   watchDeletions(service: ControllerService): ControllerService {
-    const ended = async <T extends { readonly status: number }>(
-      deleting: Promise<T>,
-      resource: string | undefined,
-    ): Promise<T> => {
-      const outcome = await deleting
-      if (resource !== undefined && outcome.status === SUCCESS) this.#loaded?.tokens.endThoseFor(resource)
-      return outcome
-    }
-    return {
-      ...service,
-      deleteStream: (info, call) =>
-        ended(service.deleteStream(info, call), streamResource(info.scope, info.stream)),
-      deleteScope: (info, call) => ended(service.deleteScope(info, call), scopeResource(info.scope)),
-      deleteScopeRecursive: (info, call) =>
-        ended(service.deleteScopeRecursive(info, call), scopeResource(info.scope)),
-      deleteReaderGroup: (info, call) =>
-        ended(service.deleteReaderGroup(info, call), groupResource(info.scope, info.readerGroup)),
-    }
+    return watchDeletions(service, (resource) => this.#loaded?.tokens.endThoseFor(resource))
   }
 
   /** Serves a connection to the port of the segment store. */

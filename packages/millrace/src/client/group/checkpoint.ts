@@ -104,7 +104,7 @@ interface Reported {
 }
 
 function reportedIn(state: GroupState, positions: Offsets): Reported {
-  const now = [...state.positions().values()].flatMap((segments) => [...segments.keys()])
+  const now = state.readable()
   const isSame = now.length === positions.size && now.every((segment) => positions.has(segment))
   const ranges = [...now, ...state.future.keys()].map(
     (name) => [segmentIdOfName(name), state.rangeOf(name)] as const,

@@ -6,7 +6,7 @@ import { assert } from '../../base/assert.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
-import type { StreamName } from '../../protocol/names.ts'
+import { type StreamName, SUBSCRIBERS_SUFFIX } from '../../protocol/names.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { type RecordKey, RecordCache, Records } from '../records/records.ts'
 import { unlessDamaged } from '../records/spare-tables.ts'
@@ -254,7 +254,7 @@ export class StreamSubscribers {
 }
 
 function tableOf({ table, key }: RecordKey, number: number | 'next'): string {
-  return `${table}/${key}/${number}/subscribers`
+  return `${table}/${key}/${number}${SUBSCRIBERS_SUFFIX}`
 }
 
 function withCut(stream: History, known: Subscriber | undefined, noted: NotedCut): Subscriber | Refused {

@@ -122,6 +122,11 @@ export class GroupState {
     return new Map(ofStream)
   }
 
+  /** The segments that readers have or may take, unlike those in `future`. */
+  readable(): string[] {
+    return [this.#unassigned, ...this.#assigned.values()].flatMap((segments) => [...segments.keys()])
+  }
+
   /** The offsets where reading would resume, by `scope/stream` and segment. */
   positions(): Map<string, Map<string, number>> {
     const positions = new Map<string, Map<string, number>>()

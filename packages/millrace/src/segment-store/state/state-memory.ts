@@ -6,7 +6,7 @@
  * It is counted by scope, so that one that takes all it can get leaves something to the others.
  */
 import { Shares } from '../../base/sharing/shares.ts'
-import { SYSTEM_SCOPE } from '../../protocol/names.ts'
+import { SUBSCRIBERS_SUFFIX, SYSTEM_SCOPE } from '../../protocol/names.ts'
 
 export class StateMemory {
   readonly #scopes: Shares<string>
@@ -47,7 +47,7 @@ export class StateMemory {
 const CONTROLLER_TABLE = /^_system\/_tables\/([^/]+)\//
 
 export function hasSubscribers(table: string): boolean {
-  return table.endsWith('/subscribers') && CONTROLLER_TABLE.test(table)
+  return table.endsWith(SUBSCRIBERS_SUFFIX) && CONTROLLER_TABLE.test(table)
 }
 
 /** Tables need not have names that begin with a scope. */

@@ -25,8 +25,8 @@ export class Completions {
   constructor(state: GroupState, reader: string) {
     this.#state = state
     this.#reader = reader
-    const reading = [...state.positions().values()].flatMap((segments) => [...segments.keys()])
-    for (const name of [...reading, ...state.future.keys()]) this.#present.set(name, state.rangeOf(name))
+    for (const name of [...state.readable(), ...state.future.keys()])
+      this.#present.set(name, state.rangeOf(name))
     const known = new Set([...this.#present.keys()].map(segmentIdOfName))
     for (const [name, ids] of state.future)
       for (const id of ids) if (!known.has(id)) this.#awaited.set(id, name)

@@ -1,6 +1,8 @@
 /** What a reader group continues with once it has read a segment to its end. */
 import type { Host } from '../../../base/host.ts'
 import type { KeyRange } from '../../../protocol/key-range.ts'
+import { segmentIdOfName } from '../../../protocol/names.ts'
+import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { FirstKnown, Segment, StreamMetadata } from '../../metadata/metadata.ts'
 import { unreadOfFirstKnown } from '../../read/segment-order.ts'
 import type { Wait } from '../../wire/segment-calls.ts'
@@ -26,20 +28,21 @@ export interface FollowingSegment {
   readonly predecessors: readonly bigint[]
 }
 
-/** Waits until the controller knows what follows the segment. `reading` returns all segments that the group is reading, or undefined if it knows the keys of this one, which tell more. */
+/** Waits until the controller knows what follows the segment. */
 export async function followingOf(
-  metadata: StreamMetadata,
-  { id, reading }: { id: bigint; reading: () => readonly bigint[] | undefined },
+  { metadata, group }: { readonly metadata: StreamMetadata; readonly group: { readonly state: GroupState } },
+  segment: string,
   wait: Wait & { host: Host },
 ): Promise<Following> {
-  const following = await metadata.awaitSuccessors(id, wait)
+  const following = await metadata.awaitSuccessors(segmentIdOfName(segment), wait)
   if (following === 'sealed') return { kind: 'successors', successors: [] }
   if (following === 'replaced') return { kind: 'replaced', first: (await metadata.firstKnown(wait)).segments }
   if (following === 'forgotten') {
-    const ids = reading()
-    const { segments, isForgotten } = await (ids === undefined
-      ? metadata.firstKnown(wait)
-      : unreadOfFirstKnown(metadata, ids, wait))
+    const { state } = group
+    // The keys of the segment tell more than what else the group is reading.
+    const { segments, isForgotten } = await (state.rangeOf(segment) === undefined
+      ? unreadOfFirstKnown(metadata, idsOf(state, metadata.stream), wait)
+      : metadata.firstKnown(wait))
     return { kind: 'forgotten', unread: segments, isForgotten }
   }
   const successors = following.map(({ name, low, high, predecessors }) => ({
@@ -48,4 +51,8 @@ export async function followingOf(
     predecessors,
   }))
   return { kind: 'successors', successors }
+}
+
+function idsOf(state: GroupState, stream: string): readonly bigint[] {
+  return [...(state.positions().get(stream)?.keys() ?? [])].map(segmentIdOfName)
 }

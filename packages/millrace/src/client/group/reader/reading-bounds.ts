@@ -20,7 +20,7 @@ export async function boundsAt(
   { metadata, state }: { metadata: StreamMetadata; state: GroupState },
   wait: Wait,
 ): Promise<ReadingBounds> {
-  const present = new Set([...state.positions().values()].flatMap((segments) => [...segments.keys()]))
+  const present = new Set(state.readable())
   for (const [segment, awaited] of state.future) {
     present.add(segment)
     // Readers may get these, too, if the stream was deleted or has forgotten them (completions.ts).

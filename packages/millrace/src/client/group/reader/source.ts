@@ -11,7 +11,6 @@
 import type { Host, Run } from '../../../base/host.ts'
 import { Turns } from '../../../base/sharing/turns.ts'
 import { orAborted, sleep } from '../../../base/waiting.ts'
-import { segmentIdOfName } from '../../../protocol/names.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../../protocol/uuid.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
@@ -539,15 +538,12 @@ export class GroupSource implements EventSource {
     holding.end = { kind: 'ended', following: undefined }
     const { signal } = this.#closing
     const { identity, group } = this.#parts
-    const { metadata } = identity
-    const reading = (): readonly bigint[] | undefined => {
-      if (group.state.rangeOf(holding.segment) !== undefined) return undefined
-      const segments = group.state.positions().get(metadata.stream)?.keys() ?? []
-      return [...segments].map(segmentIdOfName)
-    }
     const find = async (): Promise<void> => {
       if (signal.aborted || holding.lost) return
-      const following = await followingOf(metadata, { id: holding.id, reading }, { host: this.#host, signal })
+      const following = await followingOf({ metadata: identity.metadata, group }, holding.segment, {
+        host: this.#host,
+        signal,
+      })
       holding.end = { kind: 'ended', following }
       this.#alarm.ring()
     }

@@ -1,0 +1,30 @@
+/** Tells which resources are deleted. Tokens for them have to end, since something else may get the name. */
+import type { ControllerService } from '../controller/service.ts'
+import { groupResource, scopeResource, streamResource } from './resources.ts'
+
+/** All deletions answer it if they were made. */
+const SUCCESS = 0
+
+export function watchDeletions(
+  service: ControllerService,
+  onDeleted: (resource: string) => void,
+): ControllerService {
+  const watch = async <T extends { readonly status: number }>(
+    deleting: Promise<T>,
+    resource: string | undefined,
+  ): Promise<T> => {
+    const outcome = await deleting
+    if (resource !== undefined && outcome.status === SUCCESS) onDeleted(resource)
+    return outcome
+  }
+  return {
+    ...service,
+    deleteStream: (info, call) =>
+      watch(service.deleteStream(info, call), streamResource(info.scope, info.stream)),
+    deleteScope: (info, call) => watch(service.deleteScope(info, call), scopeResource(info.scope)),
+    deleteScopeRecursive: (info, call) =>
+      watch(service.deleteScopeRecursive(info, call), scopeResource(info.scope)),
+    deleteReaderGroup: (info, call) =>
+      watch(service.deleteReaderGroup(info, call), groupResource(info.scope, info.readerGroup)),
+  }
+}
