@@ -1,6 +1,6 @@
-import { rejects } from 'node:assert/strict'
+import { deepStrictEqual, rejects } from 'node:assert/strict'
 import { once } from 'node:events'
-import { mkdir, rm, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -70,6 +70,7 @@ test('a folder with the logs of a project is not taken for a damaged store', () 
     await mkdir(join(data, 'log'))
     await writeFile(join(data, 'log/app.log'), '')
     await rejects(open(data), { code: 'invalid-argument', message: /has other files and no store/ })
+    deepStrictEqual(await readdir(data), ['log'])
   }))
 
 test('events are not acknowledged for long once their folder is deleted', () =>

@@ -34,6 +34,7 @@ test(
         .next()
     const calls: (readonly [() => Promise<unknown>, RegExp])[] = [
       [() => logs.write(1, { keys: 'a' } as never), /write\(\) has no option 'keys'/],
+      [() => logs.writeAll([1], { key: 'a' } as never), /writeAll\(\) has no option 'key'/],
       [() => logs.writeAll(1 as never), /writeAll\(\) takes a list of values/],
       [async () => writer.push(1, { keys: 'a' } as never), /push\(\) has no option 'keys'/],
       [() => read({ onDecodeError: 'ignore' }), /onDecodeError is 'throw' or 'skip', not 'ignore'/],

@@ -1,5 +1,6 @@
 /** Refuses options that do not exist. TypeScript does so, too, but not in a program in JavaScript, or for an object that came from elsewhere. */
 import { invalidArgument } from './errors.ts'
+import type { Wait } from './wire/segment-calls.ts'
 
 /** `known` has every option of the type, so that a new one cannot be forgotten here. */
 export function checkOptions<T extends object>(
@@ -14,8 +15,8 @@ export function checkOptions<T extends object>(
       throw invalidArgument(`${what} has no option '${name}'. It has ${Object.keys(known).join(', ')}`)
 }
 
-/** For `writeAll`. */
-export function checkValues(values: Iterable<unknown>): void {
+export function checkWriteAll(values: Iterable<unknown>, options: Wait): void {
+  checkOptions('writeAll()', options, { signal: true })
   const given: unknown = values
   if (typeof given !== 'object' || given === null || !(Symbol.iterator in given))
     throw invalidArgument('writeAll() takes a list of values. For a single one there is write()')

@@ -81,7 +81,7 @@ test(
 )
 
 test(
-  'a schema that does not accept its own output, or changes it again, is refused at the first write',
+  'a schema that does not accept its own output, or changes it again, is refused',
   withClient(async ({ store, segments }) => {
     const parse = schemaOf<number>((value) =>
       typeof value === 'string' ? { value: Number(value) } : { issues: [{ message: 'no text' }] },
@@ -98,6 +98,41 @@ test(
         .flatMap((name) => segments.segment(name).events),
       [],
     )
+  }),
+)
+
+test(
+  'a value that its schema would not give back is refused also after harmless ones',
+  withClient(async ({ store }) => {
+    const schema = schemaOf<number | Date>((value) =>
+      typeof value === 'string'
+        ? { issues: [{ message: 'no number or date' }] }
+        : { value: value instanceof Date ? value : Number(value) * 100 },
+    )
+    const values = store.stream<number | Date>('lab/values', { key: null, schema })
+    await values.write(0)
+    for (const value of [1, new Date(0)])
+      await rejects(values.write(value), failsWith('invalid-argument', /does not accept its own output/))
+    await values.write(0)
+    deepStrictEqual(await collect(values.read({ until: 'tail' })), [0, 0])
+  }),
+)
+
+test(
+  'a schema works with a codec that uses its buffer again and never gives the same bytes',
+  withClient(async ({ store }) => {
+    const buffer = new Uint8Array(2)
+    const codec = {
+      encode(value: number): Uint8Array {
+        buffer.set([value, buffer[1]! + 1])
+        return buffer
+      },
+      decode: (bytes: Uint8Array): number => bytes[0]!,
+    }
+    const schema = schemaOf<number>((value) => ({ value: Number(value) }))
+    const numbers = store.stream<number>('lab/numbers', { key: null, schema, codec })
+    await numbers.writeAll([1, 2, 3])
+    deepStrictEqual(await collect(numbers.read({ until: 'tail' })), [1, 2, 3])
   }),
 )
 

@@ -68,7 +68,7 @@ import {
 import { transactionCalls, type TransactionStatus } from './transaction/calls.ts'
 import { type Codec, type Json, valueForm } from './values.ts'
 import { EventWriter, type Writer } from './write/writer.ts'
-import { checkOptions, checkValues } from './options.ts'
+import { checkOptions, checkWriteAll } from './options.ts'
 
 export interface StreamOptions<T> {
   /**
@@ -201,9 +201,10 @@ export class StreamHandle<T> implements Stream<T> {
     })
   }
 
-  writeAll(values: Iterable<T>, { signal }: Wait = {}): Promise<void> {
+  writeAll(values: Iterable<T>, options: Wait = {}): Promise<void> {
     return this.#call(async () => {
-      checkValues(values)
+      checkWriteAll(values, options)
+      const { signal } = options
       signal?.throwIfAborted()
       const completion = new Completion()
       try {

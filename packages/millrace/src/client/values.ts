@@ -38,7 +38,7 @@ export type Encoded = string | Uint8Array
 export interface ValueForm<T> {
   /** Returns the value to write: the schema's output, if there is a schema. Throws `invalid-value`. */
   check(value: T): T
-  /** Throws `encode` or `event-too-large`. */
+  /** Throws `encode` or `event-too-large`, and `invalid-argument` if the schema would not give the value back. */
   encode(value: T): Encoded
   /** Decodes the value between two positions of a batch. Throws any error of JSON, codec or schema. */
   decode(data: Buffer, start: number, end: number): T
@@ -50,36 +50,43 @@ export interface FormOptions<T> {
 }
 
 /**
- * Uses JSON unless there is a codec. A schema checks values before they are encoded and after they are decoded. The first value that is written
- * shows whether it accepts its own output: with a schema that transforms values into something else, nothing could be read.
+ * Uses JSON unless there is a codec. A schema checks values before they are encoded and after they are decoded. Each value is read back
+ * before it is written: a schema may refuse or change its own output, and that of some values only.
  */
 export function valueForm<T>(stream: string, { codec, schema }: FormOptions<T>): ValueForm<T> {
   const form = codec === undefined ? jsonForm<T>(stream) : codecForm(stream, codec)
   if (schema === undefined) return form
   const check = checkBy(stream, schema)
   const decode = (data: Buffer, start: number, end: number): T => check(form.decode(data, start, end))
-  let isTried = false
-  const checkFirst = (value: T): T => {
-    const output = check(value)
-    if (isTried) return output
-    const bytes = Buffer.from(form.encode(output))
+  const encode = (output: T): Encoded => {
+    const given = form.encode(output)
+    // Copies, since a codec may use its buffer again, or decrypt in place.
+    const encoded = typeof given === 'string' ? given : Buffer.from(given)
+    const bytes = Buffer.from(encoded)
     try {
-      const again = Buffer.from(form.encode(decode(bytes, 0, bytes.length)))
-      if (!again.equals(bytes)) throw new Error('reading would change the value again')
+      const read = decode(bytes, 0, bytes.length)
+      // A codec that encrypts never gives the same bytes twice, so that they tell nothing.
+      if (!isSame(encoded, form.encode(read)) && isSame(encoded, form.encode(output)))
+        throw new Error('reading would change the value again')
     } catch (error) {
       throw unstableSchema(stream, error)
     }
-    isTried = true
-    return output
+    return encoded
   }
-  return { ...form, check: checkFirst, decode }
+  return { check, encode, decode }
+}
+
+function isSame(one: Encoded, other: Encoded): boolean {
+  return typeof one === 'string' || typeof other === 'string'
+    ? one === other
+    : Buffer.compare(one, other) === 0
 }
 
 function unstableSchema(stream: string, cause: unknown): MillraceError {
   const reason = cause instanceof Error ? cause.message : String(cause)
   return invalidArgument(
     `The schema of ${stream} does not accept its own output, which is what the stream stores: ${reason}. ` +
-      'Give the stream a schema that leaves values as they are, and transform them before writing or after reading',
+      'Give the stream a schema that leaves values as they are, and transform them before writing or after reading. JSON turns a Date into text, so its schema has to take that, too',
     cause,
   )
 }

@@ -84,18 +84,34 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
       `${directory} holds a log, but the file ${directory}/${IDENTITY_NAME} that says whose it is is missing; put it back, or choose another directory. If a restore was cut short there, empty the directory and restore again`,
       { path: `${directory}/${IDENTITY_NAME}` },
     )
-  if (options.mustExist === true) throw noStore(directory)
-  const others = names.filter((name) => !MAY_BE_THERE.test(name))
-  if (others.length > 0)
-    throw new DiskError(
-      'exists',
-      directory,
-      `${directory} has other files and no store, for example ${others[0]}. Choose an empty folder, or a new one below it`,
-    )
+  refuseNew(names, options)
   const identity = { storeId: host.random.bytes(16), containers: options.containers ?? CONTAINERS_DEFAULT }
   if (names.includes(BEGUN_NAME)) await host.disk.remove(`${directory}/${BEGUN_NAME}`)
   await writeIdentity({ disk: host.disk, directory }, identity)
   return identity
+}
+
+/** For before the lock is taken, whose file would stay in a folder that is used for something else. */
+export async function refuseOtherFolder(disk: Disk, options: IdentityOptions): Promise<void> {
+  const { directory } = options
+  const names = await disk.list(directory).catch((error: unknown) => {
+    throw error instanceof DiskError && error.code === 'not-found' ? noStore(directory) : error
+  })
+  // With a lock, a store may be being made or restored there.
+  if (names.includes(IDENTITY_NAME) || names.includes('lock') || (await hasLog(disk, directory))) return
+  refuseNew(names, options)
+}
+
+/** Throws unless a store may be made in a directory with these names. */
+function refuseNew(names: readonly string[], { directory, mustExist }: IdentityOptions): void {
+  if (mustExist === true) throw noStore(directory)
+  const other = names.find((name) => !MAY_BE_THERE.test(name))
+  if (other !== undefined)
+    throw new DiskError(
+      'exists',
+      directory,
+      `${directory} has other files and no store, for example ${other}. Choose an empty folder, or a new one below it`,
+    )
 }
 
 /** Not the folder `log` of somebody's project. */
@@ -172,7 +188,7 @@ function encode({ storeId, containers }: StoreIdentity): Buffer {
   return bytes
 }
 
-export function noStore(directory: string): DiskError {
+function noStore(directory: string): DiskError {
   return new DiskError(
     'not-found',
     directory,

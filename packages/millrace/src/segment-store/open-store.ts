@@ -1,10 +1,10 @@
 /** Opens the store in a directory: locks it, reads its identity, and restores its containers from the log. */
 import { inBackground } from './background.ts'
-import { DiskError, type Host } from '../base/host.ts'
+import type { Host } from '../base/host.ts'
 import { lockedDisk } from './locked-disk.ts'
 import { BlockCache } from './container/block-cache.ts'
 import { Container } from './container/container.ts'
-import { noStore, noteBegun, openIdentity } from './identity.ts'
+import { noteBegun, openIdentity, refuseOtherFolder } from './identity.ts'
 import { MEMORY_BYTES_MIN } from './limits.ts'
 import { SegmentLoads } from './load/segment-loads.ts'
 import { LogError } from './log/durable-log.ts'
@@ -54,11 +54,8 @@ const MEMORY_BYTES = 256 * 1024 * 1024
 export async function openSegmentStore(options: SegmentStoreOptions): Promise<SegmentStore> {
   const { directory } = options
   const { disk } = options.host
-  if (options.mustExist === true)
-    await disk.list(directory).catch((error: unknown) => {
-      throw error instanceof DiskError && error.code === 'not-found' ? noStore(directory) : error
-    })
-  else await disk.makeDirectory(directory)
+  if (options.mustExist !== true) await disk.makeDirectory(directory)
+  await refuseOtherFolder(disk, options)
   let store: SegmentStore | undefined
   const lock = await disk.lock(directory, options.holder ?? 'a Millrace store')
   const host = { ...options.host, disk: lockedDisk(disk, lock, options.host.clock) }

@@ -92,7 +92,8 @@ test(
     await rejects(failing(), failure)
     for await (const event of billing.reader()) {
       if (event.value.id < 5) continue
-      event.ack()
+      const { ack } = event
+      ack()
       break
     }
     for await (const batch of billing.reader().batches()) {

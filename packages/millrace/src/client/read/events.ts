@@ -15,7 +15,7 @@ export interface Event<T> {
    */
   readonly pointer: string
   /** Tells the reader group that this event is processed, along with all earlier events of its segment. */
-  ack(): void
+  readonly ack: () => void
 }
 
 /** A segment that a reader of a group owns, until the group gives it to another reader. */
@@ -110,7 +110,8 @@ class StoredEvent<T> implements Event<T> {
     this.#end = end
   }
 
-  ack(): void {
-    this.#cursor.ack(this.#end)
+  /** Programs take it out of the event, like the value. Most never ask for it. */
+  get ack(): () => void {
+    return () => this.#cursor.ack(this.#end)
   }
 }

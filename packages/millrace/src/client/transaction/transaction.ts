@@ -15,7 +15,7 @@ import {
   txnLacksEvents,
   txnNotFound,
 } from '../errors.ts'
-import { checkOptions, checkValues } from '../options.ts'
+import { checkOptions, checkWriteAll } from '../options.ts'
 import { EventPusher, type WriteOptions } from '../write/event-pusher.ts'
 import type { EventForm } from '../read/events.ts'
 import { LeaseKeeper } from './lease-keeper.ts'
@@ -190,9 +190,10 @@ class TransactionHandle<T> implements Transaction<T> {
     })
   }
 
-  writeAll(values: Iterable<T>, { signal }: Wait = {}): Promise<void> {
+  writeAll(values: Iterable<T>, options: Wait = {}): Promise<void> {
     return this.#call(async () => {
-      checkValues(values)
+      checkWriteAll(values, options)
+      const { signal } = options
       signal?.throwIfAborted()
       if (this.#refusal !== undefined) throw this.#refusal
       await orAborted(this.#track(this.#writeAll(values, signal)), signal)
