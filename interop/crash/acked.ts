@@ -23,8 +23,6 @@ const SEGMENTS_MIN = 2
 const SEGMENTS_MAX = 8
 const SCALE_PAUSE_MS_MIN = 2000
 const SCALE_PAUSE_MS_MAX = 8000
-/** As in `Acked.java`. */
-const SCALE_WAIT_MS_MAX = 30_000
 const UNDER_WAY_MAX = 256
 const EVENTS_PER_PAUSE = 8
 const PAUSE_MS = 4
@@ -110,8 +108,7 @@ async function scale(): Promise<void> {
   const { signal } = stopping
   while (!signal.aborted) {
     await pause(SCALE_PAUSE_MS_MIN + random() * (SCALE_PAUSE_MS_MAX - SCALE_PAUSE_MS_MIN))
-    const endMs = performance.now() + SCALE_WAIT_MS_MAX
-    while (isJavaBehind && !signal.aborted && performance.now() < endMs) await pause(TELL_MS)
+    while (isJavaBehind && !signal.aborted) await pause(TELL_MS)
     try {
       const { topology } = await stream.info({ signal })
       await stream.scale(someScale(topology.segments, random), { signal })

@@ -1,7 +1,10 @@
 /** Programs that write while the server is killed. They list the events that were sent, acknowledged and read, for `Check.java`. */
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Child } from '../child.ts'
 import { startJava } from '../java.ts'
+
+const LOOK_MS = 20
 
 export interface Load {
   readonly name: string
@@ -11,6 +14,8 @@ export interface Load {
   readonly acked: number
   /** Resolves at the next acknowledgement. Rejects if the program ends first. */
   nextAck(): Promise<void>
+  /** Resolves when none of its writers lags. */
+  untilLevel(): Promise<void>
   /** Stops writing, waits for the last acknowledgements and ends the program. */
   finish(): Promise<void>
 }
@@ -28,19 +33,14 @@ export interface LoadOptions {
 /** Starts a program with the Java client and one with ours. */
 export function startLoads(options: LoadOptions): Load[] {
   const java = new ProgramLoad('the Java client', join(options.directory, 'java'), (log, onLine) =>
-    startJava('Acked', argumentsOf(options, log), {
-      onLine: (line) => (line === 'behind' || line === 'level' ? typescript.tell(line) : onLine(line)),
-    }),
+    startJava('Acked', argumentsOf(options, log), { onLine }),
   )
   const program = join(import.meta.dirname, 'acked.ts')
-  const typescript: ProgramLoad = new ProgramLoad(
-    'our client',
-    join(options.directory, 'typescript'),
-    (log, onLine) => {
-      const args = [program, ...argumentsOf(options, log)]
-      return new Child({ name: 'acked.ts', command: process.execPath, args, onLine })
-    },
-  )
+  const typescript = new ProgramLoad('our client', join(options.directory, 'typescript'), (log, onLine) => {
+    const args = [program, ...argumentsOf(options, log)]
+    return new Child({ name: 'acked.ts', command: process.execPath, args, onLine })
+  })
+  java.onPace = (line) => typescript.tell(line)
   return [java, typescript]
 }
 
@@ -52,6 +52,8 @@ class ProgramLoad implements Load {
   readonly name: string
   readonly log: string
   acked = 0
+  onPace: (line: 'behind' | 'level') => void = () => undefined
+  #isBehind = false
   readonly #child: Child
   #wake: () => void = () => undefined
 
@@ -71,6 +73,10 @@ class ProgramLoad implements Load {
     await Promise.race([next, ended])
   }
 
+  async untilLevel(): Promise<void> {
+    while (this.#isBehind && this.#child.alive) await sleep(LOOK_MS)
+  }
+
   tell(line: string): void {
     this.#child.tell(line)
   }
@@ -82,6 +88,10 @@ class ProgramLoad implements Load {
   }
 
   #onLine(line: string): void {
+    if (line === 'behind' || line === 'level') {
+      this.#isBehind = line === 'behind'
+      return this.onPace(line)
+    }
     const count = /^acked (\d+)$/.exec(line)?.[1]
     if (count === undefined) {
       console.log(`${this.name}: ${line}`)

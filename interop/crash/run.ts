@@ -128,6 +128,7 @@ async function killAndRestart(
   parts: { server: ServerProcess; loads: readonly Load[]; random: () => number; cycle: number },
 ): Promise<{ readonly server: ServerProcess; readonly firstAcks: FirstAcks }> {
   const { loads, random, cycle } = parts
+  for (const load of loads) await load.untilLevel()
   const loadMs = LOAD_MS_MIN + random() * (LOAD_MS_MAX - LOAD_MS_MIN)
   await sleep(loadMs)
   if (BUG) {

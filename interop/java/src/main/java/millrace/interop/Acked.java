@@ -53,10 +53,13 @@ public final class Acked {
     private static final int TRANSACTION_WRITERS = 1;
     private static final int SCALE_PAUSE_MS_MIN = 2_000;
     private static final int SCALE_PAUSE_MS_MAX = 8_000;
-    /** A writer that lags has had no acknowledgement for so long. */
-    private static final long BEHIND_SECONDS = 5;
-    /** Scales wait for writers that lag, or these would never catch up on a busy machine (pravega.md 90). */
-    private static final long SCALE_WAIT_SECONDS_MAX = 30;
+    /**
+     * A writer that lags has had no acknowledgement for so long. Scales and kills wait for it, or it would never catch up on a busy machine
+     * (pravega.md 90).
+     */
+    private static final long BEHIND_SECONDS_MIN = 15;
+    /** Nobody waits longer: the client may have forgotten all its events, see {@link #write}. */
+    private static final long BEHIND_SECONDS_MAX = 60;
     /** Unacknowledged events per writer. More would only make the lists longer. */
     private static final int UNDER_WAY_MAX = 256;
     private static final int EVENTS_PER_PAUSE = 8;
@@ -265,7 +268,7 @@ public final class Acked {
                         connections.getInternalExecutor())) {
             while (!stopping.get()) {
                 pause(SCALE_PAUSE_MS_MIN + random.nextInt(SCALE_PAUSE_MS_MAX - SCALE_PAUSE_MS_MIN));
-                for (long since = System.nanoTime(); isBehind() && secondsSince(since) < SCALE_WAIT_SECONDS_MAX;) {
+                while (isBehind()) {
                     pause(20);
                 }
                 try {
@@ -279,7 +282,8 @@ public final class Acked {
     }
 
     private boolean isBehind() {
-        return IntStream.range(0, WRITERS).anyMatch(writer -> secondsSince(ackedAt.get(writer)) >= BEHIND_SECONDS);
+        return IntStream.range(0, WRITERS).mapToLong(writer -> secondsSince(ackedAt.get(writer)))
+                .anyMatch(seconds -> seconds >= BEHIND_SECONDS_MIN && seconds < BEHIND_SECONDS_MAX);
     }
 
     private static long secondsSince(long nanoTime) {
