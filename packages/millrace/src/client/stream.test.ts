@@ -1,7 +1,8 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControllerError } from '../protocol/controller/service.ts'
-import { failsWith, withClient } from '../testing/scenes/client.ts'
+import { failsWith, order, withClient } from '../testing/scenes/client.ts'
+import { idRange } from '../testing/scenes/group.ts'
 
 test(
   'a deletion whose answer is lost succeeds',
@@ -96,6 +97,66 @@ test(
     await Promise.all(later)
     const events = segments.segment('shop/notes/0.#epoch.0').events.filter((text) => text.length < 10)
     deepStrictEqual(events, ['first', 'second', 'third', 'fourth'])
+  }),
+)
+
+for (const signal of [undefined, new AbortController().signal])
+  test(
+    `lists may be changed after the call of writeAll, and stay in order, while no store answers${signal ? ', with a signal' : ''}`,
+    withClient(async ({ orders, stored, world }) => {
+      await orders.write(order(0))
+      world.network.partition(['client'], ['store'])
+      const long = 'x'.repeat(1e6)
+      const writes: Promise<void>[] = []
+      for (let first = 1; first < 37; first += 6) {
+        const list = idRange(first, first + 5).map((id) => ({ ...order(id), long }))
+        const set = new Set(list)
+        writes.push(orders.writeAll(first % 4 === 1 ? list : set, { signal }), orders.write(order(first + 5)))
+        for (const value of list.splice(0)) value.id = -1
+        set.clear()
+      }
+      world.network.heal()
+      await Promise.all(writes)
+      deepStrictEqual(stored('ada'), idRange(0, 37))
+    }),
+  )
+
+test(
+  'lists that are given up while no store answers take no more memory, nor do endless values',
+  withClient(async ({ store, orders, stored, world }) => {
+    await orders.write(order(0))
+    world.network.partition(['client'], ['store'])
+    const impatience = new AbortController()
+    const { signal } = impatience
+    const large = { ...order(1), long: 'x'.repeat(1e6) }
+    function* endless(): Generator<typeof large> {
+      for (;;) yield large
+    }
+    const givenUp = idRange(0, 20).map(() => orders.writeAll([large, large, large], { signal }))
+    givenUp.push(orders.writeAll(endless(), { signal }))
+    const reason = new Error('It takes too long')
+    impatience.abort(reason)
+    for (const call of givenUp) await rejects(call, reason)
+    const { pendingBytes } = store.stats()
+    ok(pendingBytes < 20e6, `${pendingBytes} bytes`)
+    world.network.heal()
+    await orders.write(order(2))
+    deepStrictEqual([...new Set(stored('ada'))], [0, 1, 2])
+  }),
+)
+
+test(
+  'the values before an invalid one are stored when writeAll rejects, also if they had to wait',
+  withClient(async ({ orders, stored }) => {
+    const { signal } = new AbortController()
+    const invalid = { id: 1n, customer: 'ada' } as never
+    await rejects(orders.writeAll([order(0), invalid, order(-1)]), failsWith('encode'))
+    deepStrictEqual(stored('ada'), [0])
+    const long = 'x'.repeat(1e6)
+    const before = orders.writeAll(idRange(1, 20).map((id) => ({ ...order(id), long })))
+    await rejects(orders.writeAll([order(20), invalid], { signal }), failsWith('encode'))
+    deepStrictEqual(stored('ada'), idRange(0, 21))
+    await before
   }),
 )
 

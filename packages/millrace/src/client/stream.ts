@@ -30,7 +30,7 @@ import {
   streamNotFound,
   streamSealed,
 } from './errors.ts'
-import { EventPusher, type WriteOptions } from './write/event-pusher.ts'
+import { EventPusher, isCollection, type WriteOptions } from './write/event-pusher.ts'
 import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
 import { checkPolicy, configOf, isInForce, type StreamPolicy } from './metadata/policy.ts'
@@ -95,8 +95,11 @@ export interface Stream<T = Json> {
   /** Resolves when the event is durable. If the signal aborts, the event may still become durable. */
   write(value: T, options?: Wait & WriteOptions): Promise<void>
   /**
-   * Resolves when all events are durable. If it rejects, some of them may be: those before an invalid value, or those for which the disk still had
+   * Resolves when all events are durable. If it rejects, some of them may be: all before an invalid value, or those for which the disk still had
    * room. Such an error is never `retryable`. Use a transaction to write all or none.
+   *
+   * An array or a set is taken during the call, as if by a `write` for each value. The values of other iterables are taken as there is room: until
+   * the call has ended, what they come from must not change, and later writes may come between them.
    */
   writeAll(values: Iterable<T>, options?: Wait): Promise<void>
   /** With more than `bytesMax` bytes that are not durable yet, `push` asks the program to wait. */
@@ -208,22 +211,29 @@ export class StreamHandle<T> implements Stream<T> {
       signal?.throwIfAborted()
       const completion = new Completion()
       try {
-        let sink = this.#sharedSink()
-        for (const value of values) {
-          // The pool may have closed the sink while it was idle.
-          if (sink.closed) sink = this.#sharedSink()
-          const turn = this.#pusher.pushInTurn(sink, value, { signal, awaitsRoom: true }, completion)
-          if (turn !== undefined) await turn
-          if (completion.error !== undefined) break
-        }
+        if (isCollection(values))
+          await this.#pusher.pushAllInTurn(this.#sharedSink(), values, { signal }, completion)
+        else await this.#pushOneByOne(values, { signal }, completion)
         await orAborted(completion.done(), signal)
       } catch (error) {
-        const failure = asMillraceError(error, this.name)
-        if (!isMillraceError(failure) || !failure.retryable) throw failure
+        // Only then it is known what was written.
         const written = await orAborted(completion.stored(), signal)
-        throw written === 0 ? failure : partlyWritten(failure, this.name, written)
+        const failure = asMillraceError(completion.error ?? error, this.name)
+        if (written === 0 || !isMillraceError(failure) || !failure.retryable) throw failure
+        throw partlyWritten(failure, this.name, written)
       }
     })
+  }
+
+  async #pushOneByOne(values: Iterable<T>, { signal }: Wait, completion: Completion): Promise<void> {
+    let sink = this.#sharedSink()
+    for (const value of values) {
+      // The pool may have closed the sink while it was idle.
+      if (sink.closed) sink = this.#sharedSink()
+      const turn = this.#pusher.pushInTurn(sink, value, { signal, awaitsRoom: true }, completion)
+      if (turn !== undefined) await turn
+      if (completion.error !== undefined) break
+    }
   }
 
   writer(options: { bytesMax?: number | undefined } = {}): Writer<T> {

@@ -264,11 +264,26 @@ test(
     const transaction = await orders.transaction()
     const long = 'x'.repeat(1024 * 1024)
     const all = Array.from({ length: 20 }, (_, id) => ({ ...order(id), long }))
-    const writing = transaction.writeAll(all)
+    const writing = transaction.writeAll(all.values())
     await transaction.flush()
     await writing
     strictEqual(controller.transactions.events(transaction.id).length, 20)
     await transaction.abort()
+  }),
+)
+
+test(
+  'a long list may be emptied after the call of writeAll, and later writes come after it',
+  withClient(async ({ orders, stored }) => {
+    const long = 'x'.repeat(1024 * 1024)
+    const all = Array.from({ length: 40 }, (_, id) => ({ ...order(id), long }))
+    const ids = [...all.map(({ id }) => id), 40]
+    await using transaction = await orders.transaction()
+    const writing = transaction.writeAll(all)
+    all.length = 0
+    await Promise.all([writing, transaction.write(order(40))])
+    await transaction.commit()
+    deepStrictEqual(stored('ada'), ids)
   }),
 )
 
@@ -278,7 +293,7 @@ test(
     const long = 'x'.repeat(1024 * 1024)
     const all = Array.from({ length: 40 }, (_, id) => ({ ...order(id), long }))
     const transaction = await orders.transaction()
-    const writing = transaction.writeAll(all)
+    const writing = transaction.writeAll(all.values())
     const committing = transaction.commit()
     await rejects(transaction.write(order(100)), failsWith('txn-committed'))
     await Promise.all([writing, committing])
@@ -290,7 +305,7 @@ test(
     await using failing = await orders.transaction()
     const bad = [...all, { id: 1n, customer: 'ada' } as never]
     await Promise.all([
-      rejects(failing.writeAll(bad), failsWith('encode')),
+      rejects(failing.writeAll(bad.values()), failsWith('encode')),
       rejects(failing.commit(), failsWith('encode')),
     ])
     strictEqual(controller.transactions.get(failing.id).state, 'open')

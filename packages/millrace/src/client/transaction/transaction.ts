@@ -16,7 +16,7 @@ import {
   txnNotFound,
 } from '../errors.ts'
 import { checkOptions, checkWriteAll } from '../options.ts'
-import { EventPusher, type WriteOptions } from '../write/event-pusher.ts'
+import { EventPusher, isCollection, type WriteOptions } from '../write/event-pusher.ts'
 import type { EventForm } from '../read/events.ts'
 import { LeaseKeeper } from './lease-keeper.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -42,7 +42,7 @@ export interface Transaction<T> extends AsyncDisposable {
   readonly id: string
   /** Resolves when the event is durable in the transaction. Events of one key become readable in the order of their writes. */
   write(value: T, options?: Wait & WriteOptions): Promise<void>
-  /** If a value is invalid, those before it stay in the transaction: go on behind them, or abort it. */
+  /** Takes its values like that of a stream. If one is invalid, those before it stay in the transaction: go on behind them, or abort it. */
   writeAll(values: Iterable<T>, options?: Wait): Promise<void>
   /**
    * Resolves when everything written before is durable in the transaction, with all values of a `writeAll` that has not ended.
@@ -269,12 +269,13 @@ class TransactionHandle<T> implements Transaction<T> {
 
   async #writeAll(values: Iterable<T>, signal: AbortSignal | undefined): Promise<void> {
     const completion = new Completion()
+    const awaitsRoom = !isCollection(values)
     try {
       for (const value of values) {
         // A `commit` that was called meanwhile waits for the rest. Only the end of the transaction closes the sink.
         if (this.#sink.closed) throw this.#refusal ?? storeClosed()
         this.#pusher.push(this.#sink, value, undefined, completion)
-        if (this.#sink.room !== undefined) await orAborted(this.#sink.room, signal)
+        if (awaitsRoom && this.#sink.room !== undefined) await orAborted(this.#sink.room, signal)
         if (completion.error !== undefined) break
       }
     } catch (error) {

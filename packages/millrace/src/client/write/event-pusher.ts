@@ -1,7 +1,7 @@
 /** Checks and encodes values, and pushes them into a sink with the hashes of their keys. */
 import type { Completion } from './completion.ts'
 import { invalidArgument } from '../errors.ts'
-import type { EventSink } from './event-sink.ts'
+import type { EventSink, Turn } from './event-sink.ts'
 import type { KeyHashes } from './key-hashes.ts'
 import type { EventForm } from '../read/events.ts'
 import type { Encoded } from '../values.ts'
@@ -45,6 +45,36 @@ export class EventPusher<T> {
     options: TurnOptions,
     completion: Completion,
   ): undefined | Promise<void> {
+    const turn = this.#pushUnlessWaiting(sink, value, options, completion)
+    return turn && sink.inTurn([turn], options.signal)
+  }
+
+  /** Like `pushInTurn` for each value, without waiting in between. If one is not valid, it rejects when those before it are pushed. */
+  async pushAllInTurn(
+    sink: EventSink,
+    values: Iterable<T>,
+    { signal }: Wait,
+    completion: Completion,
+  ): Promise<void> {
+    // Events take more memory while they wait than in their queues, so a call that finds room has it for all.
+    const options = { awaitsRoom: signal !== undefined && sink.room !== undefined }
+    const turns: Turn[] = []
+    try {
+      for (const value of values) {
+        const turn = this.#pushUnlessWaiting(sink, value, options, completion)
+        if (turn !== undefined) turns.push(turn)
+      }
+    } finally {
+      if (turns.length > 0) await sink.inTurn(turns, signal)
+    }
+  }
+
+  #pushUnlessWaiting(
+    sink: EventSink,
+    value: T,
+    options: TurnOptions,
+    completion: Completion,
+  ): Turn | undefined {
     const { encoded, hash } = this.#encode(value, options)
     if (!sink.mustWait(hash, options)) {
       put(sink, encoded, hash, completion)
@@ -55,7 +85,7 @@ export class EventPusher<T> {
     const push = (): void => {
       if (completion.error === undefined) put(sink, kept, hash, completion)
     }
-    return sink.inTurn(hash, push, options.signal)
+    return { hash, push }
   }
 
   #encode(value: T, options: WriteOptions | undefined): { readonly encoded: Encoded; readonly hash: number } {
@@ -71,6 +101,14 @@ export class EventPusher<T> {
       throw invalidArgument(`Events of ${stream} have keys of their own, so a write cannot give another key`)
     return this.#hashes.of(checkedKey(keyOf(value)))
   }
+}
+
+/**
+ * Whether `writeAll` takes all values during the call. The program has them in memory anyway, and may go on to change them, or to write later
+ * ones. Other iterables may be endless.
+ */
+export function isCollection(values: Iterable<unknown>): boolean {
+  return Array.isArray(values) || values instanceof Set
 }
 
 function put(sink: EventSink, encoded: Encoded, hash: number, completion: Completion): void {

@@ -21,10 +21,14 @@ export interface EventSinkOptions {
   readonly onClose: (error: Error) => void
 }
 
-interface Waiter {
+/** An event that is still to be pushed. */
+export interface Turn {
   readonly hash: number
-  queue: EventQueue
   push(): void
+}
+
+interface Waiter extends Turn {
+  queue: EventQueue
   fail(error: Error): void
 }
 
@@ -70,24 +74,28 @@ export class EventSink {
     return this.#waiters.has(queue) || (awaitsRoom && !this.#hasRoom(queue, this.#options.bytesMax))
   }
 
-  /** Calls `push` when there is room, after those that wait already for the same queue. */
-  inTurn(hash: number, push: () => void, signal: AbortSignal | undefined): Promise<void> {
+  /** Pushes each event when there is room, after those that wait already for the same queue. */
+  inTurn(turns: readonly Turn[], signal: AbortSignal | undefined): Promise<void> {
     return untilAborted(
       (resolve, reject) => {
-        const waiter: Waiter = {
-          hash,
-          queue: this.#queueOf(hash),
-          push() {
-            push()
-            resolve()
-          },
-          fail: reject,
-        }
-        this.#add(waiter)
+        let left = turns.length
+        const all = turns.map(
+          (turn): Waiter => ({
+            hash: turn.hash,
+            queue: this.#queueOf(turn.hash),
+            push() {
+              turn.push()
+              if (--left === 0) resolve()
+            },
+            fail: reject,
+          }),
+        )
+        for (const waiter of all) this.#add(waiter)
         return () => {
-          const waiters = this.#waiters.get(waiter.queue)!
-          waiters.delete(waiter)
-          if (waiters.size === 0) this.#waiters.delete(waiter.queue)
+          for (const waiter of all) {
+            const waiters = this.#waiters.get(waiter.queue)
+            if (waiters?.delete(waiter) === true && waiters.size === 0) this.#waiters.delete(waiter.queue)
+          }
         }
       },
       [signal],
