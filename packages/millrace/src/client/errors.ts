@@ -232,6 +232,11 @@ export function groupMismatch(group: string, stream: string, streams: readonly s
   return new MillraceError('group-mismatch', problem, { group, stream })
 }
 
+export function groupTooLarge(group: string, bytes: number, bytesMax: number): MillraceError {
+  const problem = `The state of the reader group ${group} takes ${bytes} bytes, at most ${bytesMax} are possible. It names each segment several times: use fewer, or shorter names of scope and stream`
+  return new MillraceError('event-too-large', problem, { group, bytesMax })
+}
+
 export function groupKeepsOtherwise(group: string, keeps: string): MillraceError {
   const problem = `The reader group ${group} was not created with { keeps: '${keeps}' }, and that cannot be changed. Leave it out, or make a new group from a checkpoint of this one`
   return new MillraceError('group-mismatch', problem, { group })

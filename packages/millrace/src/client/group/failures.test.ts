@@ -515,3 +515,16 @@ test('the state of a group is compacted also while programs ask for its lag all 
   })()
   ok(compact.mock.callCount() > 10, `${compact.mock.callCount()} calls`)
 })
+
+test(
+  'a group is not deleted through a stream that it does not read',
+  groupScene(1, async ({ orders, client }) => {
+    await orders.writeAll(numbered(0, 5))
+    await idsOf(orders.group('billing').reader({ until: 'tail' }))
+    const other = client('one').store.stream('shop/other', { key: null })
+    await rejects(other.group('billing').delete(), failsWith('group-mismatch'))
+    deepStrictEqual(await idsOf(orders.group('billing').reader({ until: 'tail' })), [])
+    await orders.delete()
+    await orders.group('billing').delete()
+  }),
+)

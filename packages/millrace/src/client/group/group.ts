@@ -17,7 +17,7 @@ import {
 } from '../read/reader.ts'
 import { type Cut, StreamMetadata } from '../metadata/metadata.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
+import { checkStreams, configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
 import {
   type Checkpoint,
   publishLastCheckpoint,
@@ -76,7 +76,7 @@ export interface Group<T> {
   lag(options?: Wait): Promise<Lag>
   /** For a group that keeps `unreleased` events: those before this place may be deleted, as the policy of the stream says. */
   release(before: Checkpoint | Place): Promise<void>
-  /** Deletes the group and what it remembers. Its readers fail with `group-not-found`. */
+  /** Deletes the group and what it remembers. Its readers fail with `group-not-found`. Rejects `group-mismatch` if it does not read this stream. */
   delete(): Promise<void>
 }
 
@@ -314,6 +314,8 @@ export class GroupHandle<T> implements Group<T> {
       if ((await configOf(this.#identity)) !== undefined) await this.#delete()
       return
     }
+    // Names of groups belong to the scope, so another stream may have one of this name.
+    if (!config.startingStreamCuts.has(this.#identity.metadata.stream)) checkStreams(this.#identity, config)
     const request = { scope, readerGroup, readerGroupId: showUuid(config.groupId), generation: 0n }
     const { status } = await controller.deleteReaderGroup(request)
     // If it is not found now, an earlier attempt has deleted it, whose answer was lost, or another program has.

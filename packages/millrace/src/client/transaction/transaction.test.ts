@@ -273,6 +273,16 @@ test(
 )
 
 test(
+  'flush does not call events durable whose transaction was aborted',
+  withClient(async ({ orders }) => {
+    const transaction = await orders.transaction()
+    await transaction.write(order(1))
+    await transaction.abort()
+    await rejects(transaction.flush(), failsWith('txn-aborted'))
+  }),
+)
+
+test(
   'a long list may be emptied after the call of writeAll, and later writes come after it',
   withClient(async ({ orders, stored }) => {
     const long = 'x'.repeat(1024 * 1024)

@@ -205,6 +205,7 @@ class TransactionHandle<T> implements Transaction<T> {
       signal?.throwIfAborted()
       this.#context.closing.throwIfAborted()
       await this.#flush({ signal })
+      if (this.#refusal?.code === 'txn-aborted') throw this.#refusal
     })
   }
 

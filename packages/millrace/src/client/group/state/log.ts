@@ -8,7 +8,8 @@
 import { ByteBudget } from '../../../base/sharing/byte-budget.ts'
 import { encodeGroupChange, type GroupChange } from '../../../protocol/reader-group/group-changes.ts'
 import { parseUuid } from '../../../protocol/uuid.ts'
-import { groupNotFound, MillraceError } from '../../errors.ts'
+import { PAYLOAD_BYTES_MAX } from '../../../protocol/wire/commands.ts'
+import { groupNotFound, groupTooLarge, MillraceError } from '../../errors.ts'
 import { SegmentReader } from '../../read/segment-reader.ts'
 import { type ConnectionParts, connectTo } from '../../wire/segment-connection.ts'
 import { type SegmentCalls, SegmentError } from '../../wire/segment-calls.ts'
@@ -21,6 +22,8 @@ const MARK = parseUuid('7df9a874-246c-c9d6-9397-cdd19ead68c5')
 const READ_BYTES = 256 * 1024
 /** A larger change is read alone. */
 const CHANGE_BYTES_MAX = 4 * READ_BYTES
+/** A change is written in one request, which has some other fields. */
+const WRITTEN_BYTES_MAX = PAYLOAD_BYTES_MAX - 1024
 
 interface GroupLogParts extends ConnectionParts {
   readonly segments: SegmentCalls
@@ -114,7 +117,7 @@ export class GroupLog {
   /** Resolves with where the change ends, or with undefined if the log does not end at `at`. */
   append(change: GroupChange, at: number): Promise<number | undefined> {
     return this.#call(async () => {
-      const event = eventOf(change)
+      const event = this.#eventOf(change)
       const stored = await this.#writer.append({ event, expectedOffset: at })
       return stored ? at + event.length : undefined
     })
@@ -122,7 +125,7 @@ export class GroupLog {
 
   /** Appends the change wherever the log ends. */
   async appendAnywhere(change: GroupChange): Promise<void> {
-    await this.#call(() => this.#writer.append({ event: eventOf(change), expectedOffset: ANYWHERE }))
+    await this.#call(() => this.#writer.append({ event: this.#eventOf(change), expectedOffset: ANYWHERE }))
   }
 
   /** The full state was written at this offset. Truncates everything before the previous full state. */
@@ -133,6 +136,15 @@ export class GroupLog {
       if (old === undefined || old < to) await this.#setMark(old, to)
       if (old !== undefined && old < to) await segments.truncateSegment(this.#segment, offsetOf(old))
     })
+  }
+
+  #eventOf(change: GroupChange): Buffer {
+    const payload = encodeGroupChange(change)
+    if (payload.length > WRITTEN_BYTES_MAX) throw groupTooLarge(this.group, payload.length, WRITTEN_BYTES_MAX)
+    const event = Buffer.alloc(EVENT_HEADER_BYTES + payload.length)
+    event.writeInt32BE(payload.length, 4)
+    event.set(payload, EVENT_HEADER_BYTES)
+    return event
   }
 
   async #setMark(expected: number | bigint | undefined, value: number): Promise<void> {
@@ -186,14 +198,6 @@ export class GroupLog {
       throw error
     }
   }
-}
-
-function eventOf(change: GroupChange): Buffer {
-  const payload = encodeGroupChange(change)
-  const event = Buffer.alloc(EVENT_HEADER_BYTES + payload.length)
-  event.writeInt32BE(payload.length, 4)
-  event.set(payload, EVENT_HEADER_BYTES)
-  return event
 }
 
 /** Bytes of the log from an offset on. The last change may be incomplete. */

@@ -185,6 +185,34 @@ test(
 )
 
 test(
+  'a large state is not written again before its changes take as much',
+  inWorld(async ({ open, init, store }, world) => {
+    const group = open(world.node('a'), 100)
+    await group.initialize(init)
+    await group.write(() => [{ kind: 'add-reader', reader: 'a'.repeat(200) }])
+    const { length } = store.segment(S).data
+    for (let round = 0; round < 500; round++) await group.compactIfNeeded()
+    strictEqual(store.segment(S).data.length, length)
+  }),
+)
+
+test(
+  'a group whose state is too large for one request goes on without compaction',
+  inWorld(async ({ open, init }, world) => {
+    const group = open(world.node('a'), 100)
+    await group.initialize(init)
+    // Names take at most 64 KiB.
+    for (let nth = 0; nth < 300; nth++) await add(group, `${nth}`.padEnd(60_000))
+    await rejects(group.compact(), {
+      code: 'event-too-large',
+      message: /state of the reader group shop\/billing/,
+    })
+    for (let round = 0; round < 500; round++) await group.compactIfNeeded()
+    strictEqual(await add(group, 'anna'), true)
+  }),
+)
+
+test(
   'a state that has missed truncated changes stays as it is until the next full state has been read',
   inWorld(async ({ open, init }, world) => {
     const writer = open(world.node('a'))

@@ -12,11 +12,11 @@ import { ProtocolError } from '../../../protocol/protocol-error.ts'
 import { decodeGroupChange, type GroupChange } from '../../../protocol/reader-group/group-changes.ts'
 import { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupInit, GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
-import { MillraceError } from '../../errors.ts'
+import { isMillraceError, MillraceError } from '../../errors.ts'
 import { Heartbeats } from '../reader/heartbeats.ts'
 import { type ChangeRange, type GroupLog, type News, readChanges } from './log.ts'
 
-/** As in Java: once this much has been written since the last full state, a refresh writes another one with this chance. */
+/** Once this much has been written after the last full state, and as much as that takes, a refresh writes another one with this chance. */
 const COMPACTION_BYTES_MIN = 512 * 1024
 const COMPACTION_CHANCE = 0.05
 
@@ -46,8 +46,8 @@ export class GroupSynchronizer {
   #skipping = true
   /** The next change to read starts at this offset of the log. */
   #end = 0
-  /** The last full state starts at this offset of the log. */
-  #initOffset = 0
+  /** The next full state is due when the log is longer. */
+  #compactsAfter = 0
   #fetchedMs = Number.NEGATIVE_INFINITY
   /** Settles when the last waiting call has finished. */
   #turn: Promise<unknown> = Promise.resolve()
@@ -174,8 +174,13 @@ export class GroupSynchronizer {
   async compactIfNeeded(): Promise<void> {
     // A full state does not say which stream the group has finished.
     if (this.state.isEndOfData) return
-    if (this.#end - this.#initOffset <= this.#compactionBytesMin) return
-    if (this.#host.random.ratio() < COMPACTION_CHANCE) await this.compact()
+    if (this.#end <= this.#compactsAfter) return
+    if (this.#host.random.ratio() >= COMPACTION_CHANCE) return
+    await this.compact().catch((error: unknown) => {
+      if (!isMillraceError(error) || error.code !== 'event-too-large') throw error
+      // The group can do without, while its log grows. It may have fewer segments later.
+      this.#compactsAfter = this.#end + error.bytesMax!
+    })
   }
 
   /** Writes the full state, so that older changes can be truncated. */
@@ -186,7 +191,7 @@ export class GroupSynchronizer {
       // Another process has written in the meantime. A later compaction will do.
       if (end === undefined) return this.#fetch()
       this.#end = end
-      this.#initOffset = start
+      this.#noteFullState({ start, end })
       await this.#log.moveMark(start)
     })
   }
@@ -286,10 +291,14 @@ export class GroupSynchronizer {
       this.#state = new GroupState(change.init)
       this.heartbeats.loaded(this.#state, this.#host.clock.monotonicMs())
       this.#skipping = false
-      this.#initOffset = start
+      this.#noteFullState({ start, end })
     } else if (!this.#skipping) for (const update of change.updates) this.#applyUpdate(update)
     this.#end = end
     this.#notify()
+  }
+
+  #noteFullState({ start, end }: ChangeRange): void {
+    this.#compactsAfter = end + Math.max(this.#compactionBytesMin, end - start)
   }
 
   #notify(): void {
