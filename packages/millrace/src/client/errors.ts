@@ -112,7 +112,8 @@ export function invalidArgument(problem: string, cause?: unknown): MillraceError
 
 export function partlyWritten(failure: MillraceError, stream: string, written: number): MillraceError {
   const problem = `${written} of the values were written to ${stream}, and the same call would write them again; a transaction writes all or none. The others failed: ${failure.message}`
-  return new MillraceError(failure.code, problem, { stream, written, cause: failure })
+  const { code, issues, bytesMax } = failure
+  return new MillraceError(code, problem, { stream, written, issues, bytesMax, cause: failure })
 }
 
 export function invalidValue(stream: string, issues: readonly ValueIssue[], cause?: unknown): MillraceError {

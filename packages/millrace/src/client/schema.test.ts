@@ -119,6 +119,17 @@ test(
 )
 
 test(
+  'a codec that decodes asynchronously is refused',
+  withClient(async ({ store }) => {
+    const codec = { encode: () => new Uint8Array(1), decode: () => Promise.reject(new Error('late')) }
+    const values = store.stream<unknown>('lab/values', { key: null, codec })
+    await values.write(1)
+    const reader = values.read({ until: 'tail', onDecodeError: 'skip' })
+    await rejects(collect(reader), failsWith('invalid-argument', /not a promise/))
+  }),
+)
+
+test(
   'a schema works with a codec that uses its buffer again and never gives the same bytes',
   withClient(async ({ store }) => {
     const buffer = new Uint8Array(2)

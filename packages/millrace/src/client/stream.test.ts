@@ -150,7 +150,7 @@ test(
   withClient(async ({ orders, stored }) => {
     const { signal } = new AbortController()
     const invalid = { id: 1n, customer: 'ada' } as never
-    await rejects(orders.writeAll([order(0), invalid, order(-1)]), failsWith('encode'))
+    await rejects(orders.writeAll([order(0), invalid, order(-1)]), { code: 'encode', written: 1 })
     deepStrictEqual(stored('ada'), [0])
     const long = 'x'.repeat(1e6)
     const before = orders.writeAll(idRange(1, 20).map((id) => ({ ...order(id), long })))

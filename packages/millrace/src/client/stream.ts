@@ -219,8 +219,10 @@ export class StreamHandle<T> implements Stream<T> {
         // Only then it is known what was written.
         const written = await orAborted(completion.stored(), signal)
         const failure = asMillraceError(completion.error ?? error, this.name)
-        if (written === 0 || !isMillraceError(failure) || !failure.retryable) throw failure
-        throw partlyWritten(failure, this.name, written)
+        if (written === 0 || !isMillraceError(failure)) throw failure
+        // After other failures, more may have been written than is known.
+        const isExact = failure.retryable || completion.error === undefined
+        throw isExact ? partlyWritten(failure, this.name, written) : failure
       }
     })
   }

@@ -124,7 +124,13 @@ function codecForm<T>(stream: string, codec: Codec<T>): ValueForm<T> {
       checkLength(stream, bytes.length)
       return bytes
     },
-    decode: (data, start, end) => codec.decode(data.subarray(start, end)),
+    decode(data, start, end) {
+      const value = codec.decode(data.subarray(start, end))
+      if (!(value instanceof Promise)) return value
+      // Nobody else will hear of its rejection.
+      value.catch(() => undefined)
+      throw invalidArgument(`The codec of ${stream} must return a value, not a promise`)
+    },
   }
 }
 

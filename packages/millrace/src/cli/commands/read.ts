@@ -18,7 +18,8 @@ Each event is printed unchanged, followed by a newline; only a terminal gets con
 text, such as \\u001b. With --json it becomes an object with its "pointer", its "value" if it is JSON (else its
 "text", or "base64" if it is not even text), and its "key" if --key-field or --key says where to find it.
 A group remembers its position: the next command with the same --group continues after the last printed
-event. All readers of a group share the events, including readers in Java.
+event. An event counts as read once it is in a pipe, also if the program behind that never handles it.
+All readers of a group share the events, including readers in Java.
 
 Examples:
   millrace read demo/orders

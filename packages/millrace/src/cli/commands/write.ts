@@ -1,4 +1,5 @@
 /** `millrace write`: writes each line of the standard input as an event. */
+import { fstatSync } from 'node:fs'
 import { Command } from 'commander'
 import { orAborted } from '../../base/waiting.ts'
 import type { Store } from '../../client/store.ts'
@@ -37,11 +38,18 @@ export function writeCommand(terminal: Terminal): Command {
     .action(async (name: string, options: WriteOptions) => {
       const { scope, name: stream } = parseName(name)
       const selector = keySelector(options)
+      refuseDirectory(terminal.stdin)
       const settings = { stream: `${scope}/${stream}`, selector, json: options.json === true }
       await withStore(options, (store) =>
         withClientNotes(terminal, () => new LineWriter(terminal, settings).run(store)),
       )
     })
+}
+
+/** Node gives a program an empty input in place of one. */
+function refuseDirectory(input: object): void {
+  if ('fd' in input && input.fd === 0 && fstatSync(input.fd).isDirectory())
+    throw new CommandError(Exit.failed, 'Cannot read the input: it is a directory')
 }
 
 /** Interval between flushes, which find out how many events are durable. */

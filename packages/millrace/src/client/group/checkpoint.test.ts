@@ -459,3 +459,53 @@ test(
     strictEqual(state.checkpoints.lastPublished, true)
   }),
 )
+
+test(
+  'a checkpoint with an impossible name is refused',
+  groupScene(1, async ({ orders }) => {
+    await orders.create()
+    await orders.group('billing').create()
+    for (const name of [5 as never, 'x'.repeat(70_000)])
+      await rejects(
+        orders.group('billing').checkpoint({ name }),
+        failsWith('invalid-argument', /at most 20000/),
+      )
+  }),
+)
+
+test(
+  'a release says so if the group is deleted meanwhile',
+  groupScene(1, async ({ orders, world }) => {
+    await orders.writeAll(numbered(0, 5))
+    await orders.group('billing', { keeps: 'unreleased' }).create()
+    const { host } = world.node('two')
+    const controller = connectLocalController(host, { host: 'server', port: 9090 })
+    const overtaken = serviceOf(async (rpc, request, context) => {
+      if (rpc === 'updateSubscriberStreamCut') await orders.group('billing').delete()
+      return callByName(controller, { rpc, request, context })
+    })
+    const store = createStore({ host, controller: { ...controller, ...overtaken } })
+    const billing = store.stream<Order>('shop/orders', { key: null }).group('billing')
+    await rejects(billing.release('tail'), failsWith('group-not-found'))
+    await store.close()
+  }),
+)
+
+test(
+  'a deletion does not seal the state of a group that has just been created',
+  groupScene(1, async ({ orders, world }) => {
+    await orders.create()
+    const { host } = world.node('two')
+    const controller = connectLocalController(host, { host: 'server', port: 9090 })
+    const calls: string[] = []
+    const overtaken = serviceOf(async (rpc, request, context) => {
+      const answer = await callByName(controller, { rpc, request, context })
+      if (calls.push(rpc) === 1) await orders.group('billing').create()
+      return answer
+    })
+    const store = createStore({ host, controller: { ...controller, ...overtaken } })
+    await store.stream<Order>('shop/orders', { key: null }).group('billing').delete()
+    deepStrictEqual([calls.includes('sealStream'), calls.at(-1)], [false, 'deleteReaderGroup'])
+    await store.close()
+  }),
+)

@@ -7,12 +7,12 @@ import { isSilentCheckpoint, type Offsets } from '../../protocol/reader-group/gr
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'
-import { groupOfDeletedStream, groupWasReset, invalidArgument } from '../errors.ts'
+import { groupNotFound, groupOfDeletedStream, groupWasReset, invalidArgument } from '../errors.ts'
 import { showCut, type StreamCut } from '../read/cuts.ts'
 import { omittedPredecessors, unreadOfFirstKnown } from '../read/segment-order.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import { knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
-import { failed, type GroupIdentity } from './state/access.ts'
+import { configOf, failed, type GroupIdentity } from './state/access.ts'
 import { finishedCut, isReplaced } from './state/finished.ts'
 import { removalOf } from './reader/heartbeats.ts'
 import { shownReader } from './reader/reader-id.ts'
@@ -26,6 +26,8 @@ export interface Checkpoint {
 
 /** How often to check whether readers of other processes have reported, as in Java. */
 const POLL_MS = 500
+/** A character takes up to three bytes, and a text of the protocol has at most 64 KiB. */
+const NAME_LENGTH_MAX = 20_000
 
 /** Waits while the group has as many unfinished checkpoints as its configuration allows. */
 export async function takeCheckpoint(
@@ -34,6 +36,8 @@ export async function takeCheckpoint(
   { name, signal }: Wait & { name?: string | undefined },
 ): Promise<Checkpoint> {
   const checkpoint = name ?? showUuid(randomUuid(identity.context.host.random))
+  if (typeof checkpoint !== 'string' || checkpoint.length > NAME_LENGTH_MAX)
+    throw invalidArgument(`The name of a checkpoint is a text of at most ${NAME_LENGTH_MAX} characters`)
   if (isSilentCheckpoint(checkpoint) || checkpoint === '')
     throw invalidArgument(`A checkpoint cannot be named '${checkpoint}'`)
   for (let first = true; ; first = false) {
@@ -204,8 +208,11 @@ export async function releaseEvents(
     )
   const status = await publishCut(identity, state.config, cut)
   const { SUCCESS, STREAM_CUT_NOT_VALID, SUBSCRIBER_NOT_FOUND, GENERATION_MISMATCH } = UpdateSubscriberStatus
-  // Pravega's server, and earlier versions of ours, forget the groups of a stream with it.
-  if (status === SUBSCRIBER_NOT_FOUND) throw groupOfDeletedStream(identity.name, identity.metadata.stream)
+  if (status === SUBSCRIBER_NOT_FOUND) {
+    if ((await configOf(identity))?.groupId !== state.config.groupId) throw groupNotFound(identity.name)
+    // Pravega's server, and earlier versions of ours, forget the groups of a stream with it.
+    throw groupOfDeletedStream(identity.name, identity.metadata.stream)
+  }
   if (status === GENERATION_MISMATCH) throw groupWasReset(identity.name)
   // What is before an earlier release is released already.
   if (status !== SUCCESS && status !== STREAM_CUT_NOT_VALID) throw failed(identity.name, 'release events of')

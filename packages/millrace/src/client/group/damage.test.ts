@@ -1,10 +1,11 @@
-import { deepStrictEqual, rejects } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { FakeController } from '../../testing/fakes/controller.ts'
 import { withGroups } from '../../testing/fakes/groups.ts'
 import { FakeStore } from '../../testing/fakes/store.ts'
+import { connect, CrashingServer } from '../../testing/product/crashing-server.ts'
 import { failsWith } from '../../testing/scenes/client.ts'
-import { idRange, idsOf, numbered, type Order } from '../../testing/scenes/group.ts'
+import { idRange, idsOf, numbered, type Order, sorted } from '../../testing/scenes/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { Diagnostic } from '../diagnostics.ts'
 import { createStore } from '../store.ts'
@@ -51,3 +52,34 @@ test('a group that may skip damage gets the events after it, and hears what it h
     await store.close()
   })
 })
+
+for (const kind of ['stream', 'group'])
+  test(`a reader of a ${kind} ends at the tail although a container has become whole since it began`, async () => {
+    let damaged = 0
+    for (const seed of [0, 1, 4, 5])
+      await simulate(seed, async (world) => {
+        const server = new CrashingServer(world)
+        await server.start()
+        const store = connect(world.node('one').host)
+        const orders = store.stream<Order>('s/o', { key: ({ customer }) => customer })
+        await orders.create({ scaling: { segments: 1 } })
+        await orders.writeAll(numbered(0, 1))
+        await orders.scale(2)
+        await orders.writeAll(numbered(1, 9))
+        await orders.group('g').create()
+        const whole = server.shutContainer(2000)
+        await world.sleep(10)
+        damaged += (await orders.info()).damaged.length
+        const options = { until: 'tail' } as const
+        const ids: number[] = []
+        for await (const { value } of kind === 'stream'
+          ? orders.read(options)
+          : orders.group('g').reader(options)) {
+          ids.push(value.id)
+          await whole
+        }
+        deepStrictEqual(sorted(ids), idRange(0, 9))
+        await store.close()
+      })
+    ok(damaged > 0)
+  })

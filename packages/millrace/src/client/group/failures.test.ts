@@ -1,4 +1,4 @@
-import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { isMillraceError } from '../errors.ts'
 import { failsWith } from '../../testing/scenes/client.ts'
@@ -526,5 +526,20 @@ test(
     deepStrictEqual(await idsOf(orders.group('billing').reader({ until: 'tail' })), [])
     await orders.delete()
     await orders.group('billing').delete()
+  }),
+)
+
+test(
+  'a second loop over a reader is refused, so that it does not acknowledge what the first one works on',
+  groupScene(1, async ({ orders }) => {
+    await orders.writeAll(numbered(0, 4))
+    const reader = orders.group('billing').reader({ until: 'tail' })
+    const refusal = failsWith('invalid-argument', /its own group\.reader\(\)/)
+    for await (const _ of reader) {
+      await rejects(idsOf(reader), refusal)
+      throws(() => reader.batches()[Symbol.asyncIterator](), refusal)
+      break
+    }
+    deepStrictEqual(await idsOf(orders.group('billing').reader({ until: 'tail' })), idRange(0, 4))
   }),
 )

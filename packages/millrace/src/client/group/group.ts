@@ -307,6 +307,8 @@ export class GroupHandle<T> implements Group<T> {
       const meant = await new StreamMetadata(controller, info).presentStream().catch((error: unknown) => {
         throw isMillraceError(error) && error.code === 'stream-not-found' ? groupNotFound(name) : error
       })
+      // Another program may just have created the group. If this one ended after the seal, nobody could use that.
+      if ((await configOf(this.#identity)) !== undefined) return this.#delete()
       await controller.sealStream(info, meant)
       const { status } = await controller.deleteStream(info, meant)
       if (status !== DeleteStreamStatus.SUCCESS) throw groupNotFound(name)

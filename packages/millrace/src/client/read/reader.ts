@@ -128,6 +128,7 @@ export class EventReader<T> implements Reader<T> {
   #failure: { readonly error: unknown } | undefined
   /** Settles when all steps that have been asked for are done; undefined if there are none. */
   #turn: Promise<unknown> | undefined
+  #hasLoop = false
   #closed: Promise<void> | undefined
   /** When the event loop last had a turn, on the wall clock: unlike the monotonic one, it goes on while the machine sleeps. */
   #turnMs: number
@@ -151,6 +152,15 @@ export class EventReader<T> implements Reader<T> {
   batches(): AsyncIterable<readonly Event<T>[]> {
     const next = (): Promise<Result<readonly Event<T>[]>> => this.#inTurn(() => this.#nextBatch())
     return { [Symbol.asyncIterator]: () => ({ next, return: () => this.#return() }) }
+  }
+
+  /** A second loop would acknowledge the event on which the first one is still working. */
+  protected beginOnlyLoop(): void {
+    if (this.#hasLoop && this.#closed === undefined)
+      throw invalidArgument(
+        `A reader of a group of ${this.#parts.form.stream} is for one loop. Give each worker its own group.reader()`,
+      )
+    this.#hasLoop = true
   }
 
   /** Counts the last event delivered as processed, before the program asks for the next one. */
@@ -338,6 +348,21 @@ export class StreamEventReader<T> extends EventReader<T> implements StreamReader
 }
 
 export class GroupEventReader<T> extends EventReader<T> implements GroupReader<T> {
+  override [Symbol.asyncIterator](): AsyncIterator<Event<T>, undefined> {
+    this.beginOnlyLoop()
+    return super[Symbol.asyncIterator]()
+  }
+
+  override batches(): AsyncIterable<readonly Event<T>[]> {
+    const batches = super.batches()
+    return {
+      [Symbol.asyncIterator]: () => {
+        this.beginOnlyLoop()
+        return batches[Symbol.asyncIterator]()
+      },
+    }
+  }
+
   commit({ signal }: Wait = {}): Promise<void> {
     const committed = this.withSource(async (source, ended) => {
       await source.commit?.(signal === undefined ? ended : AbortSignal.any([ended, signal]))

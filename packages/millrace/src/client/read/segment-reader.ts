@@ -43,8 +43,8 @@ export type Chunk =
   | { readonly kind: 'shut' }
   /** The segment is sealed and has been read to its end. */
   | { readonly kind: 'ended' }
-  /** Everything before `endOffset` has been read. */
-  | { readonly kind: 'limit' }
+  /** Everything before `endOffset` has been read, or before `mendedAt`: the segment broke off there, and has turned out to end there. */
+  | { readonly kind: 'limit'; readonly mendedAt?: number }
   /** The segment does not exist: it was deleted, with all its events from this offset on. */
   | { readonly kind: 'missing'; readonly from: number }
   | { readonly kind: 'failed'; readonly error: unknown }
@@ -68,9 +68,9 @@ export interface SegmentReaderOptions {
 
 /**
  * Why reading over a connection ended. After `pause` the same connection may be good, but the next read has to wait a while. After
- * `damaged` the next event has to be found.
+ * `damaged` the next event has to be found, and after `at-break` whether there is any.
  */
-type SessionEnd = 'over' | 'pause' | 'broken' | 'damaged'
+type SessionEnd = 'over' | 'pause' | 'broken' | 'damaged' | 'at-break'
 
 export class SegmentReader {
   readonly segment: string
@@ -89,8 +89,10 @@ export class SegmentReader {
   #pieces: Buffer[] = []
   /** The last reply reached the end of the segment. */
   #atTail = false
-  /** The connection for reads, and what to call when it is of no more use. */
-  #session: { readonly connection: StoreConnection; readonly end: (end: SessionEnd) => void } | undefined
+  /** The connection for reads, where they began, and what to call when it is of no more use. */
+  #session:
+    | { readonly connection: StoreConnection; readonly from: number; readonly end: (end: SessionEnd) => void }
+    | undefined
   /** Identifies the read that is under way. */
   #requestId: string | undefined
   /** The damage that has ended the last session. */
@@ -153,10 +155,14 @@ export class SegmentReader {
         const connection = await this.#connect()
         // The pool itself pauses before it connects again.
         if (connection === undefined) continue
-        if (mayBeRestored && !(await this.#checkEnd(connection))) continue
+        if (mayBeRestored || this.#isAtBreak) {
+          const found = await this.#checkEnd(connection)
+          if (found === 'broken') continue
+          if (found === 'mended') return this.#put({ kind: 'limit', mendedAt: this.#offset })
+        }
         mayBeRestored = false
         const end = await new Promise<SessionEnd>((resolve) => {
-          this.#session = { connection, end: resolve }
+          this.#session = { connection, from: this.#offset, end: resolve }
           this.#readOn()
         })
         if (end === 'over') return
@@ -164,30 +170,37 @@ export class SegmentReader {
         else if (end === 'broken') {
           this.#parts.locations.forget(this.segment)
           mayBeRestored = true
-        } else await this.#backoff.wait(signal)
+        } else if (end === 'pause') await this.#backoff.wait(signal)
       }
     } catch (error) {
       if (!signal.aborted) this.#put({ kind: 'failed', error })
     }
   }
 
+  /** No event is that short: a tail is one byte behind where a damaged segment breaks off (`tailOf`). */
+  get #isAtBreak(): boolean {
+    return this.#offset === this.#eventOffset && this.#offset + 1 === this.#endOffset
+  }
+
   /**
    * A store that was restored from an older copy would take the offset for the end of the segment, and this reader would miss new events.
-   * Resolves with false if the connection broke first.
+   * And in a segment that is no longer damaged, it would wait for the byte behind the break.
    */
-  async #checkEnd(connection: StoreConnection): Promise<boolean> {
+  async #checkEnd(connection: StoreConnection): Promise<'goes-on' | 'mended' | 'broken'> {
     const { segment } = this
     const request = { kind: 'get-stream-segment-info', segment, delegationToken: '' } as const
     try {
       const info = await connection.request(request, { signal: this.#stopped.signal })
       // Anything else is told by the next read.
-      if (info.kind !== 'stream-segment-info' || !info.exists || this.#offset <= info.writeOffset) return true
+      if (info.kind !== 'stream-segment-info' || !info.exists) return 'goes-on'
+      if (this.#isAtBreak && this.#offset === info.writeOffset && !info.sealed) return 'mended'
+      if (this.#offset <= info.writeOffset) return 'goes-on'
       const problem = `${segment} ends at ${info.writeOffset}, but was read up to ${this.#offset}: the store was restored from an older copy`
       throw new MillraceError('data-loss', problem)
     } catch (error) {
       if (!(error instanceof NetworkError) || this.#parts.pool.closing.aborted) throw error
       this.#parts.locations.forget(segment)
-      return false
+      return 'broken'
     }
   }
 
@@ -234,6 +247,7 @@ export class SegmentReader {
   #readOn(): void {
     if (this.#session === undefined || this.#requestId !== undefined || this.#awaitsRoom) return
     if (this.#eventOffset >= this.#endOffset) return this.#end({ kind: 'limit' })
+    if (this.#isAtBreak && this.#session.from < this.#offset) return this.#endSession('at-break')
     if (this.#isTooLong()) return this.#endInvalid(this.#invalid(this.#eventOffset, 'it is too long'))
     if (this.#chunks.length >= CHUNKS_MAX) return
     const wantedBytes = this.#roomToReadOn()

@@ -95,7 +95,7 @@ export async function inDirectory<T>(use: (directory: string) => Promise<T>): Pr
   }
 }
 
-const COMMAND = join(import.meta.dirname, '../../../bin/millrace.js')
+export const COMMAND: string = join(import.meta.dirname, '../../../bin/millrace.js')
 
 /** A command as a process of its own. */
 export class CommandProcess implements AsyncDisposable {

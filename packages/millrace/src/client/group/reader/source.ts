@@ -266,6 +266,7 @@ export class GroupSource implements EventSource {
           this.#passShut(holding)
           break
         case 'limit':
+          if (chunk.mendedAt !== undefined) this.#parts.bounds?.endAt(segment, chunk.mendedAt)
           this.#readers.remove(id)
           this.#setEnd(holding)
           this.#alarm.ring()
