@@ -19,5 +19,7 @@ export function checkWriteAll(values: Iterable<unknown>, options: Wait): void {
   checkOptions('writeAll()', options, { signal: true })
   const given: unknown = values
   if (typeof given !== 'object' || given === null || !(Symbol.iterator in given))
-    throw invalidArgument('writeAll() takes a list of values. For a single one there is write()')
+    throw invalidArgument(
+      'writeAll() takes a list of values. For a single one there is write(), and for those that come by and by, writer()',
+    )
 }

@@ -152,9 +152,10 @@ test(
   withStore(async (store, world) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: {} })
     const reader = orders.read()
+    const events = reader[Symbol.asyncIterator]()
     const seen: number[] = []
     const reading = (async () => {
-      for await (const { value } of reader) {
+      for await (const { value } of { [Symbol.asyncIterator]: () => events }) {
         seen.push(value.id)
         if (seen.length === 3) break
       }
@@ -166,7 +167,8 @@ test(
     await reading
     deepStrictEqual(seen, [0, 1, 2])
     // Leaving the loop has closed the reader.
-    deepStrictEqual(await collect(reader), [])
+    strictEqual((await events.next()).done, true)
+    await rejects(collect(reader), failsWith('invalid-argument', /a new reader for each loop/))
 
     const reason = new Error('enough')
     const controller = new AbortController()

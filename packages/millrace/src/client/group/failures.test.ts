@@ -534,12 +534,13 @@ test(
   groupScene(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 4))
     const reader = orders.group('billing').reader({ until: 'tail' })
-    const refusal = failsWith('invalid-argument', /its own group\.reader\(\)/)
+    const refusal = failsWith('invalid-argument', /a new reader for each loop/)
     for await (const _ of reader) {
       await rejects(idsOf(reader), refusal)
       throws(() => reader.batches()[Symbol.asyncIterator](), refusal)
       break
     }
+    await rejects(idsOf(reader), refusal)
     deepStrictEqual(await idsOf(orders.group('billing').reader({ until: 'tail' })), idRange(0, 4))
   }),
 )

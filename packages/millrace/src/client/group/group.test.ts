@@ -154,7 +154,7 @@ test(
     const waiting = run(closing)
     await world.sleep(100)
     await waiting.stop()
-    deepStrictEqual(await idsOf(closing), [])
+    deepStrictEqual(waiting.seen, [])
   }),
 )
 

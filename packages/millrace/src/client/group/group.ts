@@ -69,7 +69,10 @@ export interface Group<T> {
   segments(options?: GroupSegmentsOptions): AsyncIterable<GroupSegment>
   /** Creates the group unless it exists, which otherwise its first reader does. Only then does it have its place, and retention waits for it. */
   create(options?: Wait): Promise<void>
-  /** A position in the stream with all acknowledged events before it and all others after it. Waits for all readers to report. */
+  /**
+   * A position in the stream with all acknowledged events before it and all others after it. Waits for all readers to report.
+   * A name can be used once, also if the call is given up.
+   */
   checkpoint(options?: Wait & { name?: string | undefined }): Promise<Checkpoint>
   /** Moves the group to another position, from which all its readers continue. */
   reset(to: Checkpoint | Place): Promise<void>

@@ -14,7 +14,7 @@ import { type Event, type EventBatch, EventCursor, type EventForm } from './even
 import type { Closeable, StoreContext } from '../store-context.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
-/** For a single loop, which closes the reader when it ends. */
+/** For a single loop, which closes the reader when it ends. Another one is refused. */
 export interface Reader<T> extends AsyncIterable<Event<T>>, Closeable {
   /** Delivers many events at a time. */
   batches(): AsyncIterable<readonly Event<T>[]>
@@ -146,21 +146,22 @@ export class EventReader<T> implements Reader<T> {
   }
 
   [Symbol.asyncIterator](): AsyncIterator<Event<T>, undefined> {
-    return { next: () => this.#nextEvent(), return: () => this.#return() }
+    return this.#loop(() => this.#nextEvent())
   }
 
   batches(): AsyncIterable<readonly Event<T>[]> {
     const next = (): Promise<Result<readonly Event<T>[]>> => this.#inTurn(() => this.#nextBatch())
-    return { [Symbol.asyncIterator]: () => ({ next, return: () => this.#return() }) }
+    return { [Symbol.asyncIterator]: () => this.#loop(next) }
   }
 
-  /** A second loop would acknowledge the event on which the first one is still working. */
-  protected beginOnlyLoop(): void {
-    if (this.#hasLoop && this.#closed === undefined)
+  /** Beside the first loop, another one would acknowledge the event on which that is working. After it, it would seem that nothing is left to read. */
+  #loop<V>(next: () => Promise<Result<V>>): AsyncIterator<V, undefined> {
+    if (this.#hasLoop)
       throw invalidArgument(
-        `A reader of a group of ${this.#parts.form.stream} is for one loop. Give each worker its own group.reader()`,
+        `This reader of ${this.#parts.form.stream} has been used by a loop. Make a new reader for each loop`,
       )
     this.#hasLoop = true
+    return { next, return: () => this.#return() }
   }
 
   /** Counts the last event delivered as processed, before the program asks for the next one. */
@@ -348,21 +349,6 @@ export class StreamEventReader<T> extends EventReader<T> implements StreamReader
 }
 
 export class GroupEventReader<T> extends EventReader<T> implements GroupReader<T> {
-  override [Symbol.asyncIterator](): AsyncIterator<Event<T>, undefined> {
-    this.beginOnlyLoop()
-    return super[Symbol.asyncIterator]()
-  }
-
-  override batches(): AsyncIterable<readonly Event<T>[]> {
-    const batches = super.batches()
-    return {
-      [Symbol.asyncIterator]: () => {
-        this.beginOnlyLoop()
-        return batches[Symbol.asyncIterator]()
-      },
-    }
-  }
-
   commit({ signal }: Wait = {}): Promise<void> {
     const committed = this.withSource(async (source, ended) => {
       await source.commit?.(signal === undefined ? ended : AbortSignal.any([ended, signal]))

@@ -273,6 +273,53 @@ test(
 )
 
 test(
+  'a commit fails with an invalid value that was written just before it',
+  withClient(async ({ orders, controller }) => {
+    await using transaction = await orders.transaction()
+    await Promise.all([
+      transaction.write(order(1)),
+      rejects(transaction.write({ id: 1n, customer: 'ada' } as never), failsWith('encode')),
+      rejects(transaction.commit(), failsWith('encode')),
+    ])
+    strictEqual(controller.transactions.get(transaction.id).state, 'open')
+  }),
+)
+
+test(
+  'nothing more is written while one of two commits goes on',
+  withClient(async ({ orders, stored }) => {
+    const transaction = await orders.transaction()
+    const writing = transaction.write(order(1))
+    const impatience = new AbortController()
+    const first = transaction.commit({ signal: impatience.signal })
+    const second = transaction.commit()
+    impatience.abort(new Error('enough'))
+    await rejects(first, /enough/)
+    await rejects(transaction.write(order(2)), failsWith('txn-committed'))
+    await Promise.all([writing, second])
+    deepStrictEqual(stored('ada'), [1])
+  }),
+)
+
+test(
+  'a transaction whose commit may have arrived is not called aborted before the controller says so',
+  withClient(async ({ orders, controller, world }) => {
+    const transaction = await orders.transaction()
+    await transaction.write(order(1))
+    controller.before = async (rpc) => {
+      if (rpc === 'abortTransaction') await world.sleep(200)
+      if (rpc === 'commitTransaction') await world.sleep(100)
+    }
+    const committing = transaction.commit()
+    await world.sleep(50)
+    const aborting = rejects(transaction.abort(), failsWith('txn-committed'))
+    await rejects(transaction.write(order(2)), failsWith('txn-committed'))
+    await transaction.flush()
+    await Promise.all([committing, aborting])
+  }),
+)
+
+test(
   'flush does not call events durable whose transaction was aborted',
   withClient(async ({ orders }) => {
     const transaction = await orders.transaction()

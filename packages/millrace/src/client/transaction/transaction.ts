@@ -137,6 +137,8 @@ class TransactionHandle<T> implements Transaction<T> {
   #refusal: MillraceError | undefined
   /** Why an event was not stored. The transaction is incomplete without it, and must not be committed. */
   #failure: Error | undefined
+  /** Calls of `commit` that are under way. */
+  #commits = 0
   #isCommitRequested = false
   /** This handle has let go of the transaction: it neither pings nor writes any more. */
   #isFinished = false
@@ -184,9 +186,7 @@ class TransactionHandle<T> implements Transaction<T> {
       if (options.key === undefined) checkOptions('write()', options, { key: true, signal: true })
       options.signal?.throwIfAborted()
       if (this.#refusal !== undefined) throw this.#refusal
-      const completion = new Completion()
-      this.#pusher.push(this.#sink, value, options, completion)
-      await orAborted(this.#track(this.#durable(completion)), options.signal)
+      await orAborted(this.#track(this.#write(value, options)), options.signal)
     })
   }
 
@@ -215,15 +215,19 @@ class TransactionHandle<T> implements Transaction<T> {
       this.#context.closing.throwIfAborted()
       const refusal = txnCommitted(this.#calls.name)
       this.#refusal ??= refusal
+      this.#commits++
       try {
         await this.#flush({ signal })
         this.#isCommitRequested = true
         await this.#finishIfEnded(() => this.#calls.commit({ signal }))
       } catch (error) {
         if (error instanceof ControllerError) this.#isCommitRequested = false
-        // The controller was not asked to commit, or has refused to: the program may write again.
-        if (!this.#isCommitRequested && this.#refusal === refusal) this.#refusal = undefined
+        // The controller was not asked to commit, or has refused to, and no other call is about to: the program may write again.
+        const isOpen = !this.#isCommitRequested && !this.#sink.closed && this.#commits === 1
+        if (isOpen && this.#refusal?.code === 'txn-committed') this.#refusal = undefined
         throw error
+      } finally {
+        this.#commits--
       }
       this.#finish(refusal)
     })
@@ -239,7 +243,8 @@ class TransactionHandle<T> implements Transaction<T> {
       if (this.#isFinished && this.#refusal?.code === 'txn-committed') throw this.#refusal
       this.#context.closing.throwIfAborted()
       const refusal = txnAborted(this.#calls.name)
-      if (!this.#isFinished) this.#refusal = refusal
+      // Otherwise only the controller knows which of the two comes first.
+      if (!this.#isFinished && !this.#isCommitRequested) this.#refusal = refusal
       this.#lease?.stop()
       this.#sink.close(refusal)
       await this.#finishIfEnded(() => this.#calls.abort(wait))
@@ -266,6 +271,13 @@ class TransactionHandle<T> implements Transaction<T> {
     } finally {
       timer.cancel()
     }
+  }
+
+  /** An invalid value, too, fails a `commit` that is called before the program has heard of it. */
+  async #write(value: T, options: WriteOptions): Promise<void> {
+    const completion = new Completion()
+    this.#pusher.push(this.#sink, value, options, completion)
+    await this.#durable(completion)
   }
 
   async #writeAll(values: Iterable<T>, signal: AbortSignal | undefined): Promise<void> {

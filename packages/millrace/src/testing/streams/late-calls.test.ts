@@ -133,9 +133,10 @@ test('what a program that has ended had sent to a stream spares the one that ano
       await orders.delete()
       await orders.create({ scaling: { segments: 1 } })
       const reader = orders.group('billing').reader()
+      const events = reader[Symbol.asyncIterator]()
       for (const value of ['first', 'second']) {
         await orders.write(value)
-        strictEqual((await reader[Symbol.asyncIterator]().next()).value?.value, value)
+        strictEqual((await events.next()).value?.value, value)
         await world.sleep(LATE_MS_MAX)
       }
       strictEqual((await orders.info()).topology.segments.length, 1)

@@ -102,6 +102,8 @@ export class GroupAccess {
     if (status === CreateReaderGroupResponse.SUCCESS && stored !== undefined) return fromMessage(stored)
     if (status === CreateReaderGroupResponse.INVALID_RG_NAME)
       throw invalidArgument(`The controller refuses ${name} as the name of a reader group`)
+    // The controller does not say why. If the stream was deleted, this rejects.
+    await metadata.current()
     throw failed(name, 'create')
   }
 
