@@ -320,6 +320,19 @@ test(
 )
 
 test(
+  'a commit that is returned from the block of a transaction goes through',
+  withClient(async ({ orders, stored }) => {
+    const write = async (): Promise<void> => {
+      await using transaction = await orders.transaction()
+      void transaction.write(order(1))
+      return transaction.commit()
+    }
+    await write()
+    deepStrictEqual(stored('ada'), [1])
+  }),
+)
+
+test(
   'flush does not call events durable whose transaction was aborted',
   withClient(async ({ orders }) => {
     const transaction = await orders.transaction()

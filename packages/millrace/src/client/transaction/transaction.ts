@@ -46,7 +46,7 @@ export interface Transaction<T> extends AsyncDisposable {
   writeAll(values: Iterable<T>, options?: Wait): Promise<void>
   /**
    * Resolves when everything written before is durable in the transaction, with all values of a `writeAll` that has not ended.
-   * Rejects once an event has failed.
+   * Rejects once an event could not be stored. An invalid value fails only its own write, and a flush or commit that is called before that has ended.
    */
   flush(options?: Wait): Promise<void>
   /**
@@ -139,6 +139,7 @@ class TransactionHandle<T> implements Transaction<T> {
   #failure: Error | undefined
   /** Calls of `commit` that are under way. */
   #commits = 0
+  #lastCommit: Promise<void> = Promise.resolve()
   #isCommitRequested = false
   /** This handle has let go of the transaction: it neither pings nor writes any more. */
   #isFinished = false
@@ -209,7 +210,12 @@ class TransactionHandle<T> implements Transaction<T> {
     })
   }
 
-  commit({ signal }: Wait = {}): Promise<void> {
+  commit(options: Wait = {}): Promise<void> {
+    this.#lastCommit = this.#commit(options)
+    return this.#lastCommit
+  }
+
+  #commit({ signal }: Wait): Promise<void> {
     return this.#call(async () => {
       signal?.throwIfAborted()
       this.#context.closing.throwIfAborted()
@@ -264,7 +270,14 @@ class TransactionHandle<T> implements Transaction<T> {
     const patience = new AbortController()
     const timer = this.#context.host.clock.setTimer(LEAVE_MS_MAX, () => patience.abort(closed))
     try {
-      await this.#abort({ signal: patience.signal })
+      // As after `return transaction.commit()`, whose caller hears how it ends.
+      if (this.#commits > 0)
+        await orAborted(
+          this.#lastCommit.catch(() => undefined),
+          patience.signal,
+        )
+      if (this.#isCommitRequested) this.#finish(closed)
+      else await this.#abort({ signal: patience.signal })
     } catch {
       // The transaction has ended, or its lease will end it. An error from here would hide the one that left the block.
       this.#finish(closed)
