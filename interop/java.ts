@@ -13,7 +13,7 @@ const GOALS = [
 ]
 const BUILD_MS_MAX = 600_000
 /** The client swallows an OutOfMemoryError, and may then wait for ever as if the server did not answer. */
-const OPTIONS = ['-Xmx1g', '-XX:+ExitOnOutOfMemoryError', '-XX:TieredStopAtLevel=1']
+const OPTIONS = ['-XX:+ExitOnOutOfMemoryError', '-XX:TieredStopAtLevel=1']
 /** By default the client has as many threads as the machine has cores, too few for several pending checkpoints. */
 const CLIENT_THREADS = '-Dpravega.client.internal.threadpool.size=8'
 
@@ -51,19 +51,29 @@ export async function needJava(): Promise<void> {
 interface JavaOptions extends Pick<ChildOptions, 'env' | 'onLine' | 'onErrorLine'> {
   /** For programs that measure time: the default collector, which needs less memory, stops them for 100 ms and more. */
   readonly shortPauses?: boolean
+  readonly heapGiB?: number
 }
 
 export function startJava(
   main: string,
   args: readonly string[],
-  { shortPauses = false, ...options }: JavaOptions = {},
+  { shortPauses = false, heapGiB = 1, ...options }: JavaOptions = {},
 ): Child {
   const collector = shortPauses ? '-XX:+UseG1GC' : '-XX:+UseSerialGC'
   const classpath = `${join(PROJECT, 'target/classes')}:${join(PROJECT, 'target/lib')}/*`
   return new Child({
     name: main,
     command: 'java',
-    args: [...OPTIONS, collector, CLIENT_THREADS, '-cp', classpath, `millrace.interop.${main}`, ...args],
+    args: [
+      ...OPTIONS,
+      `-Xmx${heapGiB}g`,
+      collector,
+      CLIENT_THREADS,
+      '-cp',
+      classpath,
+      `millrace.interop.${main}`,
+      ...args,
+    ],
     ...options,
   })
 }

@@ -42,7 +42,8 @@ const LOAD_MS_MAX = 1500
 /** Time for the planted bug to take effect: for a pretended sync and its acknowledgements. */
 const LIES_MS = 100
 const LAST_ACKS_MS_MAX = 150_000
-const CHECK_MS_MAX = 300_000
+/** The check reads all events twice, some 30 MB for each cycle. */
+const CHECK_MS_MAX = Math.max(300_000, CYCLES * 10_000)
 
 /** The check found events that are missing, duplicated, out of order or were never sent. */
 class Faults extends Error {}
@@ -179,6 +180,8 @@ function tellFirstAcks(name: string, ms: readonly number[]): void {
 
 async function check(controller: string, logs: readonly string[]): Promise<void> {
   const checking = startJava('Check', [controller, SCOPE, STREAM, ...logs], {
+    // It keeps several lists of all events, and a hundred cycles write millions.
+    heapGiB: 4,
     onLine: (line) => console.log(line),
     onErrorLine: (line) => console.error(line),
   })
