@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { failsWith, withClient } from '../testing/scenes/client.ts'
-import { isMillraceError, type ValueIssue } from './errors.ts'
+import { isMillraceError, type MillraceError, type ValueIssue } from './errors.ts'
 import type { Event } from './read/events.ts'
 import type { StandardSchemaResult, StandardSchemaV1 } from './schema.ts'
 
@@ -60,6 +60,17 @@ test(
     await rejects(transaction.write({ sensor: 'a' } as never), failsWith('invalid-value'))
     deepStrictEqual(segments.segment('lab/readings/0.#epoch.0').events, ['{"sensor":"a","celsius":20}'])
     strictEqual(store.stats().pendingBytes, 0)
+  }),
+)
+
+test(
+  'the error of a list says what is wrong with a value, and how many before it were written',
+  withClient(async ({ store }) => {
+    const values = [{ sensor: 'a', celsius: 1 }, { sensor: 'a' } as never]
+    await rejects(store.stream('lab/readings', options).writeAll(values), (error: MillraceError) => {
+      deepStrictEqual([error.code, error.written, error.issues?.[0]?.path], ['invalid-value', 1, ['celsius']])
+      return true
+    })
   }),
 )
 

@@ -6,7 +6,7 @@ import {
   type StreamCut,
   UpdateSubscriberStatus,
 } from '../../protocol/controller/messages.ts'
-import { callByName, serviceOf } from '../../protocol/controller/service.ts'
+import { callByName, type RpcName, serviceOf } from '../../protocol/controller/service.ts'
 import { failsWith } from '../../testing/scenes/client.ts'
 import { cutOf } from '../../testing/scenes/controller.ts'
 import {
@@ -19,15 +19,29 @@ import {
   sorted,
   NOTHING_LEFT,
 } from '../../testing/scenes/group.ts'
+import type { World } from '../../testing/sim/world.ts'
 import { showCut } from '../read/cuts.ts'
 import type { Event } from '../read/events.ts'
 import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import { connectLocalController } from '../wire/local-controller.ts'
-import { createStore } from '../store.ts'
+import { createStore, type Store } from '../store.ts'
 
 /** How many bytes lie before the cut. */
 function sizeOf(cut: string): number {
   return [...parseStreamCut(cut).positions.values()].reduce((sum, offset) => sum + offset, 0)
+}
+
+/** Another client, each of whose calls of the controller is made by `intercept`. */
+function storeThrough(
+  world: World,
+  intercept: (rpc: RpcName, call: () => Promise<object>) => Promise<object>,
+): Store {
+  const { host } = world.node('two')
+  const controller = connectLocalController(host, { host: 'server', port: 9090 })
+  const service = serviceOf((rpc, request, context) =>
+    intercept(rpc, () => callByName(controller, { rpc, request, context })),
+  )
+  return createStore({ host, controller: { ...controller, ...service } })
 }
 
 test(
@@ -266,15 +280,12 @@ test(
     await idsOf(orders.group('billing').reader({ until: 'head' }))
     for (let nth = 0; nth < 20; nth++) await orders.scale(nth % 2 === 0 ? 2 : 1)
     await orders.writeAll(numbered(5, 10))
-    const { host } = world.node('two')
-    const controller = connectLocalController(host, { host: 'server', port: 9090 })
     let calls = 0
-    const counting = serviceOf((rpc, request, context) => {
+    const store = storeThrough(world, (rpc, call) => {
       // Each segment is located once.
       if (rpc !== 'getURI') calls++
-      return callByName(controller, { rpc, request, context })
+      return call()
     })
-    const store = createStore({ host, controller: { ...controller, ...counting } })
     const billing = store.stream<Order>('shop/orders', { key: null }).group('billing')
     await billing.checkpoint()
     strictEqual((await billing.lag()).events, 10)
@@ -290,18 +301,15 @@ test(
     await orders.scale(3 * SEGMENTS_AT_ONCE)
     await orders.scale(1)
     await orders.writeAll(numbered(0, 5))
-    const { host } = world.node('two')
-    const controller = connectLocalController(host, { host: 'server', port: 9090 })
     let [open, most] = [0, 0]
-    const slow = serviceOf(async (rpc, request, context) => {
+    const store = storeThrough(world, async (rpc, call) => {
       if (rpc.endsWith('Following')) {
         most = Math.max(most, ++open)
         await world.sleep(1000)
         open--
       }
-      return callByName(controller, { rpc, request, context })
+      return call()
     })
-    const store = createStore({ host, controller: { ...controller, ...slow } })
     const billing = store.stream<Order>('shop/orders', { key: null }).group('billing')
     deepStrictEqual(await idsOf(billing.reader({ until: 'tail' })), idRange(0, 5))
     ok(most > 1 && most <= SEGMENTS_AT_ONCE, `${most} calls at a time`)
@@ -478,13 +486,10 @@ test(
   groupScene(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 5))
     await orders.group('billing', { keeps: 'unreleased' }).create()
-    const { host } = world.node('two')
-    const controller = connectLocalController(host, { host: 'server', port: 9090 })
-    const overtaken = serviceOf(async (rpc, request, context) => {
+    const store = storeThrough(world, async (rpc, call) => {
       if (rpc === 'updateSubscriberStreamCut') await orders.group('billing').delete()
-      return callByName(controller, { rpc, request, context })
+      return call()
     })
-    const store = createStore({ host, controller: { ...controller, ...overtaken } })
     const billing = store.stream<Order>('shop/orders', { key: null }).group('billing')
     await rejects(billing.release('tail'), failsWith('group-not-found'))
     await store.close()
@@ -495,17 +500,28 @@ test(
   'a deletion does not seal the state of a group that has just been created',
   groupScene(1, async ({ orders, world }) => {
     await orders.create()
-    const { host } = world.node('two')
-    const controller = connectLocalController(host, { host: 'server', port: 9090 })
     const calls: string[] = []
-    const overtaken = serviceOf(async (rpc, request, context) => {
-      const answer = await callByName(controller, { rpc, request, context })
+    const store = storeThrough(world, async (rpc, call) => {
+      const answer = await call()
       if (calls.push(rpc) === 1) await orders.group('billing').create()
       return answer
     })
-    const store = createStore({ host, controller: { ...controller, ...overtaken } })
     await store.stream<Order>('shop/orders', { key: null }).group('billing').delete()
     deepStrictEqual([calls.includes('sealStream'), calls.at(-1)], [false, 'deleteReaderGroup'])
+    await store.close()
+  }),
+)
+
+test(
+  'the creation of a group says so if its stream is deleted meanwhile',
+  groupScene(1, async ({ orders, world }) => {
+    await orders.create()
+    const store = storeThrough(world, async (rpc, call) => {
+      if (rpc === 'createReaderGroup') await orders.delete()
+      return call()
+    })
+    const billing = store.stream<Order>('shop/orders', { key: null }).group('billing', { keeps: 'unread' })
+    await rejects(billing.create(), failsWith('stream-not-found'))
     await store.close()
   }),
 )

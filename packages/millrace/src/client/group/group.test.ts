@@ -155,6 +155,9 @@ test(
     await world.sleep(100)
     await waiting.stop()
     deepStrictEqual(waiting.seen, [])
+    const unused = orders.group('other').reader()
+    await unused.close()
+    deepStrictEqual(await idsOf(unused), [])
   }),
 )
 

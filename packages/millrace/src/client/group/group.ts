@@ -4,7 +4,7 @@ import { orAborted } from '../../base/waiting.ts'
 import { DeleteReaderGroupStatus, DeleteStreamStatus } from '../../protocol/controller/messages.ts'
 import { groupStreamOf, parseScopedName, scopedName, userNameProblem } from '../../protocol/names.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'
-import { asMillraceError, groupNotFound, invalidArgument, isMillraceError } from '../errors.ts'
+import { asMillraceError, groupMismatch, groupNotFound, invalidArgument, isMillraceError } from '../errors.ts'
 import type { CutOptions } from '../read/cuts.ts'
 import type { Place } from '../read/places.ts'
 import type { EventForm } from '../read/events.ts'
@@ -17,7 +17,7 @@ import {
 } from '../read/reader.ts'
 import { type Cut, StreamMetadata } from '../metadata/metadata.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { checkStreams, configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
+import { configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
 import {
   type Checkpoint,
   publishLastCheckpoint,
@@ -300,7 +300,7 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   async #delete(): Promise<void> {
-    const { context, name } = this.#identity
+    const { context, metadata, name } = this.#identity
     const { controller } = context
     const { scope, name: readerGroup } = parseScopedName(name)
     const config = await configOf(this.#identity)
@@ -320,7 +320,8 @@ export class GroupHandle<T> implements Group<T> {
       return
     }
     // Names of groups belong to the scope, so another stream may have one of this name.
-    if (!config.startingStreamCuts.has(this.#identity.metadata.stream)) checkStreams(this.#identity, config)
+    const streams = [...config.startingStreamCuts.keys()]
+    if (!streams.includes(metadata.stream)) throw groupMismatch(name, metadata.stream, streams)
     const request = { scope, readerGroup, readerGroupId: showUuid(config.groupId), generation: 0n }
     const { status } = await controller.deleteReaderGroup(request)
     // If it is not found now, an earlier attempt has deleted it, whose answer was lost, or another program has.

@@ -2,7 +2,14 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
-import { type ClientScene, failsWith, order, playClient, withClient } from '../../testing/scenes/client.ts'
+import {
+  type ClientScene,
+  failsWith,
+  type Order,
+  order,
+  playClient,
+  withClient,
+} from '../../testing/scenes/client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { isMillraceError } from '../errors.ts'
 
@@ -320,15 +327,18 @@ test(
 )
 
 test(
-  'a commit that is returned from the block of a transaction goes through',
-  withClient(async ({ orders, stored }) => {
-    const write = async (): Promise<void> => {
+  'a commit that is returned from the block of a transaction goes through, or its caller hears why not',
+  withClient(async ({ orders, stored, controller }) => {
+    let id = ''
+    const write = async (value: Order): Promise<void> => {
       await using transaction = await orders.transaction()
-      void transaction.write(order(1))
+      id = transaction.id
+      transaction.write(value).catch(() => undefined)
       return transaction.commit()
     }
-    await write()
-    deepStrictEqual(stored('ada'), [1])
+    await write(order(1))
+    await rejects(write({ id: 2n, customer: 'ada' } as never), failsWith('encode'))
+    deepStrictEqual([stored('ada'), controller.transactions.get(id).state], [[1], 'aborted'])
   }),
 )
 
@@ -374,10 +384,11 @@ test(
 
     await using failing = await orders.transaction()
     const bad = [...all, { id: 1n, customer: 'ada' } as never]
-    await Promise.all([
-      rejects(failing.writeAll(bad.values()), failsWith('encode')),
-      rejects(failing.commit(), failsWith('encode')),
-    ])
+    for (const values of [bad, bad.values()])
+      await Promise.all([
+        rejects(failing.writeAll(values), failsWith('encode')),
+        rejects(failing.commit(), failsWith('encode')),
+      ])
     strictEqual(controller.transactions.get(failing.id).state, 'open')
   }),
 )

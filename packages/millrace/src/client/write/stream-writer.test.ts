@@ -222,7 +222,7 @@ test(
   'the end of thousands of segments at once does not stop the program',
   inWorld(async (world) => {
     const { create, controller, metadata, write } = await bench(world)
-    const ids = Array.from({ length: 2000 }, (_, id) => BigInt(id))
+    const ids = Array.from({ length: 10_000 }, (_, id) => BigInt(id))
     const writeAll = (): Promise<unknown> => Promise.all(ids.map((id) => write(`key ${id}`, 'event')))
     let looks = 0
     const segmentOf = metadata.segment.bind(metadata)

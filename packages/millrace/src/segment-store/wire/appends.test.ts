@@ -4,22 +4,27 @@ import { transientSegmentName } from '../../protocol/names.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { WireClient } from '../../testing/scenes/wire-client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
 import { WRITER_ID } from '../../testing/stores/segments.ts'
-import { startSegmentServer } from './segment-server.ts'
+import type { SegmentStore } from '../segment-store.ts'
+import { type SegmentServer, type SegmentServerOptions, startSegmentServer } from './segment-server.ts'
+
+async function serve(
+  world: World,
+  options: Partial<SegmentServerOptions> = {},
+): Promise<{ store: SegmentStore; server: SegmentServer; client: WireClient }> {
+  const { host } = world.node('server')
+  const inside = { host: 'server', port: 1 }
+  const { store } = memoryStore(host)
+  const server = await startSegmentServer({ host, store, inside, ...options })
+  return { store, server, client: await WireClient.connect(world.node('client').host.network, inside) }
+}
 
 test('pravega.md 87: a writer that asks for a missing segment again and again makes little work', async () => {
   await simulate(1, async (world) => {
-    const { host } = world.node('server')
-    const inside = { host: 'server', port: 1 }
     let asked = 0
-    const server = await startSegmentServer({
-      host,
-      store: memoryStore(host).store,
-      inside,
-      createTransactionSegment: async () => void asked++,
-    })
-    const client = await WireClient.connect(world.node('client').host.network, inside)
+    const { server, client } = await serve(world, { createTransactionSegment: async () => void asked++ })
     // As the Rust client does.
     await client.call({ kind: 'hello', highVersion: 15, lowVersion: 5 }, 'hello')
     const segment = `shop/orders/0.#epoch.0#transaction.${'a'.repeat(32)}`
@@ -38,11 +43,7 @@ test('pravega.md 87: a writer that asks for a missing segment again and again ma
 
 test('the segment of a large event has none of its own, whose name would be longer still', async () => {
   await simulate(1, async (world) => {
-    const { host } = world.node('server')
-    const inside = { host: 'server', port: 1 }
-    const { store } = memoryStore(host)
-    const server = await startSegmentServer({ host, store, inside })
-    const client = await WireClient.connect(world.node('client').host.network, inside)
+    const { store, server, client } = await serve(world)
     const name = 'shop/orders/0.#epoch.0'
     store.containerOf(name).submit({ kind: 'create', name, type: 'stream', attributes: [] })
     const request = {
@@ -68,11 +69,7 @@ test('the segment of a large event has none of its own, whose name would be long
 
 test('a large event is refused if its parts would be in another container than its segment', async () => {
   await simulate(1, async (world) => {
-    const { host } = world.node('server')
-    const inside = { host: 'server', port: 1 }
-    const { store } = memoryStore(host)
-    const server = await startSegmentServer({ host, store, inside })
-    const client = await WireClient.connect(world.node('client').host.network, inside)
+    const { store, server, client } = await serve(world)
     // With what the server appends, such a name is long enough for that of a transaction's segment.
     const name = Array.from({ length: 20 }, (_, nth) => `shop/orders/${nth}#transaction.`).find(
       (one) => store.containerOf(one) !== store.containerOf(transientSegmentName(one, WRITER_ID, WRITER_ID)),
