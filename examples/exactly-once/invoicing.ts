@@ -28,7 +28,7 @@ export interface WorkOptions {
 
 const PROGRESS = 'shop/invoicing-progress'
 /** The shortest possible lease: what a killed worker had written is soon forgotten. */
-const LEASE_MS = 10_000
+const LEASE_MS = 20_000
 const COMPACT_EVERY = 1000
 
 export function ordersIn(store: Store): Stream<Order> {
