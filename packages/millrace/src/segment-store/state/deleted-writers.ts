@@ -55,12 +55,12 @@ export class DeletedWriters {
     this.#byName.delete(name)
   }
 
-  /** See `Writers.turn`. */
-  turn(): void {
+  /** See `Writers.age`. */
+  age(): void {
     for (const [name, writers] of this.#byName) {
       // In the order of their age, so that the names of each scope keep it.
       this.#count(name, writers, -1)
-      writers.turn()
+      writers.age()
       if (writers.size > 0) this.#count(name, writers, 1)
       else this.#byName.delete(name)
     }

@@ -306,6 +306,24 @@ test('a writer is remembered for two weeks after its last append, and not for ev
   deepStrictEqual(known[30]!.includes(busy), true)
 })
 
+test('a writer is remembered for two weeks also if a generation has become full just after its append', () => {
+  const day = 24 * 3_600_000
+  const store = new Store()
+  const a = store.create('a')
+  const idOf = (number: number): string => `${number}`.padStart(16)
+  for (let number = 0; number < WRITERS_PER_GENERATION_MAX + 10; number++) a.writers.set(idOf(number), 1)
+  const probes = [0, WRITERS_PER_GENERATION_MAX - 1, WRITERS_PER_GENERATION_MAX + 9].map(idOf)
+  for (const today of [14, 27]) {
+    store.state.forgetWriters(timeAt(today * day))
+    deepStrictEqual(
+      probes.map((id) => a.writers.get(id)),
+      [1, 1, 1],
+    )
+  }
+  for (const today of [28, 42]) store.state.forgetWriters(timeAt(today * day))
+  strictEqual(a.writers.size, 0)
+})
+
 test('writers of nothing but large events are writers like others: there may be many, and a deleted segment remembers them', () => {
   const store = new Store()
   store.create('a')

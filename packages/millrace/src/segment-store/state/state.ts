@@ -154,17 +154,17 @@ export class ContainerState {
     this.#lastId = Math.max(this.#lastId, lastId)
   }
 
-  /** Forgets writers that have appended nothing for once to twice `WRITERS_KEPT_MS`. */
+  /** Forgets writers that have appended nothing for once to twice `WRITERS_KEPT_MS`, or three times if a segment has very many. */
   forgetWriters(time: Pick<StoreTime, 'now' | 'ageOf'>): void {
     // The clock of an earlier version may have been ahead.
     this.writersTurnedAtMs = Math.min(this.writersTurnedAtMs, time.now())
     if (time.ageOf(this.writersTurnedAtMs) < WRITERS_KEPT_MS) return
     this.writersTurnedAtMs = time.now()
     for (const segment of this.#byId.values()) {
-      segment.writers.turn()
+      segment.writers.age()
       this.#count(segment)
     }
-    this.deletedWriters.turn()
+    this.deletedWriters.age()
   }
 
   apply(operation: Operation, effects: Effects): void {

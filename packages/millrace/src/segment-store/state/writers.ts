@@ -16,8 +16,8 @@ export interface WritersCut {
 
 /**
  * The last event number of each writer of a segment, which tells an event that is sent again from a new one. Writers come and go,
- * so they are kept in two generations: a writer belongs to the recent one once it appends, and `turn` drops the earlier one. That
- * happens from time to time, and when the recent one is full.
+ * so they are kept in two generations: a writer belongs to the recent one once it appends, and a turn drops the earlier one. That
+ * happens from time to time (`age`), and when the recent one is full.
  */
 export class Writers {
   #recent: Map<string, Long> | undefined
@@ -46,7 +46,7 @@ export class Writers {
   }
 
   set(writerId: string, eventNumber: Long): void {
-    if (this.recent.size >= WRITERS_PER_GENERATION_MAX) this.turn()
+    if (this.recent.size >= WRITERS_PER_GENERATION_MAX) this.#turn()
     this.#recent ??= new Map()
     this.#recent.set(writerId, eventNumber)
   }
@@ -55,7 +55,23 @@ export class Writers {
     return { earlier: this.#earlier, recent: this.recent, recentCount: this.recent.size }
   }
 
-  turn(): void {
+  /** Forgets only writers that have appended nothing since the last call, or after which a whole generation of others has. */
+  age(): void {
+    if (this.#earlier.size < WRITERS_PER_GENERATION_MAX || this.recent.size >= WRITERS_PER_GENERATION_MAX)
+      return this.#turn()
+    // A full generation may have ended a moment ago, so it stays. That it is no longer full tells the next call, also after a restart. A checkpoint
+    // may be reading the map.
+    const earlier = new Map(this.#earlier)
+    for (const [writerId, eventNumber] of earlier) {
+      if (earlier.size < WRITERS_PER_GENERATION_MAX) break
+      earlier.delete(writerId)
+      this.#recent ??= new Map()
+      if (!this.#recent.has(writerId)) this.#recent.set(writerId, eventNumber)
+    }
+    this.#earlier = earlier
+  }
+
+  #turn(): void {
     this.#earlier = this.recent
     this.#recent = undefined
   }
