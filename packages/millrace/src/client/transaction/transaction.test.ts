@@ -343,6 +343,21 @@ test(
 )
 
 test(
+  'leaving a block waits for a commit although a later one was given up',
+  withClient(async ({ orders, stored }) => {
+    const write = async (): Promise<void> => {
+      await using transaction = await orders.transaction()
+      void transaction.write(order(1))
+      const committed = transaction.commit()
+      transaction.commit({ signal: AbortSignal.abort() }).catch(() => undefined)
+      return committed
+    }
+    await write()
+    deepStrictEqual(stored('ada'), [1])
+  }),
+)
+
+test(
   'flush does not call events durable whose transaction was aborted',
   withClient(async ({ orders }) => {
     const transaction = await orders.transaction()

@@ -138,8 +138,7 @@ class TransactionHandle<T> implements Transaction<T> {
   /** Why an event was not stored. The transaction is incomplete without it, and must not be committed. */
   #failure: Error | undefined
   /** Calls of `commit` that are under way. */
-  #commits = 0
-  #lastCommit: Promise<void> = Promise.resolve()
+  readonly #committing = new Set<Promise<void>>()
   #isCommitRequested = false
   /** This handle has let go of the transaction: it neither pings nor writes any more. */
   #isFinished = false
@@ -210,33 +209,35 @@ class TransactionHandle<T> implements Transaction<T> {
     })
   }
 
-  commit(options: Wait = {}): Promise<void> {
-    this.#lastCommit = this.#commit(options)
-    return this.#lastCommit
-  }
-
-  #commit({ signal }: Wait): Promise<void> {
+  commit({ signal }: Wait = {}): Promise<void> {
     return this.#call(async () => {
       signal?.throwIfAborted()
       this.#context.closing.throwIfAborted()
-      const refusal = txnCommitted(this.#calls.name)
-      this.#refusal ??= refusal
-      this.#commits++
+      const commit = this.#commit({ signal })
+      this.#committing.add(commit)
       try {
-        await this.#flush({ signal })
-        this.#isCommitRequested = true
-        await this.#finishIfEnded(() => this.#calls.commit({ signal }))
-      } catch (error) {
-        if (error instanceof ControllerError) this.#isCommitRequested = false
-        // The controller was not asked to commit, or has refused to, and no other call is about to: the program may write again.
-        const isOpen = !this.#isCommitRequested && !this.#sink.closed && this.#commits === 1
-        if (isOpen && this.#refusal?.code === 'txn-committed') this.#refusal = undefined
-        throw error
+        await commit
       } finally {
-        this.#commits--
+        this.#committing.delete(commit)
+        // The controller was not asked to commit, or has refused to, and no other call is about to: the program may write again.
+        const isOpen = !this.#isCommitRequested && !this.#sink.closed && this.#committing.size === 0
+        if (isOpen && this.#refusal?.code === 'txn-committed') this.#refusal = undefined
       }
-      this.#finish(refusal)
     })
+  }
+
+  async #commit(wait: Wait): Promise<void> {
+    const refusal = txnCommitted(this.#calls.name)
+    this.#refusal ??= refusal
+    await this.#flush(wait)
+    this.#isCommitRequested = true
+    try {
+      await this.#finishIfEnded(() => this.#calls.commit(wait))
+    } catch (error) {
+      if (error instanceof ControllerError) this.#isCommitRequested = false
+      throw error
+    }
+    this.#finish(refusal)
   }
 
   abort(): Promise<void> {
@@ -271,11 +272,7 @@ class TransactionHandle<T> implements Transaction<T> {
     const timer = this.#context.host.clock.setTimer(LEAVE_MS_MAX, () => patience.abort(closed))
     try {
       // As after `return transaction.commit()`, whose caller hears how it ends.
-      if (this.#commits > 0)
-        await orAborted(
-          this.#lastCommit.catch(() => undefined),
-          patience.signal,
-        )
+      if (this.#committing.size > 0) await orAborted(Promise.allSettled(this.#committing), patience.signal)
       if (this.#isCommitRequested) this.#finish(closed)
       else await this.#abort({ signal: patience.signal })
     } catch {
