@@ -104,7 +104,7 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
   'group-not-found': [false, 'There is no reader group shop/billing'],
   'group-mismatch': [
     false,
-    'The reader group shop/billing reads shop/returns, shop/refunds, not shop/orders alone',
+    'The reader group shop/billing reads shop/returns, shop/refunds, not shop/orders',
   ],
   'reader-replaced': [
     false,

@@ -229,7 +229,7 @@ export function groupNotFound(group: string, cause?: unknown): MillraceError {
 }
 
 export function groupMismatch(group: string, stream: string, streams: readonly string[]): MillraceError {
-  const problem = `The reader group ${group} reads ${streams.join(', ')}, not ${stream} alone`
+  const problem = `The reader group ${group} reads ${streams.join(', ')}, not ${stream}${streams.includes(stream) ? ' alone' : ''}`
   return new MillraceError('group-mismatch', problem, { group, stream })
 }
 

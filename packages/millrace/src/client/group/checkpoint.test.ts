@@ -513,6 +513,40 @@ test(
 )
 
 test(
+  'a release says so if the stream is deleted meanwhile',
+  groupScene(1, async ({ orders, world }) => {
+    await orders.group('billing', { keeps: 'unreleased' }).create()
+    const store = storeThrough(world, async (rpc, call) => {
+      if (rpc === 'updateSubscriberStreamCut') await orders.delete()
+      return call()
+    })
+    const billing = store.stream<Order>('shop/orders', { key: null }).group('billing')
+    await rejects(billing.release('tail'), failsWith('stream-not-found'))
+    await store.close()
+  }),
+)
+
+test(
+  'a group is created and reset although its stream is missing for a moment',
+  groupScene(1, async ({ orders, world }) => {
+    await orders.create()
+    const pending = new Set(['createReaderGroup', 'updateReaderGroup'])
+    const store = storeThrough(world, async (rpc, call) => {
+      if (!pending.delete(rpc)) return call()
+      await orders.delete()
+      const answer = await call()
+      await orders.writeAll(numbered(0, 5))
+      return answer
+    })
+    const billing = store.stream<Order>('shop/orders', { key: null }).group('billing', { keeps: 'unread' })
+    await billing.create()
+    await billing.reset('head')
+    deepStrictEqual([await idsOf(billing.reader({ until: 'tail' })), pending.size], [idRange(0, 5), 0])
+    await store.close()
+  }),
+)
+
+test(
   'the creation of a group says so if its stream is deleted meanwhile',
   groupScene(1, async ({ orders, world }) => {
     await orders.create()

@@ -7,7 +7,13 @@ import { isSilentCheckpoint, type Offsets } from '../../protocol/reader-group/gr
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'
-import { groupNotFound, groupOfDeletedStream, groupWasReset, invalidArgument } from '../errors.ts'
+import {
+  groupNotFound,
+  groupOfDeletedStream,
+  groupWasReset,
+  invalidArgument,
+  streamNotFound,
+} from '../errors.ts'
 import { showCut, type StreamCut } from '../read/cuts.ts'
 import { omittedPredecessors, unreadOfFirstKnown } from '../read/segment-order.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
@@ -35,11 +41,7 @@ export async function takeCheckpoint(
   group: GroupSynchronizer,
   { name, signal }: Wait & { name?: string | undefined },
 ): Promise<Checkpoint> {
-  const checkpoint = name ?? showUuid(randomUuid(identity.context.host.random))
-  if (typeof checkpoint !== 'string' || checkpoint.length > NAME_LENGTH_MAX)
-    throw invalidArgument(`The name of a checkpoint is a text of at most ${NAME_LENGTH_MAX} characters`)
-  if (isSilentCheckpoint(checkpoint) || checkpoint === '')
-    throw invalidArgument(`A checkpoint cannot be named '${checkpoint}'`)
+  const checkpoint = checkedName(name ?? showUuid(randomUuid(identity.context.host.random)))
   for (let first = true; ; first = false) {
     await start(identity, group, { checkpoint, signal, first })
     while (!group.state.checkpoints.isComplete(checkpoint)) await waitForChange(identity, group, signal)
@@ -50,6 +52,13 @@ export async function takeCheckpoint(
     const { stream, info } = identity.metadata
     return { name: checkpoint, cuts: { [stream]: showCut(info, cut) } }
   }
+}
+
+function checkedName(name: unknown): string {
+  if (typeof name !== 'string' || name.length > NAME_LENGTH_MAX)
+    throw invalidArgument(`The name of a checkpoint is a text of at most ${NAME_LENGTH_MAX} characters`)
+  if (isSilentCheckpoint(name) || name === '') throw invalidArgument(`A checkpoint cannot be named '${name}'`)
+  return name
 }
 
 async function cutOf(
@@ -213,6 +222,7 @@ export async function releaseEvents(
     // Pravega's server, and earlier versions of ours, forget the groups of a stream with it.
     throw groupOfDeletedStream(identity.name, identity.metadata.stream)
   }
+  if (status === UpdateSubscriberStatus.STREAM_NOT_FOUND) throw streamNotFound(identity.metadata.stream)
   if (status === GENERATION_MISMATCH) throw groupWasReset(identity.name)
   // What is before an earlier release is released already.
   if (status !== SUCCESS && status !== STREAM_CUT_NOT_VALID) throw failed(identity.name, 'release events of')

@@ -142,10 +142,7 @@ test(
     await returns.write({ id: 0, customer: 'a' })
     await idsOf(returns.group('returning').reader({ until: 'tail' }))
     const group = orders.group('returning')
-    const mismatch = failsWith(
-      'group-mismatch',
-      /shop\/returning reads shop\/returns, not shop\/orders alone/,
-    )
+    const mismatch = failsWith('group-mismatch', /shop\/returning reads shop\/returns, not shop\/orders$/)
     await rejects(idsOf(group.reader()), mismatch)
     await rejects(group.lag(), mismatch)
     await rejects(group.checkpoint(), mismatch)
@@ -449,7 +446,7 @@ test(
 
 test(
   'pravega.md 68: a group that the controller does not know can be read, reset and deleted',
-  groupScene(1, async ({ orders, stateOf, connectController }) => {
+  groupScene(1, async ({ orders, stateOf, connectController, client }) => {
     await orders.writeAll(numbered(0, 5))
     const controller = connectController()
     const create = async (): Promise<void> => {
@@ -478,6 +475,8 @@ test(
     deepStrictEqual(await idsOf(old.reader({ until: 'tail' })), [0, 1, 2, 3, 4])
     await old.delete()
     await create()
+    const other = client('one').store.stream('shop/other', { key: null })
+    await rejects(other.group('old').delete(), failsWith('group-mismatch', /not shop\/other$/))
     await old.delete()
     await rejects(old.lag(), failsWith('group-not-found'))
   }),

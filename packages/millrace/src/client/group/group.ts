@@ -3,6 +3,7 @@ import { elapsedClock } from '../../base/elapsed-clock.ts'
 import { orAborted } from '../../base/waiting.ts'
 import { DeleteReaderGroupStatus, DeleteStreamStatus } from '../../protocol/controller/messages.ts'
 import { groupStreamOf, parseScopedName, scopedName, userNameProblem } from '../../protocol/names.ts'
+import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'
 import { asMillraceError, groupMismatch, groupNotFound, invalidArgument, isMillraceError } from '../errors.ts'
 import type { CutOptions } from '../read/cuts.ts'
@@ -300,33 +301,47 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   async #delete(): Promise<void> {
-    const { context, metadata, name } = this.#identity
-    const { controller } = context
+    const { context, name } = this.#identity
+    const config = (await configOf(this.#identity)) ?? (await this.#deleteUnregistered())
+    if (config === undefined) return
+    this.#checkReadsStream(config)
     const { scope, name: readerGroup } = parseScopedName(name)
-    const config = await configOf(this.#identity)
-    if (config === undefined) {
-      // The controller does not know groups of clients before Pravega 0.9 (pravega.md 68): they consist of their stream only.
-      const info = { scope, stream: groupStreamOf(readerGroup) }
-      const meant = await new StreamMetadata(controller, info).presentStream().catch((error: unknown) => {
-        throw isMillraceError(error) && error.code === 'stream-not-found' ? groupNotFound(name) : error
-      })
-      // Another program may just have created the group. If this one ended after the seal, nobody could use that.
-      if ((await configOf(this.#identity)) !== undefined) return this.#delete()
-      await controller.sealStream(info, meant)
-      const { status } = await controller.deleteStream(info, meant)
-      if (status !== DeleteStreamStatus.SUCCESS) throw groupNotFound(name)
-      // The stream may have been that of a group which another program has created just now. Without its state it is useless.
-      if ((await configOf(this.#identity)) !== undefined) await this.#delete()
-      return
-    }
-    // Names of groups belong to the scope, so another stream may have one of this name.
-    const streams = [...config.startingStreamCuts.keys()]
-    if (!streams.includes(metadata.stream)) throw groupMismatch(name, metadata.stream, streams)
     const request = { scope, readerGroup, readerGroupId: showUuid(config.groupId), generation: 0n }
-    const { status } = await controller.deleteReaderGroup(request)
+    const { status } = await context.controller.deleteReaderGroup(request)
     // If it is not found now, an earlier attempt has deleted it, whose answer was lost, or another program has.
     const { SUCCESS, RG_NOT_FOUND } = DeleteReaderGroupStatus
     if (status !== SUCCESS && status !== RG_NOT_FOUND) throw failed(name, 'delete')
+  }
+
+  /**
+   * The controller does not know groups of clients before Pravega 0.9 (pravega.md 68): they consist of their stream only. Returns the
+   * configuration of a group that another program has created meanwhile, which remains to be deleted.
+   */
+  async #deleteUnregistered(): Promise<GroupConfig | undefined> {
+    const { context, name } = this.#identity
+    const { controller } = context
+    const { scope, name: readerGroup } = parseScopedName(name)
+    const info = { scope, stream: groupStreamOf(readerGroup) }
+    const meant = await new StreamMetadata(controller, info).presentStream().catch((error: unknown) => {
+      throw isMillraceError(error) && error.code === 'stream-not-found' ? groupNotFound(name) : error
+    })
+    const inState = await this.#access.configInState()
+    if (inState !== undefined) this.#checkReadsStream(inState)
+    // If this program ended after the seal, nobody could use a group that has just been created.
+    const created = await configOf(this.#identity)
+    if (created !== undefined) return created
+    await controller.sealStream(info, meant)
+    const { status } = await controller.deleteStream(info, meant)
+    if (status !== DeleteStreamStatus.SUCCESS) throw groupNotFound(name)
+    // Without its state, one that was created even later is useless.
+    return configOf(this.#identity)
+  }
+
+  /** Names of groups belong to the scope, so another stream may have one of this name. */
+  #checkReadsStream({ startingStreamCuts }: GroupConfig): void {
+    const { metadata, name } = this.#identity
+    if (!startingStreamCuts.has(metadata.stream))
+      throw groupMismatch(name, metadata.stream, [...startingStreamCuts.keys()])
   }
 
   async #call<R>(signal: AbortSignal | undefined, call: () => Promise<R>): Promise<R> {

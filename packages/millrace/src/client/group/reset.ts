@@ -12,7 +12,7 @@ import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import { randomUuid, UUID_ZERO } from '../../protocol/uuid.ts'
 import { groupNotFound, isMillraceError } from '../errors.ts'
 import type { Cut } from '../metadata/metadata.ts'
-import { checkStreams, configOf, failed, type GroupIdentity } from './state/access.ts'
+import { checkStreams, configOf, failed, type GroupIdentity, unlessDeleted } from './state/access.ts'
 import { checkStart, fromMessage, startingAt, startOf, toMessage } from './state/configuration.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 
@@ -116,11 +116,11 @@ async function storeConfig(
     const { groupId, generation } = fromMessage(stored)
     config = { ...adopted, groupId, generation }
   }
-  const { status, generation } = await controller.updateReaderGroup(toMessage(name, config))
+  const { status, generation } = await unlessDeleted(metadata, UpdateReaderGroupResponse, () =>
+    controller.updateReaderGroup(toMessage(name, config)),
+  )
   if (status === UpdateReaderGroupResponse.SUCCESS) return { ...config, generation: Number(generation) }
   if (status === UpdateReaderGroupResponse.INVALID_CONFIG) return undefined
   if (status === UpdateReaderGroupResponse.RG_NOT_FOUND) throw groupNotFound(name)
-  // The controller does not say why. If the stream was deleted, this rejects.
-  await metadata.current()
   throw failed(name, 'reset')
 }

@@ -74,19 +74,36 @@ export class GroupAccess {
   }
 
   async #open(create: boolean): Promise<GroupSynchronizer> {
-    const { context, metadata, name } = this.#identity
+    const { metadata, name } = this.#identity
     const config = (await configOf(this.#identity)) ?? (create ? await this.#create() : undefined)
     if (config === undefined) throw groupNotFound(name)
     checkStreams(this.#identity, config)
     if (this.#keeps !== undefined && config.retention !== RETENTION[this.#keeps])
       throw groupKeepsOtherwise(name, this.#keeps)
+    const synchronizer = await this.#fetch()
+    // The process that created the group may have died before it wrote the first state.
+    if (!synchronizer.isInitialized) await synchronizer.initialize(await startOf(config, metadata, {}))
+    return synchronizer
+  }
+
+  /** The configuration in the group's state, whatever the controller knows. Undefined if there is no state that can be read. */
+  async configInState(): Promise<GroupConfig | undefined> {
+    try {
+      const synchronizer = await this.#fetch()
+      return synchronizer.isInitialized ? synchronizer.state.config : undefined
+    } catch (error) {
+      if (isOfAnother(error)) return undefined
+      throw error
+    }
+  }
+
+  async #fetch(): Promise<GroupSynchronizer> {
+    const { context, name } = this.#identity
     const connections = { ...context, pool: context.groupPool }
     const parts = { ...connections, segments: segmentCalls(connections) }
     const log = new GroupLog(parts, { group: name, segment: await this.#logSegment() })
     const synchronizer = new GroupSynchronizer(context.host, log)
     await synchronizer.fetch()
-    // The process that created the group may have died before it wrote the first state.
-    if (!synchronizer.isInitialized) await synchronizer.initialize(await startOf(config, metadata, {}))
     return synchronizer
   }
 
@@ -97,13 +114,12 @@ export class GroupAccess {
     const wanted = { from: await this.#startOfNew(), keeps: this.#keeps }
     const config = newGroupConfig(metadata.stream, wanted, id)
     await checkStart(config, metadata)
-    const response = await context.controller.createReaderGroup(toMessage(name, config))
-    const { status, config: stored } = response
+    const { status, config: stored } = await unlessDeleted(metadata, CreateReaderGroupResponse, () =>
+      context.controller.createReaderGroup(toMessage(name, config)),
+    )
     if (status === CreateReaderGroupResponse.SUCCESS && stored !== undefined) return fromMessage(stored)
     if (status === CreateReaderGroupResponse.INVALID_RG_NAME)
       throw invalidArgument(`The controller refuses ${name} as the name of a reader group`)
-    // The controller does not say why. If the stream was deleted, this rejects.
-    await metadata.current()
     throw failed(name, 'create')
   }
 
@@ -138,6 +154,19 @@ export async function configOf({ context, name }: GroupIdentity): Promise<GroupC
   if (status === ReaderGroupConfigResponse.RG_NOT_FOUND) return undefined
   if (status === ReaderGroupConfigResponse.SUCCESS && config !== undefined) return fromMessage(config)
   throw failed(name, 'look up')
+}
+
+/** For calls that fail without saying why if the stream is missing. Rejects `stream-not-found` then. */
+export async function unlessDeleted<R extends { readonly status: number }>(
+  metadata: StreamMetadata,
+  { FAILURE }: { readonly FAILURE: number },
+  call: () => Promise<R>,
+): Promise<R> {
+  const response = await call()
+  if (response.status !== FAILURE) return response
+  await metadata.current()
+  // The stream has been created again since, or there is another reason, and the call fails again.
+  return call()
 }
 
 /** The controller has answered a call with a failure of its own. */
