@@ -137,6 +137,9 @@ test(
     await values.write(1)
     const reader = values.read({ until: 'tail', onDecodeError: 'skip' })
     await rejects(collect(reader), failsWith('invalid-argument', /not a promise/))
+    const schema = schemaOf<unknown>((value) => ({ value }))
+    const checked = store.stream<unknown>('lab/values', { key: null, codec, schema })
+    await rejects(checked.write(1), failsWith('encode', /the codec cannot decode .*not a promise$/))
   }),
 )
 

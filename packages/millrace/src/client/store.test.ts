@@ -448,6 +448,7 @@ test(
     const any = store.stream<Json>('shop/any', { key: null })
     await rejects(any.write(undefined as unknown as Json), failsWith('encode', /undefined/))
     await rejects(any.write(1n as unknown as Json), failsWith('encode'))
+    await rejects(any.write(Promise.resolve(1) as unknown as Json), failsWith('encode', /Await it/))
     await rejects(any.write('x'.repeat(9 * 1024 * 1024)), failsWith('event-too-large', /limit is 8388608/))
     await any.write('ü'.repeat(4 * 1024 * 1024 - 1))
     const bytes = store.stream<Uint8Array>('shop/bytes', {

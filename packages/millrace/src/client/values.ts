@@ -63,17 +63,30 @@ export function valueForm<T>(stream: string, { codec, schema }: FormOptions<T>):
     // Copies, since a codec may use its buffer again, or decrypt in place.
     const encoded = typeof given === 'string' ? given : Buffer.from(given)
     const bytes = Buffer.from(encoded)
+    const decoded = readBack(stream, form, bytes)
     try {
-      const read = decode(bytes, 0, bytes.length)
+      const read = check(decoded)
       // A codec that encrypts never gives the same bytes twice, so that they tell nothing.
       if (!isSame(encoded, form.encode(read)) && isSame(encoded, form.encode(output)))
         throw new Error('reading would change the value again')
     } catch (error) {
-      throw unstableSchema(stream, error)
+      throw unstableSchema(stream, error, { isJson: codec === undefined })
     }
     return encoded
   }
   return { check, encode, decode }
+}
+
+function readBack<T>(stream: string, form: ValueForm<T>, bytes: Buffer): T {
+  try {
+    return form.decode(bytes, 0, bytes.length)
+  } catch (error) {
+    throw encodeFailed(stream, `the codec cannot decode what it has encoded: ${reasonOf(error)}`, error)
+  }
+}
+
+function reasonOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error)
 }
 
 function isSame(one: Encoded, other: Encoded): boolean {
@@ -82,11 +95,11 @@ function isSame(one: Encoded, other: Encoded): boolean {
     : Buffer.compare(one, other) === 0
 }
 
-function unstableSchema(stream: string, cause: unknown): MillraceError {
-  const reason = cause instanceof Error ? cause.message : String(cause)
+function unstableSchema(stream: string, cause: unknown, { isJson }: { isJson: boolean }): MillraceError {
   return invalidArgument(
-    `The schema of ${stream} does not accept its own output, which is what the stream stores: ${reason}. ` +
-      'Give the stream a schema that leaves values as they are, and transform them before writing or after reading. JSON turns a Date into text, so its schema has to take that, too',
+    `The schema of ${stream} does not accept its own output, which is what the stream stores: ${reasonOf(cause)}. ` +
+      'Give the stream a schema that leaves values as they are, and transform them before writing or after reading' +
+      (isJson ? '. JSON turns a Date into text, so its schema has to take that, too' : ''),
     cause,
   )
 }
@@ -99,9 +112,11 @@ function jsonForm<T>(stream: string): ValueForm<T> {
       try {
         text = JSON.stringify(value)
       } catch (error) {
-        throw encodeFailed(stream, error instanceof Error ? error.message : String(error), error)
+        throw encodeFailed(stream, reasonOf(error), error)
       }
       if (text === undefined) throw encodeFailed(stream, `JSON cannot represent ${typeof value}`)
+      if (text === '{}' && value instanceof Promise)
+        throw encodeFailed(stream, 'it is a promise. Await it first')
       // A character takes at most three bytes, so only a long text has to be measured.
       if (text.length * 3 > EVENT_BYTES_MAX) checkLength(stream, Buffer.byteLength(text))
       return text
@@ -118,7 +133,7 @@ function codecForm<T>(stream: string, codec: Codec<T>): ValueForm<T> {
       try {
         bytes = codec.encode(value)
       } catch (error) {
-        throw encodeFailed(stream, error instanceof Error ? error.message : String(error), error)
+        throw encodeFailed(stream, reasonOf(error), error)
       }
       if (!(bytes instanceof Uint8Array)) throw encodeFailed(stream, 'the codec did not return a Uint8Array')
       checkLength(stream, bytes.length)

@@ -78,10 +78,16 @@ test('a cut that the stream never had is refused before it can harm a group', as
   await orders!.write(1)
   await group.create()
   await orders!.write(2)
-  for (const missing of [undefined, null])
-    await rejects(group.reset(missing as never), {
+  const wrong = {
+    undefined,
+    null: null,
+    'Invalid Date': new Date(''),
+    '{ agoMs: NaN }': { agoMs: Number.NaN },
+  }
+  for (const [shown, place] of Object.entries(wrong))
+    await rejects(group.reset(place as never), {
       code: 'invalid-argument',
-      message: /A place in a stream is/,
+      message: `A place in a stream is 'head', 'tail', a stream cut, a Date or { agoMs }, not ${shown}`,
     })
   for (const cut of [partlyKnown, await later!.cut('tail')]) {
     await rejects(group.reset(cut), { code: 'invalid-argument' })

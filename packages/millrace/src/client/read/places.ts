@@ -42,6 +42,12 @@ function msOf(place: Place, nowMs: number): number {
   return 'getTime' in place ? place.getTime() : Number.NaN
 }
 
+/** JSON would show `NaN` and an invalid date as null. */
 function shown(place: unknown): string {
+  if (typeof place === 'number' || typeof place === 'bigint') return String(place)
+  if (typeof place === 'object' && place !== null) {
+    if ('agoMs' in place) return `{ agoMs: ${shown(place.agoMs)} }`
+    if ('getTime' in place) return 'Invalid Date'
+  }
   return JSON.stringify(place) ?? 'undefined'
 }
