@@ -68,6 +68,9 @@ export interface Disk {
   lock(directory: string, holder: string): Promise<Lock>
 }
 
+/** The file that `Disk.lock` leaves in a directory. */
+export const LOCK_NAME = 'lock'
+
 export interface Lock {
   /** Fails with `io` if the directory was deleted, moved or replaced since it was locked. */
   check(): Promise<void>

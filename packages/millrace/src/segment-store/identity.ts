@@ -7,7 +7,7 @@
  *     8 bytes  "MILLRACE"     uint32 version     16 bytes store id     uint32 containers     uint32 CRC-32 of all before
  */
 import { crc32 } from 'node:zlib'
-import { type Disk, DiskError, type Host } from '../base/host.ts'
+import { type Disk, DiskError, type Host, LOCK_NAME } from '../base/host.ts'
 import { CONTAINERS_DEFAULT } from './limits.ts'
 import { type HeldFile, LogError } from './log/durable-log.ts'
 import { type DiskDirectory, readStart } from './log/files/files.ts'
@@ -98,7 +98,7 @@ export async function refuseOtherFolder(disk: Disk, options: IdentityOptions): P
     throw error instanceof DiskError && error.code === 'not-found' ? noStore(directory) : error
   })
   // With a lock, a store may be being made or restored there.
-  if (names.includes(IDENTITY_NAME) || names.includes('lock') || (await hasLog(disk, directory))) return
+  if (names.includes(IDENTITY_NAME) || names.includes(LOCK_NAME) || (await hasLog(disk, directory))) return
   refuseNew(names, options)
 }
 

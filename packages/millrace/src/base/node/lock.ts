@@ -36,7 +36,7 @@ import {
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type * as Sqlite from 'node:sqlite'
-import { DiskError, type Lock } from '../host.ts'
+import { DiskError, type Lock, LOCK_NAME } from '../host.ts'
 import { nodeClock } from './clock.ts'
 import { noteGone, processName } from './processes.ts'
 import { nodeRandom } from './random.ts'
@@ -80,7 +80,7 @@ export async function lockDirectory(directory: string, holder: string): Promise<
 function tryLock(directory: string, holder: string): Lock | undefined {
   const database = lockDatabase(directory)
   if (database === undefined) return undefined
-  const path = join(directory, 'lock')
+  const path = join(directory, LOCK_NAME)
   const refusal = refusalOfRoot(directory, path)
   if (refusal !== undefined) {
     database.close()
@@ -200,7 +200,7 @@ function writeHolder(descriptor: number, holder: string): void {
 
 /** Returns the open database that holds SQLite's lock, or undefined if another process has the lock. */
 function lockDatabase(directory: string): Sqlite.DatabaseSync | undefined {
-  const path = join(directory, 'lock')
+  const path = join(directory, LOCK_NAME)
   let database: Sqlite.DatabaseSync | undefined
   try {
     createForOwner(path)

@@ -46,7 +46,7 @@ export function writeCommand(terminal: Terminal): Command {
     })
 }
 
-/** Node gives a program an empty input in place of one. */
+/** Node reads a directory as an empty input. */
 function refuseDirectory(input: object): void {
   if ('fd' in input && input.fd === 0 && fstatSync(input.fd).isDirectory())
     throw new CommandError(Exit.failed, 'Cannot read the input: it is a directory')

@@ -110,7 +110,7 @@ class StoredEvent<T> implements Event<T> {
     this.#end = end
   }
 
-  /** Programs take it out of the event, like the value. Most never ask for it. */
+  /** Programs take it out of the event, like the value, so it cannot be a method. As a field, every event would keep a function. */
   get ack(): () => void {
     return () => this.#cursor.ack(this.#end)
   }

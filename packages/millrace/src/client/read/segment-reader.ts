@@ -247,6 +247,7 @@ export class SegmentReader {
   #readOn(): void {
     if (this.#session === undefined || this.#requestId !== undefined || this.#awaitsRoom) return
     if (this.#eventOffset >= this.#endOffset) return this.#end({ kind: 'limit' })
+    // A session that began here has checked the end already.
     if (this.#isAtBreak && this.#session.from < this.#offset) return this.#endSession('at-break')
     if (this.#isTooLong()) return this.#endInvalid(this.#invalid(this.#eventOffset, 'it is too long'))
     if (this.#chunks.length >= CHUNKS_MAX) return

@@ -1,7 +1,7 @@
 /** Checks and encodes values, and pushes them into a sink with the hashes of their keys. */
 import type { Completion } from './completion.ts'
 import { invalidArgument } from '../errors.ts'
-import type { EventSink, Turn } from './event-sink.ts'
+import type { EventSink, WaitingEvent } from './event-sink.ts'
 import type { KeyHashes } from './key-hashes.ts'
 import type { EventForm } from '../read/events.ts'
 import type { Encoded } from '../values.ts'
@@ -45,8 +45,8 @@ export class EventPusher<T> {
     options: TurnOptions,
     completion: Completion,
   ): undefined | Promise<void> {
-    const turn = this.#pushUnlessWaiting(sink, value, options, completion)
-    return turn && sink.inTurn([turn], options.signal)
+    const waiting = this.#pushOrDefer(sink, value, options, completion)
+    return waiting && sink.inTurn([waiting], options.signal)
   }
 
   /** Like `pushInTurn` for each value, without waiting in between. If one is not valid, it rejects when those before it are pushed. */
@@ -58,23 +58,23 @@ export class EventPusher<T> {
   ): Promise<void> {
     // Events take more memory while they wait than in their queues, so a call that finds room has it for all.
     const options = { awaitsRoom: signal !== undefined && sink.room !== undefined }
-    const turns: Turn[] = []
+    const all: WaitingEvent[] = []
     try {
       for (const value of values) {
-        const turn = this.#pushUnlessWaiting(sink, value, options, completion)
-        if (turn !== undefined) turns.push(turn)
+        const waiting = this.#pushOrDefer(sink, value, options, completion)
+        if (waiting !== undefined) all.push(waiting)
       }
     } finally {
-      if (turns.length > 0) await sink.inTurn(turns, signal)
+      if (all.length > 0) await sink.inTurn(all, signal)
     }
   }
 
-  #pushUnlessWaiting(
+  #pushOrDefer(
     sink: EventSink,
     value: T,
     options: TurnOptions,
     completion: Completion,
-  ): Turn | undefined {
+  ): WaitingEvent | undefined {
     const { encoded, hash } = this.#encode(value, options)
     if (!sink.mustWait(hash, options)) {
       put(sink, encoded, hash, completion)

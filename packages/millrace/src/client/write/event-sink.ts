@@ -22,12 +22,12 @@ export interface EventSinkOptions {
 }
 
 /** An event that is still to be pushed. */
-export interface Turn {
+export interface WaitingEvent {
   readonly hash: number
   push(): void
 }
 
-interface Waiter extends Turn {
+interface Waiter extends WaitingEvent {
   queue: EventQueue
   fail(error: Error): void
 }
@@ -75,16 +75,16 @@ export class EventSink {
   }
 
   /** Pushes each event when there is room, after those that wait already for the same queue. */
-  inTurn(turns: readonly Turn[], signal: AbortSignal | undefined): Promise<void> {
+  inTurn(events: readonly WaitingEvent[], signal: AbortSignal | undefined): Promise<void> {
     return untilAborted(
       (resolve, reject) => {
-        let left = turns.length
-        const all = turns.map(
-          (turn): Waiter => ({
-            hash: turn.hash,
-            queue: this.#queueOf(turn.hash),
+        let left = events.length
+        const all = events.map(
+          (event): Waiter => ({
+            hash: event.hash,
+            queue: this.#queueOf(event.hash),
             push() {
-              turn.push()
+              event.push()
               if (--left === 0) resolve()
             },
             fail: reject,

@@ -2,7 +2,7 @@
  * Copies the files of a store into a folder that has earlier backups of it. Only what is new is copied: log files only grow, so their copies
  * are continued in place, and what changes gets a copy beside the last one. The last backup is complete until the new one is.
  */
-import { type Disk, DiskError, type File, type Host } from '../../base/host.ts'
+import { type Disk, DiskError, type File, type Host, LOCK_NAME } from '../../base/host.ts'
 import { type HeldFile, type HeldFiles, LogError } from '../log/durable-log.ts'
 import { isDamagedSince, isWhole } from '../log/checkpoints/checkpoint-file.ts'
 import { createAnew, removeIfThere, withFile } from '../log/files/files.ts'
@@ -46,7 +46,7 @@ export interface CopiedStore {
 /** Files are compared with their copies in pieces of this length. */
 const COMPARED_BYTES = 64 * 1024
 /** What a first backup may leave that ended at once: that of the lock, and of the manifest. */
-const LEFT_NAMES: readonly string[] = ['lock', 'lock-holder', unfinishedName(MANIFEST_NAME)]
+const LEFT_NAMES: readonly string[] = [LOCK_NAME, 'lock-holder', unfinishedName(MANIFEST_NAME)]
 
 /** Matches the name of the first file also in that of the second. */
 const CHECKPOINT = /^log\/checkpoint-\d+-\d+/
