@@ -27,6 +27,12 @@ export const OPERATION_BYTES = 512
 /** Memory for a part of a segment that was merged or deleted, until that is durable. A segment may have hundreds of thousands. */
 export const PART_BYTES = 100
 
+/**
+ * Parts that merges may link, a third of a second of a start, before a container makes a checkpoint. A merge takes a few bytes of the log
+ * however many parts it passes on, so the size of the log does not tell. A container with a large state waits for as many as that has bytes.
+ */
+export const LINKED_PER_CHECKPOINT = 1_000_000
+
 /** Stretches of bytes that a container gives up at once: they take a few milliseconds. */
 export const RELEASED_PER_STEP = 1000
 

@@ -79,7 +79,7 @@ export class BlockCache {
   insert(extent: Extent, offset: number, bytes: Buffer): CacheBlock {
     const { blocks } = extent
     const index = indexAfter(blocks, offset)
-    const buffer = this.#ownBuffers.has(bytes.buffer) ? Buffer.from(bytes.buffer) : bytes
+    const buffer = this.#ownBuffers.has(bytes.buffer) ? Buffer.from(bytes.buffer) : withOwnMemory(bytes)
     const block = new CacheBlock(extent, { offset, buffer })
     block.length = bytes.length
     const isKnown = (blocks[index - 1]?.end ?? 0) > offset || (blocks[index]?.offset ?? Infinity) < block.end
@@ -179,6 +179,14 @@ export class BlockCache {
     block.older = undefined
     block.newer = undefined
   }
+}
+
+/** A view would keep all that it is cut from, such as Node's pool of small buffers, and the cache would not count that. */
+function withOwnMemory(bytes: Buffer): Buffer {
+  if (bytes.buffer.byteLength === bytes.length) return bytes
+  const own = Buffer.allocUnsafeSlow(bytes.length)
+  own.set(bytes)
+  return own
 }
 
 /** Whether some of the bytes are still needed: they may have been deleted while they were read. */

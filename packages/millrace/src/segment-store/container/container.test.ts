@@ -4,11 +4,13 @@ import { nodeHost } from '../../base/node/host.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { MemoryLog } from '../../testing/stores/memory-log.ts'
 import { allDurable, appendTo, readAll, WRITER_ID } from '../../testing/stores/segments.ts'
+import { LINKED_PER_CHECKPOINT } from '../limits.ts'
 import { LogError } from '../log/durable-log.ts'
 import { StoreTime } from '../store-time.ts'
 import type { CacheBlock } from './extent.ts'
 import { BlockCache } from './block-cache.ts'
 import { Container, type ContainerOptions, type Waiting } from './container.ts'
+import { Extents } from './extents.ts'
 import { Ranges } from './ranges.ts'
 import type { Refusal } from '../state/requests.ts'
 import { StateMemory } from '../state/state-memory.ts'
@@ -127,6 +129,41 @@ test('a checkpoint is made in steps, and a start has what was accepted between t
   deepStrictEqual(entriesOf(again), entriesOf(container))
   strictEqual(again.find('events')!.length, steps)
   strictEqual(again.find('events')!.writers.get(WRITER_ID), steps)
+})
+
+test('merges that pass on many parts lead to a checkpoint, also across restarts', async () => {
+  const log = new MemoryLog()
+  const open = (): Container => openContainer(log, { mergeCopyBytesMax: 0 })
+  let container = open()
+  const merge = (source: string, target: string): void =>
+    ok('operation' in container.submit({ kind: 'merge', target, source, updates: [] }))
+  const parts = 10_000
+  create(container, '0')
+  for (let number = 0; number < parts; number++) {
+    create(container, 'part')
+    append(container, 'part', Buffer.from('x'), 1)
+    merge('part', '0')
+  }
+  await allDurable(container)
+  const framesBefore = log.frames.length
+  const merges = LINKED_PER_CHECKPOINT / parts + 2
+  for (let number = 1; number <= merges; number++) {
+    create(container, `${number}`)
+    merge(`${number - 1}`, `${number}`)
+    await allDurable(container)
+    if (number === merges / 2) container = open()
+  }
+  // The checkpoint has what was in these frames.
+  log.frames.fill(log.frames.at(-1)!, 0, framesBefore)
+  strictEqual(open().find(`${merges}`)?.runs.length, parts)
+})
+
+test('a block that was read back keeps no more memory than the cache counts', () => {
+  const cache = new BlockCache({ bytesMax: 1024 })
+  const extents = new Extents(() => undefined)
+  extents.add({ extent: 1, from: 0, to: 5 }, 1)
+  const { buffer } = cache.insert(extents.get(1)!, 0, Buffer.from('small'))
+  deepStrictEqual([buffer.toString(), buffer.buffer.byteLength], ['small', cache.bytesUsed])
 })
 
 test('the bytes of a segment with thousands of merges are given up in steps', async () => {

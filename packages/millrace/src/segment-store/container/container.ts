@@ -22,7 +22,13 @@ import { accept, type Outcome, type Request } from '../state/requests.ts'
 import type { Segment } from '../state/segment.ts'
 import type { Stretch } from './extent.ts'
 import { Extents, rangeIn } from './extents.ts'
-import { MERGE_COPY_BYTES_MAX, MOVE_READS_AT_ONCE, OPERATION_BYTES, RELEASED_PER_STEP } from '../limits.ts'
+import {
+  LINKED_PER_CHECKPOINT,
+  MERGE_COPY_BYTES_MAX,
+  MOVE_READS_AT_ONCE,
+  OPERATION_BYTES,
+  RELEASED_PER_STEP,
+} from '../limits.ts'
 import {
   type Block,
   type ContainerLog,
@@ -100,6 +106,8 @@ export class Container implements FrameSource {
   #accepted = 0
   #durable = 0
   #checkpointing = false
+  /** Parts that a start would link again: those of the merges since the last checkpoint was begun. */
+  #linked = 0
   /** Size of the state as of the last durable frame. */
   #stateBytesBefore = Number.POSITIVE_INFINITY
   /** The last record of the time that was stored. */
@@ -329,6 +337,7 @@ export class Container implements FrameSource {
     // One at a time; the log asks again when it begins its next file.
     if (log === undefined || this.#failure !== undefined || this.#checkpointing) return
     this.#checkpointing = true
+    this.#linked = 0
     const checkpoint = log.beginCheckpoint()
     // A start will read the frames that the log takes from now on. Where earlier ones put their bytes must be in the checkpoint, so
     // it waits for them. It is saved when the operations are durable that were accepted meanwhile and may be part of it.
@@ -503,6 +512,8 @@ export class Container implements FrameSource {
     this.#durable = frame.lastOperation
     while ((this.#waiting.next?.operation ?? Infinity) <= this.#durable)
       this.#waiting.shift()!.waiter.settle(undefined)
+    this.#linked += frame.linked
+    if (this.#linked > Math.max(LINKED_PER_CHECKPOINT, stateBytes)) this.checkpointDue()
   }
 
   /** A segment may have hundreds of thousands of stretches. */
@@ -607,6 +618,7 @@ export class Container implements FrameSource {
       this.#state.apply(operation, effects)
       this.#accepted = number
     }
+    this.#linked += effects.linked
     for (const { extent, offset, length } of frame.blocks) {
       const isMoved = moves.some((move) => move.extent === extent && isWithin(offset, move))
       if (!isMoved) this.#extents.add({ extent, from: offset, to: offset + length }, frame.file)

@@ -59,8 +59,13 @@ export class Writers {
   age(): void {
     if (this.#earlier.size < WRITERS_PER_GENERATION_MAX || this.recent.size >= WRITERS_PER_GENERATION_MAX)
       return this.#turn()
-    // A full generation may have ended a moment ago, so it stays. That it is no longer full tells the next call, also after a restart. A checkpoint
-    // may be reading the map.
+    // A full generation may have ended a moment ago, so it stays until the next call.
+    this.#markEarlierAsAged()
+  }
+
+  /** Moves one writer to the recent generation. That the earlier one is no longer full is the mark, and checkpoints keep it. */
+  #markEarlierAsAged(): void {
+    // A checkpoint may be reading the map.
     const earlier = new Map(this.#earlier)
     for (const [writerId, eventNumber] of earlier) {
       if (earlier.size < WRITERS_PER_GENERATION_MAX) break
