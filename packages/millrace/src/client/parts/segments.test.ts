@@ -135,6 +135,21 @@ test(
 )
 
 test(
+  'a part without events may be of a segment that is deleted by now',
+  groupScene(1, async ({ orders }) => {
+    await orders.writeAll(numbered(0, 5))
+    const from = await orders.cut('tail')
+    await orders.scale(2)
+    const scaled = await orders.cut('tail')
+    await orders.writeAll(numbered(5, 10))
+    const segments = await orders.segments({ from })
+    await orders.truncate(scaled)
+    deepStrictEqual(sorted(await idsOf(orders.read({ segments }))), idRange(5, 10))
+    deepStrictEqual(await idsOf(orders.read({ segments: segments.slice(0, 1) })), [])
+  }),
+)
+
+test(
   'a segment that is truncated before it was read fails the reader, which names it',
   groupScene(1, async ({ orders, diagnostics }) => {
     await orders.create()

@@ -1,6 +1,6 @@
 /** Checks what programs ask `stream.read` to read of single segments. */
 import { showSegmentId } from '../../protocol/names.ts'
-import { invalidArgument, segmentNotRetained } from '../errors.ts'
+import { invalidArgument, type MillraceError, segmentNotRetained } from '../errors.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
 import { parseSegmentId } from '../metadata/topology.ts'
 import { checkOptions } from '../options.ts'
@@ -61,13 +61,18 @@ export async function findShares(
     ids.map((id) => unlessMissing(knownState(segments, metadata.nameOf(id), wait))),
   )
   const stateOf = new Map(ids.map((id, index) => [id, states[index]]))
-  const find = async ({ id, from, until }: Asked): Promise<Share> => {
+  const find = async ({ id, from, until }: Asked): Promise<Share | undefined> => {
     const state = stateOf.get(id)
     const range = lineage.get(id)
-    if (state === undefined || range === undefined) throw await missing(metadata, id, wait)
-    const { startOffset, writeOffset, isDamaged } = state
     // Of a part without events nothing can be lost.
-    if (from !== undefined && from < startOffset && from !== until)
+    const isEmpty = until === (from ?? 0)
+    if (state === undefined || range === undefined) {
+      const error = await missing(metadata, id, wait)
+      if (isEmpty && error.code === 'not-retained') return undefined
+      throw error
+    }
+    const { startOffset, writeOffset, isDamaged } = state
+    if (from !== undefined && from < startOffset && !isEmpty)
       throw segmentNotRetained(metadata.stream, showSegmentId(id), startOffset)
     const last = Math.max(from ?? 0, until ?? 0)
     // The end of a damaged segment is not known. Its parts go further than what can be read of it.
@@ -77,10 +82,10 @@ export async function findShares(
       )
     return { id, range, from: from ?? startOffset, until }
   }
-  return Promise.all(asked.map(find))
+  return (await Promise.all(asked.map(find))).filter((share) => share !== undefined)
 }
 
-async function missing(metadata: StreamMetadata, id: bigint, wait: Wait): Promise<Error> {
+async function missing(metadata: StreamMetadata, id: bigint, wait: Wait): Promise<MillraceError> {
   const successors = await metadata.knownSuccessors(id, wait)
   const segment = showSegmentId(id)
   if (successors === 'forgotten' || successors.length > 0) return segmentNotRetained(metadata.stream, segment)
