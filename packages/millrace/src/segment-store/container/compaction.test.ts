@@ -4,6 +4,7 @@ import type { Host } from '../../base/host.ts'
 import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { allDurable, appendTo, readAll } from '../../testing/stores/segments.ts'
+import { FILE_BLOCKS_MAX } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { openSegmentStore } from '../open-store.ts'
 
@@ -171,6 +172,30 @@ test('compaction ends where each event takes far more room than it has bytes', a
     ok(files < 30, `${files} log files are left`)
     await world.sleep(600_000)
     strictEqual(store.stats().log.frames, frames)
+    await store.close()
+  })
+})
+
+test('compaction leaves a file alone whose copy would fill another one with its blocks', async () => {
+  await simulate('tiny blocks', async (world) => {
+    const log = { fileBytesFirst: 64 * 1024 * 1024 }
+    const store = await openSegmentStore({
+      host: world.node('server').host,
+      directory: 'data',
+      containers: 1,
+      log,
+    })
+    for (let nth = 0; nth < FILE_BLOCKS_MAX + 5000; nth++) {
+      const name = `shop/tiny${nth}/0.#epoch.0`
+      const container = store.containerOf(name)
+      container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
+      appendTo(container, name, { eventNumber: 1, data: Buffer.from('x') })
+      if (nth % 1000 === 0) await allDurable(container)
+    }
+    await allDurable(store.containers[0]!)
+    const { frames } = store.stats().log
+    await world.sleep(10_000)
+    ok(store.stats().log.frames <= frames + 1, `${store.stats().log.frames - frames} frames were written`)
     await store.close()
   })
 })

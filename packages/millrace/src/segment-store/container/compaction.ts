@@ -9,7 +9,13 @@ import type { Clock } from '../../base/host.ts'
 import { pause } from '../../base/waiting.ts'
 import type { Container } from './container.ts'
 import { MOVE_BYTES_TARGET } from '../limits.ts'
-import { type Admission, type DurableLog, type FileNumber, LogError } from '../log/durable-log.ts'
+import {
+  type Admission,
+  type DurableLog,
+  FILE_BLOCKS_MAX,
+  type FileNumber,
+  LogError,
+} from '../log/durable-log.ts'
 
 /** A file is emptied if the copy takes at most this share of its room. */
 const SHARE_MAX = 1 / 4
@@ -99,9 +105,11 @@ export class Compaction {
     const shareMax = isNearlyFull ? SHARE_MAX_WHEN_FULL : SHARE_MAX
     const found: { file: FileNumber; share: number }[] = []
     for (const { file, bytes } of log.filesOfBlocks()) {
-      const copyBytes = this.#copyBytes(file)
+      const copyBytes = this.#sum((container) => container.copyBytes(file))
       if (copyBytes === 0 || !hasRoom(copyBytes, room) || tried.has(file)) continue
-      const share = copyBytes / bytes
+      // A copy of very small parts may fill a file with its blocks long before it does with its bytes.
+      const ranges = this.#sum((container) => container.rangesIn(file))
+      const share = Math.max(copyBytes / bytes, ranges / FILE_BLOCKS_MAX)
       const isWorthIt = share <= SHARE_MAX || bytes - copyBytes >= Math.min(FREED_BYTES_MIN, bytes / 4)
       if (share <= shareMax && isWorthIt) found.push({ file, share })
     }
@@ -115,8 +123,8 @@ export class Compaction {
     return this.#parts.isOver() || this.#parts.admission() === 'stuck'
   }
 
-  #copyBytes(file: FileNumber): number {
-    return this.#parts.containers.reduce((sum, container) => sum + container.copyBytes(file), 0)
+  #sum(of: (container: Container) => number): number {
+    return this.#parts.containers.reduce((sum, container) => sum + of(container), 0)
   }
 
   async *#evacuate(file: FileNumber): AsyncGenerator<number, void> {

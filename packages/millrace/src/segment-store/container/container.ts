@@ -544,6 +544,11 @@ export class Container implements FrameSource {
     return this.#extents.copyBytes(file)
   }
 
+  /** See `Extents`. */
+  rangesIn(file: FileNumber): number {
+    return this.#extents.rangesIn(file)
+  }
+
   /**
    * Copies the bytes that a file holds to the end of the log, so that the file can be removed once that is durable. Yields before each part of
    * the copy how many bytes it has; whoever takes no further part prevents it. Rejects with `LogError` if bytes cannot be read, or the container

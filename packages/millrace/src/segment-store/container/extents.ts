@@ -119,6 +119,11 @@ export class Extents {
     return held === undefined ? 0 : FRAME_BYTES + held.ranges * RANGE_BYTES + held.bytes * (1 + PADDING)
   }
 
+  /** Such a copy has a block at least for each. */
+  rangesIn(file: FileNumber): number {
+    return this.#held.get(file)?.ranges ?? 0
+  }
+
   /** The bytes in a file, gathered for frames: each takes a page at least, however small it is. Those of a frame are looked up when it is asked for. */
   *toMove(file: FileNumber): Generator<readonly Stretch[]> {
     let gathered: Stretch[] = []

@@ -38,15 +38,11 @@ interface OpenFile {
   dropped: boolean
 }
 
-interface CachedIndex {
-  readonly index: Promise<StoredIndex>
-  bytes: number
-}
-
 export class BlockReader {
   readonly #options: BlockReaderOptions
   readonly #files = new Map<number, OpenFile>()
-  readonly #indexes = new Map<number, CachedIndex>()
+  readonly #indexes = new Map<number, StoredIndex>()
+  readonly #loading = new Map<number, Promise<StoredIndex>>()
   readonly #ahead = new ReadAhead()
   /** Buffers of reads under way. More of them at once would take memory, and make no disk faster. */
   readonly #reading = new ByteBudget({ bytesMax: READING_BYTES_MAX })
@@ -135,37 +131,40 @@ export class BlockReader {
       if (entry !== undefined) return entry
       throw file.index.damage === undefined ? notFound(file, key) : lost(file, key)
     }
-    const { fileNumber } = file
-    const known = this.#indexes.get(fileNumber)
-    let entry = (await this.#indexOf(file, key)).find(key)
+    const loading = this.#loading.get(file.fileNumber)
+    const known = this.#cachedIndex(file) ?? (loading && (await loading))
     // All frames of the file are durable, so the block was there. It may be there again: the disk can read more of the file, or it was put back.
-    if (entry === undefined && known !== undefined) {
-      if (this.#indexes.get(fileNumber) === known) this.#indexes.delete(fileNumber)
-      entry = (await this.#indexOf(file, key)).find(key)
-    }
+    const entry = known?.find(key) ?? (await this.#loadOnce(file, key)).find(key)
     if (entry === undefined) throw lost(file, key)
     return entry
   }
 
-  async #indexOf(file: LogFile, key: BlockKey): Promise<StoredIndex> {
+  #cachedIndex({ fileNumber }: LogFile): StoredIndex | undefined {
+    const index = this.#indexes.get(fileNumber)
+    if (index !== undefined) this.#use(fileNumber, index)
+    return index
+  }
+
+  /** Two loads of a damaged index would both write it, under the same name. */
+  async #loadOnce(file: LogFile, key: BlockKey): Promise<StoredIndex> {
     const { fileNumber } = file
-    const known = this.#indexes.get(fileNumber)
-    if (known !== undefined) {
-      this.#indexes.delete(fileNumber)
-      this.#indexes.set(fileNumber, known)
-      return known.index
-    }
-    const cached: CachedIndex = { index: this.#loadIndex(file, key), bytes: 0 }
-    this.#indexes.set(fileNumber, cached)
+    const running = this.#loading.get(fileNumber)
+    if (running !== undefined) return running
+    const load = this.#loadIndex(file, key)
+    this.#loading.set(fileNumber, load)
     try {
-      const index = await cached.index
-      cached.bytes = index.bytes
-    } catch (error) {
-      if (this.#indexes.get(fileNumber) === cached) this.#indexes.delete(fileNumber)
-      throw error
+      const index = await load
+      this.#use(fileNumber, index)
+      this.#dropIndexes()
+      return index
+    } finally {
+      this.#loading.delete(fileNumber)
     }
-    this.#dropIndexes()
-    return cached.index
+  }
+
+  #use(fileNumber: number, index: StoredIndex): void {
+    this.#indexes.delete(fileNumber)
+    this.#indexes.set(fileNumber, index)
   }
 
   #dropIndexes(): void {

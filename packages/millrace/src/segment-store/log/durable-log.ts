@@ -21,6 +21,9 @@ export const BLOCK_BYTES_MAX: number = 64 * 1024
 /** Blocks in a frame. This also bounds the index of a log file. */
 export const FRAME_BLOCKS_MAX: number = 64 * 1024
 
+/** A file with this many blocks takes no further ones, so that its index fits in memory however small they are. */
+export const FILE_BLOCKS_MAX: number = 128 * 1024
+
 /** Size of a whole frame. An operation is never divided, so this bounds operations too. */
 export const FRAME_BYTES_MAX: number = 32 * 1024 * 1024
 

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
 import type { Host } from '../../base/host.ts'
 import { GatedDisk } from '../../testing/disks/gated-disk.ts'
+import { wrapDisk } from '../../testing/disks/wrapped-disk.ts'
 import {
   failsWith,
   LOG_DIRECTORY,
@@ -365,6 +366,35 @@ test('a damaged or missing index is rebuilt; a block that is not in it counts as
       strictEqual(store.damage.length, expected.length, 'It is there again')
     })
   }
+})
+
+test('a damaged index is rebuilt once, although other indexes fill the memory meanwhile', async () => {
+  await simulate('one load', async (world) => {
+    const node = world.node('a')
+    const store = new LogStore(1)
+    const container = store.container(0)
+    // The blocks of one operation fill a file, and their index takes nearly 2 MiB.
+    const sizes = { fileBytesFirst: 2 * 1024 * 1024, fileBytesMax: 2 * 1024 * 1024 }
+    const lengths = Array.from({ length: 60_000 }, () => 1)
+    await store.open(node.host, sizes)
+    for (let nth = 0; nth < 8; nth++) await putDurably(container, { lengths })
+    await container.checkpoint()
+    await store.log.close()
+    node.disk.flipBit(`${FIRST}.index`, 70, 0)
+    let rebuilt = 0
+    const disk = wrapDisk(node.host.disk, {
+      rename: async (from, to) => {
+        if (to === `${FIRST}.index` && ++rebuilt === 1) await world.sleep(10_000)
+        return node.host.disk.rename(from, to)
+      },
+    })
+    await store.open({ ...node.host, disk }, sizes)
+    const read = (file: number): Promise<unknown> => container.read({ file, extent: file, offset: 0 })
+    const first = read(1)
+    for (let file = 2; file <= 7; file++) await read(file)
+    await Promise.all([first, read(1)])
+    deepStrictEqual([rebuilt, store.log.failure], [1, undefined])
+  })
 })
 
 test('a rebuilt index may fail to be stored on a full volume, but a failed sync ends the log', async () => {

@@ -13,10 +13,15 @@ import { roundUp } from '../../base/bytes.ts'
 import type { Clock, Timer } from '../../base/host.ts'
 import { Batch } from './batch.ts'
 import { asLogError, isFull } from './files/disk-failure.ts'
-import type { Admission, Frame, FrameSource, LogError } from './durable-log.ts'
+import {
+  FILE_BLOCKS_MAX,
+  type Admission,
+  type Frame,
+  type FrameSource,
+  type LogError,
+} from './durable-log.ts'
 import type { FilePreparer } from './files/file-preparer.ts'
 import type { LogPoint } from './format/anchor.ts'
-import { INDEX_ENTRIES_MAX } from './format/block-index.ts'
 import { encodeHead, encodeMark, type FramePlace, measureFrame, PAGE_BYTES } from './format/frame.ts'
 import { LAST_MARK_BYTES, type LogFile, type LogRun } from './files/log-file.ts'
 import { untilRoom } from './files/until-room.ts'
@@ -449,5 +454,5 @@ function lastPart({ bytes }: LogFile): number {
 
 function hasRoom(file: LogFile, needed: { bytes: number; blocks: number }, kept: number): boolean {
   if (needed.bytes + kept > roomIn(file)) return false
-  return needed.blocks === 0 || file.blocks === 0 || file.blocks + needed.blocks <= INDEX_ENTRIES_MAX
+  return needed.blocks === 0 || file.blocks === 0 || file.blocks + needed.blocks <= FILE_BLOCKS_MAX
 }

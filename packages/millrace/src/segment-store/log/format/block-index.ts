@@ -6,12 +6,9 @@ import { crc32 } from 'node:zlib'
 import { assert } from '../../../base/assert.ts'
 import { firstIndexWhere } from '../../../base/binary-search.ts'
 import { readSafeInt64, writeSafeInt64 } from '../../../base/bytes.ts'
-import { FRAME_BLOCKS_MAX, type LogError } from '../durable-log.ts'
+import { FILE_BLOCKS_MAX, FRAME_BLOCKS_MAX, type LogError } from '../durable-log.ts'
 import { ENTRY_BYTES, readEntry } from './frame.ts'
 import { PREFACE_BYTES, writePreface } from './preface.ts'
-
-/** A log file with this many blocks takes no further ones, so that its index fits in memory however small they are. */
-export const INDEX_ENTRIES_MAX: number = 128 * 1024
 
 export interface IndexEntry {
   readonly offset: number
@@ -149,9 +146,9 @@ const FOOTER_BYTES = 4
 const STORED_ENTRY_BYTES = 32
 const PIECE_BYTES = 4096 * STORED_ENTRY_BYTES
 
-/** The last frame may take a log file beyond `INDEX_ENTRIES_MAX`. */
+/** The last frame may take a log file beyond `FILE_BLOCKS_MAX`. */
 export const INDEX_BYTES_MAX: number =
-  HEADER_BYTES + (INDEX_ENTRIES_MAX + FRAME_BLOCKS_MAX) * STORED_ENTRY_BYTES + FOOTER_BYTES
+  HEADER_BYTES + (FILE_BLOCKS_MAX + FRAME_BLOCKS_MAX) * STORED_ENTRY_BYTES + FOOTER_BYTES
 
 function encodeIndexHeader(options: { storeId: Buffer; fileNumber: number; count: number }): Buffer {
   const header = Buffer.alloc(HEADER_BYTES)
