@@ -714,3 +714,33 @@ async function truncateOftenAndDelete(world: World, store: SegmentStore): Promis
 function copiesOn({ tree }: ReturnType<World['node']>['disk']): string[] {
   return [...tree.directory('data/log').names.keys()].filter((name) => /^checkpoint.*copy$/.test(name))
 }
+
+test('a store that is closed while it makes a file in place of its reserve has not failed', async () => {
+  for (let nth = 1; nth <= 12; nth++)
+    await simulate(nth, async (world) => {
+      const node = world.node('server')
+      let opened = Number.NEGATIVE_INFINITY
+      let closing: Promise<void> | undefined
+      const disk = wrapDisk(node.host.disk, {
+        open: async (path, mode) => {
+          const file = await node.host.disk.open(path, mode)
+          if (++opened === nth) closing = store.close()
+          return file
+        },
+      })
+      const failures: Error[] = []
+      const onFailure = (error: Error): void => void failures.push(error)
+      const options = { directory: 'data', containers: 1, log: LOG, onFailure }
+      const store = await openSegmentStore({ ...options, host: { ...node.host, disk } })
+      const container = store.containers[0]!
+      await world.sleep(100)
+      node.disk.capacityBytes = node.disk.usedBytes
+      opened = 0
+      for (let number = 0; opened < nth; number++) {
+        container.submit({ kind: 'create', name: `${number}`, type: 'stream', attributes: [] })
+        await world.sleep(1)
+      }
+      await closing
+      deepStrictEqual(failures, [])
+    })
+})

@@ -166,6 +166,23 @@ test('a block that was read back keeps no more memory than the cache counts', ()
   deepStrictEqual([buffer.toString(), buffer.buffer.byteLength], ['small', cache.bytesUsed])
 })
 
+test('appends between merges are given up together, also when their segment was merged itself', async () => {
+  const work: Iterator<unknown>[] = []
+  const background = (one: Iterator<unknown>): void => void work.push(one)
+  const container = openContainer(new MemoryLog(), { background, mergeCopyBytesMax: 0 })
+  for (const name of ['mixed', 'all']) create(container, name)
+  for (let number = 1; number <= 900; number++) {
+    append(container, 'mixed', Buffer.from('x'), number)
+    create(container, 'part')
+    append(container, 'part', Buffer.from('y'), 1)
+    container.submit({ kind: 'merge', target: 'mixed', source: 'part', updates: [] })
+  }
+  container.submit({ kind: 'merge', target: 'all', source: 'mixed', updates: [] })
+  container.submit({ kind: 'truncate', name: 'all', offset: 1797 })
+  await allDurable(container)
+  deepStrictEqual([container.liveBytes(1), work.length], [3, 0])
+})
+
 test('the bytes of a segment with thousands of merges are given up in steps', async () => {
   const work: Iterator<unknown>[] = []
   const background = (one: Iterator<unknown>): void => void work.push(one)

@@ -287,9 +287,16 @@ export class ContainerState {
   }
 }
 
-/** Gives up the bytes of a segment up to an offset. There may be more of them than a call can have arguments. */
+/**
+ * Gives up the bytes of a segment up to an offset. No other segment has bytes of these extents, so one stretch for each will do: giving up
+ * its parts one by one would move all later ones each time.
+ */
 function release({ released }: Effects, segment: Segment, offset: number): void {
-  for (const stretch of stretchesOf(segment, segment.startOffset, offset)) released.push(stretch)
+  const joined = new Map<number, Stretch>()
+  for (const { extent, from, to } of stretchesOf(segment, segment.startOffset, offset))
+    joined.set(extent, { extent, from: joined.get(extent)?.from ?? from, to })
+  // There may be more of them than a call can have arguments.
+  for (const stretch of joined.values()) released.push(stretch)
 }
 
 function checkNext(segment: Segment, offset: number): void {

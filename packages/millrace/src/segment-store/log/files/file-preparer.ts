@@ -106,7 +106,7 @@ export class FilePreparer {
       },
       (error: unknown) => {
         this.#making = undefined
-        this.#options.onFailure(error)
+        if (error !== this.#stopping.signal.reason) this.#options.onFailure(error)
       },
     )
   }
@@ -183,7 +183,6 @@ export class FilePreparer {
         this.#isStuck = false
         if (this.#isReadyFor(this.#expectedBytes)) return
       } catch (error) {
-        if (error === signal.reason) return
         if (!isFull(error)) throw error
         await this.#onFull()
       }
