@@ -101,8 +101,11 @@ export class BlockCache {
   /** Drops blocks of deleted bytes. A block that goes on after them stays. */
   release(extent: Extent, from: number, to: number): void {
     const { blocks } = extent
-    for (let index = indexAfter(blocks, to) - 1; index >= 0 && blocks[index]!.end > from; index--)
-      if (blocks[index]!.end <= to) this.#evict(blocks[index]!)
+    const endedBy = (offset: number): number =>
+      firstIndexWhere(blocks.length, (index) => blocks[index]!.end > offset)
+    const first = endedBy(from)
+    // All at once: each removal moves the blocks that remain, and there may be a hundred thousand.
+    for (const block of blocks.splice(first, endedBy(to) - first)) this.#forget(block)
   }
 
   /** Keeps the buffer as it is until `unpin`. */
@@ -140,6 +143,10 @@ export class BlockCache {
     const index = indexAfter(blocks, block.offset) - 1
     assert(blocks[index] === block, 'A block stands where its offset says')
     blocks.splice(index, 1)
+    this.#forget(block)
+  }
+
+  #forget(block: CacheBlock): void {
     this.#unlink(block)
     block.cached = false
     if (block.pins === 0) this.#recycle(block)

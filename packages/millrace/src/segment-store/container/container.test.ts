@@ -1,5 +1,5 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
-import { test } from 'node:test'
+import { mock, test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { MemoryLog } from '../../testing/stores/memory-log.ts'
@@ -7,7 +7,7 @@ import { allDurable, appendTo, readAll, WRITER_ID } from '../../testing/stores/s
 import { LINKED_PER_CHECKPOINT } from '../limits.ts'
 import { LogError } from '../log/durable-log.ts'
 import { StoreTime } from '../store-time.ts'
-import type { CacheBlock } from './extent.ts'
+import type { CacheBlock, Extent } from './extent.ts'
 import { BlockCache } from './block-cache.ts'
 import { Container, type ContainerOptions, type Waiting } from './container.ts'
 import { Extents } from './extents.ts'
@@ -249,6 +249,20 @@ test('making room does not look at all the blocks that are on their way to the d
   for (const block of pinned) Object.defineProperty(block, 'pins', { get: () => ++looks })
   add(pinned.length)
   ok(looks > 0 && looks < pinned.length / 10, `${looks} looks`)
+})
+
+test('the blocks of deleted bytes leave the cache together, and one that goes on after them stays', () => {
+  const cache = new BlockCache({ bytesMax: 1024 * 1024 })
+  const extent: Extent = { id: 1, ranges: new Ranges(), blocks: [], openPiece: undefined }
+  for (let offset = 0; offset < 1000; offset += 10) cache.tail(extent, offset, 5).length = 5
+  const splice = mock.fn(extent.blocks.splice.bind(extent.blocks))
+  Object.assign(extent.blocks, { splice })
+  cache.release(extent, 15, 982)
+  deepStrictEqual(
+    extent.blocks.map(({ offset }) => offset),
+    [0, 10, 980, 990],
+  )
+  deepStrictEqual([splice.mock.callCount(), cache.bytesUsed], [1, 4 * 1024])
 })
 
 test('a merge copies a small segment, and links one that is large or not in memory', async () => {

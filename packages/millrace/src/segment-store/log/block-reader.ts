@@ -16,6 +16,8 @@ import { readWholeFile, replaceFile } from './files/files.ts'
 import { ReadAhead } from './read-ahead.ts'
 
 const INDEX_CACHE_BYTES = 8 * 1024 * 1024
+/** Indexes that are read or rebuilt at the same time. */
+const INDEX_LOADS_MAX = 4
 const OPEN_FILES_MAX = 16
 
 const READING_BYTES_MAX = 2 * 1024 * 1024
@@ -43,6 +45,7 @@ export class BlockReader {
   readonly #files = new Map<number, OpenFile>()
   readonly #indexes = new Map<number, StoredIndex>()
   readonly #loading = new Map<number, Promise<StoredIndex>>()
+  readonly #loadingBytes = new ByteBudget({ bytesMax: INDEX_LOADS_MAX * INDEX_BYTES_MAX })
   readonly #ahead = new ReadAhead()
   /** Buffers of reads under way. More of them at once would take memory, and make no disk faster. */
   readonly #reading = new ByteBudget({ bytesMax: READING_BYTES_MAX })
@@ -150,7 +153,7 @@ export class BlockReader {
     const { fileNumber } = file
     const running = this.#loading.get(fileNumber)
     if (running !== undefined) return running
-    const load = this.#loadIndex(file, key)
+    const load = this.#loadInTurn(file, key)
     this.#loading.set(fileNumber, load)
     try {
       const index = await load
@@ -160,6 +163,11 @@ export class BlockReader {
     } finally {
       this.#loading.delete(fileNumber)
     }
+  }
+
+  async #loadInTurn(file: LogFile, key: BlockKey): Promise<StoredIndex> {
+    await this.#loadingBytes.acquire(INDEX_BYTES_MAX, { signal: this.#closing.signal })
+    return this.#loadIndex(file, key).finally(() => this.#loadingBytes.release(INDEX_BYTES_MAX))
   }
 
   #use(fileNumber: number, index: StoredIndex): void {

@@ -397,6 +397,33 @@ test('a damaged index is rebuilt once, although other indexes fill the memory me
   })
 })
 
+test('readers in many files do not load all their indexes at once', async () => {
+  await simulate('few loads', async (world) => {
+    const { host } = world.node('a')
+    const store = new LogStore(1)
+    const container = store.container(0)
+    await store.open(host)
+    while (store.log.stats.files < 15) await putDurably(container, { lengths: [30_000] })
+    await container.checkpoint()
+    await store.log.close()
+    const loads = { now: 0, most: 0 }
+    const disk = wrapDisk(host.disk, {
+      open: async (path, mode) => {
+        if (path.endsWith('.index')) {
+          loads.most = Math.max(loads.most, ++loads.now)
+          await world.sleep(10)
+          loads.now--
+        }
+        return host.disk.open(path, mode)
+      },
+    })
+    await store.open({ ...host, disk })
+    loads.most = 0
+    await Promise.all(container.extents.map((extent) => container.verifyExtent(extent)))
+    strictEqual(loads.most, 4)
+  })
+})
+
 test('a rebuilt index may fail to be stored on a full volume, but a failed sync ends the log', async () => {
   for (const code of ['full', 'io'] as const) {
     await simulate(12, async (world) => {
