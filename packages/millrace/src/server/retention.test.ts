@@ -2,7 +2,7 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { showCut, type StreamCut } from '../client/read/cuts.ts'
 import type { Stream } from '../client/stream.ts'
-import { GroupRetention, RetentionType } from '../protocol/controller/messages.ts'
+import { GroupRetention, RetentionType, UpdateSubscriberStatus } from '../protocol/controller/messages.ts'
 import { cutOf, groupConfig, streamConfig, streamInfo } from '../testing/scenes/controller.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
@@ -60,6 +60,40 @@ test('a subscriber that reports a place within an event keeps that event whole',
         await world.sleep(2 * MINUTE)
         strictEqual((await kept(orders)).map((value) => value[0]).join(''), left)
       }
+      await close()
+    })
+})
+
+test('a subscriber that reports a place where no reader can be has read nothing', async () => {
+  const EPOCH_BYTES = 40 * (8 + '"100"'.length)
+  for (const [offsets, first] of [
+    [{ 0: 0, '1.1': 0 }, 100],
+    // These name one segment for each key, and pass over the merged one.
+    [{ '1.1': 0, '3.5': 0 }, 100],
+    [{ '1.1': -1, '3.5': 0 }, 100],
+    [{ 0: EPOCH_BYTES, '1.1': 0 }, 140],
+  ] as const)
+    await simulate('overtaken', async (world) => {
+      const { store, server, close } = await embeddedStore(world.node('a').host)
+      const orders = store.stream<string>('shop/orders', { key: (value) => `${Number(value) % 10}` })
+      await orders.create({ scaling: { segments: 1 }, retention: { ageMs: MINUTE } })
+      const group = groupConfig('shop/billing', ['shop/orders'], { retentionType: GroupRetention.MANUAL })
+      await server.controller.createReaderGroup(group)
+      const values = Array.from({ length: 160 }, (_, n) => `${100 + n}`)
+      for (const [epoch, segments] of [1, 2, 1, 2].entries()) {
+        if (epoch > 0) await orders.scale(segments)
+        await orders.writeAll(values.slice(epoch * 40, (epoch + 1) * 40))
+      }
+      const { status } = await server.controller.updateSubscriberStreamCut({
+        subscriber: 'shop/billing',
+        readerGroupId: group.readerGroupId,
+        generation: 0n,
+        streamCut: { streamInfo: streamInfo('shop/orders'), cut: cutOf(offsets) },
+      })
+      strictEqual(status, UpdateSubscriberStatus.SUCCESS)
+      await world.sleep(2 * MINUTE)
+      const byKey = (all: string[]): string[] => all.toSorted((a, b) => (Number(a) % 10) - (Number(b) % 10))
+      deepStrictEqual(byKey(await kept(orders)), byKey(values.slice(first - 100)))
       await close()
     })
 })

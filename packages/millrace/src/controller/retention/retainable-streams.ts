@@ -6,7 +6,15 @@ import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire
 import { isInternalName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import { CALLS_AT_ONCE } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
-import { cutOf, type Frontier, frontierOf, isBefore, segmentsBetween, tailFrontier } from '../stream/cut.ts'
+import {
+  cutOf,
+  type Frontier,
+  frontierOf,
+  isBefore,
+  overtakenBy,
+  segmentsBetween,
+  tailFrontier,
+} from '../stream/cut.ts'
 import { currentSegments, firstNumber, successorsOf } from '../stream/history.ts'
 import { haveSameRetention, headOf, type StreamRecord } from '../stream/life.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
@@ -212,8 +220,14 @@ class RetainedStream {
         read: byAll,
       })
     }
-    const decision = await this.#ask((known) => decideFor(known, read))
-    const cut = await this.#atBorders(cutOf(decision.place), [min, max])
+    const settle = async (byAll: ReadByAll): Promise<{ decision: Decision; cut: Cut }> => {
+      const decision = await this.#ask((known) => decideFor(known, byAll))
+      const cut = await this.#atBorders(cutOf(decision.place), [min, max])
+      return typeof byAll === 'string' || (await this.#keepsOrder(cut))
+        ? { decision, cut }
+        : settle('nothing')
+    }
+    const { decision, cut } = await settle(read)
     // Until the stream is truncated, groups may subscribe or begin again, and it may get another policy.
     const isKept = (known: StreamRecord, byAll: ReadByAll): boolean =>
       !haveSameRetention(known, this.#record) || isBefore(decideFor(known, byAll).place, placeOf(known, cut))
@@ -233,6 +247,23 @@ class RetainedStream {
       checked.set(id, await eventAt(stream, { id, from: head.get(id) ?? 0, offset }))
     })
     return checked
+  }
+
+  /**
+   * They can also report a segment together with an unfinished one that it follows. From such a head, readers would get the events of a key in
+   * the wrong order.
+   */
+  async #keepsOrder(cut: Cut): Promise<boolean> {
+    const overtaken = await this.#ask((known) => {
+      const place = frontierOf(known, cut)
+      return 'refused' in place ? undefined : overtakenBy(known, place)
+    })
+    if (overtaken === undefined) return false
+    const finished = await mapInParallel([...overtaken], CALLS_AT_ONCE, async (id) => {
+      const offset = cut.get(id)
+      return offset !== undefined && (offset === -1 || offset >= (await this.#extentOf(id)).end)
+    })
+    return !finished.includes(false)
   }
 
   /** `none` if the stream begins there already, or somebody has changed it meanwhile. */

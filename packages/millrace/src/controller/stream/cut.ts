@@ -173,6 +173,22 @@ export function segmentsBefore(
   return segmentsBetween(history, { from, to: bounds.to })
 }
 
+/**
+ * Segments that a reader finishes before it comes to one of the frontier, although for some of their keys the frontier is still in them or
+ * before them. No reader is at such a place, unless it is at their ends.
+ */
+export function overtakenBy(history: History, frontier: Frontier): ReadonlySet<bigint> {
+  const named = new Set(frontier.map(({ id }) => id))
+  const reached = new Keys()
+  const ancestors: StreamSegment[] = []
+  for (const segment of [...segmentsBetweenEpochs(history, epochsOf(frontier))].toSorted(byId).toReversed()) {
+    const isAncestor = reached.hasSome(segment)
+    if (isAncestor) ancestors.push(segment)
+    if (isAncestor || named.has(segment.id)) reached.add(segment)
+  }
+  return overlapping(ancestors, frontier, (segment, piece) => segment.id >= piece.id)
+}
+
 /** The epochs in which the earliest and the latest segment of the frontier were created. */
 export function epochsOf(frontier: Frontier): { readonly first: number; readonly last: number } {
   let [first, last] = [Number.POSITIVE_INFINITY, 0]
@@ -190,17 +206,11 @@ export function epochsOf(frontier: Frontier): { readonly first: number; readonly
  */
 function waitingOf(segments: readonly CutSegment[]): ReadonlySet<bigint> {
   const waiting = new Set<bigint>()
-  /** Keys with something unread, sorted. */
-  const unread: KeyRange[] = []
-  for (const { id, offset, low, high } of segments.toSorted(byId)) {
-    const first = firstIndexWhere(unread.length, (i) => unread[i]!.high > low)
-    let next = first
-    while (next < unread.length && unread[next]!.low < high) next++
-    if (offset === END && next === first) continue
-    if (offset === END) waiting.add(id)
-    const shared = unread.slice(first, next)
-    const all = { low: Math.min(low, shared[0]?.low ?? 1), high: Math.max(high, shared.at(-1)?.high ?? 0) }
-    unread.splice(first, shared.length, all)
+  const unread = new Keys()
+  for (const segment of segments.toSorted(byId)) {
+    if (segment.offset === END && !unread.hasSome(segment)) continue
+    if (segment.offset === END) waiting.add(segment.id)
+    unread.add(segment)
   }
   return waiting
 }
@@ -313,6 +323,30 @@ function overlapping(
     if (i < frontier.length && frontier[i]!.low < segment.high) found.add(segment.id)
   }
   return found
+}
+
+/** A set of keys that grows. */
+class Keys {
+  /** Sorted; none overlap. */
+  readonly #ranges: KeyRange[] = []
+
+  hasSome({ low, high }: KeyRange): boolean {
+    return (this.#ranges[this.#firstAfter(low)]?.low ?? 1) < high
+  }
+
+  add({ low, high }: KeyRange): void {
+    const ranges = this.#ranges
+    const first = this.#firstAfter(low)
+    let next = first
+    while (next < ranges.length && ranges[next]!.low < high) next++
+    const shared = ranges.slice(first, next)
+    const all = { low: Math.min(low, shared[0]?.low ?? 1), high: Math.max(high, shared.at(-1)?.high ?? 0) }
+    ranges.splice(first, shared.length, all)
+  }
+
+  #firstAfter(key: number): number {
+    return firstIndexWhere(this.#ranges.length, (i) => this.#ranges[i]!.high > key)
+  }
 }
 
 /** Indexes of a list, of which some are removed. It takes nearly constant time to find the next one that is left. */
