@@ -98,6 +98,35 @@ test('a subscriber that reports a place where no reader can be has read nothing'
     })
 })
 
+test('such a subscriber does not keep what is beyond the maximum', async () => {
+  await simulate('beyond the maximum', async (world) => {
+    const { store, server, close } = await embeddedStore(world.node('a').host)
+    const orders = store.stream<string>('shop/orders', { key: (value) => `${Number(value) % 50}` })
+    await orders.create({ scaling: { segments: 1 } })
+    const group = groupConfig('shop/billing', ['shop/orders'], { retentionType: GroupRetention.MANUAL })
+    await server.controller.createReaderGroup(group)
+    for (const [epoch, segments] of [1, 3, 2, 1].entries()) {
+      if (epoch > 0) await orders.scale(segments)
+      for (let second = 0; second < 10; second++) {
+        await orders.writeAll(Array.from({ length: 50 }, (_, n) => `${100 + n}`))
+        await world.sleep(2000)
+      }
+    }
+    await server.controller.updateSubscriberStreamCut({
+      subscriber: 'shop/billing',
+      readerGroupId: group.readerGroupId,
+      generation: 0n,
+      streamCut: { streamInfo: streamInfo('shop/orders'), cut: cutOf({ 0: -1, '2.5': 0 }) },
+    })
+    // Each epoch has 6500 bytes.
+    await orders.update({ retention: { bytes: 15_000, bytesMax: 22_000 } })
+    await world.sleep(MINUTE)
+    const { bytes } = await orders.info()
+    ok(bytes < 23_000, `${bytes} bytes are left`)
+    await close()
+  })
+})
+
 test('a stream with a limit of size keeps that much, whatever its segments are', async () => {
   for (const segments of [1, 3])
     await simulate(`by size ${segments}`, async (world) => {

@@ -223,7 +223,7 @@ class RetainedStream {
     const settle = async (byAll: ReadByAll): Promise<{ decision: Decision; cut: Cut }> => {
       const decision = await this.#ask((known) => decideFor(known, byAll))
       const cut = await this.#atBorders(cutOf(decision.place), [min, max])
-      return typeof byAll === 'string' || (await this.#keepsOrder(cut))
+      return typeof byAll === 'string' || (await this.#isReachable(cut, decision.place))
         ? { decision, cut }
         : settle('nothing')
     }
@@ -251,12 +251,12 @@ class RetainedStream {
 
   /**
    * They can also report a segment together with an unfinished one that it follows. From such a head, readers would get the events of a key in
-   * the wrong order.
+   * the wrong order. Or the `decided` place has only some keys of a segment: then its cut is later, and would be refused again and again.
    */
-  async #keepsOrder(cut: Cut): Promise<boolean> {
+  async #isReachable(cut: Cut, decided: Frontier): Promise<boolean> {
     const overtaken = await this.#ask((known) => {
       const place = frontierOf(known, cut)
-      return 'refused' in place ? undefined : overtakenBy(known, place)
+      return 'refused' in place || isBefore(decided, place) ? undefined : overtakenBy(known, place)
     })
     if (overtaken === undefined) return false
     const finished = await mapInParallel([...overtaken], CALLS_AT_ONCE, async (id) => {
