@@ -151,6 +151,16 @@ test('others go on while somebody lists what is hidden from them', async () => {
   equal(isOthersTurn, true)
 })
 
+test('there is no token for a table in a scope that does not exist', async () => {
+  const ask = (exists: boolean): Promise<unknown> =>
+    guarded({ delegationToken: '', exists }).getDelegationToken(
+      { scope: 'shop', stream: 'prices_kvtable' },
+      { identity: PEOPLE['owner'] },
+    )
+  await ask(true)
+  await rejects(ask(false), { code: 'not-found' })
+})
+
 test('whoever loses their rights during a call gets no good token by it', async () => {
   const tokens = new DelegationTokens(nodeHost(), () => true)
   const waiting = deferred<object>()

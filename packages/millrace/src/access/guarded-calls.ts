@@ -12,7 +12,7 @@ import {
   subscriberResource,
   tableResource,
 } from '../protocol/access/resources.ts'
-import { CALL_RIGHTS, isForAnybody } from '../protocol/access/rights.ts'
+import { CALL_RIGHTS, isForAnybody, isTable } from '../protocol/access/rights.ts'
 import { AccessOperation, type KeyValueTableInfo, type StreamInfo } from '../protocol/controller/messages.ts'
 import {
   type Admit,
@@ -88,7 +88,9 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       if (isAudited) audit('status' in response && response.status !== SUCCESS ? 'failed' : 'done')
       if (identity === undefined || !('delegationToken' in response)) return response
       const holder = `${identity.name} ${remoteAddress?.host ?? ''}`
-      const right = rightInToken(rpc, request, identity)
+      const asked = ('streamInfo' in request ? request.streamInfo : request) as StreamInfo
+      if (isTable(asked.stream)) await requireScope(service, asked.scope)
+      const right = rightInToken(rpc, asked, identity)
       return {
         ...response,
         delegationToken: tokens.issue(right, {
@@ -121,9 +123,14 @@ function refusal(identity: Identity, missing: Right): ControllerError {
   )
 }
 
+/** Each scope has its share of memory, so tables in invented ones could take all of it, where nobody would find them. */
+async function requireScope(service: ControllerService, scope: string): Promise<void> {
+  if (!(await service.checkScopeExists({ scope })).exists)
+    throw new ControllerError('not-found', `There is no scope ${scope}: create it before its tables`)
+}
+
 /** What the caller may do with the stream. A token to read is enough for whoever asks for one. */
-function rightInToken(rpc: RpcName, request: object, identity: Identity): Right {
-  const asked = ('streamInfo' in request ? request.streamInfo : request) as StreamInfo
+function rightInToken(rpc: RpcName, asked: StreamInfo, identity: Identity): Right {
   const resource = streamResource(asked.scope, asked.stream) ?? EVERYTHING
   const onlyReads = rpc === 'getDelegationToken' && asked.accessOperation === AccessOperation.READ
   const permission = onlyReads ? 'read' : (identity.permissionOn(resource) ?? 'read')

@@ -82,6 +82,20 @@ test('only administrators create segments that the controller does not know, and
     deepEqual(rightsOf('create-segment', { segment }), [ADMINISTRATION])
 })
 
+test('users create tables only under the names that tables have', () => {
+  const toCreate = (segment: string): readonly Right[] => rightsOf('create-table-segment', { segment })
+  deepEqual(toCreate('shop/prices_kvtable/0.#epoch.0'), [
+    { resource: 'prn::/scope:shop/key-value-table:prices', permission: 'update' },
+  ])
+  for (const name of [
+    'orders/0.#epoch.0',
+    'orders/junk',
+    'prices_kvtable/junk',
+    '_RGteam_kvtable/0.#epoch.0',
+  ])
+    deepEqual(toCreate(`shop/${name}`), [ADMINISTRATION])
+})
+
 test('a merge needs rights on its target and on every source', () => {
   const all = [ORDERS, 'prn::/scope:evil/stream:x']
   const expected = all.map((resource) => ({ resource, permission: 'update' }))

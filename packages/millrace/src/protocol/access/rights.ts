@@ -6,7 +6,7 @@
 import type { StreamInfo } from '../controller/messages.ts'
 import { AccessOperation } from '../controller/messages.ts'
 import type { ControllerService, RpcName } from '../controller/service.ts'
-import { groupOfStream, isMarkStream, userStreamOf } from '../names.ts'
+import { groupOfStream, isMarkStream, segmentNameOfId, tableOfStream, userStreamOf } from '../names.ts'
 import type { AnyMessage, CommandKind, Message } from '../wire/commands.ts'
 import {
   EVERYTHING,
@@ -140,7 +140,7 @@ export const CALL_RIGHTS: CallRights = {
 }
 
 /** What a request does with each segment that it names. Clients create streams by the controller: nobody could delete a segment that it does not know. */
-type Use = 'read' | 'write' | 'write-large' | 'truncate' | 'change' | 'create'
+type Use = 'read' | 'write' | 'write-large' | 'truncate' | 'change' | 'create-table' | 'create'
 
 type KindWithToken = {
   [K in CommandKind]: 'delegationToken' extends keyof Message<K> ? K : never
@@ -170,7 +170,7 @@ const USES: Readonly<Record<KindWithToken, Use>> = {
   'update-segment-policy': 'change',
   'merge-segments': 'change',
   'merge-segments-batch': 'change',
-  'create-table-segment': 'change',
+  'create-table-segment': 'create-table',
   'delete-table-segment': 'change',
   'flush-to-storage': 'change',
   'list-storage-chunks': 'change',
@@ -218,7 +218,15 @@ const SEGMENT =
 function rightOnSegment(segment: string, use: Exclude<Use, 'create'>): Right {
   const [, scope, name] = SEGMENT.exec(segment) ?? []
   if (scope === undefined || name === undefined) return ADMINISTRATION
+  // Elsewhere a table would outlast its stream, and could have the name of a segment that is still to come.
+  if (use === 'create-table' && !(isTable(name) && segment === segmentNameOfId(scope, name, 0n)))
+    return ADMINISTRATION
   return right(use === 'read' ? use : forChanges(name, use), streamResource(scope, name))
+}
+
+/** Whether rights on this stream are those on a table. Rust and Python create its only segment themselves. */
+export function isTable(stream: string): boolean {
+  return tableOfStream(stream) !== undefined && groupOfStream(stream) === undefined
 }
 
 /** Readers write the state of their group, and shorten it. */
