@@ -256,9 +256,13 @@ export function createController(options: ControllerOptions): Controller {
       const answers = rpc === 'commitTransaction' ? knownCommits : known
       // A list is read page by page: with the same id for all pages, the first one would come for ever.
       const id = ONLY_ONCE.has(rpc) ? context.metadata?.[CALL_ID] : undefined
-      // Nobody gets the answer to another user's call, or to another kind of call.
-      const call = id === undefined ? undefined : [accountOf(context.identity), rpc, id].join(' ')
-      const answer = answers.answer(call, () => untilDone(serve(rpc, request, context)))
+      // Nobody gets the answer to another kind of call.
+      const call = id === undefined ? undefined : [rpc, id].join(' ')
+      const answer = answers.answer(
+        call,
+        () => untilDone(serve(rpc, request, context)),
+        accountOf(context.identity),
+      )
       return orCancelled(answer, context.signal)
     }),
     stats: () => ({ calls: running.size, changes: queue.busy, ...transactions.stats() }),

@@ -57,3 +57,11 @@ test('answers take limited memory: the latest are kept', async () => {
   await calls.answer('0', call)
   strictEqual(times, 16)
 })
+
+test('the calls of one user do not make it forget those of another, nor get their answers', async () => {
+  const calls = new KnownCalls()
+  const large = { text: 'x'.repeat(KNOWN_ANSWER_BYTES / 10) }
+  await calls.answer('0', async () => ({ status: 0 }), 'bob')
+  for (let id = 0; id < 30; id++) strictEqual(await calls.answer(String(id), async () => large, 'eve'), large)
+  deepStrictEqual(await calls.answer('0', async () => ({ status: 1 }), 'bob'), { status: 0 })
+})

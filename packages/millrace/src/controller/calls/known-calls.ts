@@ -6,44 +6,75 @@
 import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
 import { ControllerError, TEMPORARY } from '../../protocol/controller/service.ts'
 import { KNOWN_ANSWER_BYTES } from '../limits.ts'
-import { RecordCache } from '../records/records.ts'
 
 /** What an answer takes besides its text. */
 const ANSWER_BYTES = 200
 
 type Outcome = { readonly answer: object } | Pick<ControllerError, 'code' | 'message'>
 
+/** The outcomes of one account's calls, the oldest first. */
+interface Outcomes {
+  /** As texts: objects, and errors with their stacks, take several times as much, and nobody knows how much. */
+  readonly texts: Map<string, string>
+  bytes: number
+}
+
 export class KnownCalls {
   readonly #running = new Map<string, Promise<object>>()
-  /** As texts: objects, and errors with their stacks, take several times as much, and nobody knows how much. */
-  readonly #outcomes = new RecordCache<string>(KNOWN_ANSWER_BYTES)
+  readonly #byAccount = new Map<string | undefined, Outcomes>()
+  #bytes = 0
 
   /** Clients repeat a call after some errors, which are not kept. A call without an id is always carried out. */
-  async answer(id: string | undefined, call: () => Promise<object>): Promise<object> {
+  async answer(id: string | undefined, call: () => Promise<object>, account?: string): Promise<object> {
     if (id === undefined) return call()
-    const known = this.#outcomes.get(id)
+    const known = this.#byAccount.get(account)?.texts.get(id)
     if (known !== undefined) return answerOf(messageOfText(known) as Outcome)
-    const begun = this.#running.get(id)
+    // Nobody gets the answer to another user's call.
+    const key = `${account} ${id}`
+    const begun = this.#running.get(key)
     if (begun !== undefined) return begun
     const running = call()
-    this.#running.set(id, running)
+    this.#running.set(key, running)
     try {
       const answer = await running
-      this.#keep(id, { answer })
+      this.#keep(account, id, { answer })
       return answer
     } catch (error) {
       if (error instanceof ControllerError && isFinal(error))
-        this.#keep(id, { code: error.code, message: error.message })
+        this.#keep(account, id, { code: error.code, message: error.message })
       throw error
     } finally {
-      this.#running.delete(id)
+      this.#running.delete(key)
     }
   }
 
-  #keep(id: string, outcome: Outcome): void {
+  #keep(account: string | undefined, id: string, outcome: Outcome): void {
     const text = textOfMessage(outcome)
-    this.#outcomes.set(id, text, ANSWER_BYTES + id.length + text.length)
+    const bytes = bytesOf(id, text)
+    if (bytes > KNOWN_ANSWER_BYTES / 2) return
+    const own = this.#byAccount.get(account) ?? { texts: new Map<string, string>(), bytes: 0 }
+    this.#byAccount.set(account, own)
+    own.texts.set(id, text)
+    own.bytes += bytes
+    this.#bytes += bytes
+    while (this.#bytes > KNOWN_ANSWER_BYTES) this.#forgetOne()
   }
+
+  /** Of the account that has the most, so that nobody can make the controller carry out the late calls of others again. */
+  #forgetOne(): void {
+    const [account, most] = [...this.#byAccount].reduce((one, other) =>
+      other[1].bytes > one[1].bytes ? other : one,
+    )
+    const [id, text] = most.texts.entries().next().value!
+    most.texts.delete(id)
+    most.bytes -= bytesOf(id, text)
+    this.#bytes -= bytesOf(id, text)
+    if (most.texts.size === 0) this.#byAccount.delete(account)
+  }
+}
+
+function bytesOf(id: string, text: string): number {
+  return ANSWER_BYTES + id.length + text.length
 }
 
 function answerOf(outcome: Outcome): object {
