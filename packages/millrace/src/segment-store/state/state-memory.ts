@@ -28,8 +28,9 @@ export class StateMemory {
     this.#scopes.take(scopeOf(segment), bytes)
   }
 
-  /** An entry of a table with subscribers counts for the scope of its group, whose name is its key: that may only read the stream. */
-  passToSubscriber(table: string, key: Buffer, bytes: number): void {
+  /** An entry of a shared table counts for the scope that its key begins with, if any. */
+  passToOwner(table: string, key: Buffer, bytes: number): void {
+    if (!key.includes('/')) return
     this.add(table, -bytes)
     this.add(key.toString(), bytes)
   }
@@ -46,8 +47,16 @@ export class StateMemory {
 /** What the controller knows of a scope is memory of that scope. */
 const CONTROLLER_TABLE = /^_system\/_tables\/([^/]+)\//
 
-export function hasSubscribers(table: string): boolean {
-  return table.endsWith(SUBSCRIBERS_SUFFIX) && CONTROLLER_TABLE.test(table)
+const TABLE_OF_ALL_SCOPES = /^_system\/_tables\/[^/]+$/
+
+/**
+ * Whether several scopes can make a table of the controller grow: one for all of them, such as that of the streams' histories, or one with
+ * the subscribers of a stream, which need only read it.
+ */
+export function isShared(table: string): boolean {
+  return (
+    TABLE_OF_ALL_SCOPES.test(table) || (table.endsWith(SUBSCRIBERS_SUFFIX) && CONTROLLER_TABLE.test(table))
+  )
 }
 
 /** Tables need not have names that begin with a scope. */

@@ -23,10 +23,15 @@ const NOW = 1_000
 
 /** Segments by name, changed by requests as a container does it. */
 class Store {
-  readonly memory = new StateMemory()
-  readonly state = new ContainerState(this.memory)
+  readonly memory: StateMemory
+  readonly state: ContainerState
   readonly effects: Effects = { changed: new Set(), released: [], linked: 0 }
   #writers = 0
+
+  constructor(memoryBytesMax?: number) {
+    this.memory = new StateMemory(memoryBytesMax)
+    this.state = new ContainerState(this.memory)
+  }
 
   submit(request: Request): 'ok' | Refusal['code'] {
     const outcome = accept(this.state, request, NOW)
@@ -412,4 +417,21 @@ test('an operation that does not fit the state is an error', () => {
   ok('operation' in outcome)
   store.state.apply(outcome.operation, store.effects)
   throws(() => store.state.apply(outcome.operation, store.effects), /Bytes for a at 0, where 1 is next/)
+})
+
+test('what the controller keeps for a scope in a table of all scopes is memory of that scope', () => {
+  for (const [name, key] of [
+    ['_system/_tables/stream-histories-7', '_system/_tables/shop/members.1/orders/page'],
+    ['_system/_tables/deleted-streams', 'shop/orders'],
+  ] as const) {
+    const store = new Store(100_000)
+    const areShort = (): boolean[] =>
+      ['shop/a', 'bank/a'].map((one) => store.memory.shortage(one) !== undefined)
+    store.create(name, 'table')
+    const entries = [{ key: Buffer.from(key), value: Buffer.alloc(80_000), version: LONG_MIN }]
+    strictEqual(store.submit({ kind: 'table-put', name, tableOffset: -1, entries }), 'ok')
+    deepStrictEqual(areShort(), [true, false])
+    strictEqual(store.submit({ kind: 'delete', name, type: 'table', mustBeEmpty: false }), 'ok')
+    deepStrictEqual([areShort(), store.memory.bytes], [[false, false], 0])
+  }
 })

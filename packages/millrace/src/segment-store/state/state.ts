@@ -27,7 +27,7 @@ import {
   writerOfMerge,
 } from './segment.ts'
 import { cutSegment, type SegmentCut } from './segment-cut.ts'
-import { hasSubscribers, StateMemory } from './state-memory.ts'
+import { isShared, StateMemory } from './state-memory.ts'
 import type { Table } from './table.ts'
 
 /** What an operation changes outside the state, once it is durable. */
@@ -122,7 +122,7 @@ export class ContainerState {
     this.#byId.set(segment.id, segment)
     this.#lastId = Math.max(this.#lastId, segment.id)
     this.#count(segment)
-    this.#countSubscribers(segment, 1)
+    this.#countForOwners(segment, 1)
   }
 
   /** After marks were restored. */
@@ -140,13 +140,13 @@ export class ContainerState {
     segment.counted = bytes
   }
 
-  /** The one with this key, or all, if the segment is a table of subscribers. */
-  #countSubscribers({ name, table }: Segment, sign: 1 | -1, only?: Buffer): void {
-    if (table === undefined || !hasSubscribers(name)) return
+  /** The one with this key, or all, if the segment is a table that scopes share. */
+  #countForOwners({ name, table }: Segment, sign: 1 | -1, only?: Buffer): void {
+    if (table === undefined || !isShared(name)) return
     for (const entry of only === undefined ? table.from(0) : [table.get(only)]) {
       if (entry === undefined) continue
       const { key, value } = entry
-      this.#memory.passToSubscriber(name, key, sign * (key.length + value.length + TABLE_ENTRY_BYTES))
+      this.#memory.passToOwner(name, key, sign * (key.length + value.length + TABLE_ENTRY_BYTES))
     }
   }
 
@@ -214,9 +214,9 @@ export class ContainerState {
       case 'table-put': {
         const table = tableOf(segment, operation.length)
         for (const { key, value } of operation.entries) {
-          this.#countSubscribers(segment, -1, key)
+          this.#countForOwners(segment, -1, key)
           table.put(key, value)
-          this.#countSubscribers(segment, 1, key)
+          this.#countForOwners(segment, 1, key)
         }
         segment.length = table.length
         return
@@ -224,7 +224,7 @@ export class ContainerState {
       case 'table-remove': {
         const table = tableOf(segment, operation.length)
         for (const key of operation.keys) {
-          this.#countSubscribers(segment, -1, key)
+          this.#countForOwners(segment, -1, key)
           table.remove(key)
         }
         segment.length = table.length
@@ -271,7 +271,7 @@ export class ContainerState {
     segment.deleted = true
     this.#byId.delete(segment.id)
     this.#byName.delete(segment.name)
-    this.#countSubscribers(segment, -1)
+    this.#countForOwners(segment, -1)
     this.#count(segment)
   }
 
