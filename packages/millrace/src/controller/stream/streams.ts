@@ -317,7 +317,7 @@ export class Streams {
       if (change.record === record) return { answer: 'done' }
       // Whoever is short of memory must still be able to seal, truncate and delete, and to limit what is kept.
       const created = change.record.state.kind === 'scaling' ? currentSegments(change.record).length : 0
-      if (created > 0 || tagLength(change.record) > tagLength(record)) reserve(created)
+      if (created > 0 || tagBytes(change.record) > tagBytes(record)) reserve(created)
       if (getsOtherRetention(record, change.record))
         await this.#retention?.remember({ scope: scope.scope, stream })
       // A look that came before the change was written has seen the old policy.
@@ -600,6 +600,7 @@ function keyOf({ scope, table }: ScopeTable, stream: string): StreamKey {
   return { table, key: STREAM_PREFIX + stream, scope, stream }
 }
 
-function tagLength({ settings }: StreamRecord): number {
-  return settings.tags.join('').length
+/** As they are stored: a character may take six. */
+function tagBytes({ settings }: StreamRecord): number {
+  return Buffer.byteLength(JSON.stringify(settings.tags))
 }

@@ -139,6 +139,8 @@ test('what the controller knows of a scope counts as its memory, and has the sam
     await orders.create()
     const controller = connectLocalController(host, CONTROLLER)
     const streamInfo = { scope: 'greedy', stream: 'orders' }
+    const config = { ...(await controller.getStreamConfiguration(streamInfo)), tags: { tag: ['long'] } }
+    await controller.updateStream(config)
     const cut = new Map(Array.from({ length: 2000 }, (_, number) => [BigInt(number), number]))
     const createGroup = (number: number): Promise<unknown> =>
       controller.createReaderGroup({
@@ -158,8 +160,8 @@ test('what the controller knows of a scope counts as its memory, and has the sam
     const taken = server.store.stateMemory.bytes
     ok(taken < 0.85 * STATE_BYTES_MAX, `${taken} bytes`)
 
-    const config = await controller.getStreamConfiguration(streamInfo)
-    await rejects(controller.updateStream({ ...config, tags: { tag: ['long'] } }), isFull)
+    for (const tag of ['longer', '€€€€', '\u0001'])
+      await rejects(controller.updateStream({ ...config, tags: { tag: [tag] } }), isFull)
     strictEqual((await controller.updateStream({ ...config, timestampAggregationTimeout: 1n })).status, 0)
     await rejects(orders.scale(2), isFull)
     await store.stream<string>('modest/orders', { key: null }).write('another tenant')
