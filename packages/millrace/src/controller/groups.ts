@@ -71,27 +71,31 @@ export class Groups {
     config: ReaderGroupConfiguration,
   ): Promise<ReaderGroupConfiguration | RefusedGroup> {
     const key = keyOf(scope, config.readerGroupName)
-    return this.#workflow.change<ReaderGroupConfiguration | RefusedGroup>(key, async (record) => {
-      if (record !== undefined) return { answer: record.config }
-      this.#streams.requireMemory(scope.scope)
-      if (!(await this.#maySubscribe(config))) return { answer: { refused: 'no-stream' } }
-      return { next: { state: { kind: 'creating' }, config }, answerFor: () => config }
-    })
+    return this.#streams.reserveWhile(key, (reserve) =>
+      this.#workflow.change<ReaderGroupConfiguration | RefusedGroup>(key, async (record) => {
+        if (record !== undefined) return { answer: record.config }
+        reserve(sizeOf(config))
+        if (!(await this.#maySubscribe(config))) return { answer: { refused: 'no-stream' } }
+        return { next: { state: { kind: 'creating' }, config }, answerFor: () => config }
+      }),
+    )
   }
 
   /** Resolves with the new generation. */
   update(scope: ScopeTable, config: ReaderGroupConfiguration): Promise<bigint | 'missing' | RefusedGroup> {
     const key = keyOf(scope, config.readerGroupName)
-    return this.#workflow.change<bigint | 'missing' | RefusedGroup>(key, async (record) => {
-      if (record === undefined) return { answer: 'missing' }
-      const { generation, readerGroupId } = record.config
-      if (generation !== config.generation || !isSameId(readerGroupId, config.readerGroupId))
-        return { answer: { refused: 'other-version' } }
-      this.#streams.requireMemory(scope.scope)
-      if (!(await this.#maySubscribe(config))) return { answer: { refused: 'no-stream' } }
-      const next = updateGroup(record, config)
-      return { next, answerFor: () => next.config.generation }
-    })
+    return this.#streams.reserveWhile(key, (reserve) =>
+      this.#workflow.change<bigint | 'missing' | RefusedGroup>(key, async (record) => {
+        if (record === undefined) return { answer: 'missing' }
+        const { generation, readerGroupId } = record.config
+        if (generation !== config.generation || !isSameId(readerGroupId, config.readerGroupId))
+          return { answer: { refused: 'other-version' } }
+        reserve(sizeOf(config))
+        if (!(await this.#maySubscribe(config))) return { answer: { refused: 'no-stream' } }
+        const next = updateGroup(record, config)
+        return { next, answerFor: () => next.config.generation }
+      }),
+    )
   }
 
   /** Deletes the group only if it has this id; `undefined` matches any id. */
@@ -191,6 +195,13 @@ export class Groups {
     const found = await this.#scopes.find(scope)
     if (found !== undefined) await this.#streams.presentOrNextSubscribers(found, stream, change)
   }
+}
+
+/** The memory that a group is about to take, at most, in that of segments: for its two streams, each subscription and its cuts. */
+function sizeOf(config: ReaderGroupConfiguration): number {
+  const cuts = [...config.startingStreamCuts, ...config.endingStreamCuts]
+  const offsets = cuts.reduce((sum, { cut }) => sum + cut.size, 0)
+  return 4 + subscriptionsOf(config).length + Math.ceil(cuts.length / 4 + offsets / 32)
 }
 
 function keyOf({ scope, table }: ScopeTable, group: string): GroupKey {

@@ -192,6 +192,14 @@ export class Streams {
     this.#memory.require(scope)
   }
 
+  /** For other things that grow in a scope, measured in segments. See `SegmentMemory`. */
+  reserveWhile<R>(
+    key: RecordKey & { scope: string },
+    grow: (reserve: (segments: number) => void) => Promise<R>,
+  ): Promise<R> {
+    return this.#memory.reserveWhile({ scope: key.scope, id: idOf(key) }, grow)
+  }
+
   create(
     scope: ScopeTable,
     stream: string,

@@ -10,6 +10,7 @@ import { UpdateType } from '../../segment-store/state/attributes.ts'
 import { GroupRetention, ScaleType, type StreamConfig } from '../../protocol/controller/messages.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
+import { groupConfig } from '../scenes/controller.ts'
 import { WireClient } from '../scenes/wire-client.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode } from '../sim/world.ts'
@@ -126,6 +127,29 @@ test('merges that set thousands of attributes are refused when memory is short, 
     ok(message.includes('scope greedy has 1.'), message)
     await client.call(merge(4, 1), 'segments-merged')
     client.connection.destroy()
+    await server.close()
+  })
+})
+
+test('groups that are created together cannot take more than their scope may have', async () => {
+  await simulate('groups', async (world) => {
+    const server = await serve(world.node('server'))
+    const { host } = world.node('client')
+    const store = connect(host)
+    const streams = Array.from({ length: 20 }, (_, number) => `greedy/s${number}`)
+    for (const name of streams) await store.stream(name, { key: null }).create()
+    const controller = connectLocalController(host, CONTROLLER)
+    const groups = Array.from({ length: 200 }, (_, number) =>
+      groupConfig(`greedy/${`${number}`.padEnd(200, 'x')}`, streams, {
+        retentionType: GroupRetention.MANUAL,
+      }),
+    )
+    const outcomes = await Promise.allSettled(groups.map((group) => controller.createReaderGroup(group)))
+    ok(outcomes.some(({ status }) => status === 'fulfilled'))
+    const taken = server.store.stateMemory.bytes
+    ok(taken < 0.8 * STATE_BYTES_MAX, `${taken} bytes`)
+    await controller.close()
+    await store.close()
     await server.close()
   })
 })
