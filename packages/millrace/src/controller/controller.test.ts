@@ -145,13 +145,16 @@ test('when a caller stops waiting, its call is finished all the same', async () 
   const { service } = openController(fake, gate.segments)
   await service.createScope({ scope: 'shop' })
   const abort = new AbortController()
-  const creation = service.createStream(streamConfig('shop/orders'), { signal: abort.signal })
+  const abandoned: Promise<unknown>[] = []
+  const onAbandoned = (work: Promise<unknown>): void => void abandoned.push(work)
+  const creation = service.createStream(streamConfig('shop/orders'), { signal: abort.signal, onAbandoned })
   await gate.reached
   abort.abort(new Error('enough'))
   await rejects(creation, { name: 'ControllerError', code: 'cancelled' })
   await rejects(service.checkScopeExists({ scope: 'shop' }, { signal: abort.signal }), { code: 'cancelled' })
   gate.open()
   deepStrictEqual(await service.checkStreamExists(orders), { exists: true })
+  deepStrictEqual(await Promise.all(abandoned), [{ status: 0 }])
 })
 
 test('calls that wait behind another one take nothing any more once their callers have gone', async () => {

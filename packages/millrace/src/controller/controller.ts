@@ -263,7 +263,7 @@ export function createController(options: ControllerOptions): Controller {
         () => untilDone(serve(rpc, request, context)),
         accountOf(context.identity),
       )
-      return orCancelled(answer, context.signal)
+      return orCancelled(answer, context)
     }),
     stats: () => ({ calls: running.size, changes: queue.busy, ...transactions.stats() }),
     start,
@@ -407,11 +407,13 @@ function retainerOf(
 }
 
 /** The signal ends the wait for the answer, but not the work that the call has begun. */
-async function orCancelled<T>(answer: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+async function orCancelled<T>(answer: Promise<T>, { signal, onAbandoned }: CallContext): Promise<T> {
   try {
     return await orAborted(answer, signal)
   } catch (error) {
-    throw signal?.aborted === true ? cancelled(signal) : error
+    if (signal?.aborted !== true) throw error
+    onAbandoned?.(answer)
+    throw cancelled(signal)
   }
 }
 

@@ -19,6 +19,7 @@ import {
   type ControllerService,
   type Identify,
 } from '../../protocol/controller/service.ts'
+import type { AbandonedWork } from './abandoned-work.ts'
 
 export interface CallOptions {
   readonly service: ControllerService
@@ -74,6 +75,7 @@ export interface CallConnection {
     readonly largeRequests: Turns
     /** Streams whose last transaction had a short answer. */
     readonly shortStreams: Set<string>
+    readonly abandoned: AbandonedWork
   }
   /** Clients need a certificate, and this one has none that the server accepts. */
   readonly lacksCertificate: boolean
@@ -225,20 +227,30 @@ export class GrpcCall {
 
   async #call(method: GrpcMethod): Promise<void> {
     if (!this.#isOpen) return
-    const { options, shortStreams } = this.#connection.all
+    const { options, shortStreams, abandoned } = this.#connection.all
     // The request may have taken its time, and its turn as well. Who has lost their rights meanwhile must not use them any more.
     const { context } = await this.#admit()
-    // A few bytes of a stranger may unfold to megabytes.
-    const request = isForAnybody(method.rpc) ? {} : method.decodeRequest(this.#message())
-    this.#pieces = []
+    const whose = accountOf(context.identity) ?? this.#connection
+    abandoned.check(whose)
+    const { request, bytes } = this.#takeRequest(method)
+    const onAbandoned = (work: Promise<unknown>): void => abandoned.add(whose, bytes, work)
     const length = this.#answer(
       method,
-      await callByName(options.service, { rpc: method.rpc, request, context }),
+      await callByName(options.service, { rpc: method.rpc, request, context: { ...context, onAbandoned } }),
     )
     if (method.rpc !== 'createTransaction' || length === undefined) return
     if (length > SHORT_BYTES) shortStreams.delete(streamOf(request))
     else shortStreams.add(streamOf(request))
     if (shortStreams.size > SHORT_MAX) shortStreams.clear()
+  }
+
+  #takeRequest(method: GrpcMethod): { readonly request: object; readonly bytes: number } {
+    // A few bytes of a stranger may unfold to megabytes.
+    const message = isForAnybody(method.rpc) ? undefined : this.#message()
+    this.#pieces = []
+    return message === undefined
+      ? { request: {}, bytes: 0 }
+      : { request: method.decodeRequest(message), bytes: message.length }
   }
 
   #message(): Buffer {

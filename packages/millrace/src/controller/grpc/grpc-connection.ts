@@ -11,6 +11,7 @@ import { Turns } from '../../base/sharing/turns.ts'
 import { CallPace } from './call-pace.ts'
 import { type CallConnection, type CallOptions, GrpcCall } from './grpc-call.ts'
 import { PacedSocket } from './paced-socket.ts'
+import { AbandonedWork } from './abandoned-work.ts'
 
 export interface ConnectionOptions extends CallOptions {
   /** For tests. */
@@ -78,6 +79,7 @@ export class GrpcConnections {
   readonly turns: Turns = new Turns(ALL_LISTS_AT_ONCE)
   readonly largeRequests: Turns = new Turns(1)
   readonly shortStreams: Set<string> = new Set()
+  readonly abandoned: AbandonedWork = new AbandonedWork()
 
   constructor(options: ConnectionOptions) {
     this.options = options

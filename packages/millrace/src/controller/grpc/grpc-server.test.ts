@@ -6,6 +6,7 @@ import { Duplex } from 'node:stream'
 import { test, type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
+import { deferred } from '../../base/deferred.ts'
 import { NetworkError } from '../../base/host.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { connectGrpcController } from '../../client/wire/grpc-controller.ts'
@@ -331,6 +332,40 @@ test('a request that goes on arriving for too long is given up', async (t) => {
   const [headers] = (await once(stream, 'response')) as [Record<string, string>]
   clearInterval(drip)
   strictEqual(headers['grpc-status'], '14')
+})
+
+test('large calls that were given up count for their user until their work ends', async (t) => {
+  const work = deferred<void>()
+  let abort = new AbortController()
+  let abandoned = deferred<void>()
+  const { client } = await serveWith(
+    t,
+    async (rpc, _request, { signal, onAbandoned }) => {
+      if (rpc !== 'createScope') return { exists: true }
+      abort.abort(new Error('enough'))
+      await once(signal!, 'abort')
+      onAbandoned!(work.promise)
+      abandoned.resolve()
+      return { status: 0 }
+    },
+    { ...locked, identify: async (name = '') => ({ name, permissionOn: () => undefined }) },
+  )
+  const as = (authorization: string): CallContext => ({ metadata: { authorization } })
+  for (let call = 0; call < 4; call++) {
+    ;[abort, abandoned] = [new AbortController(), deferred<void>()]
+    await rejects(
+      client.createScope({ scope: 'a'.repeat(300_000) }, { ...as('eve'), signal: abort.signal }),
+      /enough/,
+    )
+    await abandoned.promise
+  }
+  await rejects(client.checkScopeExists({ scope: 'a' }, as('eve')), {
+    code: 'unavailable',
+    message: /given up/,
+  })
+  await client.checkScopeExists({ scope: 'a' }, as('bob'))
+  work.resolve()
+  await client.checkScopeExists({ scope: 'a' }, as('eve'))
 })
 
 test('who loses their rights while a call is held open cannot use them any more', async (t) => {

@@ -141,6 +141,8 @@ export interface CallContext {
   readonly metadata?: Readonly<Record<string, string>> | undefined
   /** Ends the waiting, but does not undo what the call has started. */
   readonly signal?: AbortSignal | undefined
+  /** Gets the work that goes on after the signal. */
+  readonly onAbandoned?: ((work: Promise<unknown>) => void) | undefined
 }
 
 export type ControllerErrorCode =
