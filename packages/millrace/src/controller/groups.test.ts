@@ -1,4 +1,4 @@
-import { deepStrictEqual, match, notStrictEqual, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, notStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   CreateReaderGroupResponse,
@@ -304,4 +304,23 @@ test('pravega.md 69: old clients can delete a scope: they seal and delete all li
   }
   deepStrictEqual(await service.deleteScope({ scope: 'shop' }), { status: 0 })
   strictEqual(fake.segments.size, 0)
+})
+
+test('a change of a stream does not wait for all groups that are subscribing to it', async () => {
+  const { service } = await openShop()
+  const manual = { retentionType: GroupRetention.MANUAL }
+  const groups = Array.from({ length: 200 }, (_, n) => groupConfig(`shop/g${n}`, ['shop/orders'], manual))
+  let created = 0
+  const creations = groups.map((group) => service.createReaderGroup(group).then(() => created++))
+  await creations[0]
+  await service.sealStream(streamInfo('shop/orders'))
+  ok(created < 50, `${created} groups came first`)
+  await Promise.all(creations)
+})
+
+test('a group with the last generation is not updated', async () => {
+  const fixture = await openShop()
+  const config = groupConfig('shop/billing', ['shop/orders'], { generation: LONG_MAX })
+  await create(fixture, config)
+  await rejects(fixture.service.updateReaderGroup(config), { code: 'invalid-argument' })
 })

@@ -9,7 +9,7 @@ import {
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
 import { NoTableError } from '../records/records.ts'
-import { checkGroupConfig, newGroupConfig } from './requests.ts'
+import { checkGroupUpdate, newGroupConfig } from './requests.ts'
 import type { Scopes } from '../scopes.ts'
 
 type GroupCalls = Pick<
@@ -47,7 +47,7 @@ export function groupCalls(scopes: Scopes, random: Random): GroupCalls {
     },
 
     async updateReaderGroup(config) {
-      checkGroupConfig(config)
+      checkGroupUpdate(config)
       const open = await scopes.open(config.scope)
       const outcome = open === undefined ? 'missing' : await groups.update(open, config)
       if (typeof outcome === 'bigint')

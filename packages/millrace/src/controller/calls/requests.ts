@@ -51,7 +51,13 @@ export function newGroupConfig(config: ReaderGroupConfiguration, random: Random)
   return { ...config, readerGroupId: showUuid(randomUuid(random)), generation: 0n }
 }
 
-export function checkGroupConfig(config: ReaderGroupConfiguration): void {
+/** An update gives the group the next generation. */
+export function checkGroupUpdate(config: ReaderGroupConfiguration): void {
+  check(config.generation < 2n ** 63n - 1n, `There is no generation after ${config.generation}`)
+  checkGroupConfig(config)
+}
+
+function checkGroupConfig(config: ReaderGroupConfiguration): void {
   check(
     Object.values<number>(GroupRetention).includes(config.retentionType),
     `Reader groups have no retention type ${config.retentionType}`,

@@ -21,8 +21,8 @@ export class AbandonedWork {
     throw new ControllerError('unavailable', problem)
   }
 
-  add(whose: unknown, requestBytes: number, work: Promise<unknown>): void {
-    const bytes = CALL_BYTES + requestBytes * DECODED_PER_BYTE
+  add(whose: unknown, request: { bytes: number; headerBytes: number }, work: Promise<unknown>): void {
+    const bytes = CALL_BYTES + request.headerBytes + request.bytes * DECODED_PER_BYTE
     this.#count(whose, bytes)
     const giveBack = (): void => this.#count(whose, -bytes)
     work.then(giveBack, giveBack)

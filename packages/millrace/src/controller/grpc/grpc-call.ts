@@ -113,15 +113,15 @@ export class GrpcCall {
   #pieces: Buffer[] = []
   #length = 0
   #bytes = 0
+  readonly #headerBytes: number = 0
   readonly #admitted: Promise<Admitted>
 
   constructor(connection: CallConnection, stream: ServerHttp2Stream, headers: IncomingHttpHeaders) {
     this.#connection = connection
     this.#stream = stream
     this.#headers = headers
-    let headerBytes = 0
-    for (const name in headers) headerBytes += name.length + String(headers[name]).length
-    this.#take(CALL_BYTES + headerBytes)
+    for (const name in headers) this.#headerBytes += name.length + String(headers[name]).length
+    this.#take(CALL_BYTES + this.#headerBytes)
     const { arrivalMs = ARRIVAL_MS, wholeArrivalMs = WHOLE_ARRIVAL_MS } = connection.all.options
     const giveUp = (): void => this.#refuse(new ControllerError('unavailable', 'The request has not arrived'))
     // Not the time-out of the stream: it outlives a connection that is cut, and keeps all of its memory.
@@ -233,7 +233,8 @@ export class GrpcCall {
     const whose = accountOf(context.identity) ?? this.#connection
     abandoned.check(whose)
     const { request, bytes } = this.#takeRequest(method)
-    const onAbandoned = (work: Promise<unknown>): void => abandoned.add(whose, bytes, work)
+    const onAbandoned = (work: Promise<unknown>): void =>
+      abandoned.add(whose, { bytes, headerBytes: this.#headerBytes }, work)
     const length = this.#answer(
       method,
       await callByName(options.service, { rpc: method.rpc, request, context: { ...context, onAbandoned } }),

@@ -10,6 +10,7 @@ import {
   markStreamOf,
   scopedName,
   type StreamName,
+  SUBSCRIBERS_SUFFIX,
 } from '../../protocol/names.ts'
 import { Directory, type ListedName } from '../records/directory.ts'
 import { type KeyedQueue, inParallel } from '../../base/sharing/queues.ts'
@@ -101,6 +102,7 @@ export class Streams {
   readonly #subscribers: Subscribers
   readonly #hasRoom: () => boolean
   readonly #memory: SegmentMemory
+  readonly #queue: KeyedQueue
   readonly #retention: RetentionNotes | undefined
   readonly #workflow: Workflow<StreamRecord, StreamKey>
   readonly #directory: Directory
@@ -127,6 +129,7 @@ export class Streams {
     this.#subscribers = dependencies.subscribers
     this.#hasRoom = dependencies.hasRoom
     this.#memory = new SegmentMemory(dependencies.memory)
+    this.#queue = queue
     this.#retention = dependencies.retention
     this.#directory = new Directory(
       { scan: (table) => listedStreams(records, table) },
@@ -392,9 +395,10 @@ export class Streams {
     use: (subscribers: StreamSubscribers, exists: boolean) => Promise<T>,
   ): Promise<T> {
     const key = keyOf(scope, stream)
-    const result = await this.#decide<T>(key, async (record) => {
-      return { answer: await use(this.#subscribers.of(key, record), record !== undefined) }
-    })
+    // Whoever may read can ask for thousands of these. They take one place in the queue of the stream, so that its commits do not wait for all.
+    const result = await this.#queue.run(`${idOf(key)}${SUBSCRIBERS_SUFFIX}`, () =>
+      this.hold(scope, stream, (record) => use(this.#subscribers.of(key, record), record !== undefined)),
+    )
     this.#retention?.noteChange(key, 'subscribers')
     return result
   }
