@@ -306,13 +306,15 @@ test('pravega.md 69: old clients can delete a scope: they seal and delete all li
   strictEqual(fake.segments.size, 0)
 })
 
-test('a change of a stream does not wait for all groups that are subscribing to it', async () => {
+test('neither a stream nor the groups of other scopes wait for all groups that are subscribing to it', async () => {
   const { service } = await openShop()
+  await service.createScope({ scope: 'bank' })
   const manual = { retentionType: GroupRetention.MANUAL }
   const groups = Array.from({ length: 200 }, (_, n) => groupConfig(`shop/g${n}`, ['shop/orders'], manual))
   let created = 0
   const creations = groups.map((group) => service.createReaderGroup(group).then(() => created++))
   await creations[0]
+  await service.createReaderGroup(groupConfig('bank/audit', ['shop/orders'], manual))
   await service.sealStream(streamInfo('shop/orders'))
   ok(created < 50, `${created} groups came first`)
   await Promise.all(creations)

@@ -177,7 +177,7 @@ export class Groups {
         scopedName(streamInfo.scope, streamInfo.stream) === stream
       const start = config.startingStreamCuts.find(isOf)?.cut
       const cut = start === undefined || start.size === 0 ? undefined : start
-      await this.#change(stream, (subscribers) =>
+      await this.#change(key, stream, (subscribers) =>
         subscribers.add({ name, groupId, generation, cut }, { releases }),
       )
     }
@@ -185,15 +185,19 @@ export class Groups {
 
   async #unsubscribe(key: GroupKey, streams: readonly string[]): Promise<void> {
     const name = scopedName(key.scope, key.group)
-    for (const stream of streams) await this.#change(stream, (subscribers) => subscribers.remove(name))
+    for (const stream of streams) await this.#change(key, stream, (subscribers) => subscribers.remove(name))
   }
 
   /** A stream that was deleted may be created again: its groups wait for that. */
-  async #change(name: string, change: (subscribers: StreamSubscribers) => Promise<void>): Promise<void> {
+  async #change(
+    key: GroupKey,
+    name: string,
+    change: (subscribers: StreamSubscribers) => Promise<void>,
+  ): Promise<void> {
     const { scope, name: stream } = parseScopedName(name)
     // A scope that is being deleted loses its streams first. Their groups still have to leave, or the table where they wait would stay.
     const found = await this.#scopes.find(scope)
-    if (found !== undefined) await this.#streams.presentOrNextSubscribers(found, stream, change)
+    if (found !== undefined) await this.#streams.subscribers(found, { stream, groupScope: key.scope }, change)
   }
 }
 

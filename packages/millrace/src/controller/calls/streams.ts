@@ -18,7 +18,7 @@ import {
   KEEPS_SCALING,
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
-import { anyNameProblem, isInternalName, parseScopedName, SYSTEM_SCOPE } from '../../protocol/names.ts'
+import { anyNameProblem, isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { NoTableError } from '../records/records.ts'
 import { settingsOf } from './requests.ts'
 import type { Scopes } from '../scopes.ts'
@@ -72,9 +72,13 @@ export function streamCalls(
   async function withSubscribers<T>(
     { scope, stream }: StreamInfo,
     use: (subscribers: StreamSubscribers) => Promise<T>,
+    groupScope?: string,
   ): Promise<T | 'missing'> {
     const open = await scopes.open(scope)
-    return open === undefined ? 'missing' : streams.subscribers(open, stream, use)
+    if (open === undefined) return 'missing'
+    return streams.subscribers(open, { stream, groupScope }, async (all, exists) =>
+      exists ? use(all) : 'missing',
+    )
   }
 
   return {
@@ -173,11 +177,11 @@ export function streamCalls(
     async updateSubscriberStreamCut({ subscriber, generation, readerGroupId, streamCut }) {
       const { streamInfo, cut } = streamCut
       const noted = { name: subscriber, groupId: readerGroupId, generation, cut }
-      // Only asked if there is such a subscriber.
-      const requireMemory = (): void => streams.requireMemory(parseScopedName(subscriber).scope)
+      const [groupScope = ''] = subscriber.split('/')
+      const requireMemory = (): void => streams.requireMemory(groupScope)
       return {
         status: subscriberStatus(
-          await withSubscribers(streamInfo, (all) => all.noteCut(noted, requireMemory)),
+          await withSubscribers(streamInfo, (all) => all.noteCut(noted, requireMemory), groupScope),
         ),
       }
     },

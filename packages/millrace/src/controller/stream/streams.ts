@@ -377,27 +377,22 @@ export class Streams {
     return this.#records.ask(key, record, (known) => this.#subscribers.of(key, known).readByAll(this.#clock))
   }
 
-  /** Uses the subscribers of a stream, which exists until `use` is done. */
-  subscribers<T>(
+  /**
+   * Uses the subscribers of a stream, which exists until `use` is done. If there is no such stream, these are the groups that wait for the next
+   * one of this name. `groupScope` is that of the group which is changed, if any.
+   */
+  async subscribers<T>(
     scope: ScopeTable,
-    stream: string,
-    use: (subscribers: StreamSubscribers) => Promise<T>,
-  ): Promise<T | 'missing'> {
-    return this.presentOrNextSubscribers(scope, stream, async (subscribers, exists) =>
-      exists ? use(subscribers) : 'missing',
-    )
-  }
-
-  /** Like `subscribers`, but if there is no such stream, uses the groups that wait for the next one of this name. */
-  async presentOrNextSubscribers<T>(
-    scope: ScopeTable,
-    stream: string,
+    { stream, groupScope = '' }: { readonly stream: string; readonly groupScope?: string | undefined },
     use: (subscribers: StreamSubscribers, exists: boolean) => Promise<T>,
   ): Promise<T> {
     const key = keyOf(scope, stream)
-    // Whoever may read can ask for thousands of these. They take one place in the queue of the stream, so that its commits do not wait for all.
-    const result = await this.#queue.run(`${idOf(key)}${SUBSCRIBERS_SUFFIX}`, () =>
-      this.hold(scope, stream, (record) => use(this.#subscribers.of(key, record), record !== undefined)),
+    const all = `${idOf(key)}${SUBSCRIBERS_SUFFIX}`
+    // Whoever may read can ask for thousands of these. Those of a scope take one place among all, and all take one in the queue of the stream.
+    const result = await this.#queue.run(`${all}/${groupScope}`, () =>
+      this.#queue.run(all, () =>
+        this.hold(scope, stream, (record) => use(this.#subscribers.of(key, record), record !== undefined)),
+      ),
     )
     this.#retention?.noteChange(key, 'subscribers')
     return result
