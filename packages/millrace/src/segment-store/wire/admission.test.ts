@@ -110,7 +110,7 @@ test('each request needs a token for what it does with the stream', () => {
       return reply === undefined
     })
     const reads = /^(get|read)-/.test(kind)
-    const writes = kind === 'create-segment' ? [] : ['writer']
+    const writes = kind === 'create-segment' || kind === 'create-table-segment' ? [] : ['writer']
     deepStrictEqual(admitted, reads ? ['reader', 'writer'] : writes, kind)
   }
   for (const sources of [['shop/returns/0.#epoch.0'], [segment, 'evil/orders/0.#epoch.0']]) {
