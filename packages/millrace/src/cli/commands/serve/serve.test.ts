@@ -177,9 +177,10 @@ test('after SIGTERM under load a writer continues with the next server and loses
     try {
       const written = await millrace(['write', 'demo/load', ...server], { input: Readable.from(underLoad()) })
       strictEqual(written.status, 0)
+      // It says that it waits if the next server takes long to start.
       match(
         written.stderr,
-        /^The connection to 127\.0\.0\.1:\d+ broke; continuing when the server is back\n40,000 events written/,
+        /^The connection to 127\.0\.0\.1:\d+ broke; continuing when the server is back\n(Waiting for the server\n)?40,000 events written/,
       )
       strictEqual((await millrace(['read', 'demo/load', ...server])).stdout, lines)
     } finally {
