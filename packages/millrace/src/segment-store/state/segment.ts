@@ -28,7 +28,7 @@ export interface Segment {
   startOffset: number
   length: number
   sealed: boolean
-  /** Set when the segment was deleted, or merged into another; readers and writers may still hold it. */
+  /** Set when the segment was deleted, or merged into another; readers and writers may still hold it. See `markDeleted`. */
   deleted: boolean
   lastModifiedMs: number
   /** Ascending, none of them wholly below `startOffset`. */
@@ -51,22 +51,38 @@ export function newSegment(
     id: birth.id,
     name: birth.name,
     type: birth.type,
-    attributes: new Map(),
-    writers: new Writers(),
-    marks: new Marks(),
-    table: birth.type === 'table' ? new Table() : undefined,
+    ...noContents(birth.type),
     startOffset: 0,
     length: 0,
     sealed: false,
     deleted: false,
     lastModifiedMs: birth.nowMs,
-    runs: [],
     durableLength: 0,
     durablySealed: false,
     cut: 0,
     counted: 0,
     encoded: 0,
   }
+}
+
+/** All that can grow. */
+function noContents(type: SegmentType): Pick<Segment, 'attributes' | 'writers' | 'marks' | 'table' | 'runs'> {
+  return {
+    attributes: new Map(),
+    writers: new Writers(),
+    marks: new Marks(),
+    table: type === 'table' ? new Table() : undefined,
+    runs: [],
+  }
+}
+
+/**
+ * A client may hold a deleted segment for as long as it likes, and no limit counts it any more, so it keeps nothing. Its contents are replaced
+ * and not cleared: a checkpoint and `DeletedWriters` may still need them.
+ */
+export function markDeleted(segment: Segment): void {
+  segment.deleted = true
+  Object.assign(segment, noContents(segment.type))
 }
 
 /** About what a segment takes besides its events, with what the controller knows of it. */

@@ -5,11 +5,12 @@ import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { UpdateType } from './attributes.ts'
 import { ContainerState, type Effects } from './state.ts'
 import { accept, type Refusal, type Request } from './requests.ts'
-import type { Segment } from './segment.ts'
+import { memoryOf, type Segment } from './segment.ts'
 import { locate } from './merged-runs.ts'
 import {
   ATTRIBUTES_PER_SEGMENT_MAX,
   DELETED_WRITERS_MAX,
+  SEGMENT_BYTES,
   TABLE_KEYS_MAX,
   WRITER_BYTES,
   WRITERS_PER_GENERATION_MAX,
@@ -367,6 +368,36 @@ test('a sealed segment that is deleted still tells its writers for two weeks whi
   store.state.deletedWriters.keep('b', deleted.writers)
   store.create('b')
   strictEqual(store.state.findDeleted('b', WRITER), undefined)
+})
+
+test('whoever holds a segment that was deleted or merged holds none of its memory', () => {
+  const store = new Store()
+  for (const name of ['target', 'source', 'part']) store.create(name)
+  store.append('part', 1)
+  store.submit(merge('source', 'part'))
+  const source = store.append('source', 1)
+  const target = store.append('target', 1)
+  store.submit(append(target))
+  const table = store.create('table', 'table')
+  const entries = [{ key: Buffer.from('key'), value: Buffer.from('value'), version: LONG_MIN }]
+  store.submit({ kind: 'table-put', name: 'table', entries, tableOffset: -1 })
+  const cut = store.state.cut()
+
+  store.submit(merge('target', 'source'))
+  store.submit({ kind: 'seal', name: 'target' })
+  store.submit(remove('target'))
+  store.submit({ kind: 'delete', name: 'table', type: 'table', mustBeEmpty: false })
+  for (const held of [source, target, table]) {
+    strictEqual(memoryOf(held), SEGMENT_BYTES, held.name)
+    deepStrictEqual(held.marks.numbers, [])
+  }
+  strictEqual(store.state.findDeleted('target', WRITER)?.writers.size, 1)
+  const before = Array.from(cut, ({ name, runs, writers }) => [name, runs.length, writers.recent.size])
+  deepStrictEqual(before, [
+    ['target', 0, 2],
+    ['source', 1, 1],
+    ['table', 0, 0],
+  ])
 })
 
 test('of deleted segments a limited number of writers is remembered, however they are spread over segments', () => {

@@ -20,6 +20,7 @@ import { runsBefore, runsOfMerge, stretchesOf } from './merged-runs.ts'
 import type { Operation } from './operation.ts'
 import {
   encodedBytesOf,
+  markDeleted,
   memoryOf,
   newSegment,
   type Segment,
@@ -85,12 +86,15 @@ export class ContainerState {
 
   /**
    * A deleted segment for a writer that may not know yet which of its events were stored there. Without that knowledge it would
-   * send them again, to the segment's successors. The segment takes nothing more.
+   * send them again, to the segment's successors. The segment takes nothing more, and knows no other writer: its
+   * session would keep them in memory after they are forgotten.
    */
   findDeleted(name: string, writerId: string): Segment | undefined {
-    const writers = this.deletedWriters.byName.get(name)
-    if (writers?.get(writerId) === undefined) return undefined
-    return { ...newSegment({ id: 0, name, type: 'stream', nowMs: 0 }), writers, sealed: true, deleted: true }
+    const eventNumber = this.deletedWriters.byName.get(name)?.get(writerId)
+    if (eventNumber === undefined) return undefined
+    const segment = newSegment({ id: 0, name, type: 'stream', nowMs: 0 })
+    segment.writers.set(writerId, eventNumber)
+    return { ...segment, sealed: true, deleted: true }
   }
 
   /** The bytes that segments have, ascending for each extent. */
@@ -268,10 +272,10 @@ export class ContainerState {
   }
 
   #delete(segment: Segment): void {
-    segment.deleted = true
     this.#byId.delete(segment.id)
     this.#byName.delete(segment.name)
     this.#countForOwners(segment, -1)
+    markDeleted(segment)
     this.#count(segment)
   }
 
