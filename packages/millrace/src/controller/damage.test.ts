@@ -584,6 +584,35 @@ test('groups subscribe to a stream that is created again, although its container
   deepStrictEqual(fixture.failures, [])
 })
 
+test('while it is unknown who subscribes to a stream, changes of its subscribers are refused, and their groups stay as they are', async () => {
+  const fake = new FakeSegments()
+  let isDamaged = false
+  const connection = fake.connect(({ segment }) =>
+    isDamaged && segment.endsWith('/subscribers')
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+      : undefined,
+  )
+  const { service } = await openOrders(1, openController(fake, connection))
+  const unread = { retentionType: GroupRetention.AUTOMATIC }
+  const group = groupConfig('shop/one', ['shop/orders'], unread)
+  await service.createReaderGroup(group)
+  const named = { scope: 'shop', readerGroup: 'one', readerGroupId: group.readerGroupId, generation: 0n }
+  const before = await service.getReaderGroupConfig(named)
+  isDamaged = true
+  for (const change of [
+    () => service.updateReaderGroup(group),
+    () => service.updateReaderGroup(groupConfig('shop/one', ['shop/orders'])),
+    () => service.deleteReaderGroup(named),
+    () => service.createReaderGroup(groupConfig('shop/two', ['shop/orders'], unread)),
+  ]) {
+    await rejects(change, /damaged/)
+    deepStrictEqual(await service.getReaderGroupConfig(named), before)
+  }
+  strictEqual((await service.createReaderGroup(groupConfig('shop/two', ['shop/orders']))).status, 0)
+  isDamaged = false
+  deepStrictEqual((await service.listSubscribers(orders)).subscribers, ['shop/one'])
+})
+
 test('a scope can be deleted although it is unknown who subscribes to its streams', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect(({ segment }) =>

@@ -92,6 +92,7 @@ export class Groups {
           return { answer: { refused: 'other-version' } }
         reserve(sizeOf(config))
         if (!(await this.#maySubscribe(config))) return { answer: { refused: 'no-stream' } }
+        await this.#requireMayLeave(record.config)
         const next = updateGroup(record, config)
         return { next, answerFor: () => next.config.generation }
       }),
@@ -104,12 +105,13 @@ export class Groups {
     group: string,
     readerGroupId: string | undefined,
   ): Promise<'deleted' | 'missing'> {
-    return this.#workflow.change<'deleted' | 'missing'>(keyOf(scope, group), (record, interrupted) => {
+    return this.#workflow.change<'deleted' | 'missing'>(keyOf(scope, group), async (record, interrupted) => {
       const known = record ?? (interrupted?.state.kind === 'deleting' ? interrupted : undefined)
       if (known === undefined) return { answer: 'missing' }
       if (readerGroupId !== undefined && !isSameId(known.config.readerGroupId, readerGroupId))
         return { answer: 'missing' }
       if (record === undefined) return { answer: 'deleted' }
+      await this.#requireMayLeave(record.config)
       return { next: { ...record, state: { kind: 'deleting' } }, answerFor: () => 'deleted' }
     })
   }
@@ -158,14 +160,23 @@ export class Groups {
     return { state: { kind: 'active' }, config }
   }
 
-  /** False if one of the streams does not exist. */
+  /** False if one of the streams does not exist. Rejects as `#requireMayLeave` does. */
   async #maySubscribe(config: ReaderGroupConfiguration): Promise<boolean> {
     for (const name of subscriptionsOf(config)) {
       const { scope, name: stream } = parseScopedName(name)
       const open = await this.#scopes.open(scope)
-      if (open === undefined || (await this.#streams.read(open, stream)) === undefined) return false
+      if (open === undefined || !(await this.#streams.takesSubscribers(open, stream))) return false
     }
     return true
+  }
+
+  /** Rejects if a table of subscribers is damaged. A change that had begun could not be finished, and would stop all readers of the group. */
+  async #requireMayLeave(config: ReaderGroupConfiguration): Promise<void> {
+    for (const name of subscriptionsOf(config)) {
+      const { scope, name: stream } = parseScopedName(name)
+      const found = await this.#scopes.find(scope)
+      if (found !== undefined) await this.#streams.takesSubscribers(found, stream)
+    }
   }
 
   async #subscribe(key: GroupKey, config: ReaderGroupConfiguration): Promise<void> {

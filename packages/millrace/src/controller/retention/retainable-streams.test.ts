@@ -1,5 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { GroupRetention, RetentionType } from '../../protocol/controller/messages.ts'
 import { GrownSegments } from '../../segment-store/load/growth.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
@@ -66,6 +67,38 @@ test('events stay if a group is created or begins again, or the limit is taken a
       await hasRead(what === 'reset' ? 1n : 0n)
       await world.sleep(60_000)
       strictEqual(fake.segments.get(SEGMENT)?.startOffset, what === 'unlimited' ? 0 : 90)
+      await close()
+    })
+})
+
+test('while the table of its subscribers is damaged, a stream keeps its maximum if it has some, and its minimum if not', async () => {
+  for (const [retentionType, startOffset] of [
+    [GroupRetention.NONE, 90],
+    [GroupRetention.MANUAL, 70],
+  ] as const)
+    await simulate('damaged', async (world) => {
+      const fake = new FakeSegments()
+      fake.index = (_, { value }) => value
+      let isDamaged = false
+      const segments = fake.connect(({ segment }) =>
+        isDamaged && segment.endsWith('/subscribers')
+          ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+          : undefined,
+      )
+      const { host } = world.node('a')
+      const retention = { growth: new GrownSegments() }
+      const { service, start, close, failures } = openController(fake, segments, { host, retention })
+      await start()
+      await service.createScope({ scope: 'shop' })
+      await service.createStream(streamConfig('shop/orders'))
+      await service.createReaderGroup(groupConfig('shop/billing', ['shop/orders'], { retentionType }))
+      fake.append(SEGMENT, 100)
+      isDamaged = true
+      const retentionPolicy = { retentionType: RetentionType.SIZE, retentionParam: 10n, retentionMax: 30n }
+      await service.updateStream(streamConfig('shop/orders', { retentionPolicy }))
+      await world.sleep(60_000)
+      strictEqual(fake.segments.get(SEGMENT)?.startOffset, startOffset)
+      deepStrictEqual(failures, [])
       await close()
     })
 })

@@ -377,6 +377,13 @@ export class Streams {
     return this.#records.ask(key, record, (known) => this.#subscribers.of(key, known).readByAll(this.#clock))
   }
 
+  /** False if there is no such stream. Rejects if its subscribers cannot be changed, since their table is damaged. */
+  async takesSubscribers(scope: ScopeTable, stream: string): Promise<boolean> {
+    const record = await this.read(scope, stream)
+    if (record !== undefined) await this.#subscribers.of(keyOf(scope, stream), record).requireSound()
+    return record !== undefined
+  }
+
   /**
    * Uses the subscribers of a stream, which exists until `use` is done. If there is no such stream, these are the groups that wait for the next
    * one of this name. `groupScope` is that of the group which is changed, if any.

@@ -25,7 +25,7 @@ function newSubscribers(segments: SegmentCalls = new FakeSegments().connect()): 
   const stored = { segments, random: nodeHost().random }
   const stream = firstEpoch({ number: 0, count: 2, startedAtMs: 0 })
   return new Subscribers(stored, { cacheBytesMax: 1000, findAll: async () => [] }).of(
-    { table: 't', key: 's/orders' },
+    { table: 't', key: 's/orders', ...orders },
     stream,
   )
 }

@@ -46,23 +46,23 @@ export class Subscribers {
   readonly #segments: SegmentCalls
   readonly #records: Records<Subscriber>
   readonly #findAll: SubscribersOptions['findAll']
-  readonly #empty: EmptyTables
+  readonly #known: KnownTables
 
   constructor(stored: { segments: SegmentCalls; random: Random }, options: SubscribersOptions) {
     const { cacheBytesMax, findAll } = options
     this.#segments = stored.segments
     this.#records = new Records(stored, { codec: SUBSCRIBER_CODEC, cacheBytesMax })
     this.#findAll = findAll
-    this.#empty = new EmptyTables(cacheBytesMax)
+    this.#known = new KnownTables(cacheBytesMax)
   }
 
   /**
    * `stream` must not end while its subscribers are in use. If it is undefined, these are the groups that wait for the next stream of this
    * name, since theirs was deleted.
    */
-  of(key: RecordKey, stream: History | undefined): StreamSubscribers {
-    const parts = { segments: this.#segments, records: this.#records, empty: this.#empty }
-    return new StreamSubscribers({ ...parts, key, stream })
+  of(key: RecordKey & StreamName, stream: History | undefined): StreamSubscribers {
+    const parts = { segments: this.#segments, records: this.#records, known: this.#known }
+    return new StreamSubscribers({ ...parts, key, stream, findAll: () => this.#findAll(key) })
   }
 
   /**
@@ -70,10 +70,9 @@ export class Subscribers {
    * the stream would be lost, and retention would delete what they have not read.
    */
   async soundNumber(key: RecordKey, number: number): Promise<number> {
-    for (let tried = number; tried < number + NUMBERS_TRIED; tried++) {
-      const read = unlessMissing(this.#segments.readTable(tableOf(key, tried), []))
-      if ((await unlessDamaged(read.then(() => true))) === true) return tried
-    }
+    for (let tried = number; tried < number + NUMBERS_TRIED; tried++)
+      if (await unlessDamaged(requireSound(this.#segments, tableOf(key, tried)).then(() => true)))
+        return tried
     return number
   }
 
@@ -93,17 +92,17 @@ export class Subscribers {
 /** Attempts to find a table that is not in a damaged container. */
 const NUMBERS_TRIED = 8
 
-/** Tables that have no subscribers, as most: retention asks for those of each stream again and again. */
-class EmptyTables {
-  readonly #names: RecordCache<true>
+/** Which tables have no subscribers, as most: retention asks for those of each stream again and again. */
+class KnownTables {
+  readonly #isEmpty: RecordCache<boolean>
   #changes = 0
 
   constructor(bytesMax: number) {
-    this.#names = new RecordCache(bytesMax)
+    this.#isEmpty = new RecordCache(bytesMax)
   }
 
-  has(table: string): boolean {
-    return this.#names.get(table) === true
+  isEmpty(table: string): boolean | undefined {
+    return this.#isEmpty.get(table)
   }
 
   /** Returns what `add` needs to know whether any table has changed meanwhile. */
@@ -111,8 +110,8 @@ class EmptyTables {
     return this.#changes
   }
 
-  add(table: string, look: number): void {
-    if (look === this.#changes) this.#names.set(table, true, 2 * table.length)
+  add(table: string, isEmpty: boolean, look: number): void {
+    if (look === this.#changes) this.#isEmpty.set(table, isEmpty, 2 * table.length)
   }
 
   async whileChanged<T>(table: string, change: Promise<T>): Promise<T> {
@@ -122,28 +121,31 @@ class EmptyTables {
 
   #forget(table: string): void {
     this.#changes++
-    this.#names.delete(table)
+    this.#isEmpty.delete(table)
   }
 }
 
 export class StreamSubscribers {
   readonly #segments: SegmentCalls
   readonly #records: Records<Subscriber>
-  readonly #empty: EmptyTables
+  readonly #known: KnownTables
+  readonly #findAll: () => Promise<readonly Subscriber[]>
   readonly #stream: History | undefined
   readonly #table: string
 
   constructor(parts: {
     segments: SegmentCalls
     records: Records<Subscriber>
-    empty: EmptyTables
+    known: KnownTables
+    findAll: () => Promise<readonly Subscriber[]>
     key: RecordKey
     stream: History | undefined
   }) {
     const { key, stream } = parts
     this.#segments = parts.segments
     this.#records = parts.records
-    this.#empty = parts.empty
+    this.#known = parts.known
+    this.#findAll = parts.findAll
     this.#stream = stream
     // A stream that is deleted and created again has other numbers.
     this.#table = tableOf(key, stream === undefined ? 'next' : firstNumber(stream))
@@ -151,14 +153,14 @@ export class StreamSubscribers {
 
   /** One after the other: the cuts of all of them may take more memory than there is. */
   async *#each(): AsyncGenerator<Subscriber> {
-    if (this.#empty.has(this.#table)) return
-    const look = this.#empty.look()
+    if (this.#known.isEmpty(this.#table) === true) return
+    const look = this.#known.look()
     let isEmpty = true
     for await (const page of this.#records.list(this.#table, '')) {
       isEmpty = false
       for (const { record } of page) yield record
     }
-    if (isEmpty) this.#empty.add(this.#table, look)
+    if (isEmpty) this.#known.add(this.#table, true, look)
   }
 
   async withoutCuts(): Promise<readonly Subscriber[]> {
@@ -167,7 +169,20 @@ export class StreamSubscribers {
     return all
   }
 
+  /** If the table is damaged, any subscriber may have read nothing. Retention has to go on even so, or the stream fills the volume. */
   async readByAll(clock: Pick<Clock, 'defer'>): Promise<ReadByAll> {
+    const read = await unlessDamaged(this.#earliest(clock))
+    return read ?? ((await this.#hasNoGroups()) ? 'no-subscribers' : 'nothing')
+  }
+
+  async #hasNoGroups(): Promise<boolean> {
+    const look = this.#known.look()
+    const isEmpty = this.#known.isEmpty(this.#table) ?? (await unlessDamaged(this.#findAll()))?.length === 0
+    this.#known.add(this.#table, isEmpty, look)
+    return isEmpty
+  }
+
+  async #earliest(clock: Pick<Clock, 'defer'>): Promise<ReadByAll> {
     let earliest: Frontier | undefined
     for await (const { cut } of this.#each()) {
       const read = this.#frontierOf(cut)
@@ -176,6 +191,11 @@ export class StreamSubscribers {
       if (earliest.length > SEGMENTS_PER_TURN) await new Promise<void>((resolve) => clock.defer(resolve))
     }
     return earliest ?? 'no-subscribers'
+  }
+
+  /** Rejects if their table is damaged. */
+  requireSound(): Promise<void> {
+    return requireSound(this.#segments, this.#table)
   }
 
   async names(): Promise<readonly string[]> {
@@ -245,7 +265,7 @@ export class StreamSubscribers {
   }
 
   #update(name: string, change: (known: Subscriber | undefined) => Subscriber | undefined): Promise<void> {
-    return this.#empty.whileChanged(this.#table, this.#records.update(this.#keyOf(name), change))
+    return this.#known.whileChanged(this.#table, this.#records.update(this.#keyOf(name), change))
   }
 
   #keyOf(name: string): RecordKey {
@@ -255,6 +275,10 @@ export class StreamSubscribers {
 
 function tableOf({ table, key }: RecordKey, number: number | 'next'): string {
   return `${table}/${key}/${number}${SUBSCRIBERS_SUFFIX}`
+}
+
+async function requireSound(segments: SegmentCalls, table: string): Promise<void> {
+  await unlessMissing(segments.readTable(table, []))
 }
 
 function withCut(stream: History, known: Subscriber | undefined, noted: NotedCut): Subscriber | Refused {
