@@ -6,7 +6,6 @@ import { createStore, type Store } from '../../client/store.ts'
 import type { AutoScaleSettings } from '../../controller/autoscale/settings.ts'
 import type { ControllerClient } from '../../protocol/controller/service.ts'
 import { type Server, type ServerOptions, startServer } from '../../server/server.ts'
-import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
 import type { SimNode, World } from '../sim/world.ts'
 import { stopAtRest } from './at-rest.ts'
@@ -127,7 +126,12 @@ export class CrashingServer {
   /** An error in the program ends one container. The server is started again after a while. */
   async shutContainer(forMs: number): Promise<void> {
     const container = this.#world.random.pick(this.#server!.store.containers)
-    container.fail(new LogError('damaged', 'A simulated error in the program'))
+    // Not `fail`, which would leave out what the container tells its log.
+    container.submit({
+      get kind(): never {
+        throw new Error('A simulated error')
+      },
+    } as never)
     await this.#world.sleep(forMs)
     await this.#inTurn(async () => {
       if (container.failure === undefined || !this.#server!.store.containers.includes(container)) return
