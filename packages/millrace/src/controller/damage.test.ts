@@ -584,6 +584,40 @@ test('groups subscribe to a stream that is created again, although its container
   deepStrictEqual(fixture.failures, [])
 })
 
+test('a table of waiting subscribers that has missed changes is not believed when it is whole again', async () => {
+  const unread = { retentionType: GroupRetention.AUTOMATIC }
+  const group = groupConfig('shop/one', ['shop/orders'], unread)
+  const named = { scope: 'shop', readerGroup: 'one', readerGroupId: group.readerGroupId, generation: 0n }
+  const steps = {
+    async delete({ service }: ControllerFixture) {
+      await service.sealStream(orders)
+      await service.deleteStream(orders)
+    },
+    create: ({ service }: ControllerFixture) => service.createStream(streamConfig('shop/orders')),
+    leave: ({ service }: ControllerFixture) => service.deleteReaderGroup(named),
+  }
+  for (const [story, damagedAt, expected] of [
+    [['delete', 'create'], 0, ['shop/one']],
+    [['delete', 'leave', 'create'], 1, []],
+    [['delete', 'create', 'leave', 'delete', 'create'], 1, []],
+  ] as const) {
+    const { fake, service } = await openOrders()
+    await service.createReaderGroup(group)
+    for (const [at, step] of story.entries()) {
+      const connection = fake.connect(({ segment }) =>
+        at === damagedAt && segment.endsWith('/next/subscribers')
+          ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+          : undefined,
+      )
+      await steps[step](openController(fake, connection))
+    }
+    const { subscribers } = await openController(fake).service.listSubscribers(orders)
+    deepStrictEqual(subscribers, expected, story.join())
+    for (const table of fake.tables.keys())
+      if (table.includes('doubtful')) strictEqual(fake.dump(table).size, 0)
+  }
+})
+
 test('while it is unknown who subscribes to a stream, changes of its subscribers are refused, and their groups stay as they are', async () => {
   const fake = new FakeSegments()
   let isDamaged = false

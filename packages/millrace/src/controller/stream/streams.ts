@@ -578,9 +578,9 @@ export class Streams {
         await this.end({ scope, table }, markStreamOf(stream), { kind: 'delete', force: true })
         return
       case 'welcome-subscribers':
-        return this.#subscribers.move(key, next(), present())
+        return next().moveTo(present())
       case 'dismiss-subscribers':
-        return this.#subscribers.move(key, present(), next())
+        return present().moveTo(next())
       case 'move-subscribers':
         for (const each of work.subscribers) await present().adopt(each)
         return

@@ -8,6 +8,7 @@ import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/w
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { type StreamName, SUBSCRIBERS_SUFFIX } from '../../protocol/names.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
+import { DoubtfulTables } from '../records/doubtful-tables.ts'
 import { type RecordKey, RecordCache, Records } from '../records/records.ts'
 import { unlessDamaged } from '../records/spare-tables.ts'
 import { cutOf, earlierOf, type Frontier, frontierOf, isBefore } from './cut.ts'
@@ -47,6 +48,7 @@ export class Subscribers {
   readonly #records: Records<Subscriber>
   readonly #findAll: SubscribersOptions['findAll']
   readonly #known: KnownTables
+  readonly #doubtful: DoubtfulTables
 
   constructor(stored: { segments: SegmentCalls; random: Random }, options: SubscribersOptions) {
     const { cacheBytesMax, findAll } = options
@@ -54,6 +56,7 @@ export class Subscribers {
     this.#records = new Records(stored, { codec: SUBSCRIBER_CODEC, cacheBytesMax })
     this.#findAll = findAll
     this.#known = new KnownTables(cacheBytesMax)
+    this.#doubtful = new DoubtfulTables(stored)
   }
 
   /**
@@ -61,31 +64,24 @@ export class Subscribers {
    * name, since theirs was deleted.
    */
   of(key: RecordKey & StreamName, stream: History | undefined): StreamSubscribers {
-    const parts = { segments: this.#segments, records: this.#records, known: this.#known }
+    const parts = {
+      segments: this.#segments,
+      records: this.#records,
+      known: this.#known,
+      doubtful: this.#doubtful,
+    }
     return new StreamSubscribers({ ...parts, key, stream, findAll: () => this.#findAll(key) })
   }
 
   /**
-   * The first number from this one on with which a new stream has a sound table for its subscribers. In a damaged one, the groups that wait for
-   * the stream would be lost, and retention would delete what they have not read.
+   * The first number from this one on with which a new stream has a sound table for its subscribers. In a damaged one, its groups could
+   * never say what they have read.
    */
   async soundNumber(key: RecordKey, number: number): Promise<number> {
     for (let tried = number; tried < number + NUMBERS_TRIED; tried++)
       if (await unlessDamaged(requireSound(this.#segments, tableOf(key, tried)).then(() => true)))
         return tried
     return number
-  }
-
-  /** Adds all subscribers of one stream to another one of this name, which they begin at its head, and removes them from the first. */
-  async move(name: StreamName, from: StreamSubscribers, to: StreamSubscribers): Promise<void> {
-    // A damaged table must not keep streams from being deleted or created.
-    const known = await unlessDamaged(from.withoutCuts())
-    const subscribers = known ?? (await unlessDamaged(this.#findAll(name))) ?? []
-    for (const subscriber of subscribers) {
-      await unlessDamaged(to.add(subscriber))
-      if (known !== undefined) await from.remove(subscriber.name)
-    }
-    await from.clear()
   }
 }
 
@@ -129,6 +125,7 @@ export class StreamSubscribers {
   readonly #segments: SegmentCalls
   readonly #records: Records<Subscriber>
   readonly #known: KnownTables
+  readonly #doubtful: DoubtfulTables
   readonly #findAll: () => Promise<readonly Subscriber[]>
   readonly #stream: History | undefined
   readonly #table: string
@@ -137,6 +134,7 @@ export class StreamSubscribers {
     segments: SegmentCalls
     records: Records<Subscriber>
     known: KnownTables
+    doubtful: DoubtfulTables
     findAll: () => Promise<readonly Subscriber[]>
     key: RecordKey
     stream: History | undefined
@@ -145,6 +143,7 @@ export class StreamSubscribers {
     this.#segments = parts.segments
     this.#records = parts.records
     this.#known = parts.known
+    this.#doubtful = parts.doubtful
     this.#findAll = parts.findAll
     this.#stream = stream
     // A stream that is deleted and created again has other numbers.
@@ -160,19 +159,24 @@ export class StreamSubscribers {
       isEmpty = false
       for (const { record } of page) yield record
     }
-    if (isEmpty) this.#known.add(this.#table, true, look)
+    if (isEmpty && !(await this.#doubtful.has(this.#table))) this.#known.add(this.#table, true, look)
   }
 
-  async withoutCuts(): Promise<readonly Subscriber[]> {
+  async #withoutCuts(): Promise<readonly Subscriber[]> {
     const all: Subscriber[] = []
     for await (const subscriber of this.#each()) all.push({ ...subscriber, cut: undefined })
     return all
   }
 
-  /** If the table is damaged, any subscriber may have read nothing. Retention has to go on even so, or the stream fills the volume. */
+  /** Without their table, any subscriber may have read nothing. Retention has to go on even so, or the stream fills the volume. */
   async readByAll(clock: Pick<Clock, 'defer'>): Promise<ReadByAll> {
-    const read = await unlessDamaged(this.#earliest(clock))
+    const read = await this.#ifReliable(() => this.#earliest(clock))
     return read ?? ((await this.#hasNoGroups()) ? 'no-subscribers' : 'nothing')
+  }
+
+  /** Undefined if the table is damaged, or has missed a change while it was. */
+  async #ifReliable<T>(read: () => Promise<T>): Promise<T | undefined> {
+    return (await this.#doubtful.has(this.#table)) ? undefined : unlessDamaged(read())
   }
 
   async #hasNoGroups(): Promise<boolean> {
@@ -199,7 +203,7 @@ export class StreamSubscribers {
   }
 
   async names(): Promise<readonly string[]> {
-    return (await this.withoutCuts()).map(({ name }) => name).toSorted()
+    return (await this.#withoutCuts()).map(({ name }) => name).toSorted()
   }
 
   /**
@@ -228,10 +232,31 @@ export class StreamSubscribers {
   }
 
   async remove(name: string): Promise<void> {
-    if (this.#stream !== undefined) return this.#records.drop(this.#keyOf(name))
-    await unlessDamaged(this.#records.drop(this.#keyOf(name)))
+    const dropped = this.#known.whileChanged(this.#table, this.#records.drop(this.#keyOf(name)))
+    if (this.#stream !== undefined) return dropped
+    await this.#orDoubt(dropped)
     // There may never be another stream of this name.
-    await this.clear({ mustBeEmpty: true })
+    await this.#clear({ mustBeEmpty: true })
+  }
+
+  /**
+   * Adds all of them to another stream of this name, which they begin at its head, and removes them here. A damaged table must not keep streams from
+   * being deleted or created.
+   */
+  async moveTo(to: StreamSubscribers): Promise<void> {
+    const known = await this.#ifReliable(() => this.#withoutCuts())
+    const subscribers = known ?? (await unlessDamaged(this.#findAll())) ?? []
+    for (const subscriber of subscribers) {
+      await to.#orDoubt(to.add(subscriber))
+      if (known !== undefined) await this.remove(subscriber.name)
+    }
+    if (await this.#clear()) await this.#doubtful.remove(this.#table)
+    // Only the table of those that wait is used again.
+    else if (this.#stream === undefined && subscribers.length > 0) await this.#doubtful.add(this.#table)
+  }
+
+  async #orDoubt(change: Promise<void>): Promise<void> {
+    if ((await unlessDamaged(change.then(() => true))) === undefined) await this.#doubtful.add(this.#table)
   }
 
   /** Refuses a cut that is before the previous one. One that takes no more memory needs none, so that retention can go on to free some. */
@@ -254,13 +279,14 @@ export class StreamSubscribers {
     await this.#update(subscriber.name, (known) => known ?? subscriber)
   }
 
-  /** Removes all of them; with `mustBeEmpty`, only their table if there are none. */
-  async clear(options: { mustBeEmpty?: boolean } = {}): Promise<void> {
+  /** Removes all of them; with `mustBeEmpty`, only their table if there are none. False if the table stays. */
+  async #clear(options: { mustBeEmpty?: boolean } = {}): Promise<boolean> {
     try {
       await this.#segments.deleteTable(this.#table, options)
+      return true
     } catch (error) {
-      // A table in a damaged container may stay: no other stream will use it.
       if (!isSegmentError(error, 'data-loss') && !isSegmentError(error, 'not-empty')) throw error
+      return false
     }
   }
 

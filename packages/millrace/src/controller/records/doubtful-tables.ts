@@ -1,0 +1,60 @@
+/**
+ * Tables that have missed a change while their container was damaged. Once it is whole again they look sound, so their names are stored: whoever
+ * needs one of them finds out otherwise what it should have.
+ */
+import type { Random } from '../../base/host.ts'
+import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
+import { plainCodec, type RecordCodec } from './codec.ts'
+import { Records } from './records.ts'
+import { inTwoSoundTables, unlessDamaged, withSpares } from './spare-tables.ts'
+
+type Nothing = Record<string, never>
+
+const CODEC: RecordCodec<Nothing> = plainCodec('doubtful table')
+
+const DOUBTFUL_TABLES: readonly string[] = withSpares('_system/_tables/doubtful-tables')
+
+export class DoubtfulTables {
+  readonly #records: Records<Nothing>
+  /** Read once: there are none in a store that was never damaged. */
+  #names: Promise<Set<string>> | undefined
+
+  constructor(stored: { segments: SegmentCalls; random: Random }) {
+    this.#records = new Records(stored, { codec: CODEC, cacheBytesMax: 0 })
+  }
+
+  async has(name: string): Promise<boolean> {
+    return (await this.#all()).has(name)
+  }
+
+  async add(name: string): Promise<void> {
+    const names = await this.#all()
+    await inTwoSoundTables(DOUBTFUL_TABLES, (table) =>
+      this.#records.update({ table, key: name }, (known) => known ?? {}),
+    )
+    names.add(name)
+  }
+
+  /** A copy that cannot be removed brings the doubt back later, which only costs time. */
+  async remove(name: string): Promise<void> {
+    if (!(await this.#all()).delete(name)) return
+    await Promise.all(DOUBTFUL_TABLES.map((table) => unlessDamaged(this.#records.drop({ table, key: name }))))
+  }
+
+  #all(): Promise<Set<string>> {
+    this.#names ??= this.#read().catch((error: unknown) => {
+      this.#names = undefined
+      throw error
+    })
+    return this.#names
+  }
+
+  async #read(): Promise<Set<string>> {
+    const names = new Set<string>()
+    const read = async (table: string): Promise<void> => {
+      for await (const page of this.#records.list(table, '')) for (const { key } of page) names.add(key)
+    }
+    await Promise.all(DOUBTFUL_TABLES.map((table) => unlessDamaged(read(table))))
+    return names
+  }
+}
