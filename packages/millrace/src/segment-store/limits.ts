@@ -52,7 +52,7 @@ export const READ_BYTES_MAX: number = 2 * 1024 * 1024
 /** One answer to a read while replies on their way take all memory that they may: copied, so that it holds nothing else. */
 export const READ_BYTES_SHORT: number = 16 * 1024
 
-/** What a writer takes on the connection on which it is set up, and what all of them may take: some 250,000 writers. */
+/** What a writer takes on the connection on which it is set up besides the name of its segment, and what all may take: some 240,000 writers. */
 export const WRITER_SESSION_BYTES = 512
 export const WRITER_SESSIONS_BYTES_MAX: number = 128 * 1024 * 1024
 

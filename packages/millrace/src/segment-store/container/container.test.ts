@@ -91,7 +91,7 @@ test('what a deleted segment knew of its writers outlasts restarts, from a check
   for (let restart = 0; restart < 3; restart++) {
     await allDurable(container)
     container = openContainer(log)
-    strictEqual(container.findDeleted('a', WRITER_ID)?.writers.get(WRITER_ID), 7)
+    strictEqual(container.lastInDeleted('a', WRITER_ID), 7)
     log.checkpoint()
   }
 })

@@ -9,7 +9,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { Fifo, mapInParallel } from '../../base/sharing/queues.ts'
-import { LONG_MIN } from '../../protocol/wire/commands.ts'
+import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
 import { type Background, doAtOnce } from '../background.ts'
 import type { BlockCache } from './block-cache.ts'
@@ -167,11 +167,11 @@ export class Container implements FrameSource {
   }
 
   /** See `ContainerState`. */
-  findDeleted(name: string, writerId: string): Segment | undefined {
-    return this.#state.findDeleted(name, writerId)
+  lastInDeleted(name: string, writerId: string): Long | undefined {
+    return this.#state.lastInDeleted(name, writerId)
   }
 
-  /** Whether `findDeleted` knows the writers of this segment, as far as the segment itself did. */
+  /** Whether `lastInDeleted` knows the writers of this segment, as far as the segment itself did. */
   remembersDeleted(name: string): boolean {
     return this.#state.deletedWriters.byName.has(name)
   }

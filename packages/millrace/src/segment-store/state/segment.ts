@@ -76,13 +76,24 @@ function noContents(type: SegmentType): Pick<Segment, 'attributes' | 'writers' |
   }
 }
 
+/** Of all deleted segments: nothing changes them. */
+const NO_CONTENTS = noContents('stream')
+
 /**
  * A client may hold a deleted segment for as long as it likes, and no limit counts it any more, so it keeps nothing. Its contents are replaced
  * and not cleared: a checkpoint and `DeletedWriters` may still need them.
  */
 export function markDeleted(segment: Segment): void {
   segment.deleted = true
-  Object.assign(segment, noContents(segment.type))
+  Object.assign(segment, NO_CONTENTS)
+}
+
+/** For a writer that comes after its segment was deleted. It takes nothing. */
+export function deletedSegment(name: string): Segment {
+  const segment = newSegment({ id: 0, name, type: 'stream', nowMs: 0 })
+  segment.sealed = true
+  markDeleted(segment)
+  return segment
 }
 
 /** About what a segment takes besides its events, with what the controller knows of it. */

@@ -5,7 +5,7 @@ import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { UpdateType } from './attributes.ts'
 import { ContainerState, type Effects } from './state.ts'
 import { accept, type Refusal, type Request } from './requests.ts'
-import { memoryOf, type Segment } from './segment.ts'
+import { deletedSegment, memoryOf, type Segment } from './segment.ts'
 import { locate } from './merged-runs.ts'
 import {
   ATTRIBUTES_PER_SEGMENT_MAX,
@@ -341,7 +341,7 @@ test('writers of nothing but large events are writers like others: there may be 
   }
   store.submit({ kind: 'seal', name: 'a' })
   store.submit(remove('a'))
-  strictEqual(store.state.findDeleted('a', idOf(0))?.writers.get(idOf(0)), 1)
+  strictEqual(store.state.lastInDeleted('a', idOf(0)), 1)
 })
 
 test('a sealed segment that is deleted still tells its writers for two weeks which events it had', () => {
@@ -355,19 +355,18 @@ test('a sealed segment that is deleted still tells its writers for two weeks whi
     store.submit(remove(name))
     strictEqual(store.state.find(name), undefined)
   }
-  strictEqual(store.state.findDeleted('open', WRITER), undefined)
-  strictEqual(store.state.findDeleted('a', 'another writer..'), undefined)
-  const deleted = store.state.findDeleted('a', WRITER)!
-  strictEqual(deleted.writers.get(WRITER), 7)
-  strictEqual(store.submit(append(deleted, { eventNumber: 8 })), 'no-such-segment')
+  strictEqual(store.state.lastInDeleted('open', WRITER), undefined)
+  strictEqual(store.state.lastInDeleted('a', 'another writer..'), undefined)
+  strictEqual(store.state.lastInDeleted('a', WRITER), 7)
+  strictEqual(store.submit(append(deletedSegment('a'), { eventNumber: 8 })), 'no-such-segment')
   store.state.forgetWriters(timeAt(20_014 * day))
-  ok(store.state.findDeleted('a', WRITER) !== undefined)
+  ok(store.state.lastInDeleted('a', WRITER) !== undefined)
   store.state.forgetWriters(timeAt(20_028 * day))
   strictEqual(store.state.deletedWriters.byName.size, 0)
 
-  store.state.deletedWriters.keep('b', deleted.writers)
+  store.state.deletedWriters.keep('b', new Writers(new Map([[WRITER, 7]])))
   store.create('b')
-  strictEqual(store.state.findDeleted('b', WRITER), undefined)
+  strictEqual(store.state.lastInDeleted('b', WRITER), undefined)
 })
 
 test('whoever holds a segment that was deleted or merged holds none of its memory', () => {
@@ -391,7 +390,7 @@ test('whoever holds a segment that was deleted or merged holds none of its memor
     strictEqual(memoryOf(held), SEGMENT_BYTES, held.name)
     deepStrictEqual(held.marks.numbers, [])
   }
-  strictEqual(store.state.findDeleted('target', WRITER)?.writers.size, 1)
+  strictEqual(store.state.lastInDeleted('target', WRITER), 1)
   const before = Array.from(cut, ({ name, runs, writers }) => [name, runs.length, writers.recent.size])
   deepStrictEqual(before, [
     ['target', 0, 2],
@@ -408,12 +407,12 @@ test('of deleted segments a limited number of writers is remembered, however the
     state.deletedWriters.keep('other/0', new Writers(new Map([[WRITER, 7]])))
     const count = Math.ceil(DELETED_WRITERS_MAX / writersEach) + 2
     for (let i = 0; i < count; i++) state.deletedWriters.keep(`s/${i}`, writers())
-    ok(state.findDeleted('other/0', WRITER) !== undefined, 'Another scope has lost nothing')
+    ok(state.lastInDeleted('other/0', WRITER) !== undefined, 'Another scope has lost nothing')
     const kept = state.deletedWriters.byName.size - 1
     ok((kept - 1) * writersEach <= DELETED_WRITERS_MAX, `${kept} segments with ${writersEach} writers`)
     ok(kept * writersEach > DELETED_WRITERS_MAX / 5)
-    strictEqual(state.findDeleted('s/0', '0'), undefined)
-    ok(state.findDeleted(`s/${count - 1}`, '0') !== undefined)
+    strictEqual(state.lastInDeleted('s/0', '0'), undefined)
+    ok(state.lastInDeleted(`s/${count - 1}`, '0') !== undefined)
     ok(memory.bytes >= kept * writersEach * WRITER_BYTES, `${memory.bytes} bytes are counted`)
     for (const day of [14, 28]) state.forgetWriters(timeAt(day * 24 * 3_600_000))
     strictEqual(memory.bytes, 0)

@@ -10,6 +10,7 @@
  */
 import { unreachable } from '../../base/assert.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import type { Long } from '../../protocol/wire/commands.ts'
 import { FormatError } from '../binary.ts'
 import type { Stretch } from '../container/extent.ts'
 import { TABLE_ENTRY_BYTES, WRITERS_KEPT_MS } from '../limits.ts'
@@ -85,16 +86,11 @@ export class ContainerState {
   }
 
   /**
-   * A deleted segment for a writer that may not know yet which of its events were stored there. Without that knowledge it would
-   * send them again, to the segment's successors. The segment takes nothing more, and knows no other writer: its
-   * session would keep them in memory after they are forgotten.
+   * The last event of a writer in a deleted segment. The writer may not know yet which of its events were stored there, and would send them again, to
+   * the segment's successors.
    */
-  findDeleted(name: string, writerId: string): Segment | undefined {
-    const eventNumber = this.deletedWriters.byName.get(name)?.get(writerId)
-    if (eventNumber === undefined) return undefined
-    const segment = newSegment({ id: 0, name, type: 'stream', nowMs: 0 })
-    segment.writers.set(writerId, eventNumber)
-    return { ...segment, sealed: true, deleted: true }
+  lastInDeleted(name: string, writerId: string): Long | undefined {
+    return this.deletedWriters.byName.get(name)?.get(writerId)
   }
 
   /** The bytes that segments have, ascending for each extent. */

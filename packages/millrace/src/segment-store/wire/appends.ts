@@ -6,8 +6,8 @@ import { totalLength } from '../../base/received-bytes.ts'
 import { isTransactionSegment } from '../../protocol/names.ts'
 import { type Append, withOwnData } from '../../protocol/wire/append.ts'
 import { LONG_MIN, type Message, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
-import { attributeOf } from '../state/segment.ts'
-import { APPEND_BYTES_MAX, CREATION_BYTES } from '../limits.ts'
+import { attributeOf, deletedSegment } from '../state/segment.ts'
+import { APPEND_BYTES_MAX, CREATION_BYTES, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { Admission } from '../log/durable-log.ts'
 import { errorMessage, fullReply, memoryFullReply, notCreatedReply } from './replies.ts'
 import { isFullFor, weightIn } from './room.ts'
@@ -97,9 +97,10 @@ export class Appends {
     if (this.#connection.refuseShut(container, requestId, name)) return
     const earlier = this.#sessions.get(writerId)
     if (earlier !== undefined) this.#forget(earlier)
-    const segment = container.find(name) ?? container.findDeleted(name, writerId)
-    const isNew = segment === undefined || attributeOf(segment, writerId) === undefined
-    const shortage = isNew ? this.#connection.memoryShortage(name) : undefined
+    const found = container.find(name)
+    const last = found === undefined ? container.lastInDeleted(name, writerId) : attributeOf(found, writerId)
+    const segment = found ?? (last === undefined ? undefined : deletedSegment(name))
+    const shortage = last === undefined ? this.#connection.memoryShortage(name) : undefined
     if (shortage !== undefined) return this.#connection.reply(memoryFullReply(requestId, name, shortage))
     if (segment === undefined && mayCreate && isTransactionSegment(name))
       return isFullFor(this.#connection.store.admission(0), weightIn(name, 0))
@@ -116,7 +117,7 @@ export class Appends {
       } as const
       return this.#connection.answer(container, reply, this.#connection.isRust ? MISSING_PAUSE_MS : 0)
     }
-    const lastEventNumber = attributeOf(segment, writerId) ?? LONG_MIN
+    const lastEventNumber = last ?? LONG_MIN
     const goesOn = this.#connection.goesOn(message.delegationToken)
     const options = { writerId, segment, container, lastEventNumber, goesOn }
     const session = new WriterSession(this.#connection, options)
@@ -125,7 +126,7 @@ export class Appends {
     const key = writerKey(session)
     this.#shared.writers.get(key)?.replace()
     this.#shared.writers.set(key, session)
-    this.#connection.countWriters(1)
+    this.#connection.countWriters(weightOf(session))
     this.#connection.answer(container, {
       kind: 'append-setup',
       requestId,
@@ -207,10 +208,15 @@ export class Appends {
   #forget(session: WriterSession): void {
     session.end()
     this.#sessions.delete(session.writerId)
-    this.#connection.countWriters(-1)
+    this.#connection.countWriters(-weightOf(session))
     const key = writerKey(session)
     if (this.#shared.writers.get(key) === session) this.#shared.writers.delete(key)
   }
+}
+
+/** In writers. Once its segment is deleted, only the session keeps the name in memory. */
+function weightOf({ segment }: WriterSession): number {
+  return 1 + (2 * segment.name.length) / WRITER_SESSION_BYTES
 }
 
 function writerKey(session: WriterSession): string {

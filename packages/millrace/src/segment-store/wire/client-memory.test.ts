@@ -19,6 +19,7 @@ import {
   READS_MAX,
   READS_OF_ALL_MAX,
   UNTAKEN_REPLIES_BYTES_MAX,
+  WRITER_SESSION_BYTES,
 } from '../limits.ts'
 import { BLOCK_BYTES_MAX } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
@@ -80,6 +81,23 @@ function usedHeap(): number {
   collectGarbage()
   return getHeapStatistics().used_heap_size
 }
+
+test('writers of deleted segments take about the memory that they count for', async (t) => {
+  const { store, clients, turns } = await serve(t, 20)
+  const writers = Array.from({ length: 1000 }, (_, i) => String(i).padEnd(16))
+  for (const client of clients)
+    for (const writerId of writers) {
+      createSegment(store, QUIET)
+      await client.call({ kind: 'setup-append', ...head, writerId, segment: QUIET }, 'append-setup')
+      store.containerOf(QUIET).submit({ kind: 'delete', name: QUIET, type: 'stream', mustBeEmpty: false })
+    }
+  await turns()
+  const withWriters = usedHeap()
+  for (const { connection } of clients) connection.destroy()
+  await turns()
+  const each = (withWriters - usedHeap()) / (clients.length * writers.length)
+  ok(each > 100 && each < 1.5 * WRITER_SESSION_BYTES, `${each} bytes for each writer`)
+})
 
 test('large appends that arrive slowly go on together as far as there is room for them', async (t) => {
   const { store, server, clients, turns } = await serve(t, 8)

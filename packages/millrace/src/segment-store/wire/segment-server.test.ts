@@ -795,7 +795,8 @@ test('writers of deleted segments are forgotten after a while, and late appends 
 })
 
 test('when all clients together have set up too many writers, the one with most of them is disconnected', async (t) => {
-  const { broken, connect } = await serve(t, { writerSessionsBytesMax: 100 * WRITER_SESSION_BYTES })
+  const writerSessionsBytesMax = 100 * (WRITER_SESSION_BYTES + 2 * segment.length)
+  const { broken, connect } = await serve(t, { writerSessionsBytesMax })
   const honest = await connect()
   await createSegment(honest)
   await setUp(honest)
