@@ -340,7 +340,7 @@ function assemble(
   const { random, clock } = host
   const time = options.time ?? wallTime(clock)
   const segments = withTwins(options.segments, { random, containers, hasTwin: isNeededByMany })
-  const stored = { segments, random }
+  const stored = { segments, random, containers }
   const cacheBytesMax = RECORD_CACHE_BYTES
   const limits = { ...TRANSACTION_LIMITS, ...options.transactions }
   const findScope = (scope: string): Promise<ScopeTable | undefined> => scopes.find(scope)
@@ -395,13 +395,13 @@ function wallTime(clock: Clock): StoreTime {
 }
 
 function retainerOf(
-  { host, segments, retention, time }: ControllerOptions & { time: StoreTime },
+  { host, segments, containers, retention, time }: ControllerOptions & { time: StoreTime },
   controlled: Parameters<typeof retainableStreams>[0],
 ): Retainer | undefined {
   if (retention === undefined) return undefined
   const { clock, random } = host
   const { growth, scopeSizes = new Map(), onEvent } = retention
-  const retained = retainedStreams({ segments, random })
+  const retained = retainedStreams({ segments, random, containers })
   const streams = retainableStreams(controlled, (inMs) => time.soonest(inMs))
   return new Retainer({ clock, growth, streams, retained, scopeSizes, onEvent })
 }

@@ -101,7 +101,10 @@ async function givenScaledOrders(service: ControllerService, fake: FakeSegments)
 async function givenLongPast(service: ControllerService, fake: FakeSegments): Promise<void> {
   await givenOrders(service)
   const connection = fake.connect()
-  const records = new StreamRecords({ segments: connection, random: nodeHost().random }, { cacheBytesMax: 0 })
+  const records = new StreamRecords(
+    { segments: connection, random: nodeHost().random, containers: CONTAINERS },
+    { cacheBytesMax: 0 },
+  )
   const table = [...fake.tables.keys()].find((name) => name.startsWith('_system/_tables/shop/'))!
   const key = { table, key: 's/orders' }
   const stored = (await records.get(key))!
@@ -119,7 +122,7 @@ async function givenLongPast(service: ControllerService, fake: FakeSegments): Pr
     const value = encodeRecord(PAST_CODEC, { key: pageKey, record, writeId: '' })
     return { key: Buffer.from(pageKey), value, condition: 'any' } as const
   })
-  await inTwoSoundTables(HISTORIES_TABLES, async (histories) => {
+  await inTwoSoundTables(HISTORIES_TABLES, CONTAINERS, async (histories) => {
     await connection.createTable(histories)
     await connection.updateTable(histories, entries)
   })

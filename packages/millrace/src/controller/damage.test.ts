@@ -596,16 +596,20 @@ test('a table of waiting subscribers that has missed changes is not believed whe
     create: ({ service }: ControllerFixture) => service.createStream(streamConfig('shop/orders')),
     leave: ({ service }: ControllerFixture) => service.deleteReaderGroup(named),
   }
-  for (const [story, damagedAt, expected] of [
-    [['delete', 'create'], 0, ['shop/one']],
-    [['delete', 'leave', 'create'], 1, []],
-    [['delete', 'create', 'leave', 'delete', 'create'], 1, []],
+  const next = /next\/subscribers/
+  for (const [story, damagedAt, damaged, expected] of [
+    [['delete', 'create'], 0, next, ['shop/one']],
+    // The search for its groups fails, too.
+    [['delete', 'create'], 0, /\/orders\/\d\/subscribers|office\/members/, ['shop/one']],
+    [['delete', 'leave', 'create'], 1, next, []],
+    [['delete', 'create', 'leave', 'delete', 'create'], 1, next, []],
   ] as const) {
     const { fake, service } = await openOrders()
+    await service.createScope({ scope: 'office' })
     await service.createReaderGroup(group)
     for (const [at, step] of story.entries()) {
       const connection = fake.connect(({ segment }) =>
-        at === damagedAt && segment.endsWith('/next/subscribers')
+        at === damagedAt && damaged.test(segment)
           ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
           : undefined,
       )

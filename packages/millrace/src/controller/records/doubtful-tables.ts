@@ -16,10 +16,12 @@ const DOUBTFUL_TABLES: readonly string[] = withSpares('_system/_tables/doubtful-
 
 export class DoubtfulTables {
   readonly #records: Records<Nothing>
+  readonly #containers: number
   /** Read once: there are none in a store that was never damaged. */
   #names: Promise<Set<string>> | undefined
 
-  constructor(stored: { segments: SegmentCalls; random: Random }) {
+  constructor(stored: { segments: SegmentCalls; random: Random; containers: number }) {
+    this.#containers = stored.containers
     this.#records = new Records(stored, { codec: CODEC, cacheBytesMax: 0 })
   }
 
@@ -29,7 +31,7 @@ export class DoubtfulTables {
 
   async add(name: string): Promise<void> {
     const names = await this.#all()
-    await inTwoSoundTables(DOUBTFUL_TABLES, (table) =>
+    await inTwoSoundTables(DOUBTFUL_TABLES, this.#containers, (table) =>
       this.#records.update({ table, key: name }, (known) => known ?? {}),
     )
     names.add(name)

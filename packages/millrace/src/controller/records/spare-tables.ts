@@ -1,7 +1,8 @@
 /** Tables that stand in for each other, so that one damaged container does not stop all streams. */
 import { isSegmentError } from '../../client/wire/segment-calls.ts'
+import { containerOf } from '../../protocol/hash.ts'
 
-/** The table and seven more. They lie in different containers, and some of those may be damaged too. */
+/** The table and seven more. They lie in several containers, and some of those may be damaged too. */
 export function withSpares(table: string): readonly string[] {
   return ['', '-1', '-2', '-3', '-4', '-5', '-6', '-7'].map((suffix) => `${table}${suffix}`)
 }
@@ -22,13 +23,15 @@ export async function inSoundTable<T>(
   throw damage
 }
 
-/** Does the work in two tables: one of them may be damaged later. Tables next to each other can be in the same container. */
+/** Does the work in two containers of the store's `containers`, if so many are sound: one of them may be damaged later. */
 export async function inTwoSoundTables(
   tables: readonly string[],
+  containers: number,
   work: (table: string) => Promise<unknown>,
 ): Promise<void> {
-  await inSoundTable(tables, work)
-  await inSoundTable(tables.toReversed(), work)
+  const first = await inSoundTable(tables, (table) => work(table).then(() => containerOf(table, containers)))
+  const others = tables.filter((table) => containerOf(table, containers) !== first)
+  if (others.length > 0) await unlessDamaged(inSoundTable(others.toReversed(), work))
 }
 
 /** Undefined if the table is damaged. */

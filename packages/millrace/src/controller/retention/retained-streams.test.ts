@@ -1,22 +1,18 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
+import { containerOf } from '../../protocol/hash.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
-import {
-  RETAINED_STREAMS_TABLES,
-  type RetainedStreams,
-  retainedStreams,
-  RETENTION_TIME_TABLES,
-} from './retained-streams.ts'
+import { RETAINED_STREAMS_TABLES, type RetainedStreams, retainedStreams } from './retained-streams.ts'
 
-function open(fake: FakeSegments, damaged: readonly string[] = []): RetainedStreams {
+function open(fake: FakeSegments, containers = 16, damaged?: number): RetainedStreams {
   const segments = fake.connect(({ segment }) =>
-    damaged.includes(segment)
+    containerOf(segment, containers) === damaged
       ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
       : undefined,
   )
-  return retainedStreams({ segments, random: new SimRandom('retained') })
+  return retainedStreams({ segments, random: new SimRandom('retained'), containers })
 }
 
 async function listed(retained: RetainedStreams): Promise<Record<string, number | undefined>> {
@@ -27,17 +23,19 @@ async function listed(retained: RetainedStreams): Promise<Record<string, number 
 }
 
 test('streams with a policy, and that there are no others, are known to the next process, even if a container is damaged', async () => {
-  const fake = new FakeSegments()
-  const before = open(fake)
-  deepStrictEqual([await listed(before), await before.isComplete()], [{}, false])
-  for (const stream of ['a', 'b', 'c', 'd']) await before.add({ scope: 'shop', stream, fromMs: 5 })
-  await before.add({ scope: 'shop', stream: 'a' })
-  await before.remove({ scope: 'shop', stream: 'b' })
-  await before.noteComplete(7)
-  for (const damaged of [[], [RETAINED_STREAMS_TABLES[0]!, RETENTION_TIME_TABLES[0]!]]) {
-    const after = open(fake, damaged)
-    deepStrictEqual(await listed(after), { a: undefined, c: 5, d: 5 })
-    strictEqual(await after.isComplete(), true)
+  for (let containers = 2; containers <= 32; containers++) {
+    const fake = new FakeSegments()
+    const before = open(fake, containers)
+    deepStrictEqual([await listed(before), await before.isComplete()], [{}, false])
+    for (const stream of ['a', 'b', 'c', 'd']) await before.add({ scope: 'shop', stream, fromMs: 5 })
+    await before.add({ scope: 'shop', stream: 'a' })
+    await before.remove({ scope: 'shop', stream: 'b' })
+    await before.noteComplete(7)
+    for (let damaged = -1; damaged < containers; damaged++) {
+      const after = open(fake, containers, damaged)
+      deepStrictEqual(await listed(after), { a: undefined, c: 5, d: 5 })
+      strictEqual(await after.isComplete(), true)
+    }
+    strictEqual(RETAINED_STREAMS_TABLES.filter((table) => fake.tables.has(table)).length, 2)
   }
-  strictEqual(RETAINED_STREAMS_TABLES.filter((table) => fake.tables.has(table)).length, 2)
 })

@@ -38,7 +38,11 @@ interface Completed {
   readonly knownMs: number
 }
 
-export function retainedStreams(stored: { segments: SegmentCalls; random: Random }): RetainedStreams {
+export function retainedStreams(stored: {
+  segments: SegmentCalls
+  random: Random
+  containers: number
+}): RetainedStreams {
   const cacheBytesMax = CACHE_BYTES_MAX
   const streams = new Records(stored, {
     codec: plainCodec<Pick<RetainedStream, 'fromMs'>>('retained stream'),
@@ -48,7 +52,7 @@ export function retainedStreams(stored: { segments: SegmentCalls; random: Random
 
   return {
     add: ({ scope, stream, fromMs }) =>
-      inTwoSoundTables(RETAINED_STREAMS_TABLES, (table) =>
+      inTwoSoundTables(RETAINED_STREAMS_TABLES, stored.containers, (table) =>
         streams.update({ table, key: scopedName(scope, stream) }, (known) =>
           known !== undefined && known.fromMs === fromMs ? known : { fromMs },
         ),
@@ -75,7 +79,7 @@ export function retainedStreams(stored: { segments: SegmentCalls; random: Random
       return false
     },
     noteComplete: (knownMs) =>
-      inTwoSoundTables(RETENTION_TIME_TABLES, (table) =>
+      inTwoSoundTables(RETENTION_TIME_TABLES, stored.containers, (table) =>
         times.update({ table, key: TIME_KEY }, () => ({ knownMs })),
       ),
   }

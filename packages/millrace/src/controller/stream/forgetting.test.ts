@@ -6,7 +6,7 @@ import type { CutMap } from '../../protocol/controller/messages.ts'
 import { splitEvenly } from '../../protocol/key-range.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { drawScale, readingCuts } from '../../testing/models/scaled-history.ts'
-import { fixed } from '../../testing/scenes/controller.ts'
+import { CONTAINERS, fixed } from '../../testing/scenes/controller.ts'
 import { cutOf, type Frontier, frontierOf, headCut, isBefore, segmentsBetween, tailFrontier } from './cut.ts'
 import { forgetPassed } from './forgetting.ts'
 import {
@@ -36,7 +36,7 @@ const SCALES = 40
 test('a stream that scales and is truncated all the time has records as small after a year as after some days', async () => {
   const fake = new FakeSegments()
   const records = new StreamRecords(
-    { segments: fake.connect(), random: nodeHost().random },
+    { segments: fake.connect(), random: nodeHost().random, containers: CONTAINERS },
     { cacheBytesMax: 64 * 1024 * 1024 },
   )
   const key = { table: 'streams', key: 's/orders' }

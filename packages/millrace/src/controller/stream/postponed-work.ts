@@ -35,10 +35,12 @@ const KINDS: readonly SegmentWork['kind'][] = [
 ]
 
 export class PostponedWork {
+  readonly #containers: number
   readonly #clock: Clock
   readonly #records: Records<Postponed>
 
-  constructor(dependencies: { segments: SegmentCalls; random: Random; clock: Clock }) {
+  constructor(dependencies: { segments: SegmentCalls; random: Random; clock: Clock; containers: number }) {
+    this.#containers = dependencies.containers
     this.#clock = dependencies.clock
     this.#records = new Records(dependencies, { codec: CODEC, cacheBytesMax: 0 })
   }
@@ -49,7 +51,9 @@ export class PostponedWork {
     const { rolloverSizeBytes } = settings
     const atMs = this.#clock.now()
     const postponed = { stream: { scope, stream }, settings: { rolloverSizeBytes }, work, atMs }
-    await inTwoSoundTables(POSTPONED_TABLES, (table) => this.#records.update({ table, key }, () => postponed))
+    await inTwoSoundTables(POSTPONED_TABLES, this.#containers, (table) =>
+      this.#records.update({ table, key }, () => postponed),
+    )
   }
 
   /**

@@ -6,6 +6,7 @@ import { DeleteStreamStatus, ScaleResponse, UpdateStreamStatus } from '../../pro
 import { splitEvenly } from '../../protocol/key-range.ts'
 import { segmentNameOfId } from '../../protocol/names.ts'
 import {
+  CONTAINERS,
   type ControllerFixture,
   cutOf,
   fixed,
@@ -42,7 +43,10 @@ function recordsOver(
   fake: FakeSegments,
   segments: ReturnType<FakeSegments['connect']> = fake.connect(),
 ): StreamRecords {
-  return new StreamRecords({ segments, random: nodeHost().random }, { cacheBytesMax: 64 * 1024 * 1024 })
+  return new StreamRecords(
+    { segments, random: nodeHost().random, containers: CONTAINERS },
+    { cacheBytesMax: 64 * 1024 * 1024 },
+  )
 }
 
 async function openOrders(): Promise<Stream> {

@@ -28,15 +28,17 @@ const PAGES_REMOVED = 500
 export class StreamRecords implements RecordStore<StreamRecord> {
   readonly limits: HistoryLimits
   readonly #segments: SegmentCalls
+  readonly #containers: number
   readonly #records: Records<StreamRecord>
   readonly #pages: Records<PastContent>
 
   constructor(
-    dependencies: { segments: SegmentCalls; random: Random },
+    dependencies: { segments: SegmentCalls; random: Random; containers: number },
     options: { cacheBytesMax: number; limits?: HistoryLimits | undefined },
   ) {
     this.limits = options.limits ?? HISTORY_LIMITS
     this.#segments = dependencies.segments
+    this.#containers = dependencies.containers
     const cacheBytesMax = options.cacheBytesMax / 2
     this.#records = new Records(dependencies, {
       codec: STREAM_CODEC,
@@ -114,7 +116,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     const added = pages.map((content) => pageOf(pageId(content), content))
     try {
       for (const [i, { id }] of added.entries())
-        await inTwoSoundTables(HISTORIES_TABLES, (table) =>
+        await inTwoSoundTables(HISTORIES_TABLES, this.#containers, (table) =>
           this.#pages.putWithTable({ table, key: pageKey(key, id) }, pages[i]!, undefined),
         )
     } catch (error) {

@@ -22,7 +22,7 @@ const ID = groupConfig('a/b', []).readerGroupId
 
 /** The subscribers of a stream of two segments. */
 function newSubscribers(segments: SegmentCalls = new FakeSegments().connect()): StreamSubscribers {
-  const stored = { segments, random: nodeHost().random }
+  const stored = { segments, random: nodeHost().random, containers: 1 }
   const stream = firstEpoch({ number: 0, count: 2, startedAtMs: 0 })
   return new Subscribers(stored, { cacheBytesMax: 1000, findAll: async () => [] }).of(
     { table: 't', key: 's/orders', ...orders },

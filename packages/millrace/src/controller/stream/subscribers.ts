@@ -50,7 +50,10 @@ export class Subscribers {
   readonly #known: KnownTables
   readonly #doubtful: DoubtfulTables
 
-  constructor(stored: { segments: SegmentCalls; random: Random }, options: SubscribersOptions) {
+  constructor(
+    stored: { segments: SegmentCalls; random: Random; containers: number },
+    options: SubscribersOptions,
+  ) {
     const { cacheBytesMax, findAll } = options
     this.#segments = stored.segments
     this.#records = new Records(stored, { codec: SUBSCRIBER_CODEC, cacheBytesMax })
@@ -245,14 +248,15 @@ export class StreamSubscribers {
    */
   async moveTo(to: StreamSubscribers): Promise<void> {
     const known = await this.#ifReliable(() => this.#withoutCuts())
-    const subscribers = known ?? (await unlessDamaged(this.#findAll())) ?? []
-    for (const subscriber of subscribers) {
+    const subscribers = known ?? (await unlessDamaged(this.#findAll()))
+    if (subscribers === undefined) await this.#doubtful.add(to.#table)
+    for (const subscriber of subscribers ?? []) {
       await to.#orDoubt(to.add(subscriber))
       if (known !== undefined) await this.remove(subscriber.name)
     }
     if (await this.#clear()) await this.#doubtful.remove(this.#table)
     // Only the table of those that wait is used again.
-    else if (this.#stream === undefined && subscribers.length > 0) await this.#doubtful.add(this.#table)
+    else if (this.#stream === undefined) await this.#doubtful.add(this.#table)
   }
 
   async #orDoubt(change: Promise<void>): Promise<void> {
