@@ -1,9 +1,10 @@
 /** Damaged containers: they stop the streams that have data in them, and nothing else. */
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { SegmentError } from '../client/wire/segment-calls.ts'
-import { GroupRetention } from '../protocol/controller/messages.ts'
+import { type SegmentCalls, SegmentError } from '../client/wire/segment-calls.ts'
+import { GroupRetention, RetentionType, TxnState } from '../protocol/controller/messages.ts'
 import { containerOf } from '../protocol/hash.ts'
+import { GrownSegments } from '../segment-store/load/growth.ts'
 import { type FakeCall, FakeSegments } from '../testing/fakes/segments.ts'
 import {
   CONTAINERS,
@@ -24,6 +25,7 @@ import {
   mergedInto,
   openOrders,
   orders,
+  request,
   scale,
   segmentsOf,
   stateOf,
@@ -81,6 +83,80 @@ test('streams are created and scaled around a damaged container', async () => {
   strictEqual(fake.segments.size, 1 + 2 + 20 + 2)
   ok(POSTPONED_TABLES.every((table) => !fake.tables.has(table)))
   deepStrictEqual(fixture.failures, [])
+})
+
+test('whichever container is damaged, streams in the others obey their policies, commit and scale, and come and go', async () => {
+  const retentionPolicy = { retentionType: RetentionType.SIZE, retentionParam: 10n, retentionMax: 30n }
+  const streams = ['a', 'b', 'c', 'd', 'e', 'f']
+  for (const containers of [3, 4, CONTAINERS])
+    for (let damaged = 0; damaged < containers; damaged++)
+      await simulate(`${damaged} of ${containers}`, async (world) => {
+        const fake = new FakeSegments()
+        fake.index = (_, { value }) => value
+        const isSound = (segment: string): boolean => containerOf(segment, containers) !== damaged
+        const start = async (segments: SegmentCalls): Promise<ControllerFixture> => {
+          const retention = { growth: new GrownSegments() }
+          const fixture = openController(fake, segments, {
+            host: world.node('a').host,
+            containers,
+            retention,
+          })
+          await fixture.start()
+          return fixture
+        }
+        const before = await start(fake.connect())
+        await before.service.createScope({ scope: 'shop' })
+        for (const [i, stream] of streams.entries()) {
+          await before.service.createStream(streamConfig(`shop/${stream}`, { retentionPolicy }))
+          const retentionType = i % 2 === 0 ? GroupRetention.MANUAL : GroupRetention.NONE
+          await before.service.createReaderGroup(
+            groupConfig(`shop/${stream}`, [`shop/${stream}`], { retentionType }),
+          )
+        }
+        await before.service.createStream(streamConfig('shop/old'))
+        await before.service.sealStream(streamInfo('shop/old'))
+        await before.service.deleteStream(streamInfo('shop/old'))
+        await world.sleep(60_000)
+        await before.close()
+        for (const stream of streams) fake.append(`shop/${stream}/0.#epoch.0`, 100)
+
+        const fixture = await start(
+          fake.connect(({ segment }) =>
+            isSound(segment)
+              ? undefined
+              : {
+                  carriedOut: false,
+                  error: new SegmentError('data-loss', segment, 'its container is damaged'),
+                },
+          ),
+        )
+        const { service } = fixture
+        await world.sleep(120_000)
+        for (const [i, stream] of streams.entries()) {
+          const segment = `shop/${stream}/0.#epoch.0`
+          if (!isSound(segment)) continue
+          strictEqual(fake.segments.get(segment)?.startOffset, i % 2 === 0 ? 70 : 90, stream)
+          const info = streamInfo(`shop/${stream}`)
+          const asked = request(await begin(fixture, { stream }), stream)
+          await service.commitTransaction(asked)
+          await world.sleep(1000)
+          strictEqual((await service.checkTransactionState(asked)).state, TxnState.COMMITTED)
+          const newKeyRanges = HALVES.map(([start, end]) => ({ start, end }))
+          await service.scale({ streamInfo: info, sealedSegments: [0n], newKeyRanges, scaleTimestamp: 0n })
+          await world.sleep(1000)
+          strictEqual((await service.getCurrentSegments(info)).segmentRanges.length, 2)
+          deepStrictEqual(await service.sealStream(info), { status: 0 })
+          deepStrictEqual(await service.deleteStream(info), { status: 0 })
+          deepStrictEqual(await service.createStream(streamConfig(`shop/${stream}`)), { status: 0 })
+        }
+        deepStrictEqual(await service.createScope({ scope: 'new' }), { status: 0 })
+        deepStrictEqual(await service.createStream(streamConfig('new/a', { retentionPolicy })), { status: 0 })
+        const unread = { retentionType: GroupRetention.AUTOMATIC }
+        strictEqual((await service.createReaderGroup(groupConfig('new/g', ['new/a'], unread))).status, 0)
+        deepStrictEqual(await service.deleteScopeRecursive({ scope: 'new' }), { status: 0 })
+        deepStrictEqual(fixture.failures, [])
+        await fixture.close()
+      })
 })
 
 test('a new scope is created around a damaged container', async () => {
