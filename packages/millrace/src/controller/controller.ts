@@ -31,6 +31,7 @@ import { KnownCalls } from './calls/known-calls.ts'
 import { Groups } from './groups.ts'
 import { type Caller, KeyedQueue } from '../base/sharing/queues.ts'
 import { RECORD_CACHE_BYTES } from './limits.ts'
+import { DoubtfulTables } from './records/doubtful-tables.ts'
 import { Records } from './records/records.ts'
 import { scopeCalls } from './calls/scopes.ts'
 import { withTwins } from './records/twin-tables.ts'
@@ -339,7 +340,8 @@ function assemble(
   const { host, containers, closing, memory = NO_LIMIT } = options
   const { random, clock } = host
   const time = options.time ?? wallTime(clock)
-  const segments = withTwins(options.segments, { random, containers, hasTwin: isNeededByMany })
+  const doubtful = new DoubtfulTables({ segments: options.segments, random, containers })
+  const segments = withTwins(options.segments, { random, containers, doubtful, hasTwin: isNeededByMany })
   const stored = { segments, random, containers }
   const cacheBytesMax = RECORD_CACHE_BYTES
   const limits = { ...TRANSACTION_LIMITS, ...options.transactions }
@@ -355,6 +357,7 @@ function assemble(
     postponed: new PostponedWork({ ...stored, clock }),
     subscribers: new Subscribers(stored, {
       cacheBytesMax: cacheBytesMax / 16,
+      doubtful,
       findAll: (stream) => scopes.subscribersOf(stream),
     }),
     hasRoom: options.hasRoom ?? ((): boolean => true),

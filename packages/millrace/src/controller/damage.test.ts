@@ -449,6 +449,26 @@ test('while a table that many streams need is damaged, all goes on, and nothing 
     }
 })
 
+test('a twin that has missed changes does not go on alone if the other one is damaged before it has them', async () => {
+  for (const isTwinFirst of [false, true])
+    for (const isAtStart of [false, true]) {
+      const { fake } = await openOrders()
+      const twins = twinsOf(fake).find(([table]) => table.includes('members'))!
+      const [first, second] = isTwinFirst ? twins.toReversed() : twins
+      const damaged = isAtStart ? [first!] : []
+      const fixture = startWithout(fake, [], damaged)
+      await fixture.service.getCurrentSegments(orders)
+      damaged.push(first!)
+      await scale(fixture, [0n], HALVES)
+      await fixture.close()
+      await rejects(startWithout(fake, [], [second!]).service.getCurrentSegments(orders), /damaged/)
+      for (const tables of [[], [second!]]) {
+        const { segmentRanges } = await startWithout(fake, [], tables).service.getCurrentSegments(orders)
+        strictEqual(segmentRanges.length, 2)
+      }
+    }
+})
+
 test('a table that fails while the controller runs is replaced by its twin', async () => {
   for (const nth of [0, 1, 2])
     for (const which of [0, 1]) {
@@ -677,19 +697,22 @@ test('a table of waiting subscribers that has missed changes is not believed whe
     [['delete', 'create'], 0, next, ['shop/one']],
     // The search for its groups fails, too.
     [['delete', 'create'], 0, /\/orders\/\d\/subscribers|office\/members/, ['shop/one']],
+    [['delete', 'create', 'delete', 'create', 'delete', 'create'], 1, next, ['shop/one']],
     [['delete', 'leave', 'create'], 1, next, []],
     [['delete', 'create', 'leave', 'delete', 'create'], 1, next, []],
   ] as const) {
     const { fake, service } = await openOrders()
     await service.createScope({ scope: 'office' })
     await service.createReaderGroup(group)
+    let controller = openController(fake)
     for (const [at, step] of story.entries()) {
       const connection = fake.connect(({ segment }) =>
         at === damagedAt && damaged.test(segment)
           ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
           : undefined,
       )
-      await steps[step](openController(fake, connection))
+      if (at === damagedAt || at === damagedAt + 1) controller = openController(fake, connection)
+      await steps[step](controller)
     }
     const { subscribers } = await openController(fake).service.listSubscribers(orders)
     deepStrictEqual(subscribers, expected, story.join())

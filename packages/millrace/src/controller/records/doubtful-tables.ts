@@ -1,6 +1,6 @@
 /**
  * Tables that have missed a change while their container was damaged. Once it is whole again they look sound, so their names are stored: whoever
- * needs one of them finds out otherwise what it should have.
+ * needs one of them must not believe it.
  */
 import type { Random } from '../../base/host.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
@@ -37,10 +37,12 @@ export class DoubtfulTables {
     names.add(name)
   }
 
-  /** A copy that cannot be removed brings the doubt back later, which only costs time. */
+  /** A copy in a damaged container stays, and brings the doubt back until it is removed again. */
   async remove(name: string): Promise<void> {
-    if (!(await this.#all()).delete(name)) return
+    const names = await this.#all()
+    if (!names.has(name)) return
     await Promise.all(DOUBTFUL_TABLES.map((table) => unlessDamaged(this.#records.drop({ table, key: name }))))
+    names.delete(name)
   }
 
   #all(): Promise<Set<string>> {

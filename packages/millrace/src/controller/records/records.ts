@@ -174,6 +174,12 @@ export class Records<T> {
     }
   }
 
+  /** For a table that is deleted with entries, and may be created again. This goes through the whole cache. */
+  forgetTable(table: string): void {
+    const prefix = idOf({ table, key: '' })
+    for (const id of this.#cache.ids()) if (id.startsWith(prefix)) this.#forget(id)
+  }
+
   async #remove(key: RecordKey, expected: StoredRecord<T>): Promise<boolean> {
     for (;;) {
       try {
@@ -259,6 +265,10 @@ export class RecordCache<T> {
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax
+  }
+
+  ids(): Iterable<string> {
+    return this.#records.keys()
   }
 
   get(id: string): T | undefined {

@@ -4,7 +4,7 @@
  *
  * One of the twins leads: an entry is read and changed there, and then copied to the other one, before the call is answered. If a twin is
  * damaged, the other one goes on alone, and first raises its generation. So if both are whole at a later start, it is known which of
- * them lacks changes, and that one gets them before anything else is done. If only the copy of a change finds no room, the leader goes on alone,
+ * them lacks changes, and that one gets them before anything else is done. Until then it is a doubtful table, and never goes on alone. If only the copy of a change finds no room, the leader goes on alone,
  * too: a change that it has must not be refused.
  */
 import type { Random } from '../../base/host.ts'
@@ -18,6 +18,7 @@ import {
 } from '../../client/wire/segment-calls.ts'
 import { containerOf } from '../../protocol/hash.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
+import type { DoubtfulTables } from './doubtful-tables.ts'
 import { pagesOf, untilKnown } from './records.ts'
 import { unlessDamaged, withSpares } from './spare-tables.ts'
 
@@ -50,6 +51,7 @@ const FIRST = 1
 interface Options {
   readonly random: Random
   readonly hasTwin: (table: string) => boolean
+  readonly doubtful: DoubtfulTables
   /** How many containers the store has. */
   readonly containers: number
 }
@@ -113,9 +115,12 @@ class TwinTables {
         const isBehind = isSegmentError(error, 'disk-full') && error.segment === follower
         if (follower === undefined || !(isBehind || isSegmentError(error, 'data-loss'))) throw error
         if (this.#open.get(name) !== opened) continue
-        const alone = this.#goOnAlone(error.segment === leader ? follower : leader)
+        const [failed, sound] = error.segment === leader ? [leader, follower] : [follower, leader]
         // There may be room again by now: then the follower gets what it lacks.
-        void this.#keep(name, isBehind ? alone.then(() => this.#start(name)) : alone)
+        const next = isBehind
+          ? this.#goOnAlone(sound).then(() => this.#start(name))
+          : this.#goOnWithout(failed, sound)
+        void this.#keep(name, next)
       }
     }
   }
@@ -190,13 +195,21 @@ class TwinTables {
     if (own === undefined || other === undefined) {
       const [damaged, sound, generation] = own === undefined ? [name, second, other] : [second, name, own]
       // Without a whole table, calls are refused because of the damage.
-      if (generation === undefined || generation < FIRST) return { leader: damaged, follower: undefined }
-      return this.#goOnAlone(sound)
+      const isWhole = (generation ?? MISSING) >= FIRST && !(await this.#options.doubtful.has(sound))
+      return isWhole ? this.#goOnWithout(damaged, sound) : { leader: damaged, follower: undefined }
     }
     const [leader, follower] = own >= other ? [name, second] : [second, name]
     if (Math.max(own, other) < FIRST) return { leader, follower: undefined } // There is no such table yet.
-    if (own === other) return { leader, follower }
-    return this.#align({ leader, follower }, Math.max(own, other))
+    const twins =
+      own === other ? { leader, follower } : await this.#align({ leader, follower }, Math.max(own, other))
+    if (isPair(twins)) for (const table of [leader, follower]) await this.#options.doubtful.remove(table)
+    return twins
+  }
+
+  /** The generations tell which one lacks changes only while both can be read. */
+  async #goOnWithout(damaged: string, sound: string): Promise<Twins> {
+    await this.#options.doubtful.add(damaged)
+    return this.#goOnAlone(sound)
   }
 
   async #goOnAlone(leader: string): Promise<Twins> {

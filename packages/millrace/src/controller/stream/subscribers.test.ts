@@ -14,6 +14,7 @@ import {
   streamConfig,
   streamInfo,
 } from '../../testing/scenes/controller.ts'
+import { DoubtfulTables } from '../records/doubtful-tables.ts'
 import { firstEpoch } from './history.ts'
 import { Subscribers, type StreamSubscribers } from './subscribers.ts'
 
@@ -24,10 +25,11 @@ const ID = groupConfig('a/b', []).readerGroupId
 function newSubscribers(segments: SegmentCalls = new FakeSegments().connect()): StreamSubscribers {
   const stored = { segments, random: nodeHost().random, containers: 1 }
   const stream = firstEpoch({ number: 0, count: 2, startedAtMs: 0 })
-  return new Subscribers(stored, { cacheBytesMax: 1000, findAll: async () => [] }).of(
-    { table: 't', key: 's/orders', ...orders },
-    stream,
-  )
+  return new Subscribers(stored, {
+    cacheBytesMax: 1000,
+    doubtful: new DoubtfulTables(stored),
+    findAll: async () => [],
+  }).of({ table: 't', key: 's/orders', ...orders }, stream)
 }
 
 test('each generation of a subscriber begins where its group starts, and so does a new group of the same name', async () => {

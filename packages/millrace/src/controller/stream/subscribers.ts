@@ -8,7 +8,7 @@ import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/w
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { type StreamName, SUBSCRIBERS_SUFFIX } from '../../protocol/names.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
-import { DoubtfulTables } from '../records/doubtful-tables.ts'
+import type { DoubtfulTables } from '../records/doubtful-tables.ts'
 import { type RecordKey, RecordCache, Records } from '../records/records.ts'
 import { unlessDamaged } from '../records/spare-tables.ts'
 import { cutOf, earlierOf, type Frontier, frontierOf, isBefore } from './cut.ts'
@@ -38,6 +38,7 @@ export const SUBSCRIBER_CODEC: RecordCodec<Subscriber> = plainCodec('subscriber'
 
 export interface SubscribersOptions {
   readonly cacheBytesMax: number
+  readonly doubtful: DoubtfulTables
   /** Finds out from the records of all groups which of them subscribe to streams of this name. That may take long. */
   readonly findAll: (stream: StreamName) => Promise<readonly Subscriber[]>
 }
@@ -50,16 +51,13 @@ export class Subscribers {
   readonly #known: KnownTables
   readonly #doubtful: DoubtfulTables
 
-  constructor(
-    stored: { segments: SegmentCalls; random: Random; containers: number },
-    options: SubscribersOptions,
-  ) {
+  constructor(stored: { segments: SegmentCalls; random: Random }, options: SubscribersOptions) {
     const { cacheBytesMax, findAll } = options
     this.#segments = stored.segments
     this.#records = new Records(stored, { codec: SUBSCRIBER_CODEC, cacheBytesMax })
     this.#findAll = findAll
     this.#known = new KnownTables(cacheBytesMax)
-    this.#doubtful = new DoubtfulTables(stored)
+    this.#doubtful = options.doubtful
   }
 
   /**
@@ -254,6 +252,8 @@ export class StreamSubscribers {
       await to.#orDoubt(to.add(subscriber))
       if (known !== undefined) await this.remove(subscriber.name)
     }
+    // They were not removed one by one.
+    if (known === undefined) this.#records.forgetTable(this.#table)
     if (await this.#clear()) await this.#doubtful.remove(this.#table)
     // Only the table of those that wait is used again.
     else if (this.#stream === undefined) await this.#doubtful.add(this.#table)
