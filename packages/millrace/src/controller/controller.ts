@@ -43,7 +43,7 @@ import { segmentQueries, type Whereabouts } from './calls/segments.ts'
 import { streamCalls } from './calls/streams.ts'
 import { PostponedWork } from './stream/postponed-work.ts'
 import { type HistoryLimits, StreamRecords } from './stream/records.ts'
-import type { ScopeMemory } from './stream/segment-memory.ts'
+import type { Room, ScopeMemory } from './stream/segment-memory.ts'
 import { type ScopeTable, Streams } from './stream/streams.ts'
 import { Subscribers } from './stream/subscribers.ts'
 import { Tombstones } from './stream/tombstones.ts'
@@ -69,8 +69,8 @@ export interface ControllerOptions extends Whereabouts {
   readonly onFailure?: (failure: { rpc: RpcName | 'start'; error: unknown }) => void
   /** The time of the store. If absent, that of the wall clock. */
   readonly time?: StoreTime
-  /** Whether new streams can be created. If absent, they always can. */
-  readonly hasRoom?: () => boolean
+  /** If absent, the volume is never full. */
+  readonly room?: () => Room
   /** Deletes the segments of a scope that clients have made without the controller. If absent, there are none. */
   readonly deleteAllIn?: (scope: string) => Promise<void>
   /** If absent, scopes may have any number of streams and transactions. */
@@ -360,7 +360,7 @@ function assemble(
       doubtful,
       findAll: (stream) => scopes.subscribersOf(stream),
     }),
-    hasRoom: options.hasRoom ?? ((): boolean => true),
+    room: options.room ?? ((): Room => 'enough'),
     memory,
     retention: options.retention && {
       remember: async (name) => retainer?.remember(name),

@@ -145,6 +145,7 @@ export class Scopes {
   create(scope: string): Promise<'created' | 'exists'> {
     return this.#workflow.change<'created' | 'exists'>(keyOf(scope), (record) => {
       if (record !== undefined) return { answer: 'exists' }
+      this.#streams.requireRoom()
       return { next: this.#newScope(), answerFor: () => 'created' }
     })
   }

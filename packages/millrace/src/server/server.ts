@@ -29,6 +29,7 @@ import type { ControllerClient, ControllerService } from '../protocol/controller
 import { openSegmentStore, type SegmentStoreOptions } from '../segment-store/open-store.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ClockEvent } from '../segment-store/store-time.ts'
+import { isFullFor } from '../segment-store/wire/room.ts'
 import {
   type ConnectionStats,
   type SegmentServer,
@@ -330,7 +331,7 @@ function startController(parts: {
     }),
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,
-    hasRoom: () => !store.lacksRoom,
+    room: () => (isFullFor(store.admission(0), 'small') ? 'none' : store.lacksRoom ? 'little' : 'enough'),
     deleteAllIn: (scope) => store.deleteAllIn(scope),
     memory: store.stateMemory,
     history: options.history,

@@ -1,6 +1,9 @@
 /**
  * Keeps memory for segments that are about to be created. It counts as memory of their scope until they are there: otherwise hundreds of
  * changes could begin before the segments of the first one are counted.
+ *
+ * What is in memory is on the volume, too. A full one takes whatever the controller writes, since nothing could be deleted otherwise. So here is
+ * where growth is kept from using up its reserve.
  */
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { codedMessage } from '../../protocol/wire/coded-message.ts'
@@ -13,17 +16,45 @@ export interface ScopeMemory {
   shortage(scope: string): string | undefined
 }
 
+/** What the volume has: `little` if it is full, and its reserve still takes small changes. */
+export type Room = 'enough' | 'little' | 'none'
+
+/** What `isOwed` has been promised already, and needs no room on the volume. */
+export type Reserve = (segments: number, options?: { readonly isOwed: boolean }) => void
+
+/** For all changes that are under way on a full volume. They write up to some 500 KB. */
+const SEGMENTS_ON_FULL_VOLUME = 100
+
 export class SegmentMemory {
   readonly #memory: ScopeMemory
+  readonly #room: () => Room
+  #reservedByAll = 0
   /** By streams that get segments: gives back what one of these has reserved. */
   readonly #reserved = new Map<string, () => void>()
 
-  constructor(memory: ScopeMemory) {
+  constructor(memory: ScopeMemory, room: () => Room) {
     this.#memory = memory
+    this.#room = room
   }
 
   /** Throws if the scope may have nothing more. */
   require(scope: string): void {
+    this.#requireMemory(scope)
+    this.requireRoom(0)
+  }
+
+  /** Throws if the volume has no room for a change of so many segments. */
+  requireRoom(segments: number): void {
+    const room = this.#room()
+    const isSmall = segments === 0 || this.#reservedByAll + segments <= SEGMENTS_ON_FULL_VOLUME
+    if (room === 'enough' || (room === 'little' && isSmall)) return
+    throw new ControllerError(
+      'resource-exhausted',
+      'The disk of the store is full. Truncate or delete streams first',
+    )
+  }
+
+  #requireMemory(scope: string): void {
     const shortage = this.#memory.shortage(scope)
     if (shortage === undefined) return
     throw new ControllerError('resource-exhausted', codedMessage('memory-full', shortage))
@@ -32,18 +63,20 @@ export class SegmentMemory {
   /** What `grow` reserves for the segments that it creates is given back as they are there, or at its end. */
   async reserveWhile<R>(
     { scope, id }: { readonly scope: string; readonly id: string },
-    grow: (reserve: (segments: number) => void) => Promise<R>,
+    grow: (reserve: Reserve) => Promise<R>,
   ): Promise<R> {
     let reserved = 0
     const count = (segments: number): void => {
       this.#memory.add(scope, (segments - reserved) * NEW_SEGMENT_BYTES)
+      this.#reservedByAll += segments - reserved
       reserved = segments
     }
     const giveBack = (): void => count(Math.max(0, reserved - 1))
     try {
-      return await grow((segments) => {
+      return await grow((segments, options) => {
         count(0)
-        this.require(scope)
+        this.#requireMemory(scope)
+        if (options?.isOwed !== true) this.requireRoom(segments)
         count(segments)
         this.#reserved.set(id, giveBack)
       })

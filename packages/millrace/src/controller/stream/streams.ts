@@ -45,7 +45,7 @@ import { cutOf, frontierOf } from './cut.ts'
 import { currentEpoch, currentSegments, sameSegmentsNow, segmentsOfEpoch } from './history.ts'
 import { refuse, type Refused } from './refusal.ts'
 import type { StreamSegment } from './segment.ts'
-import { type ScopeMemory, SegmentMemory } from './segment-memory.ts'
+import { type Reserve, type Room, type ScopeMemory, SegmentMemory } from './segment-memory.ts'
 import { isSpoilt, SegmentWorker } from './segment-worker.ts'
 import type { ReadByAll, StreamSubscribers, Subscribers } from './subscribers.ts'
 import type { Tombstones } from './tombstones.ts'
@@ -100,7 +100,7 @@ export class Streams {
   readonly #tombstones: Tombstones
   readonly #postponed: PostponedWork
   readonly #subscribers: Subscribers
-  readonly #hasRoom: () => boolean
+  readonly #room: () => Room
   readonly #memory: SegmentMemory
   readonly #queue: KeyedQueue
   readonly #retention: RetentionNotes | undefined
@@ -115,7 +115,7 @@ export class Streams {
     tombstones: Tombstones
     postponed: PostponedWork
     subscribers: Subscribers
-    hasRoom: () => boolean
+    room: () => Room
     memory: ScopeMemory
     /** Undefined if nobody obeys retention policies. */
     retention?: RetentionNotes | undefined
@@ -127,8 +127,8 @@ export class Streams {
     this.#tombstones = tombstones
     this.#postponed = dependencies.postponed
     this.#subscribers = dependencies.subscribers
-    this.#hasRoom = dependencies.hasRoom
-    this.#memory = new SegmentMemory(dependencies.memory)
+    this.#room = dependencies.room
+    this.#memory = new SegmentMemory(dependencies.memory, dependencies.room)
     this.#queue = queue
     this.#retention = dependencies.retention
     this.#directory = new Directory(
@@ -195,11 +195,13 @@ export class Streams {
     this.#memory.require(scope)
   }
 
+  /** Throws if the volume takes nothing more. */
+  requireRoom(): void {
+    this.#memory.requireRoom(0)
+  }
+
   /** For other things that grow in a scope, measured in segments. See `SegmentMemory`. */
-  reserveWhile<R>(
-    key: RecordKey & { scope: string },
-    grow: (reserve: (segments: number) => void) => Promise<R>,
-  ): Promise<R> {
+  reserveWhile<R>(key: RecordKey & { scope: string }, grow: (reserve: Reserve) => Promise<R>): Promise<R> {
     return this.#memory.reserveWhile({ scope: key.scope, id: idOf(key) }, grow)
   }
 
@@ -213,7 +215,7 @@ export class Streams {
     return this.#grow<'created' | 'exists'>(scope, stream, async (reserve, record) => {
       if (record !== undefined) return { answer: 'exists' }
       if (!isPart) reserve(settings.scalingPolicy.minNumSegments)
-      if (!this.#hasRoom() && !isInternalName(stream))
+      if (this.#room() !== 'enough' && !isInternalName(stream))
         throw new ControllerError('resource-exhausted', 'The store has no room for another stream')
       const unused = await this.#tombstones.firstNumber({ scope: scope.scope, stream })
       const firstNumber = isInternalName(stream)
@@ -358,11 +360,7 @@ export class Streams {
   #grow<R>(
     scope: ScopeTable,
     stream: string,
-    decide: (
-      reserve: (segments: number) => void,
-      record?: StreamRecord,
-      interrupted?: StreamRecord,
-    ) => StreamDecision<R>,
+    decide: (reserve: Reserve, record?: StreamRecord, interrupted?: StreamRecord) => StreamDecision<R>,
   ): Promise<R> {
     const key = keyOf(scope, stream)
     return this.#memory.reserveWhile({ scope: scope.scope, id: idOf(key) }, (reserve) =>
@@ -480,7 +478,7 @@ export class Streams {
       if (areMerged) return { answer: 'merged' }
       const change = changeStream(record, { epoch, transactions, kind: 'roll', nowMs: this.#clock.now() })
       if (isDeleting || 'refused' in change) return { answer: 'sealed' }
-      reserve(segments.length + currentSegments(record).length)
+      reserve(segments.length + currentSegments(record).length, { isOwed: true })
       return { next: change.record, answerFor: () => 'merged' }
     })
   }

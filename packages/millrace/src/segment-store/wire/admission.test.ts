@@ -75,6 +75,8 @@ test('no request from outside the process reaches a table of the controller', as
   }
   const { entryCount } = await inside.call(request('get-table-segment-info'), 'table-segment-info')
   strictEqual(entryCount, 1)
+  // It would count as the server's own, which no limit stops.
+  await outside.call(request('create-table-segment', { segment: '_system' }), 'auth-token-check-failed')
 })
 
 const CLAIMS: Readonly<Record<string, Claim>> = {

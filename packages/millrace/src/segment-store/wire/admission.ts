@@ -134,7 +134,7 @@ function callerOf(claim: Claim | undefined): Pick<AuditedRequest, 'who' | 'accou
 }
 
 function isOfSystem(segment: string): boolean {
-  return segment.startsWith(`${SYSTEM_SCOPE}/`)
+  return segment === SYSTEM_SCOPE || segment.startsWith(`${SYSTEM_SCOPE}/`)
 }
 
 function firstMissing(needed: Iterable<Right>, claim: Claim | 'refused'): Right | undefined {

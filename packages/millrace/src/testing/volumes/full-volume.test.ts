@@ -4,10 +4,12 @@ import type { Address, Host } from '../../base/host.ts'
 import { isMillraceError, type MillraceError } from '../../client/errors.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
+import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { type Server, startServer } from '../../server/server.ts'
 import { embeddedStore } from '../stores/embedded-store.ts'
+import { groupConfig, streamInfo } from '../scenes/controller.ts'
 import { WireClient } from '../scenes/wire-client.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
@@ -128,6 +130,49 @@ test('whatever a client stores on a full disk, large or small, streams can still
       await world.sleep(2000)
       strictEqual(await isTaken(stream, 'x'.repeat(50_000)), true)
       greedy.connection.destroy()
+      await store.close()
+      await server.close()
+    })
+})
+
+test('whatever clients ask the controller for on a full disk, streams can still be deleted', async () => {
+  const cut = (length: number): Map<bigint, number> =>
+    new Map(Array.from({ length }, (_, n) => [BigInt(n), n]))
+  const group = (nth: number, offsets: number): ReaderGroupConfiguration =>
+    groupConfig(`shop/g${nth}`, ['shop/other'], {
+      startingStreamCuts: [{ streamInfo: streamInfo('shop/other'), cut: cut(offsets) }],
+    })
+  const calls: Record<string, (controller: Server['controller'], nth: number) => Promise<unknown>> = {
+    groups: (controller, nth) => controller.createReaderGroup(group(nth, 300)),
+    'wide groups': (controller, nth) => controller.createReaderGroup(group(nth, 12_000)),
+    scopes: (controller, nth) => controller.createScope({ scope: String(nth).padEnd(200, 's') }),
+    transactions: (controller) =>
+      controller.createTransaction({
+        streamInfo: streamInfo('shop/other'),
+        lease: 600_000n,
+        scaleGracePeriod: 0n,
+      }),
+  }
+  for (const [what, call] of Object.entries(calls))
+    await simulate(what, async (world) => {
+      const node = world.node('server')
+      const { server, store } = await openOn(node)
+      const orders = streamOf(store, 'orders')
+      await streamOf(store, 'other').write('x')
+      for (let i = 0; i < 40; i++) await orders.write('x'.repeat(50_000))
+      node.disk.capacityBytes = node.disk.usedBytes
+      await fillForGood(world, orders)
+      let isRefused = false
+      for (let nth = 0; !isRefused; ) {
+        const outcomes = await Promise.allSettled(
+          Array.from({ length: 8 }, () => call(server.controller, nth++)),
+        )
+        isRefused = outcomes.every(({ status }) => status === 'rejected')
+      }
+      await orders.delete()
+      await world.sleep(2000)
+      strictEqual(await isTaken(streamOf(store, 'other'), 'x'), true)
+      await call(server.controller, -1)
       await store.close()
       await server.close()
     })
