@@ -469,6 +469,31 @@ test('a twin that has missed changes does not go on alone if the other one is da
     }
 })
 
+test('a commit that only one twin had at a crash is in both before the next controller carries it out', async () => {
+  const twin = twinOf(TRANSACTIONS_TABLE, CONTAINERS)
+  const { fake, ...first } = await openOrders(2)
+  const transaction = await begin(first)
+  await first.close()
+  for (const diesAt of [
+    ({ name, segment }: FakeCall) => name === 'updateTable' && segment === twin,
+    ({ name }: FakeCall) => name === 'mergeAll',
+  ]) {
+    let isDead = false
+    const connection = fake.connect((call) => {
+      isDead ||= diesAt(call)
+      return isDead
+        ? { carriedOut: false, error: new SegmentError('closed', call.segment, 'the process is gone') }
+        : undefined
+    })
+    const dying = openController(fake, connection)
+    await commit(dying, transaction).catch(() => undefined)
+    await dying.close()
+  }
+  const last = startWithout(fake, [], [TRANSACTIONS_TABLE])
+  strictEqual(await ended(last, transaction), 'COMMITTED')
+  await last.close()
+})
+
 test('a table that fails while the controller runs is replaced by its twin', async () => {
   for (const nth of [0, 1, 2])
     for (const which of [0, 1]) {

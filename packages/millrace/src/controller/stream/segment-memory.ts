@@ -19,8 +19,7 @@ export interface ScopeMemory {
 /** What the volume has: `little` if it is full, and its reserve still takes small changes. */
 export type Room = 'enough' | 'little' | 'none'
 
-/** What `isOwed` has been promised already, and needs no room on the volume. */
-export type Reserve = (segments: number, options?: { readonly isOwed: boolean }) => void
+export type Reserve = (segments: number) => void
 
 /** For all changes that are under way on a full volume. They write up to some 500 KB. */
 const SEGMENTS_ON_FULL_VOLUME = 100
@@ -38,9 +37,11 @@ export class SegmentMemory {
   }
 
   /** Throws if the scope may have nothing more. */
-  require(scope: string): void {
-    this.#requireMemory(scope)
-    this.requireRoom(0)
+  require(scope: string, segments = 0): void {
+    const shortage = this.#memory.shortage(scope)
+    if (shortage !== undefined)
+      throw new ControllerError('resource-exhausted', codedMessage('memory-full', shortage))
+    this.requireRoom(segments)
   }
 
   /** Throws if the volume has no room for a change of so many segments. */
@@ -52,12 +53,6 @@ export class SegmentMemory {
       'resource-exhausted',
       'The disk of the store is full. Truncate or delete streams first',
     )
-  }
-
-  #requireMemory(scope: string): void {
-    const shortage = this.#memory.shortage(scope)
-    if (shortage === undefined) return
-    throw new ControllerError('resource-exhausted', codedMessage('memory-full', shortage))
   }
 
   /** What `grow` reserves for the segments that it creates is given back as they are there, or at its end. */
@@ -73,10 +68,9 @@ export class SegmentMemory {
     }
     const giveBack = (): void => count(Math.max(0, reserved - 1))
     try {
-      return await grow((segments, options) => {
+      return await grow((segments) => {
         count(0)
-        this.#requireMemory(scope)
-        if (options?.isOwed !== true) this.requireRoom(segments)
+        this.require(scope, segments)
         count(segments)
         this.#reserved.set(id, giveBack)
       })

@@ -478,7 +478,7 @@ export class Streams {
       if (areMerged) return { answer: 'merged' }
       const change = changeStream(record, { epoch, transactions, kind: 'roll', nowMs: this.#clock.now() })
       if (isDeleting || 'refused' in change) return { answer: 'sealed' }
-      reserve(segments.length + currentSegments(record).length, { isOwed: true })
+      reserve(segments.length + currentSegments(record).length)
       return { next: change.record, answerFor: () => 'merged' }
     })
   }

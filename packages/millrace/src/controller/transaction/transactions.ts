@@ -126,9 +126,15 @@ export class Transactions {
     try {
       // Not only with the first transaction: while a container is damaged, twin tables cannot be created.
       await this.#with.segments.createTable(TRANSACTIONS_TABLE)
-      for await (const page of this.#records.list(TRANSACTIONS_TABLE, ''))
+      for await (const page of this.#records.list(TRANSACTIONS_TABLE, '')) {
+        // A crash may have kept a decision from the twin. Reading it by its key makes up for that, and a listing does not.
+        await this.#with.segments.readTable(
+          TRANSACTIONS_TABLE,
+          page.map(({ key }) => Buffer.from(key)),
+        )
         for (const { key, record, version } of page)
           this.#adopt(parseTransactionKey(key), { record, version })
+      }
     } catch (error) {
       this.#loadFailure = error
       throw error

@@ -164,6 +164,7 @@ test('whatever clients ask the controller for on a full disk, streams can still 
       await fillForGood(world, orders)
       let isRefused = false
       for (let nth = 0; !isRefused; ) {
+        ok(nth < 5000, `${what} are taken without end`)
         const outcomes = await Promise.allSettled(
           Array.from({ length: 8 }, () => call(server.controller, nth++)),
         )
@@ -176,6 +177,29 @@ test('whatever clients ask the controller for on a full disk, streams can still 
       await store.close()
       await server.close()
     })
+})
+
+test('on a full disk, commits that need hundreds of segments wait until their stream is truncated', async () => {
+  await simulate('rolls', async (world) => {
+    const node = world.node('server')
+    const { server, store } = await openOn(node)
+    const orders = store.stream<string>('shop/orders', { key: () => 'a' })
+    await orders.create({ scaling: { segments: 100 } })
+    for (let i = 0; i < 100; i++) await orders.write('x'.repeat(50_000))
+    const transaction = await orders.transaction()
+    await transaction.write('late')
+    await orders.scale(101)
+    node.disk.capacityBytes = node.disk.usedBytes
+    await fillForGood(world, orders)
+    const committed = transaction.commit()
+    await world.sleep(10_000)
+    strictEqual(await orders.transactionStatus(transaction.id), 'committing')
+    await orders.truncate(await orders.cut('tail'))
+    await committed
+    deepStrictEqual(await readAll(orders), ['late'])
+    await store.close()
+    await server.close()
+  })
 })
 
 test('an event larger than the files of the log is stored while these are sparse', async () => {
