@@ -8,7 +8,7 @@ import {
 import { groupStreamOf, parseScopedName, scopedName, type StreamName } from '../protocol/names.ts'
 import { type GroupRecord, subscriptionsOf, updateGroup } from './group-record.ts'
 import type { KeyedQueue } from '../base/sharing/queues.ts'
-import { GROUP_STREAM_ROLLOVER_BYTES } from './limits.ts'
+import { GROUP_STREAM_ROLLOVER_BYTES, TEXT_BYTES_PER_SEGMENT } from './limits.ts'
 import type { RecordKey, Records } from './records/records.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 import { isSameId, type StreamSubscribers, type Subscriber } from './stream/subscribers.ts'
@@ -216,7 +216,11 @@ export class Groups {
 function sizeOf(config: ReaderGroupConfiguration): number {
   const cuts = [...config.startingStreamCuts, ...config.endingStreamCuts]
   const offsets = cuts.reduce((sum, { cut }) => sum + cut.size, 0)
-  return 4 + subscriptionsOf(config).length + Math.ceil(cuts.length / 4 + offsets / 32)
+  const nameBytes = Buffer.byteLength(
+    JSON.stringify(cuts.map(({ streamInfo }) => [streamInfo.scope, streamInfo.stream])),
+  )
+  const ofCuts = cuts.length / 4 + offsets / 32 + nameBytes / TEXT_BYTES_PER_SEGMENT
+  return 4 + subscriptionsOf(config).length + Math.ceil(ofCuts)
 }
 
 function keyOf({ scope, table }: ScopeTable, group: string): GroupKey {

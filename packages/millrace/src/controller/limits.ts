@@ -46,3 +46,6 @@ export const CONFLICTS_MAX = 100
 export const GROUP_STREAM_ROLLOVER_BYTES: bigint = 4n * 1024n * 1024n
 
 assert(SEGMENTS_MAX * 80 < TABLE_VALUE_BYTES_MAX, 'The record of a stream with the most segments fits')
+
+/** So many bytes of tags or names in a record count as a new segment while they are stored. */
+export const TEXT_BYTES_PER_SEGMENT = 1024

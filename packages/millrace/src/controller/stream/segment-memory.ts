@@ -36,16 +36,11 @@ export class SegmentMemory {
     this.#room = room
   }
 
-  /** Throws if the scope may have nothing more. */
+  /** Throws if the scope may have nothing more, or the volume has no room for a change of so many segments. */
   require(scope: string, segments = 0): void {
     const shortage = this.#memory.shortage(scope)
     if (shortage !== undefined)
       throw new ControllerError('resource-exhausted', codedMessage('memory-full', shortage))
-    this.requireRoom(segments)
-  }
-
-  /** Throws if the volume has no room for a change of so many segments. */
-  requireRoom(segments: number): void {
     const room = this.#room()
     const isSmall = segments === 0 || this.#reservedByAll + segments <= SEGMENTS_ON_FULL_VOLUME
     if (room === 'enough' || (room === 'little' && isSmall)) return

@@ -14,7 +14,7 @@ import {
 } from '../../protocol/names.ts'
 import { Directory, type ListedName } from '../records/directory.ts'
 import { type KeyedQueue, inParallel } from '../../base/sharing/queues.ts'
-import { CALLS_AT_ONCE, LISTED_NAMES_MAX } from '../limits.ts'
+import { CALLS_AT_ONCE, LISTED_NAMES_MAX, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
 import { idOf, type RecordKey } from '../records/records.ts'
 import {
   afterWork,
@@ -195,9 +195,10 @@ export class Streams {
     this.#memory.require(scope)
   }
 
-  /** Throws if the volume takes nothing more. */
-  requireRoom(): void {
-    this.#memory.requireRoom(0)
+  /** A full volume takes no new streams, and so needs no new scopes. */
+  requireRoom(what: 'scope' | 'stream'): void {
+    if (this.#room() !== 'enough')
+      throw new ControllerError('resource-exhausted', `The store has no room for another ${what}`)
   }
 
   /** For other things that grow in a scope, measured in segments. See `SegmentMemory`. */
@@ -214,9 +215,8 @@ export class Streams {
   ): Promise<'created' | 'exists'> {
     return this.#grow<'created' | 'exists'>(scope, stream, async (reserve, record) => {
       if (record !== undefined) return { answer: 'exists' }
-      if (!isPart) reserve(settings.scalingPolicy.minNumSegments)
-      if (this.#room() !== 'enough' && !isInternalName(stream))
-        throw new ControllerError('resource-exhausted', 'The store has no room for another stream')
+      if (!isPart) reserve(settings.scalingPolicy.minNumSegments + tagsAsSegments(settings))
+      if (!isInternalName(stream)) this.requireRoom('stream')
       const unused = await this.#tombstones.firstNumber({ scope: scope.scope, stream })
       const firstNumber = isInternalName(stream)
         ? unused
@@ -330,7 +330,8 @@ export class Streams {
       if (change.record === record) return { answer: 'done' }
       // Whoever is short of memory must still be able to seal, truncate and delete, and to limit what is kept.
       const created = change.record.state.kind === 'scaling' ? currentSegments(change.record).length : 0
-      if (created > 0 || tagBytes(change.record) > tagBytes(record)) reserve(created)
+      const tagged = tagsAsSegments(change.record.settings, record.settings)
+      if (created + tagged > 0) reserve(created + tagged)
       if (getsOtherRetention(record, change.record))
         await this.#retention?.remember({ scope: scope.scope, stream })
       // A look that came before the change was written has seen the old policy.
@@ -612,7 +613,8 @@ function keyOf({ scope, table }: ScopeTable, stream: string): StreamKey {
   return { table, key: STREAM_PREFIX + stream, scope, stream }
 }
 
-/** As they are stored: a character may take six. */
-function tagBytes({ settings }: StreamRecord): number {
-  return Buffer.byteLength(JSON.stringify(settings.tags))
+/** What tags take more than before. They count as they are stored: a character may take six bytes. */
+function tagsAsSegments(settings: StreamSettings, before?: StreamSettings): number {
+  const bytesOf = (tags: readonly string[] = []): number => Buffer.byteLength(JSON.stringify(tags))
+  return Math.ceil(Math.max(0, bytesOf(settings.tags) - bytesOf(before?.tags)) / TEXT_BYTES_PER_SEGMENT)
 }

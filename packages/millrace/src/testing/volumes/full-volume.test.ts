@@ -9,7 +9,7 @@ import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { type Server, startServer } from '../../server/server.ts'
 import { embeddedStore } from '../stores/embedded-store.ts'
-import { groupConfig, streamInfo } from '../scenes/controller.ts'
+import { groupConfig, streamConfig, streamInfo } from '../scenes/controller.ts'
 import { WireClient } from '../scenes/wire-client.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
@@ -136,6 +136,7 @@ test('whatever a client stores on a full disk, large or small, streams can still
 })
 
 test('whatever clients ask the controller for on a full disk, streams can still be deleted', async () => {
+  const AT_ONCE = 100
   const cut = (length: number): Map<bigint, number> =>
     new Map(Array.from({ length }, (_, n) => [BigInt(n), n]))
   const group = (nth: number, offsets: number): ReaderGroupConfiguration =>
@@ -145,6 +146,12 @@ test('whatever clients ask the controller for on a full disk, streams can still 
   const calls: Record<string, (controller: Server['controller'], nth: number) => Promise<unknown>> = {
     groups: (controller, nth) => controller.createReaderGroup(group(nth, 300)),
     'wide groups': (controller, nth) => controller.createReaderGroup(group(nth, 12_000)),
+    'long names': (controller, nth) =>
+      controller.createReaderGroup(groupConfig(`shop/g${nth}`, ['shop/'.padEnd(200_000, 'n')])),
+    tags: (controller, nth) => {
+      const tag = Array.from({ length: 128 }, (_, i) => `${i} `.padEnd(Math.min(256, 64 + nth), 't'))
+      return controller.updateStream(streamConfig(`shop/t${Math.abs(nth) % AT_ONCE}`, { tags: { tag } }))
+    },
     scopes: (controller, nth) => controller.createScope({ scope: String(nth).padEnd(200, 's') }),
     transactions: (controller) =>
       controller.createTransaction({
@@ -159,6 +166,7 @@ test('whatever clients ask the controller for on a full disk, streams can still 
       const { server, store } = await openOn(node)
       const orders = streamOf(store, 'orders')
       await streamOf(store, 'other').write('x')
+      if (what === 'tags') for (let nth = 0; nth < AT_ONCE; nth++) await streamOf(store, `t${nth}`).create()
       for (let i = 0; i < 40; i++) await orders.write('x'.repeat(50_000))
       node.disk.capacityBytes = node.disk.usedBytes
       await fillForGood(world, orders)
@@ -166,7 +174,7 @@ test('whatever clients ask the controller for on a full disk, streams can still 
       for (let nth = 0; !isRefused; ) {
         ok(nth < 5000, `${what} are taken without end`)
         const outcomes = await Promise.allSettled(
-          Array.from({ length: 8 }, () => call(server.controller, nth++)),
+          Array.from({ length: AT_ONCE }, () => call(server.controller, nth++)),
         )
         isRefused = outcomes.every(({ status }) => status === 'rejected')
       }
