@@ -32,6 +32,7 @@ import { Groups } from './groups.ts'
 import { type Caller, KeyedQueue } from '../base/sharing/queues.ts'
 import { RECORD_CACHE_BYTES } from './limits.ts'
 import { DoubtfulTables } from './records/doubtful-tables.ts'
+import { withPacedWrites } from './records/paced-writes.ts'
 import { Records } from './records/records.ts'
 import { scopeCalls } from './calls/scopes.ts'
 import { withTwins } from './records/twin-tables.ts'
@@ -337,11 +338,12 @@ function assemble(
   transactions: Transactions
   retainer: Retainer | undefined
 } {
-  const { host, containers, closing, memory = NO_LIMIT } = options
+  const { host, containers, closing, memory = NO_LIMIT, room = (): Room => 'enough' } = options
   const { random, clock } = host
   const time = options.time ?? wallTime(clock)
   const doubtful = new DoubtfulTables({ segments: options.segments, random, containers })
-  const segments = withTwins(options.segments, { random, containers, doubtful, hasTwin: isNeededByMany })
+  const paced = withPacedWrites(options.segments, () => room() !== 'enough')
+  const segments = withTwins(paced, { random, containers, doubtful, hasTwin: isNeededByMany })
   const stored = { segments, random, containers }
   const cacheBytesMax = RECORD_CACHE_BYTES
   const limits = { ...TRANSACTION_LIMITS, ...options.transactions }
@@ -360,7 +362,7 @@ function assemble(
       doubtful,
       findAll: (stream) => scopes.subscribersOf(stream),
     }),
-    room: options.room ?? ((): Room => 'enough'),
+    room,
     memory,
     retention: options.retention && {
       remember: async (name) => retainer?.remember(name),

@@ -46,7 +46,7 @@ export class SegmentMemory {
     if (room === 'enough' || (room === 'little' && isSmall)) return
     throw new ControllerError(
       'resource-exhausted',
-      'The disk of the store is full. Truncate or delete streams first',
+      'The disk of the store is full. Truncate streams to make room',
     )
   }
 

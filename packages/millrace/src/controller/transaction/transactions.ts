@@ -161,14 +161,21 @@ export class Transactions {
   async create(scope: ScopeTable, streamName: string, leaseMs: number): Promise<NewTransaction> {
     const problem = leaseProblem(leaseMs, this.#limits)
     if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
-    const name = { scope: scope.scope, stream: streamName }
     // A mark stream is deleted together with its stream, and nothing would end its transactions first.
     if (isMarkStream(streamName))
       throw new ControllerError(
         'invalid-argument',
         `Stream ${scope.scope}/${streamName} is for watermarks and takes no transactions`,
       )
-    this.#with.streams.requireMemory(scope.scope)
+    const key = { scope: scope.scope, table: TRANSACTIONS_TABLE, key: streamName }
+    return this.#with.streams.reserveWhile(key, (reserve) => {
+      reserve(1)
+      return this.#begin(scope, streamName, leaseMs)
+    })
+  }
+
+  async #begin(scope: ScopeTable, streamName: string, leaseMs: number): Promise<NewTransaction> {
+    const name = { scope: scope.scope, stream: streamName }
     const number = await this.#numbers.next()
     // If the stream is about to end, only its end tells whether it takes more transactions.
     const { record, transaction } = await this.#inTurnToEnd(name, async () => {
