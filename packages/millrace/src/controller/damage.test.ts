@@ -558,6 +558,24 @@ test('a change is not refused when only its copy finds no room, and the copy is 
     }
 })
 
+test('a commit that one twin has stored is not refused when the volume takes nothing more after that', async () => {
+  const { fake } = await openOrders()
+  let writesLeft = Infinity
+  const connection = fake.connect(({ name, segment }) =>
+    name === 'updateTable' && writesLeft-- <= 0
+      ? { carriedOut: false, error: new SegmentError('disk-full', segment, 'the volume has no room') }
+      : undefined,
+  )
+  const fixture = openController(fake, connection)
+  const transaction = await begin(fixture)
+  writesLeft = 1
+  strictEqual(await commit(fixture, transaction), 'SUCCESS')
+  await fixture.close()
+  const next = openController(fake)
+  strictEqual(await ended(next, transaction), 'COMMITTED')
+  await next.close()
+})
+
 test('a store from a version without twin tables gets them when it is opened', async () => {
   const first = await openOrders()
   await first.close()

@@ -127,7 +127,10 @@ class TwinTables {
 
   /** Entries without a value are removed. */
   change<T>(name: string, changes: readonly Change[], change: (table: string) => Promise<T>): Promise<T> {
+    let made: { readonly table: string; readonly outcome: T } | undefined
     return this.use(name, async (twins) => {
+      // Only its copy has failed. A full volume might refuse a second attempt, and the caller would think that nothing was changed.
+      if (made?.table === twins.leader) return made.outcome
       if (!isPair(twins)) return change(twins.leader)
       const present = this.#presentVersions(twins.follower, changes)
       let outcome: T
@@ -138,6 +141,7 @@ class TwinTables {
         await this.copy(twins, keysOf(changes))
         throw error
       }
+      made = { table: twins.leader, outcome }
       const copied = (await present).map((condition, i) => ({ ...changes[i]!, condition }))
       if (!(await this.#replace(twins.follower, copied))) await this.copy(twins, keysOf(changes))
       return outcome
