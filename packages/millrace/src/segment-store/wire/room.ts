@@ -84,8 +84,12 @@ export function lacksRoom(store: SegmentStore, message: AnyMessage, requested: R
 
 /** Whether a request has to wait until it is known whether there is room for it. The controller never does: others may wait for it. */
 export function awaitsRoom(store: SegmentStore, kind: CommandKind, { bytes, from }: Requested): boolean {
-  if (from === 'inside' || !CHANGES.has(kind)) return false
-  const isHarmless = bytes <= SMALL_CHANGE_BYTES_MAX && store.inFlightBytes <= UNCERTAIN_BYTES_MAX
+  if (from === 'inside') return false
+  const isBusy = store.inFlightBytes > UNCERTAIN_BYTES_MAX
+  // It is never refused, but can be repeated without end. Checkpoints have to keep up with it, or it would use up the reserve.
+  if (kind === 'truncate-segment') return isBusy && store.lacksRoom
+  if (!CHANGES.has(kind)) return false
+  const isHarmless = bytes <= SMALL_CHANGE_BYTES_MAX && !isBusy
   return !isHarmless && store.admission(bytes) === 'wait'
 }
 

@@ -5,6 +5,7 @@ import { isMillraceError, type MillraceError } from '../../client/errors.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
+import { encodeMessage } from '../../protocol/wire/codec.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { type Server, startServer } from '../../server/server.ts'
@@ -133,6 +134,41 @@ test('whatever a client stores on a full disk, large or small, streams can still
       await store.close()
       await server.close()
     })
+})
+
+test('clients that repeat a truncation as fast as they can leave a full disk room to delete', async () => {
+  await simulate(
+    'flood',
+    async (world) => {
+      const node = world.node('server')
+      const [controller, segmentStore] = [1, 2].map((port) => ({ host: 'server', port })) as [
+        Address,
+        Address,
+      ]
+      const listen = { controller, segmentStore, transport: 'local' } as const
+      const server = await startServer({ host: node.host, data: 'data', containers: 4, log: LOG, listen })
+      const store = createStore({ host: server.host, controller: server.connectController() })
+      const orders = streamOf(store, 'orders')
+      for (let i = 0; i < 100; i++) await orders.write('x'.repeat(50_000))
+      node.disk.capacityBytes = node.disk.usedBytes
+      await fillForGood(world, orders)
+      const request = { requestId: requestIdOf(1), delegationToken: '', segment: 'shop/orders/0.#epoch.0' }
+      const one = encodeMessage({ ...request, kind: 'truncate-segment', truncationOffset: 0 })
+      const { network } = world.node('greedy').host
+      const clients = await Promise.all(
+        Array.from({ length: 8 }, () => WireClient.connect(network, segmentStore)),
+      )
+      for (const { connection } of clients) connection.write(Buffer.alloc(30_000 * one.length, one))
+      await world.sleep(15_000)
+      for (const { connection } of clients) connection.destroy()
+      await orders.delete()
+      await world.sleep(2000)
+      strictEqual(await isTaken(streamOf(store, 'other'), 'x'), true)
+      await store.close()
+      await server.close()
+    },
+    { limitMs: 300_000 },
+  )
 })
 
 test('whatever clients ask the controller for on a full disk, streams can still be deleted', async () => {
