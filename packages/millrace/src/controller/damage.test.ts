@@ -16,6 +16,7 @@ import {
   streamConfig,
   streamInfo,
 } from '../testing/scenes/controller.ts'
+import { SimRandom } from '../testing/sim/sim-random.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import {
   abort,
@@ -30,7 +31,8 @@ import {
   segmentsOf,
   stateOf,
 } from '../testing/scenes/transaction.ts'
-import { twinOf } from './records/twin-tables.ts'
+import { DoubtfulTables } from './records/doubtful-tables.ts'
+import { twinOf, withTwins } from './records/twin-tables.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'
 import { POSTPONED_TABLES } from './stream/postponed-work.ts'
 import { HIGHEST_TABLE, TOMBSTONES_TABLE } from './stream/tombstones.ts'
@@ -574,6 +576,44 @@ test('a commit that one twin has stored is not refused when the volume takes not
   const next = openController(fake)
   strictEqual(await ended(next, transaction), 'COMMITTED')
   await next.close()
+})
+
+test('a change whose copy finds no room gets to the twin, although another one has just made both equal', async () => {
+  const fake = new FakeSegments()
+  const [table, twin] = ['table', twinOf('table', CONTAINERS)]
+  let refusals = 0
+  const calls = fake.connect(({ name, segment }) =>
+    name === 'updateTable' && segment === twin && refusals-- > 0
+      ? { carriedOut: false, error: new SegmentError('disk-full', segment, 'the volume has no room') }
+      : undefined,
+  )
+  let letGo = (): void => undefined
+  const held = new Promise<void>((resolve) => {
+    letGo = resolve
+  })
+  const segments: SegmentCalls = {
+    ...calls,
+    async updateTable(name, updates) {
+      if (name === table && String(updates[0]?.key) === 'late') await held
+      return calls.updateTable(name, updates)
+    },
+  }
+  const stored = { segments, random: new SimRandom('twins'), containers: CONTAINERS }
+  const twins = withTwins(segments, {
+    ...stored,
+    doubtful: new DoubtfulTables(stored),
+    hasTwin: (name) => name === table,
+  })
+  const put = (key: string): Promise<unknown> =>
+    twins.updateTable(table, [{ key: Buffer.from(key), value: Buffer.from(key), condition: 'absent' }])
+  await twins.createTable(table)
+  const late = put('late')
+  refusals = 1
+  await put('early')
+  refusals = 1
+  letGo()
+  await late
+  deepStrictEqual([...fake.dump(twin).keys()].toSorted(), ['early', 'late'])
 })
 
 test('a store from a version without twin tables gets them when it is opened', async () => {

@@ -130,7 +130,10 @@ class TwinTables {
     let made: { readonly table: string; readonly outcome: T } | undefined
     return this.use(name, async (twins) => {
       // Only its copy has failed. A full volume might refuse a second attempt, and the caller would think that nothing was changed.
-      if (made?.table === twins.leader) return made.outcome
+      if (made?.table === twins.leader) {
+        if (isPair(twins)) await this.copy(twins, keysOf(changes))
+        return made.outcome
+      }
       if (!isPair(twins)) return change(twins.leader)
       const present = this.#presentVersions(twins.follower, changes)
       let outcome: T

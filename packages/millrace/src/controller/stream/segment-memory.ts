@@ -21,13 +21,13 @@ export type Room = 'enough' | 'little' | 'none'
 
 export type Reserve = (segments: number) => void
 
-/** For all changes that are under way on a full volume. They write up to some 500 KB. */
+/** For all changes until a full volume has room again. They write up to some 500 KB, and leave the rest to the readers of groups. */
 const SEGMENTS_ON_FULL_VOLUME = 100
 
 export class SegmentMemory {
   readonly #memory: ScopeMemory
   readonly #room: () => Room
-  #reservedByAll = 0
+  #takenWhileFull = 0
   /** By streams that get segments: gives back what one of these has reserved. */
   readonly #reserved = new Map<string, () => void>()
 
@@ -42,12 +42,13 @@ export class SegmentMemory {
     if (shortage !== undefined)
       throw new ControllerError('resource-exhausted', codedMessage('memory-full', shortage))
     const room = this.#room()
-    const isSmall = segments === 0 || this.#reservedByAll + segments <= SEGMENTS_ON_FULL_VOLUME
-    if (room === 'enough' || (room === 'little' && isSmall)) return
-    throw new ControllerError(
-      'resource-exhausted',
-      'The disk of the store is full. Truncate streams to make room',
-    )
+    const taken = room === 'enough' ? 0 : this.#takenWhileFull + segments
+    if (room === 'none' || taken > SEGMENTS_ON_FULL_VOLUME)
+      throw new ControllerError(
+        'resource-exhausted',
+        'The disk of the store is full. Truncate streams to make room',
+      )
+    this.#takenWhileFull = taken
   }
 
   /** What `grow` reserves for the segments that it creates is given back as they are there, or at its end. */
@@ -58,7 +59,6 @@ export class SegmentMemory {
     let reserved = 0
     const count = (segments: number): void => {
       this.#memory.add(scope, (segments - reserved) * NEW_SEGMENT_BYTES)
-      this.#reservedByAll += segments - reserved
       reserved = segments
     }
     const giveBack = (): void => count(Math.max(0, reserved - 1))

@@ -171,7 +171,7 @@ test('clients that repeat a truncation as fast as they can leave a full disk roo
   )
 })
 
-test('whatever clients ask the controller for on a full disk, streams can still be deleted', async () => {
+test('whatever clients ask the controller for on a full disk, groups read on and streams can be deleted', async () => {
   const AT_ONCE = 100
   const cut = (length: number): Map<bigint, number> =>
     new Map(Array.from({ length }, (_, n) => [BigInt(n), n]))
@@ -202,6 +202,8 @@ test('whatever clients ask the controller for on a full disk, streams can still 
       const { server, store } = await openOn(node)
       const orders = streamOf(store, 'orders')
       await streamOf(store, 'other').write('x')
+      const group = streamOf(store, 'other').group('billing')
+      await group.create()
       if (what === 'tags') for (let nth = 0; nth < AT_ONCE; nth++) await streamOf(store, `t${nth}`).create()
       for (let i = 0; i < 40; i++) await orders.write('x'.repeat(50_000))
       node.disk.capacityBytes = node.disk.usedBytes
@@ -214,6 +216,9 @@ test('whatever clients ask the controller for on a full disk, streams can still 
         )
         isRefused = outcomes.every(({ status }) => status === 'rejected')
       }
+      const read: string[] = []
+      for await (const { value } of group.reader({ until: 'tail' })) read.push(value)
+      deepStrictEqual(read, ['x'])
       await orders.delete()
       await world.sleep(2000)
       strictEqual(await isTaken(streamOf(store, 'other'), 'x'), true)
