@@ -19,9 +19,10 @@ export interface ScopeMemory {
 /** What the volume has: `little` if it is full, and its reserve still takes small changes. */
 export type Room = 'enough' | 'little' | 'none'
 
-export type Reserve = (segments: number) => void
+/** A change that `isOwed` may be of any size on a full volume: the events of a commit may be what fills it, and can be truncated only afterwards. */
+export type Reserve = (segments: number, options?: { readonly isOwed: boolean }) => void
 
-/** For all changes until a full volume has room again. They write up to some 500 KB, and leave the rest to the readers of groups. */
+/** For all changes on a full volume until something is truncated or deleted. They write up to some 500 KB, and leave the rest to the readers of groups. */
 const SEGMENTS_ON_FULL_VOLUME = 100
 
 export class SegmentMemory {
@@ -37,18 +38,24 @@ export class SegmentMemory {
   }
 
   /** Throws if the scope may have nothing more, or the volume has no room for a change of so many segments. */
-  require(scope: string, segments = 0): void {
+  require(scope: string, segments = 0, options?: Parameters<Reserve>[1]): void {
     const shortage = this.#memory.shortage(scope)
     if (shortage !== undefined)
       throw new ControllerError('resource-exhausted', codedMessage('memory-full', shortage))
     const room = this.#room()
     const taken = room === 'enough' ? 0 : this.#takenWhileFull + segments
-    if (room === 'none' || taken > SEGMENTS_ON_FULL_VOLUME)
+    const isTooMuch = (options?.isOwed === true ? taken - segments : taken) > SEGMENTS_ON_FULL_VOLUME
+    if (room === 'none' || isTooMuch)
       throw new ControllerError(
         'resource-exhausted',
         'The disk of the store is full. Truncate streams to make room',
       )
     this.#takenWhileFull = taken
+  }
+
+  /** Room may have come back unnoticed. If not, `none` still ends the changes before they harm deletions. */
+  noteFreed(): void {
+    this.#takenWhileFull = 0
   }
 
   /** What `grow` reserves for the segments that it creates is given back as they are there, or at its end. */
@@ -63,9 +70,9 @@ export class SegmentMemory {
     }
     const giveBack = (): void => count(Math.max(0, reserved - 1))
     try {
-      return await grow((segments) => {
+      return await grow((segments, options) => {
         count(0)
-        this.require(scope, segments)
+        this.require(scope, segments, options)
         count(segments)
         this.#reserved.set(id, giveBack)
       })

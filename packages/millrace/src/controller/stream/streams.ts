@@ -215,8 +215,8 @@ export class Streams {
   ): Promise<'created' | 'exists'> {
     return this.#grow<'created' | 'exists'>(scope, stream, async (reserve, record) => {
       if (record !== undefined) return { answer: 'exists' }
-      if (!isPart) reserve(settings.scalingPolicy.minNumSegments + tagsAsSegments(settings))
       if (!isInternalName(stream)) this.requireRoom('stream')
+      if (!isPart) reserve(settings.scalingPolicy.minNumSegments + tagsAsSegments(settings))
       const unused = await this.#tombstones.firstNumber({ scope: scope.scope, stream })
       const firstNumber = isInternalName(stream)
         ? unused
@@ -327,6 +327,7 @@ export class Streams {
       }
       const change = (await problemOf?.(record)) ?? changeStream(record, event)
       if ('refused' in change) return { answer: change }
+      if (event.kind === 'truncate' || event.kind === 'delete') this.#memory.noteFreed()
       if (change.record === record) return { answer: 'done' }
       // Whoever is short of memory must still be able to seal, truncate and delete, and to limit what is kept.
       const created = change.record.state.kind === 'scaling' ? currentSegments(change.record).length : 0
@@ -479,7 +480,7 @@ export class Streams {
       if (areMerged) return { answer: 'merged' }
       const change = changeStream(record, { epoch, transactions, kind: 'roll', nowMs: this.#clock.now() })
       if (isDeleting || 'refused' in change) return { answer: 'sealed' }
-      reserve(segments.length + currentSegments(record).length)
+      reserve(segments.length + currentSegments(record).length, { isOwed: true })
       return { next: change.record, answerFor: () => 'merged' }
     })
   }

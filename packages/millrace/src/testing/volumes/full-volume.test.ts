@@ -228,24 +228,33 @@ test('whatever clients ask the controller for on a full disk, groups read on and
     })
 })
 
-test('on a full disk, commits that need hundreds of segments wait until their stream is truncated', async () => {
+test('on a full disk, commits that need hundreds of segments go through one for each truncation', async () => {
   await simulate('rolls', async (world) => {
     const node = world.node('server')
     const { server, store } = await openOn(node)
     const orders = store.stream<string>('shop/orders', { key: () => 'a' })
     await orders.create({ scaling: { segments: 100 } })
-    for (let i = 0; i < 100; i++) await orders.write('x'.repeat(50_000))
-    const transaction = await orders.transaction()
-    await transaction.write('late')
+    const [first, large] = [await orders.transaction(), await orders.transaction()]
+    await first.write('first')
+    for (let i = 0; i < 100; i++) await large.write('x'.repeat(50_000))
+    await large.flush()
     await orders.scale(101)
+    const [head, other] = [await orders.cut('head'), streamOf(store, 'other')]
+    await other.write('x')
     node.disk.capacityBytes = node.disk.usedBytes
-    await fillForGood(world, orders)
-    const committed = transaction.commit()
+    await fillForGood(world, other)
+    // These take nothing from the others.
+    for (let i = 0; i < 200; i++) strictEqual(await isTaken(streamOf(store, 'new'), 'x'), false)
+    await first.commit()
+    const committed = large.commit()
     await world.sleep(10_000)
-    strictEqual(await orders.transactionStatus(transaction.id), 'committing')
-    await orders.truncate(await orders.cut('tail'))
+    strictEqual(await orders.transactionStatus(large.id), 'committing')
+    await orders.truncate(head)
     await committed
-    deepStrictEqual(await readAll(orders), ['late'])
+    strictEqual((await readAll(orders)).length, 101)
+    await orders.truncate(await orders.cut('tail'))
+    await world.sleep(2000)
+    strictEqual(await isTaken(other, 'x'), true)
     await store.close()
     await server.close()
   })
