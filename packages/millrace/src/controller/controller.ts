@@ -44,7 +44,7 @@ import { segmentQueries, type Whereabouts } from './calls/segments.ts'
 import { streamCalls } from './calls/streams.ts'
 import { PostponedWork } from './stream/postponed-work.ts'
 import { type HistoryLimits, StreamRecords } from './stream/records.ts'
-import type { Room, ScopeMemory } from './stream/segment-memory.ts'
+import type { ScopeMemory, Volume } from './stream/segment-memory.ts'
 import { type ScopeTable, Streams } from './stream/streams.ts'
 import { Subscribers } from './stream/subscribers.ts'
 import { Tombstones } from './stream/tombstones.ts'
@@ -71,7 +71,7 @@ export interface ControllerOptions extends Whereabouts {
   /** The time of the store. If absent, that of the wall clock. */
   readonly time?: StoreTime
   /** If absent, the volume is never full. */
-  readonly room?: () => Room
+  readonly volume?: Volume
   /** Deletes the segments of a scope that clients have made without the controller. If absent, there are none. */
   readonly deleteAllIn?: (scope: string) => Promise<void>
   /** If absent, scopes may have any number of streams and transactions. */
@@ -325,6 +325,7 @@ const NOT_CAUSED_BY_CALLER: ReadonlySet<string> = new Set([
 ])
 
 const NO_LIMIT: ScopeMemory = { add: () => undefined, shortage: () => undefined }
+const NEVER_FULL: Volume = { lacksRoom: false, mayGrow: () => true }
 
 function assemble(
   options: ControllerOptions & {
@@ -338,11 +339,11 @@ function assemble(
   transactions: Transactions
   retainer: Retainer | undefined
 } {
-  const { host, containers, closing, memory = NO_LIMIT, room = (): Room => 'enough' } = options
+  const { host, containers, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
   const time = options.time ?? wallTime(clock)
   const doubtful = new DoubtfulTables({ segments: options.segments, random, containers })
-  const paced = withPacedWrites(options.segments, () => room() !== 'enough')
+  const paced = withPacedWrites(options.segments, () => volume.lacksRoom)
   const segments = withTwins(paced, { random, containers, doubtful, hasTwin: isNeededByMany })
   const stored = { segments, random, containers }
   const cacheBytesMax = RECORD_CACHE_BYTES
@@ -362,7 +363,7 @@ function assemble(
       doubtful,
       findAll: (stream) => scopes.subscribersOf(stream),
     }),
-    room,
+    volume,
     memory,
     retention: options.retention && {
       remember: async (name) => retainer?.remember(name),

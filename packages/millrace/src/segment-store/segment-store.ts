@@ -127,6 +127,11 @@ export class SegmentStore {
     return this.#parts.log.admission(this.inFlightBytes, bytes)
   }
 
+  /** See `DurableLog`. */
+  mayGrow(bytes: number): boolean {
+    return this.#parts.log.mayGrow(this.inFlightBytes, bytes)
+  }
+
   /** The failure that stopped the store. */
   get failure(): LogError | undefined {
     return this.#parts.log.failure

@@ -29,7 +29,6 @@ import type { ControllerClient, ControllerService } from '../protocol/controller
 import { openSegmentStore, type SegmentStoreOptions } from '../segment-store/open-store.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ClockEvent } from '../segment-store/store-time.ts'
-import { isFullFor } from '../segment-store/wire/room.ts'
 import {
   type ConnectionStats,
   type SegmentServer,
@@ -331,7 +330,7 @@ function startController(parts: {
     }),
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,
-    room: () => (isFullFor(store.admission(0), 'small') ? 'none' : store.lacksRoom ? 'little' : 'enough'),
+    volume: store,
     deleteAllIn: (scope) => store.deleteAllIn(scope),
     memory: store.stateMemory,
     history: options.history,

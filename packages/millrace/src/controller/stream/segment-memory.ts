@@ -16,46 +16,39 @@ export interface ScopeMemory {
   shortage(scope: string): string | undefined
 }
 
-/** What the volume has: `little` if it is full, and its reserve still takes small changes. */
-export type Room = 'enough' | 'little' | 'none'
+export interface Volume {
+  readonly lacksRoom: boolean
+  /** Whether so many more bytes leave room for groups to read on, and for deletions. */
+  mayGrow(bytes: number): boolean
+}
 
-/** A change that `isOwed` may be of any size on a full volume: the events of a commit may be what fills it, and can be truncated only afterwards. */
-export type Reserve = (segments: number, options?: { readonly isOwed: boolean }) => void
+export type Reserve = (segments: number) => void
 
-/** For all changes on a full volume until something is truncated or deleted. They write up to some 500 KB, and leave the rest to the readers of groups. */
-const SEGMENTS_ON_FULL_VOLUME = 100
+/** What a new segment writes at most, with its share of the record that is stored in two steps and two twins. */
+const WRITTEN_PER_SEGMENT = 4096
 
 export class SegmentMemory {
   readonly #memory: ScopeMemory
-  readonly #room: () => Room
-  #takenWhileFull = 0
+  readonly #volume: Volume
+  #reservedByAll = 0
   /** By streams that get segments: gives back what one of these has reserved. */
   readonly #reserved = new Map<string, () => void>()
 
-  constructor(memory: ScopeMemory, room: () => Room) {
+  constructor(memory: ScopeMemory, volume: Volume) {
     this.#memory = memory
-    this.#room = room
+    this.#volume = volume
   }
 
   /** Throws if the scope may have nothing more, or the volume has no room for a change of so many segments. */
-  require(scope: string, segments = 0, options?: Parameters<Reserve>[1]): void {
+  require(scope: string, segments = 0): void {
     const shortage = this.#memory.shortage(scope)
     if (shortage !== undefined)
       throw new ControllerError('resource-exhausted', codedMessage('memory-full', shortage))
-    const room = this.#room()
-    const taken = room === 'enough' ? 0 : this.#takenWhileFull + segments
-    const isTooMuch = (options?.isOwed === true ? taken - segments : taken) > SEGMENTS_ON_FULL_VOLUME
-    if (room === 'none' || isTooMuch)
+    if (!this.#volume.mayGrow((this.#reservedByAll + segments) * WRITTEN_PER_SEGMENT))
       throw new ControllerError(
         'resource-exhausted',
         'The disk of the store is full. Truncate streams to make room',
       )
-    this.#takenWhileFull = taken
-  }
-
-  /** Room may have come back unnoticed. If not, `none` still ends the changes before they harm deletions. */
-  noteFreed(): void {
-    this.#takenWhileFull = 0
   }
 
   /** What `grow` reserves for the segments that it creates is given back as they are there, or at its end. */
@@ -66,13 +59,14 @@ export class SegmentMemory {
     let reserved = 0
     const count = (segments: number): void => {
       this.#memory.add(scope, (segments - reserved) * NEW_SEGMENT_BYTES)
+      this.#reservedByAll += segments - reserved
       reserved = segments
     }
     const giveBack = (): void => count(Math.max(0, reserved - 1))
     try {
-      return await grow((segments, options) => {
+      return await grow((segments) => {
         count(0)
-        this.require(scope, segments, options)
+        this.require(scope, segments)
         count(segments)
         this.#reserved.set(id, giveBack)
       })

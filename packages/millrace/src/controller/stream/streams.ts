@@ -45,7 +45,7 @@ import { cutOf, frontierOf } from './cut.ts'
 import { currentEpoch, currentSegments, sameSegmentsNow, segmentsOfEpoch } from './history.ts'
 import { refuse, type Refused } from './refusal.ts'
 import type { StreamSegment } from './segment.ts'
-import { type Reserve, type Room, type ScopeMemory, SegmentMemory } from './segment-memory.ts'
+import { type Reserve, type ScopeMemory, SegmentMemory, type Volume } from './segment-memory.ts'
 import { isSpoilt, SegmentWorker } from './segment-worker.ts'
 import type { ReadByAll, StreamSubscribers, Subscribers } from './subscribers.ts'
 import type { Tombstones } from './tombstones.ts'
@@ -100,7 +100,7 @@ export class Streams {
   readonly #tombstones: Tombstones
   readonly #postponed: PostponedWork
   readonly #subscribers: Subscribers
-  readonly #room: () => Room
+  readonly #volume: Volume
   readonly #memory: SegmentMemory
   readonly #queue: KeyedQueue
   readonly #retention: RetentionNotes | undefined
@@ -115,7 +115,7 @@ export class Streams {
     tombstones: Tombstones
     postponed: PostponedWork
     subscribers: Subscribers
-    room: () => Room
+    volume: Volume
     memory: ScopeMemory
     /** Undefined if nobody obeys retention policies. */
     retention?: RetentionNotes | undefined
@@ -127,8 +127,8 @@ export class Streams {
     this.#tombstones = tombstones
     this.#postponed = dependencies.postponed
     this.#subscribers = dependencies.subscribers
-    this.#room = dependencies.room
-    this.#memory = new SegmentMemory(dependencies.memory, dependencies.room)
+    this.#volume = dependencies.volume
+    this.#memory = new SegmentMemory(dependencies.memory, dependencies.volume)
     this.#queue = queue
     this.#retention = dependencies.retention
     this.#directory = new Directory(
@@ -197,7 +197,7 @@ export class Streams {
 
   /** A full volume takes no new streams, and so needs no new scopes. */
   requireRoom(what: 'scope' | 'stream'): void {
-    if (this.#room() !== 'enough')
+    if (this.#volume.lacksRoom)
       throw new ControllerError('resource-exhausted', `The store has no room for another ${what}`)
   }
 
@@ -327,7 +327,6 @@ export class Streams {
       }
       const change = (await problemOf?.(record)) ?? changeStream(record, event)
       if ('refused' in change) return { answer: change }
-      if (event.kind === 'truncate' || event.kind === 'delete') this.#memory.noteFreed()
       if (change.record === record) return { answer: 'done' }
       // Whoever is short of memory must still be able to seal, truncate and delete, and to limit what is kept.
       const created = change.record.state.kind === 'scaling' ? currentSegments(change.record).length : 0
@@ -480,7 +479,7 @@ export class Streams {
       if (areMerged) return { answer: 'merged' }
       const change = changeStream(record, { epoch, transactions, kind: 'roll', nowMs: this.#clock.now() })
       if (isDeleting || 'refused' in change) return { answer: 'sealed' }
-      reserve(segments.length + currentSegments(record).length, { isOwed: true })
+      reserve(segments.length + currentSegments(record).length)
       return { next: change.record, answerFor: () => 'merged' }
     })
   }

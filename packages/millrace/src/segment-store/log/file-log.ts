@@ -37,6 +37,9 @@ import { type StartedLog, startLog } from './recovery/start.ts'
 import { Reserve } from './files/reserve.ts'
 import { heldTwice } from './files/two-copies.ts'
 
+/** The share of the reserve that a growing state leaves to small changes. */
+const KEPT_FROM_GROWTH = 1 / 8
+
 export interface FileLogOptions {
   readonly host: Host
   /** Created if it is missing. No other process may use it. */
@@ -186,6 +189,13 @@ class FileLog implements DurableLog {
     this.#checkpoints.lookIfDue(pendingBytes)
     const admission = this.#writer.admission(pendingBytes, newBytes, this.#checkpoints.keepsRoom)
     return admission === 'full' && this.#checkpoints.isScarce ? 'scarce' : admission
+  }
+
+  mayGrow(pendingBytes: number, bytes: number): boolean {
+    if (!this.lacksRoom) return true
+    const withMargin = bytes + this.#run.reserve.wantedBytes * KEPT_FROM_GROWTH
+    const admission = this.admission(pendingBytes + withMargin, 0)
+    return admission !== 'scarce' && admission !== 'stuck' && this.#checkpoints.takesChangesAfter(withMargin)
   }
 
   get lacksRoom(): boolean {

@@ -61,6 +61,10 @@ export class MemoryLog implements DurableLog {
     return this.full ? 0 : Number.POSITIVE_INFINITY
   }
 
+  mayGrow(): boolean {
+    return true
+  }
+
   get lacksRoom(): boolean {
     return this.full
   }

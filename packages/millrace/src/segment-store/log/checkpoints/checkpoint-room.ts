@@ -75,6 +75,12 @@ export class CheckpointRoom {
     return this.#left !== 'much'
   }
 
+  /** Whether small changes would still be taken if the state were larger by so much. It counts twice: as growth, and in the largest checkpoint. */
+  takesChangesAfter(bytes: number): boolean {
+    const needed = this.#needs().lasting + 2 * roomFor(bytes)
+    return this.#roomBytes - needed >= this.#options.reserve.wantedBytes * KEPT_FROM_CHANGES
+  }
+
   /** Whether the state may have grown too much since the last look. `acceptedBytes` counts all frames, and what is on its way there. */
   isLookDue(acceptedBytes: number): boolean {
     const dueBytes = this.#options.reserve.wantedBytes * LOGGED_PER_LOOK

@@ -137,6 +137,11 @@ export class Checkpoints {
     return this.#room.refusesChanges
   }
 
+  /** See `CheckpointRoom`. */
+  takesChangesAfter(bytes: number): boolean {
+    return this.#room.takesChangesAfter(bytes)
+  }
+
   /** Called before a change is accepted: by what is under way, the state may grow by several times the reserve. */
   lookIfDue(pendingBytes: number): void {
     const { run, writer } = this.#options
