@@ -27,6 +27,9 @@ export type Reserve = (segments: number) => void
 /** What a new segment writes at most, with its share of the record that is stored in two steps and two twins. */
 const WRITTEN_PER_SEGMENT = 4096
 
+/** Segments of several changes. More follows that nobody has reserved, such as the first state of a group. */
+const AT_ONCE_ON_FULL_VOLUME = 100
+
 export class SegmentMemory {
   readonly #memory: ScopeMemory
   readonly #volume: Volume
@@ -39,16 +42,21 @@ export class SegmentMemory {
     this.#volume = volume
   }
 
-  /** Throws if the scope may have nothing more, or the volume has no room for a change of so many segments. */
-  require(scope: string, segments = 0): void {
+  /** Throws if the scope may have nothing more. */
+  require(scope: string): void {
     const shortage = this.#memory.shortage(scope)
-    if (shortage !== undefined)
-      throw new ControllerError('resource-exhausted', codedMessage('memory-full', shortage))
-    if (!this.#volume.mayGrow((this.#reservedByAll + segments) * WRITTEN_PER_SEGMENT))
-      throw new ControllerError(
-        'resource-exhausted',
-        'The disk of the store is full. Truncate streams to make room',
-      )
+    if (shortage === undefined) return
+    throw new ControllerError('resource-exhausted', codedMessage('memory-full', shortage))
+  }
+
+  #requireRoom(segments: number): void {
+    const all = this.#reservedByAll + segments
+    const areMany = this.#volume.lacksRoom && this.#reservedByAll > 0 && all > AT_ONCE_ON_FULL_VOLUME
+    if (!areMany && this.#volume.mayGrow(all * WRITTEN_PER_SEGMENT)) return
+    throw new ControllerError(
+      'resource-exhausted',
+      'The disk of the store is full. Truncate streams to make room',
+    )
   }
 
   /** What `grow` reserves for the segments that it creates is given back as they are there, or at its end. */
@@ -66,7 +74,8 @@ export class SegmentMemory {
     try {
       return await grow((segments) => {
         count(0)
-        this.require(scope, segments)
+        this.require(scope)
+        this.#requireRoom(segments)
         count(segments)
         this.#reserved.set(id, giveBack)
       })

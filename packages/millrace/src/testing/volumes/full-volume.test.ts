@@ -228,6 +228,31 @@ test('whatever clients ask the controller for on a full disk, groups read on and
     })
 })
 
+test('on a full disk that takes no more groups, one that holds back retention can still release its events', async () => {
+  await simulate('release', async (world) => {
+    const node = world.node('server')
+    const { server, store } = await openOn(node)
+    const orders = store.stream<string>('shop/orders', { key: () => 'a' })
+    await orders.create({ scaling: { segments: 32 }, retention: { bytes: 1000 } })
+    const group = orders.group('billing', { keeps: 'unreleased' })
+    await group.create()
+    const other = streamOf(store, 'other')
+    await other.write('x')
+    for (let i = 0; i < 100; i++) await orders.write('x'.repeat(50_000))
+    node.disk.capacityBytes = node.disk.usedBytes
+    await fillForGood(world, orders)
+    const asked = { streamInfo: streamInfo('shop/other'), lease: 600_000n, scaleGracePeriod: 0n }
+    await rejects(async () => {
+      for (;;) await server.controller.createTransaction(asked)
+    }, /full/)
+    await group.release(await orders.cut('tail'))
+    await world.sleep(30_000)
+    strictEqual(await isTaken(other, 'x'), true)
+    await store.close()
+    await server.close()
+  })
+})
+
 test('on a full disk a commit across a scale goes through, unless it needs so many segments that groups could not read on', async () => {
   for (const [segments, status] of [
     [10, 'committed'],
@@ -276,8 +301,7 @@ test('on a full disk, a hundred streams with large records can be deleted at onc
       const begun = await Promise.allSettled(
         Array.from({ length: 2000 }, () => server.controller.createTransaction(asked)),
       )
-      const taken = begun.filter(({ status }) => status === 'fulfilled').length
-      ok(taken > 0 && taken < 500, `${taken} transactions were taken`)
+      strictEqual(begun.filter(({ status }) => status === 'fulfilled').length, 100)
       await Promise.all(names.map((name) => streamOf(store, name).delete()))
       await orders.delete()
       await world.sleep(2000)
