@@ -55,7 +55,7 @@ export class SegmentMemory {
     if (!areMany && this.#volume.mayGrow(all * WRITTEN_PER_SEGMENT)) return
     throw new ControllerError(
       'resource-exhausted',
-      'The disk of the store is full. Truncate streams to make room',
+      'The disk of the store has no room for this. Truncate streams to make some',
     )
   }
 

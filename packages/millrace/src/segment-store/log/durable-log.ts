@@ -122,7 +122,7 @@ export interface DurableLog {
    * written whatever the answer is, if need be in a reserve: who puts events there leaves none for what frees room.
    */
   admission(pendingBytes: number, newBytes: number): Admission
-  /** Whether the state may grow by so many bytes. On a full volume, that has to leave room for small changes, such as those of reader groups. */
+  /** Whether the state may grow by so many bytes. That has to leave room for small changes, such as those of reader groups. */
   mayGrow(pendingBytes: number, bytes: number): boolean
   /** The volume has no room for the next file or for the reserve. Small appends may still be taken for a while. */
   readonly lacksRoom: boolean

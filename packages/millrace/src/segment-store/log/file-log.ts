@@ -39,6 +39,8 @@ import { heldTwice } from './files/two-copies.ts'
 
 /** The share of the reserve that a growing state leaves to small changes. */
 const KEPT_FROM_GROWTH = 1 / 8
+/** Records are written in several steps, and only the last stays. That counts while the log still has room to go on. */
+const STATE_PER_WRITTEN = 1 / 4
 
 export interface FileLogOptions {
   readonly host: Host
@@ -192,10 +194,13 @@ class FileLog implements DurableLog {
   }
 
   mayGrow(pendingBytes: number, bytes: number): boolean {
-    if (!this.lacksRoom) return true
-    const withMargin = bytes + this.#run.reserve.wantedBytes * KEPT_FROM_GROWTH
-    const admission = this.admission(pendingBytes + withMargin, 0)
-    return admission !== 'scarce' && admission !== 'stuck' && this.#checkpoints.takesChangesAfter(withMargin)
+    const margin = this.#run.reserve.wantedBytes * KEPT_FROM_GROWTH
+    if (!this.lacksRoom)
+      return bytes <= margin || this.#checkpoints.takesChangesAfter(bytes * STATE_PER_WRITTEN)
+    const admission = this.admission(pendingBytes + bytes + margin, 0)
+    return (
+      admission !== 'scarce' && admission !== 'stuck' && this.#checkpoints.takesChangesAfter(bytes + margin)
+    )
   }
 
   get lacksRoom(): boolean {

@@ -244,13 +244,46 @@ test('on a full disk that takes no more groups, one that holds back retention ca
     const asked = { streamInfo: streamInfo('shop/other'), lease: 600_000n, scaleGracePeriod: 0n }
     await rejects(async () => {
       for (;;) await server.controller.createTransaction(asked)
-    }, /full/)
+    }, /no room/)
     await group.release(await orders.cut('tail'))
     await world.sleep(30_000)
     strictEqual(await isTaken(other, 'x'), true)
     await store.close()
     await server.close()
   })
+})
+
+test('wide streams that are created at once on a volume that is nearly full leave room to truncate', async () => {
+  await simulate(
+    'nearly full',
+    async (world) => {
+      const node = world.node('server')
+      node.disk.capacityBytes = 24 * MB
+      const { server, store } = await openOn(node)
+      const orders = streamOf(store, 'orders')
+      for (let i = 0; i < 200; i++) await orders.write('x'.repeat(50_000))
+      const created = Array.from({ length: 60 }, (_, nth) =>
+        streamOf(store, `wide${nth}`).create({ scaling: { segments: 500 } }),
+      )
+      const outcomes = new Set(
+        await Promise.all(
+          created.map((one) =>
+            one.then(
+              () => 'created',
+              (error: MillraceError) => error.code,
+            ),
+          ),
+        ),
+      )
+      deepStrictEqual(outcomes, new Set(['created', 'disk-full']))
+      await orders.truncate(await orders.cut('tail'))
+      await world.sleep(2000)
+      strictEqual(await isTaken(orders, 'x'), true)
+      await store.close()
+      await server.close()
+    },
+    { limitMs: 120_000 },
+  )
 })
 
 test('on a full disk a commit across a scale goes through, unless it needs so many segments that groups could not read on', async () => {

@@ -139,7 +139,10 @@ export class Checkpoints {
 
   /** See `CheckpointRoom`. */
   takesChangesAfter(bytes: number): boolean {
-    return this.#room.takesChangesAfter(bytes)
+    const takes = this.#room.takesChangesAfter(bytes)
+    // Room may have come since the last look. Whoever asks again gets it.
+    if (!takes) void this.lookAtRoom()
+    return takes
   }
 
   /** Called before a change is accepted: by what is under way, the state may grow by several times the reserve. */
