@@ -5,6 +5,7 @@
  */
 import { parseArgs } from 'node:util'
 import { absence } from '../packages/millrace/src/testing/streams/absence.ts'
+import { bursts } from '../packages/millrace/src/testing/volumes/bursts.ts'
 import { containers } from '../packages/millrace/src/testing/product/containers.ts'
 import { crashes } from '../packages/millrace/src/testing/failures/crashes.ts'
 import { damage } from '../packages/millrace/src/testing/failures/damage.ts'
@@ -21,6 +22,7 @@ type Scenario = (world: World) => Promise<number>
 
 const SCENARIOS: Readonly<Record<string, Scenario>> = {
   absence,
+  bursts,
   containers,
   crashes,
   damage: async (world) => (await damage(world)).events,

@@ -124,12 +124,17 @@ export class SegmentStore {
 
   /** Whether an append of so many bytes is taken now. `onRoom` tells when that may have changed. */
   admission(bytes: number): Admission {
-    return this.#parts.log.admission(this.inFlightBytes, bytes)
+    return this.#parts.log.admission(this.#promisedBytes, bytes)
   }
 
   /** See `DurableLog`. */
   mayGrow(bytes: number): boolean {
-    return this.#parts.log.mayGrow(this.inFlightBytes, bytes)
+    return this.#parts.log.mayGrow(this.#promisedBytes, bytes)
+  }
+
+  /** What the log still has to find room for. On a full volume, a file that is being emptied comes before anything new. */
+  get #promisedBytes(): number {
+    return this.inFlightBytes + (this.lacksRoom ? this.#compaction.bytesToCopy : 0)
   }
 
   /** The failure that stopped the store. */

@@ -45,7 +45,7 @@ import { cutOf, frontierOf } from './cut.ts'
 import { currentEpoch, currentSegments, sameSegmentsNow, segmentsOfEpoch } from './history.ts'
 import { refuse, type Refused } from './refusal.ts'
 import type { StreamSegment } from './segment.ts'
-import { type Reserve, type ScopeMemory, SegmentMemory, type Volume } from './segment-memory.ts'
+import { type Reserve, type ScopeMemory, SegmentBudget, type Volume } from './segment-budget.ts'
 import { isSpoilt, SegmentWorker } from './segment-worker.ts'
 import type { ReadByAll, StreamSubscribers, Subscribers } from './subscribers.ts'
 import type { Tombstones } from './tombstones.ts'
@@ -101,7 +101,7 @@ export class Streams {
   readonly #postponed: PostponedWork
   readonly #subscribers: Subscribers
   readonly #volume: Volume
-  readonly #memory: SegmentMemory
+  readonly #memory: SegmentBudget
   readonly #queue: KeyedQueue
   readonly #retention: RetentionNotes | undefined
   readonly #workflow: Workflow<StreamRecord, StreamKey>
@@ -128,7 +128,7 @@ export class Streams {
     this.#postponed = dependencies.postponed
     this.#subscribers = dependencies.subscribers
     this.#volume = dependencies.volume
-    this.#memory = new SegmentMemory(dependencies.memory, dependencies.volume)
+    this.#memory = new SegmentBudget(dependencies.memory, dependencies.volume)
     this.#queue = queue
     this.#retention = dependencies.retention
     this.#directory = new Directory(
@@ -201,7 +201,7 @@ export class Streams {
       throw new ControllerError('resource-exhausted', `The store has no room for another ${what}`)
   }
 
-  /** For other things that grow in a scope, measured in segments. See `SegmentMemory`. */
+  /** For other things that grow in a scope, measured in segments. See `SegmentBudget`. */
   reserveWhile<R>(key: RecordKey & { scope: string }, grow: (reserve: Reserve) => Promise<R>): Promise<R> {
     return this.#memory.reserveWhile({ scope: key.scope, id: idOf(key) }, grow)
   }

@@ -25,7 +25,7 @@ import { isMeant, type StreamEnd, type StreamRecord } from '../stream/life.ts'
 import { currentEpoch, currentSegments, findSegment, firstNumber, isInEpoch } from '../stream/history.ts'
 import type { StreamSegment } from '../stream/segment.ts'
 import { segmentOptions } from '../stream/segment-worker.ts'
-import type { ScopeMemory } from '../stream/segment-memory.ts'
+import type { ScopeMemory } from '../stream/segment-budget.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
 import {
   answerPing,

@@ -29,8 +29,14 @@ const NEARLY_FULL = 1 / 5
 const ROOM_SHARE_MAX = 7 / 8
 /** And it leaves this much at least: the smallest files of the log and a checkpoint. */
 const ROOM_LEFT_MIN: number = 64 * 1024
+/** A part may be twice as large as it should, and need twice its bytes. */
+const PART_PER_ROOM = 1 / 6
+const PART_BYTES_MIN: number = 32 * 1024
 /** Ratio of a pause to the copying before it, so that clients get most of the disk's time. On a full volume they wait for room instead. */
 const PAUSE_FACTOR = 3
+/** A log that writes nothing for so long has no change under way. */
+const QUIET_MS = 50
+const QUIET_WAITS_MAX = 20
 /** A damaged file is left alone for so long. The disk may be sound again, or the damaged bytes be truncated. */
 const DAMAGED_MS = 5 * 60_000
 
@@ -56,9 +62,16 @@ export class Compaction {
   #pauseFactor = PAUSE_FACTOR
   /** Files that could not be read, and when. */
   readonly #damaged = new Map<FileNumber, number>()
+  #emptying: FileNumber | undefined
 
   constructor(parts: CompactionParts) {
     this.#parts = parts
+  }
+
+  /** What remains of the copy that is under way. If others took its room, it would have used up the reserve and freed nothing. */
+  get bytesToCopy(): number {
+    const file = this.#emptying
+    return file === undefined ? 0 : this.#sum((container) => container.copyBytes(file))
   }
 
   /** Called when files may have become free. Goes on until nothing more is worth the work. */
@@ -89,8 +102,24 @@ export class Compaction {
       fewest = Math.min(fewest, files.length)
       this.#pauseFactor = PAUSE_FACTOR / (1 + files.length - fewest)
       tried.add(file)
-      await this.#empty(file)
+      this.#emptying = file
+      try {
+        if (await this.#mayBegin()) await this.#empty(file)
+      } finally {
+        this.#emptying = undefined
+      }
     }
+  }
+
+  /** A copy that needs most of a full volume's room lets the changes end that were begun before it: they cannot be refused any more. */
+  async #mayBegin(): Promise<boolean> {
+    const { clock, log } = this.#parts
+    if (!log.lacksRoom || this.bytesToCopy <= (await log.room()) / 2) return true
+    for (let waits = 0, frames = -1; waits < QUIET_WAITS_MAX && frames !== log.stats.frames; waits++) {
+      ;({ frames } = log.stats)
+      await pause(clock, QUIET_MS, this.#stopping.signal, { weak: true })
+    }
+    return !this.#isStopped && hasRoom(this.bytesToCopy, await log.room())
   }
 
   stop(): void {
@@ -127,8 +156,8 @@ export class Compaction {
     return this.#parts.containers.reduce((sum, container) => sum + of(container), 0)
   }
 
-  async *#evacuate(file: FileNumber): AsyncGenerator<number, void> {
-    for (const container of this.#parts.containers) yield* container.evacuate(file)
+  async *#evacuate(file: FileNumber, partBytes: () => number): AsyncGenerator<number, void> {
+    for (const container of this.#parts.containers) yield* container.evacuate(file, partBytes)
   }
 
   async #empty(file: FileNumber): Promise<void> {
@@ -136,8 +165,9 @@ export class Compaction {
     // Many small moves share a sync.
     let bytesMoved = 0
     let began = clock.monotonicMs()
+    let roomLeft = await log.room()
     try {
-      for await (const bytes of this.#evacuate(file)) {
+      for await (const bytes of this.#evacuate(file, () => partFor(roomLeft))) {
         if (bytesMoved >= MOVE_BYTES_TARGET || log.lacksRoom) {
           await this.#parts.durable()
           await this.#pauseAfter(clock.monotonicMs() - began)
@@ -145,7 +175,9 @@ export class Compaction {
           began = clock.monotonicMs()
         }
         // Others may have taken the room meanwhile. A copy that waits for some holds up all that comes after it, also what would free some.
-        if (!hasRoom(bytes, await log.room()) || this.#isStopped) break
+        const room = await log.room()
+        if (!hasRoom(bytes, room) || this.#isStopped) break
+        roomLeft = room - bytes
         bytesMoved += bytes
       }
     } catch (error) {
@@ -161,6 +193,11 @@ export class Compaction {
     const { clock, log } = this.#parts
     if (!log.lacksRoom) await pause(clock, ms * this.#pauseFactor, this.#stopping.signal, { weak: true })
   }
+}
+
+/** The parts of a copy shrink with the room, so that the last ones fit, too. */
+function partFor(room: number): number {
+  return Math.min(MOVE_BYTES_TARGET, Math.max(PART_BYTES_MIN, Math.floor(room * PART_PER_ROOM)))
 }
 
 /** Some file systems need room for each write besides, until it is done. */

@@ -554,8 +554,8 @@ export class Container implements FrameSource {
    * the copy how many bytes it has; whoever takes no further part prevents it. Rejects with `LogError` if bytes cannot be read, or the container
    * has failed.
    */
-  async *evacuate(file: FileNumber): AsyncGenerator<number, void> {
-    for (const stretches of this.#extents.toMove(file)) {
+  async *evacuate(file: FileNumber, partBytes: () => number): AsyncGenerator<number, void> {
+    for (const stretches of this.#extents.toMove(file, partBytes)) {
       // Each read waits for a turn of the event loop. One after the other, a busy server would fill files faster than it empties them.
       const read = await mapInParallel(stretches, MOVE_READS_AT_ONCE, (stretch) =>
         this.#readLeft(stretch, file),

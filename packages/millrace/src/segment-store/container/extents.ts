@@ -4,7 +4,7 @@
  */
 import type { Extent, Stretch } from './extent.ts'
 import { type Range, Ranges } from './ranges.ts'
-import { MOVE_BYTES_TARGET, OPERATION_BYTES } from '../limits.ts'
+import { OPERATION_BYTES } from '../limits.ts'
 import type { FileNumber } from '../log/durable-log.ts'
 
 /** Every frame begins a new page. */
@@ -125,15 +125,15 @@ export class Extents {
   }
 
   /** The bytes in a file, gathered for frames: each takes a page at least, however small it is. Those of a frame are looked up when it is asked for. */
-  *toMove(file: FileNumber): Generator<readonly Stretch[]> {
+  *toMove(file: FileNumber, partBytes: () => number): Generator<readonly Stretch[]> {
     let gathered: Stretch[] = []
     let bytes = 0
     for (const extent of this.#extents.values())
       for (let range = rangeIn(extent, file, 0); range !== undefined; ) {
-        const to = Math.min(range.to, range.from + MOVE_BYTES_TARGET)
+        const to = Math.min(range.to, range.from + partBytes())
         gathered.push({ extent: extent.id, from: range.from, to })
         bytes += to - range.from + OPERATION_BYTES
-        if (bytes >= MOVE_BYTES_TARGET) {
+        if (bytes >= partBytes()) {
           yield gathered
           gathered = []
           bytes = 0

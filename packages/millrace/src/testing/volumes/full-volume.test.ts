@@ -1,9 +1,8 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Address, Host } from '../../base/host.ts'
-import { isMillraceError, type MillraceError } from '../../client/errors.ts'
+import type { Address } from '../../base/host.ts'
+import type { MillraceError } from '../../client/errors.ts'
 import { createStore, type Store } from '../../client/store.ts'
-import type { Stream } from '../../client/stream.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
@@ -14,10 +13,7 @@ import { groupConfig, streamConfig, streamInfo } from '../scenes/controller.ts'
 import { WireClient } from '../scenes/wire-client.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
-
-const MB = 1024 * 1024
-/** A sixteenth of the usual sizes. */
-const LOG = { fileBytesFirst: MB / 4, fileBytesMax: 4 * MB, sparseFrom: 0 }
+import { fill, fillForGood, hasRoom, isTaken, LOG, MB, openOn, readAll, streamOf } from './filling.ts'
 
 test('on a full disk streams can be truncated, sealed and deleted, and groups read on', async () => {
   await simulate('full disk', async (world) => {
@@ -39,6 +35,31 @@ test('on a full disk streams can be truncated, sealed and deleted, and groups re
     await old.delete()
     await world.sleep(1000)
     strictEqual(await isTaken(orders, 'x'), true)
+    await store.close()
+    await server.close()
+  })
+})
+
+test('on a full disk a group reads on for longer than the reserve has room for what it stores', async () => {
+  await simulate('long read', async (world) => {
+    const node = world.node('server')
+    const { server, store } = await openOn(node)
+    const orders = streamOf(store, 'orders')
+    const events = Array.from({ length: 1500 }, (_, nth) => String(nth).padEnd(5000))
+    await orders.writeAll(events)
+    const reader = orders.group('billing').reader({ until: 'tail' })
+    await orders.group('billing').create()
+    node.disk.capacityBytes = node.disk.usedBytes
+    await fillForGood(world, streamOf(store, 'other'))
+    let committed = 0
+    for await (const _ of reader) {
+      for (let tries = 1; !(await hasRoom(reader.commit())); tries++) {
+        ok(tries < 10, `Only ${committed} commits were taken`)
+        await world.sleep(1000)
+      }
+      committed++
+    }
+    strictEqual(committed, events.length)
     await store.close()
     await server.close()
   })
@@ -590,44 +611,6 @@ async function end(
   }
   node.crash({ power: random.chance(0.5) })
   node.restart()
-}
-
-async function readAll(stream: Stream<string>): Promise<string[]> {
-  const values: string[] = []
-  for await (const { value } of stream.read({ until: 'tail' })) values.push(value)
-  return values
-}
-
-async function openOn(node: SimNode, host: Host = node.host): Promise<{ server: Server; store: Store }> {
-  const server = await startServer({ host, data: 'data', containers: 4, log: LOG })
-  return { server, store: createStore({ host: server.host, controller: server.connectController() }) }
-}
-
-function streamOf(store: Store, name: string): Stream<string> {
-  return store.stream<string>(`shop/${name}`, { key: null })
-}
-
-/** Writes until the disk is full. Returns how many events were written. */
-async function fill(stream: Stream<string>, eventBytes: number): Promise<number> {
-  let written = 0
-  while (await isTaken(stream, String(written).padEnd(eventBytes))) written++
-  return written
-}
-
-/** Also fills what is left for small events, and what is free only once checkpoints and compaction have removed files. */
-async function fillForGood(world: World, stream: Stream<string>): Promise<void> {
-  while ((await fill(stream, 50_000)) + (await fill(stream, 10)) > 0) await world.sleep(5000)
-}
-
-/** False if the disk is full. */
-async function isTaken(stream: Stream<string>, value: string): Promise<boolean> {
-  try {
-    await stream.write(value)
-    return true
-  } catch (error) {
-    if (isMillraceError(error) && error.code === 'disk-full') return false
-    throw error
-  }
 }
 
 test('a server closes although nothing can be written, with calls under way', async () => {

@@ -261,9 +261,10 @@ export class FilePreparer {
     if (this.#waitingBytes > 0 && !this.#isReadyFor(this.#waitingBytes)) await this.#useReserve()
     this.#noSpace = true
     this.#expectedBytes = this.#waitingBytes
+    // First: the writer may take the file and need the next one at once.
+    this.#pausing = new AbortController()
     this.#options.onChange()
     if (this.#stopping.signal.aborted) return
-    this.#pausing = new AbortController()
     await pause(clock, RETRY_MS, this.#pausing.signal, { weak: true })
   }
 
@@ -298,7 +299,7 @@ export class FilePreparer {
     const waitingBytes = this.#waitingBytes
     const usualBytes = Math.min(reserve.fileBytes, await this.#options.bytesForFile())
     // A second large frame might not fit, and leave much of the file unused. So the first one gets a file that it fills.
-    const isLarge = waitingBytes > reserve.fileBytes / 8
+    const isLarge = waitingBytes > reserve.fileBytes / 4
     // Even a small file will do: this frame or the next one may free room. It keeps some pages for frames without blocks.
     const leastBytes = sizeFor(waitingBytes) + SMALL_FILE_REST_BYTES
     const provide = (fileBytes: number): Promise<void> =>

@@ -12,8 +12,8 @@ import { createAnew, type DiskDirectory, removeIfThere, withFile } from './files
 
 /** File systems that compress do so in parts of this size at most. */
 const PIECE_BYTES = 128 * 1024
-/** Log files that the reserve has room for: while one is written, others are emptied. */
-const FILES = 4
+/** Log files that the reserve has room for: while one is written, others are emptied. Small changes need two in their half of it. */
+const FILES = 8
 /** Parts in which it is given up. */
 const PARTS = 16
 const FILE_BYTES_MIN = 4 * PAGE_BYTES

@@ -30,7 +30,7 @@ const WRITTEN_PER_SEGMENT = 4096
 /** Segments of several changes. More follows that nobody has reserved, such as the first state of a group. */
 const AT_ONCE_ON_FULL_VOLUME = 100
 
-export class SegmentMemory {
+export class SegmentBudget {
   readonly #memory: ScopeMemory
   readonly #volume: Volume
   #reservedByAll = 0

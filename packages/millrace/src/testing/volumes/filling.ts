@@ -1,0 +1,56 @@
+/** A server with small files and its client, and ways to fill its volume with events. */
+import type { Host } from '../../base/host.ts'
+import { isMillraceError } from '../../client/errors.ts'
+import { createStore, type Store } from '../../client/store.ts'
+import type { Stream } from '../../client/stream.ts'
+import { type Server, type ServerOptions, startServer } from '../../server/server.ts'
+import type { SimNode, World } from '../sim/world.ts'
+
+export const MB: number = 1024 * 1024
+/** A sixteenth of the usual sizes. */
+export const LOG: ServerOptions['log'] = { fileBytesFirst: MB / 4, fileBytesMax: 4 * MB, sparseFrom: 0 }
+
+export async function readAll(stream: Stream<string>): Promise<string[]> {
+  const values: string[] = []
+  for await (const { value } of stream.read({ until: 'tail' })) values.push(value)
+  return values
+}
+
+export async function openOn(
+  node: SimNode,
+  host: Host = node.host,
+): Promise<{ server: Server; store: Store }> {
+  const server = await startServer({ host, data: 'data', containers: 4, log: LOG })
+  return { server, store: createStore({ host: server.host, controller: server.connectController() }) }
+}
+
+export function streamOf(store: Store, name: string): Stream<string> {
+  return store.stream<string>(`shop/${name}`, { key: null })
+}
+
+/** Writes until the disk is full. Returns how many events were written. */
+export async function fill(stream: Stream<string>, eventBytes: number): Promise<number> {
+  let written = 0
+  while (await isTaken(stream, String(written).padEnd(eventBytes))) written++
+  return written
+}
+
+/** Also fills what is left for small events, and what is free only once checkpoints and compaction have removed files. */
+export async function fillForGood(world: World, stream: Stream<string>): Promise<void> {
+  while ((await fill(stream, 50_000)) + (await fill(stream, 10)) > 0) await world.sleep(5000)
+}
+
+/** False if the disk is full. */
+export function isTaken(stream: Stream<string>, value: string): Promise<boolean> {
+  return hasRoom(stream.write(value))
+}
+
+export async function hasRoom(call: Promise<unknown>): Promise<boolean> {
+  try {
+    await call
+    return true
+  } catch (error) {
+    if (isMillraceError(error) && error.code === 'disk-full') return false
+    throw error
+  }
+}
