@@ -224,6 +224,11 @@ export function eventsInDoubt(stream: string, segment: string): MillraceError {
   return new MillraceError('unknown-outcome', problem, { stream })
 }
 
+export function resetPending(group: string, cause: unknown): MillraceError {
+  const problem = `The reset of the reader group ${group} is recorded, but the store has no room to carry it out. It takes effect once there is some`
+  return new MillraceError('unknown-outcome', problem, { group, cause })
+}
+
 export function groupNotFound(group: string, cause?: unknown): MillraceError {
   return new MillraceError('group-not-found', `There is no reader group ${group}`, { group, cause })
 }

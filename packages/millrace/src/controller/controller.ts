@@ -325,7 +325,7 @@ const NOT_CAUSED_BY_CALLER: ReadonlySet<string> = new Set([
 ])
 
 const NO_LIMIT: ScopeMemory = { add: () => undefined, shortage: () => undefined }
-const NEVER_FULL: Volume = { lacksRoom: false, mayGrow: () => true }
+const NEVER_FULL: Volume = { lacksRoom: false, mayGrow: () => true, takesSmallChanges: true }
 
 function assemble(
   options: ControllerOptions & {

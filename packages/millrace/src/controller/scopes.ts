@@ -145,7 +145,7 @@ export class Scopes {
   create(scope: string): Promise<'created' | 'exists'> {
     return this.#workflow.change<'created' | 'exists'>(keyOf(scope), (record) => {
       if (record !== undefined) return { answer: 'exists' }
-      if (scope !== SYSTEM_SCOPE) this.#streams.requireRoom('scope')
+      if (scope !== SYSTEM_SCOPE) this.#streams.refuseIfFull('scope')
       return { next: this.#newScope(), answerFor: () => 'created' }
     })
   }

@@ -132,6 +132,11 @@ export class SegmentStore {
     return this.#parts.log.mayGrow(this.#promisedBytes, bytes)
   }
 
+  get takesSmallChanges(): boolean {
+    const admission = this.admission(0)
+    return admission !== 'scarce' && admission !== 'stuck'
+  }
+
   /** What the log still has to find room for. On a full volume, a file that is being emptied comes before anything new. */
   get #promisedBytes(): number {
     return this.inFlightBytes + (this.lacksRoom ? this.#compaction.bytesToCopy : 0)

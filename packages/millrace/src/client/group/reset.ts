@@ -10,8 +10,9 @@ import { Backoff } from '../../base/waiting.ts'
 import { CreateReaderGroupResponse, UpdateReaderGroupResponse } from '../../protocol/controller/messages.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import { randomUuid, UUID_ZERO } from '../../protocol/uuid.ts'
-import { groupNotFound, isMillraceError } from '../errors.ts'
+import { groupNotFound, isMillraceError, resetPending } from '../errors.ts'
 import type { Cut } from '../metadata/metadata.ts'
+import { isSegmentError } from '../wire/segment-calls.ts'
 import { checkStreams, configOf, failed, type GroupIdentity, unlessDeleted } from './state/access.ts'
 import { checkStart, fromMessage, startingAt, startOf, toMessage } from './state/configuration.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
@@ -37,7 +38,7 @@ export async function resetGroup(
     })
     if (flagged) {
       const config = await storeConfig(identity, { ...(useless ?? present), startingStreamCuts })
-      if (config !== undefined) return startOver(identity, group, config)
+      if (config !== undefined) return finishOwn(identity, group, config)
       // The controller has a later configuration. If another reset stored it, finish that one and try again. If this reset stored
       // it and the answer was lost, readers may have started over already and must not do so twice.
       useless = undefined
@@ -51,6 +52,19 @@ export async function resetGroup(
       }
     }
     await backoff.wait(context.closing)
+  }
+}
+
+/** The first step cannot be taken back, so the caller must not hear that its reset was refused. */
+async function finishOwn(
+  identity: GroupIdentity,
+  group: GroupSynchronizer,
+  config: GroupConfig,
+): Promise<void> {
+  try {
+    await startOver(identity, group, config)
+  } catch (error) {
+    throw isSegmentError(error, 'disk-full') ? resetPending(identity.name, error) : error
   }
 }
 

@@ -178,10 +178,10 @@ export function streamCalls(
       const { streamInfo, cut } = streamCut
       const noted = { name: subscriber, groupId: readerGroupId, generation, cut }
       const [groupScope = ''] = subscriber.split('/')
-      const requireMemory = (): void => streams.requireMemory(groupScope)
+      const requireRoom = (): void => streams.requireForCut(groupScope)
       return {
         status: subscriberStatus(
-          await withSubscribers(streamInfo, (all) => all.noteCut(noted, requireMemory), groupScope),
+          await withSubscribers(streamInfo, (all) => all.noteCut(noted, requireRoom), groupScope),
         ),
       }
     },

@@ -20,6 +20,8 @@ export interface Volume {
   readonly lacksRoom: boolean
   /** Whether so many more bytes leave room for groups to read on, and for deletions. */
   mayGrow(bytes: number): boolean
+  /** Whether groups can still store how far they have read. */
+  readonly takesSmallChanges: boolean
 }
 
 export type Reserve = (segments: number) => void
@@ -42,8 +44,13 @@ export class SegmentBudget {
     this.#volume = volume
   }
 
-  /** Throws if the scope may have nothing more. */
-  require(scope: string): void {
+  /** For what a group has read. Retention may free room once it is known, so this may take what is kept from new segments. */
+  requireForCut(scope: string): void {
+    this.#requireMemory(scope)
+    if (!this.#volume.takesSmallChanges) throw noRoom()
+  }
+
+  #requireMemory(scope: string): void {
     const shortage = this.#memory.shortage(scope)
     if (shortage === undefined) return
     throw new ControllerError('resource-exhausted', codedMessage('memory-full', shortage))
@@ -52,11 +59,7 @@ export class SegmentBudget {
   #requireRoom(segments: number): void {
     const all = this.#reservedByAll + segments
     const areMany = this.#volume.lacksRoom && this.#reservedByAll > 0 && all > AT_ONCE_ON_FULL_VOLUME
-    if (!areMany && this.#volume.mayGrow(all * WRITTEN_PER_SEGMENT)) return
-    throw new ControllerError(
-      'resource-exhausted',
-      'The disk of the store has no room for this. Truncate streams to make some',
-    )
+    if (areMany || !this.#volume.mayGrow(all * WRITTEN_PER_SEGMENT)) throw noRoom()
   }
 
   /** What `grow` reserves for the segments that it creates is given back as they are there, or at its end. */
@@ -74,7 +77,7 @@ export class SegmentBudget {
     try {
       return await grow((segments) => {
         count(0)
-        this.require(scope)
+        this.#requireMemory(scope)
         this.#requireRoom(segments)
         count(segments)
         this.#reserved.set(id, giveBack)
@@ -89,4 +92,11 @@ export class SegmentBudget {
   noteCreated(id: string): void {
     this.#reserved.get(id)?.()
   }
+}
+
+function noRoom(): ControllerError {
+  return new ControllerError(
+    'resource-exhausted',
+    'The disk of the store has no room for this. Truncate streams to make some',
+  )
 }

@@ -101,7 +101,7 @@ export class Streams {
   readonly #postponed: PostponedWork
   readonly #subscribers: Subscribers
   readonly #volume: Volume
-  readonly #memory: SegmentBudget
+  readonly #budget: SegmentBudget
   readonly #queue: KeyedQueue
   readonly #retention: RetentionNotes | undefined
   readonly #workflow: Workflow<StreamRecord, StreamKey>
@@ -128,7 +128,7 @@ export class Streams {
     this.#postponed = dependencies.postponed
     this.#subscribers = dependencies.subscribers
     this.#volume = dependencies.volume
-    this.#memory = new SegmentBudget(dependencies.memory, dependencies.volume)
+    this.#budget = new SegmentBudget(dependencies.memory, dependencies.volume)
     this.#queue = queue
     this.#retention = dependencies.retention
     this.#directory = new Directory(
@@ -190,20 +190,20 @@ export class Streams {
     return this.#directory.page(scope.table, request)
   }
 
-  /** Throws if the scope may have nothing more. */
-  requireMemory(scope: string): void {
-    this.#memory.require(scope)
+  /** Throws if a group of this scope may not note a larger cut than it has. */
+  requireForCut(scope: string): void {
+    this.#budget.requireForCut(scope)
   }
 
   /** A full volume takes no new streams, and so needs no new scopes. */
-  requireRoom(what: 'scope' | 'stream'): void {
+  refuseIfFull(what: 'scope' | 'stream'): void {
     if (this.#volume.lacksRoom)
       throw new ControllerError('resource-exhausted', `The store has no room for another ${what}`)
   }
 
   /** For other things that grow in a scope, measured in segments. See `SegmentBudget`. */
   reserveWhile<R>(key: RecordKey & { scope: string }, grow: (reserve: Reserve) => Promise<R>): Promise<R> {
-    return this.#memory.reserveWhile({ scope: key.scope, id: idOf(key) }, grow)
+    return this.#budget.reserveWhile({ scope: key.scope, id: idOf(key) }, grow)
   }
 
   create(
@@ -215,7 +215,7 @@ export class Streams {
   ): Promise<'created' | 'exists'> {
     return this.#grow<'created' | 'exists'>(scope, stream, async (reserve, record) => {
       if (record !== undefined) return { answer: 'exists' }
-      if (!isInternalName(stream)) this.requireRoom('stream')
+      if (!isInternalName(stream)) this.refuseIfFull('stream')
       if (!isPart) reserve(settings.scalingPolicy.minNumSegments + tagsAsSegments(settings))
       const unused = await this.#tombstones.firstNumber({ scope: scope.scope, stream })
       const firstNumber = isInternalName(stream)
@@ -364,7 +364,7 @@ export class Streams {
     decide: (reserve: Reserve, record?: StreamRecord, interrupted?: StreamRecord) => StreamDecision<R>,
   ): Promise<R> {
     const key = keyOf(scope, stream)
-    return this.#memory.reserveWhile({ scope: scope.scope, id: idOf(key) }, (reserve) =>
+    return this.#budget.reserveWhile({ scope: scope.scope, id: idOf(key) }, (reserve) =>
       this.#decide<R>(key, (record, interrupted) => decide(reserve, record, interrupted)),
     )
   }
@@ -589,7 +589,7 @@ export class Streams {
         return this.#tombstones.put(key, work.nextNumber)
       default:
         await this.#segments.do(key, record.settings, work)
-        if (work.kind === 'create-segment') this.#memory.noteCreated(idOf(key))
+        if (work.kind === 'create-segment') this.#budget.noteCreated(idOf(key))
     }
   }
 }

@@ -1,4 +1,4 @@
-import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/deferred.ts'
 import { nodeHost } from '../../base/node/host.ts'
@@ -98,6 +98,26 @@ test('a stream scales, however many groups have reported where they are in it', 
     scaleTimestamp: 0n,
   })
   strictEqual(status, ScaleResponse.STARTED)
+})
+
+test('a volume that has room only for deletions takes no wide cut of a group, unless it replaces one', async () => {
+  const volume = { lacksRoom: false, mayGrow: () => true, takesSmallChanges: true }
+  const { service } = openController(undefined, undefined, { volume })
+  await service.createScope({ scope: 'shop' })
+  await service.createStream(streamConfig('shop/orders', { scalingPolicy: fixed(100) }))
+  const note = (subscriber: string, offset: number): Promise<unknown> => {
+    const cut = new Map(Array.from({ length: 100 }, (_, number) => [BigInt(number), offset]))
+    const streamCut = { streamInfo: orders, cut }
+    return service.updateSubscriberStreamCut({ subscriber, generation: 0n, readerGroupId: ID, streamCut })
+  }
+  for (const name of ['shop/early', 'shop/late'])
+    await service.createReaderGroup(
+      groupConfig(name, ['shop/orders'], { retentionType: GroupRetention.AUTOMATIC }),
+    )
+  await note('shop/early', 1)
+  volume.takesSmallChanges = false
+  await rejects(note('shop/late', 1), { code: 'resource-exhausted' })
+  deepStrictEqual(await note('shop/early', 2), { status: 0 })
 })
 
 test('subscribers in the record of an earlier version move to a table of their own', async () => {

@@ -263,8 +263,8 @@ export class StreamSubscribers {
     if ((await unlessDamaged(change.then(() => true))) === undefined) await this.#doubtful.add(this.#table)
   }
 
-  /** Refuses a cut that is before the previous one. One that takes no more memory needs none, so that retention can go on to free some. */
-  async noteCut(noted: NotedCut, requireMemory: () => void): Promise<'done' | Refused> {
+  /** Refuses a cut that is before the previous one. One that is no larger needs no room, so that retention can go on to free some. */
+  async noteCut(noted: NotedCut, requireRoom: () => void): Promise<'done' | Refused> {
     const stream = this.#stream
     assert(stream !== undefined, 'Nobody has read a stream that does not exist')
     let outcome: 'done' | Refused = 'done'
@@ -272,7 +272,7 @@ export class StreamSubscribers {
       const next = withCut(stream, known, noted)
       outcome = 'refused' in next ? next : 'done'
       if (outcome === 'done' && noted.cut.size > Math.max(known?.cut?.size ?? 0, SEGMENTS_WITH_GROUP))
-        requireMemory()
+        requireRoom()
       return 'refused' in next ? undefined : next
     })
     return outcome

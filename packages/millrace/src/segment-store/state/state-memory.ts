@@ -31,8 +31,10 @@ export class StateMemory {
   /** An entry of a shared table counts for the scope that its key begins with, if any. */
   passToOwner(table: string, key: Buffer, bytes: number): void {
     if (!key.includes('/')) return
+    const owner = key.toString()
+    if (table.startsWith(OUTCOMES_TABLE) && OUTCOMES_OF_ALL.test(owner)) return
     this.add(table, -bytes)
-    this.add(key.toString(), bytes)
+    this.add(owner, bytes)
   }
 
   /** Why nothing more may be added to the scope of a segment; undefined if it may. */
@@ -46,6 +48,10 @@ export class StateMemory {
 
 /** What the controller knows of a scope is memory of that scope. */
 const CONTROLLER_TABLE = /^_system\/_tables\/([^/]+)\//
+
+const OUTCOMES_TABLE = '_system/_tables/finished-transactions.'
+/** A letter for each transaction, whatever its scope. Such a key only looks as if it began with one. */
+const OUTCOMES_OF_ALL = /^ends\/\d+$/
 
 const TABLE_OF_ALL_SCOPES = /^_system\/_tables\/[^/]+$/
 

@@ -465,3 +465,12 @@ test('what the controller keeps for a scope in a table of all scopes is memory o
     deepStrictEqual([areShort(), store.memory.bytes], [[false, false], 0])
   }
 })
+
+test('the outcomes of all transactions are not memory of a scope that is named like their keys', () => {
+  const store = new Store(100_000)
+  const name = '_system/_tables/finished-transactions.7'
+  store.create(name, 'table')
+  const entries = [{ key: Buffer.from('ends/12'), value: Buffer.alloc(80_000), version: LONG_MIN }]
+  strictEqual(store.submit({ kind: 'table-put', name, tableOffset: -1, entries }), 'ok')
+  strictEqual(store.memory.shortage('ends/orders'), undefined)
+})

@@ -40,6 +40,14 @@ export async function fillForGood(world: World, stream: Stream<string>): Promise
   while ((await fill(stream, 50_000)) + (await fill(stream, 10)) > 0) await world.sleep(5000)
 }
 
+/** A single refusal may pass: while a file is emptied, its copy comes first. */
+export async function untilRefused(world: World, ask: () => Promise<boolean>): Promise<void> {
+  do {
+    while (await ask());
+    await world.sleep(2000)
+  } while (await ask())
+}
+
 /** False if the disk is full. */
 export function isTaken(stream: Stream<string>, value: string): Promise<boolean> {
   return hasRoom(stream.write(value))

@@ -13,7 +13,18 @@ import { groupConfig, streamConfig, streamInfo } from '../scenes/controller.ts'
 import { WireClient } from '../scenes/wire-client.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
-import { fill, fillForGood, hasRoom, isTaken, LOG, MB, openOn, readAll, streamOf } from './filling.ts'
+import {
+  fill,
+  fillForGood,
+  hasRoom,
+  isTaken,
+  LOG,
+  MB,
+  openOn,
+  readAll,
+  streamOf,
+  untilRefused,
+} from './filling.ts'
 
 test('on a full disk streams can be truncated, sealed and deleted, and groups read on', async () => {
   await simulate('full disk', async (world) => {
@@ -229,14 +240,15 @@ test('whatever clients ask the controller for on a full disk, groups read on and
       for (let i = 0; i < 40; i++) await orders.write('x'.repeat(50_000))
       node.disk.capacityBytes = node.disk.usedBytes
       await fillForGood(world, orders)
-      let isRefused = false
-      // Tags that no longer grow are never refused.
-      for (let nth = 0; !isRefused && nth < (what === 'tags' ? 500 : 5000); ) {
+      let nth = 0
+      await untilRefused(world, async () => {
+        // Tags that no longer grow are never refused.
+        if (nth >= (what === 'tags' ? 500 : 5000)) return false
         const outcomes = await Promise.allSettled(
           Array.from({ length: AT_ONCE }, () => call(server.controller, nth++)),
         )
-        isRefused = outcomes.every(({ status }) => status === 'rejected')
-      }
+        return outcomes.some(({ status }) => status === 'fulfilled')
+      })
       const read: string[] = []
       for await (const { value } of group.reader({ until: 'tail' })) read.push(value)
       deepStrictEqual(read, ['x'])
@@ -263,12 +275,35 @@ test('on a full disk that takes no more groups, one that holds back retention ca
     node.disk.capacityBytes = node.disk.usedBytes
     await fillForGood(world, orders)
     const asked = { streamInfo: streamInfo('shop/other'), lease: 600_000n, scaleGracePeriod: 0n }
-    await rejects(async () => {
-      for (;;) await server.controller.createTransaction(asked)
-    }, /no room/)
+    await untilRefused(world, async () => {
+      const [outcome] = await Promise.allSettled([server.controller.createTransaction(asked)])
+      return outcome.status === 'fulfilled'
+    })
     await group.release(await orders.cut('tail'))
     await world.sleep(30_000)
     strictEqual(await isTaken(other, 'x'), true)
+    await store.close()
+    await server.close()
+  })
+})
+
+test('a reset that is recorded on a full disk, but too large to be carried out, is not called refused', async () => {
+  await simulate('wide reset', async (world) => {
+    const node = world.node('server')
+    const { server, store } = await openOn(node)
+    const orders = store.stream<string>('shop/orders', { key: String })
+    await orders.create({ scaling: { segments: 3000 } })
+    await orders.write('skipped')
+    const group = orders.group('billing')
+    await group.create()
+    const other = streamOf(store, 'other')
+    for (let i = 0; i < 400; i++) await other.write('x'.repeat(50_000))
+    node.disk.capacityBytes = node.disk.usedBytes
+    await fillForGood(world, other)
+    await rejects(group.reset('tail'), { code: 'unknown-outcome' })
+    await other.delete()
+    await world.sleep(2000)
+    strictEqual((await group.lag()).bytes, 0)
     await store.close()
     await server.close()
   })
