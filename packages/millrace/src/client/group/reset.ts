@@ -44,8 +44,8 @@ export async function resetGroup(
       useless = undefined
       const stored = await storedConfig(identity)
       try {
+        if (startsAt(stored, metadata.stream, to)) return await finishOwn(identity, group, stored)
         await startOver(identity, group, stored)
-        if (startsAt(stored, metadata.stream, to)) return
       } catch (error) {
         if (!isMillraceError(error) || error.code !== 'invalid-argument') throw error
         useless = stored

@@ -300,7 +300,7 @@ test('a reset that is recorded on a full disk, but too large to be carried out, 
     for (let i = 0; i < 400; i++) await other.write('x'.repeat(50_000))
     node.disk.capacityBytes = node.disk.usedBytes
     await fillForGood(world, other)
-    await rejects(group.reset('tail'), { code: 'unknown-outcome' })
+    for (const _ of ['first', 'again']) await rejects(group.reset('tail'), { code: 'unknown-outcome' })
     await other.delete()
     await world.sleep(2000)
     strictEqual((await group.lag()).bytes, 0)
