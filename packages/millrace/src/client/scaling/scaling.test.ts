@@ -161,6 +161,17 @@ test(
   }),
 )
 
+test(
+  'a scale that others overtake again and again says so, and may be repeated',
+  withClient(async ({ orders, controller, world }) => {
+    await orders.create()
+    controller.before = (rpc) => {
+      if (rpc === 'scale') controller.scaleSomehow('shop/orders', world.random)
+    }
+    await rejects(orders.scale(50), failsWith('unavailable', /others scale it/))
+  }),
+)
+
 test('no event is lost, duplicated or reordered when a stream scales during writes over a bad network', async () => {
   for (let seed = 0; seed < 8; seed++) {
     await simulate(seed, (world) =>

@@ -46,9 +46,13 @@ export async function scaleStream(parts: ScalingParts, to: ScaleTo, wait: Wait):
     }
     await checkMinimum(metadata, current.length - plan.seal.length + plan.into.length, wait)
     if (tries === TRIES_MAX)
-      throw new MillraceError('internal', `The controller keeps refusing to scale ${metadata.stream}`, {
-        stream: metadata.stream,
-      })
+      throw new MillraceError(
+        'unavailable',
+        `${metadata.stream} was not scaled: others scale it all the time`,
+        {
+          stream: metadata.stream,
+        },
+      )
     await backoff.wait(signal)
   }
 }

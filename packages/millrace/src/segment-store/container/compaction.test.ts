@@ -176,6 +176,27 @@ test('compaction ends where each event takes far more room than it has bytes', a
   })
 })
 
+test('a full volume copies no file for the sake of its unused end, which the copy would have, too', async () => {
+  await simulate('unused ends', async (world) => {
+    const { host, disk } = world.node('server')
+    const fileBytes = 4 * 1024 * 1024
+    disk.capacityBytes = 10 * fileBytes
+    const log = { fileBytesFirst: fileBytes, fileBytesMax: fileBytes }
+    const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
+    store.containerOf(BUSY).submit({ kind: 'create', name: BUSY, type: 'stream', attributes: [] })
+    const event = Buffer.alloc(1_450_000)
+    let events = 0
+    for (let second = 0; second < 30; second++) {
+      while (store.admission(event.length) === 'open') await append(store, BUSY, ++events, event)
+      await world.sleep(1000)
+    }
+    ok(store.lacksRoom)
+    const copiedBytes = store.stats().log.frameBytes - events * event.length
+    ok(copiedBytes < event.length, `${copiedBytes} bytes were written besides ${events} events`)
+    await store.close()
+  })
+})
+
 test('compaction leaves a file alone whose copy would fill another one with its blocks', async () => {
   await simulate('tiny blocks', async (world) => {
     const log = { fileBytesFirst: 64 * 1024 * 1024 }

@@ -23,6 +23,8 @@ const SHARE_MAX = 1 / 4
 const SHARE_MAX_WHEN_FULL = 15 / 16
 /** But no file for less than this, or a quarter of it: so much may remain unused in the small files that a full volume has room for. */
 const FREED_BYTES_MIN: number = MOVE_BYTES_TARGET / 2
+/** A copy fills its files further than this. */
+const SHARE_FILLED_BY_COPY = 1 / 2
 /** The volume is nearly full if it has less room for the log than this share of what the log takes. */
 const NEARLY_FULL = 1 / 5
 /** A copy takes at most this share of the room that is left. The rest is for truncations, and for a start if this process is killed. */
@@ -133,14 +135,16 @@ export class Compaction {
     const isNearlyFull = log.lacksRoom || room < log.stats.fileBytes * NEARLY_FULL
     const shareMax = isNearlyFull ? SHARE_MAX_WHEN_FULL : SHARE_MAX
     const found: { file: FileNumber; share: number }[] = []
-    for (const { file, bytes } of log.filesOfBlocks()) {
+    for (const { file, bytes, usedBytes } of log.filesOfBlocks()) {
       const copyBytes = this.#sum((container) => container.copyBytes(file))
       if (copyBytes === 0 || !hasRoom(copyBytes, room) || tried.has(file)) continue
       // A copy of very small parts may fill a file with its blocks long before it does with its bytes.
       const ranges = this.#sum((container) => container.rangesIn(file))
       const share = Math.max(copyBytes / bytes, ranges / FILE_BLOCKS_MAX)
       const isWorthIt = share <= SHARE_MAX || bytes - copyBytes >= Math.min(FREED_BYTES_MIN, bytes / 4)
-      if (share <= shareMax && isWorthIt) found.push({ file, share })
+      // The unused end of a file is no gain: the files of the copy have one, too, and would be emptied in turn for ever.
+      const dropsBytes = copyBytes < usedBytes || share <= SHARE_FILLED_BY_COPY
+      if (share <= shareMax && isWorthIt && dropsBytes) found.push({ file, share })
     }
     return found
       .toSorted((one, other) => one.share - other.share || other.file - one.file)
@@ -176,7 +180,12 @@ export class Compaction {
         }
         // Others may have taken the room meanwhile. A copy that waits for some holds up all that comes after it, also what would free some.
         const room = await log.room()
-        if (!hasRoom(bytes, room) || this.#isStopped) break
+        if (this.#isStopped) break
+        if (!hasRoom(bytes, room, MOVE_BYTES_TARGET)) {
+          // The part may have been cut when there was more room.
+          if (partFor(room) < partFor(roomLeft)) return await this.#empty(file)
+          break
+        }
         roomLeft = room - bytes
         bytesMoved += bytes
       }
@@ -201,7 +210,7 @@ function partFor(room: number): number {
 }
 
 /** Some file systems need room for each write besides, until it is done. */
-function hasRoom(copyBytes: number, room: number): boolean {
-  const neededBytes = copyBytes + Math.min(copyBytes, MOVE_BYTES_TARGET)
+function hasRoom(copyBytes: number, room: number, writeBytes = 2 * partFor(room)): boolean {
+  const neededBytes = copyBytes + Math.min(copyBytes, writeBytes, MOVE_BYTES_TARGET)
   return copyBytes <= room * ROOM_SHARE_MAX && neededBytes <= room - ROOM_LEFT_MIN
 }

@@ -116,6 +116,13 @@ export interface HeldFiles extends HeldLog {
   readonly storeId: string
 }
 
+export interface FileOfBlocks {
+  readonly file: FileNumber
+  readonly bytes: number
+  /** Up to the end of its last frame. All bytes, if an earlier process has written it. */
+  readonly usedBytes: number
+}
+
 export interface DurableLog {
   /**
    * Whether the log has room for `newBytes` of events besides the `pendingBytes` that were accepted and are not durable yet. Frames are
@@ -132,7 +139,7 @@ export interface DurableLog {
   readonly failure: LogError | undefined
   readonly stats: LogStats
   /** Files that are there only for the blocks in them, oldest first, with their sizes: not those that a start would read. */
-  filesOfBlocks(): { readonly file: FileNumber; readonly bytes: number }[]
+  filesOfBlocks(): FileOfBlocks[]
   /** Calls `checkpointDue` of the containers for which a start would read much more of the log than their checkpoints have. */
   requestCheckpoints(): void
   /** Each container is opened once, after its recovery. */

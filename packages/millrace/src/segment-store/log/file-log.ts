@@ -18,6 +18,7 @@ import {
   type ContainerRecovery,
   type DurableLog,
   type FileNumber,
+  type FileOfBlocks,
   type FrameSource,
   type HeldFile,
   type HeldLog,
@@ -30,7 +31,7 @@ import { type Anchor, encodeAnchor } from './format/anchor.ts'
 import { FileSet } from './files/file-set.ts'
 import { NO_CONTAINER, PAGE_BYTES } from './format/frame.ts'
 import { type CheckpointId, ANCHOR_NAME, checkpointNames, logName } from './format/names.ts'
-import type { LogFile, LogRun } from './files/log-file.ts'
+import { FIRST_FRAME_POSITION, type LogFile, type LogRun } from './files/log-file.ts'
 import { LogWriter, WriterContainer } from './log-writer.ts'
 import type { RecoveredContainer } from './recovery/containers.ts'
 import { type StartedLog, startLog } from './recovery/start.ts'
@@ -231,7 +232,7 @@ class FileLog implements DurableLog {
     return { ...this.#writer.counts, files: files.length, fileBytes }
   }
 
-  filesOfBlocks(): { file: FileNumber; bytes: number }[] {
+  filesOfBlocks(): FileOfBlocks[] {
     const { oldestNeeded } = this.#checkpoints
     // What a damaged container has in a file keeps it, whatever the others copy.
     const isShut = (container: number): boolean => !this.#containers.has(container)
@@ -241,7 +242,11 @@ class FileLog implements DurableLog {
           // To empty a file that a backup holds would free nothing.
           sealed && fileNumber < oldestNeeded && holds === 0 && ![...pins].some(isShut),
       )
-      .map(({ fileNumber, bytes }) => ({ file: fileNumber, bytes }))
+      .map(({ fileNumber, bytes, position }) => ({
+        file: fileNumber,
+        bytes,
+        usedBytes: position > FIRST_FRAME_POSITION ? position : bytes,
+      }))
       .toSorted((one, two) => one.file - two.file)
   }
 

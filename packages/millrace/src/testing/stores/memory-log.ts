@@ -41,7 +41,7 @@ export class MemoryLog implements DurableLog {
   #scheduled = false
   #syncs = 0
 
-  filesOfBlocks(): { file: number; bytes: number }[] {
+  filesOfBlocks(): never[] {
     return []
   }
 

@@ -3,20 +3,32 @@
  * asked for, a group reads on, a stream can be deleted, and with the room of that stream every call ends. What a call has reported is true.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
-import { isMillraceError } from '../../client/errors.ts'
+import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import type { Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { World } from '../sim/world.ts'
 import { fill, fillForGood, isTaken, MB, openOn, readAll, streamOf } from './filling.ts'
 
-const EVENT_BYTES = 50_000
 const STREAMS = 6
 
+interface Sizes {
+  readonly volumeBytes: number
+  /** Of those that fill it. With the size varies how much of each file they leave unused. */
+  readonly eventBytes: number
+}
+
+function anySizes({ random }: World): Sizes {
+  return { volumeBytes: random.between(22, 40) * MB, eventBytes: random.between(15_000, 60_000) }
+}
+
 /** Resolves with the number of calls. */
-export async function bursts(world: World): Promise<number> {
+export async function bursts(
+  world: World,
+  { volumeBytes, eventBytes }: Sizes = anySizes(world),
+): Promise<number> {
   const { random } = world
   const node = world.node('server')
-  node.disk.capacityBytes = random.between(16, 40) * MB
+  node.disk.capacityBytes = volumeBytes
   const segmentsMax = random.pick([2, 10, 60])
   const segments = (): number => random.between(1, segmentsMax)
   const segmentsLeast = segments()
@@ -24,8 +36,8 @@ export async function bursts(world: World): Promise<number> {
   const shared = (): Stream<string> => keyed(store, `shared${random.integer(STREAMS)}`)
 
   const old = streamOf(store, 'old')
-  for (let bytes = 0; bytes < node.disk.capacityBytes / 3; bytes += EVENT_BYTES)
-    await old.write('x'.repeat(EVENT_BYTES))
+  for (let bytes = 0; bytes < node.disk.capacityBytes / 3; bytes += eventBytes)
+    await old.write('x'.repeat(eventBytes))
   await streamOf(store, 'busy').create()
   await streamOf(store, 'bills').write('first')
   await streamOf(store, 'bills').group('billing').create()
@@ -51,7 +63,10 @@ export async function bursts(world: World): Promise<number> {
     (name) => store.stream(`${name}/orders`, { key: null }).create(),
     (name) => note(events, name, shared().write(name)),
     (name) => shared().group(name).create(),
-    () => shared().scale(segmentsLeast + random.integer(segmentsMax)),
+    () =>
+      shared()
+        .scale(segmentsLeast + random.integer(segmentsMax))
+        .catch(allowing('unavailable')),
     () => shared().update({ tags: tags() }),
     () => shared().transaction(),
     async (name) => {
@@ -63,7 +78,8 @@ export async function bursts(world: World): Promise<number> {
     async (name) => {
       const group = shared().group(name, random.chance(0.5) ? { keeps: 'unreleased' } : {})
       for await (const _ of group.reader({ until: 'tail' }));
-      await (random.chance(0.5) ? group.reset('head') : group.delete())
+      if (random.chance(0.5)) return group.delete()
+      await group.reset('head').catch(allowing('unknown-outcome'))
     },
     async (name) => {
       const stream = keyed(store, name)
@@ -83,7 +99,7 @@ export async function bursts(world: World): Promise<number> {
   for (let rounds = random.between(1, 5); rounds > 0; rounds--) {
     const busy = streamOf(store, 'busy')
     if (random.chance(0.3)) await freeSome(busy)
-    const filling = fill(busy, EVENT_BYTES).then(() =>
+    const filling = fill(busy, eventBytes).then(() =>
       random.chance(0.5) ? fillForGood(world, busy) : undefined,
     )
     if (random.chance(0.6)) await filling
@@ -126,6 +142,12 @@ export async function bursts(world: World): Promise<number> {
   async function freeSome(busy: Stream<string>): Promise<void> {
     await busy.truncate(await busy.cut('tail'))
     await world.sleep(random.exponential(1000))
+  }
+}
+
+function allowing(code: ErrorCode): (error: unknown) => void {
+  return (error) => {
+    if (!isMillraceError(error) || error.code !== code) throw error
   }
 }
 

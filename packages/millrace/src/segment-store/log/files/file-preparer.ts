@@ -28,6 +28,8 @@ const SPARSE_AMONG = 16
 const RETRY_MS = 500
 /** What a file has left behind the frame for which it was made, if the volume has no room for a larger one. */
 const SMALL_FILE_REST_BYTES: number = 2 * PAGE_BYTES
+/** Small changes have less, the parts of a copy more. */
+const SMALL_FRAME_BYTES_MAX: number = 384 * 1024
 
 export interface FilePreparerOptions {
   readonly run: LogRun
@@ -297,9 +299,13 @@ export class FilePreparer {
     const { reserve } = this.#options.run
     // The frame may find room elsewhere before there is a file.
     const waitingBytes = this.#waitingBytes
-    const usualBytes = Math.min(reserve.fileBytes, await this.#options.bytesForFile())
+    // Each file keeps its last part unused. A copy would lose too much that way in small ones.
+    const mostBytes = waitingBytes > SMALL_FRAME_BYTES_MAX ? reserve.fileBytes : reserve.smallFileBytes
+    // Little may be written to it, and the next frame needs room, too.
+    const shareBytes = roundUp(reserve.usableBytes / 4, PAGE_BYTES)
+    const usualBytes = Math.min(mostBytes, shareBytes, await this.#options.bytesForFile())
     // A second large frame might not fit, and leave much of the file unused. So the first one gets a file that it fills.
-    const isLarge = waitingBytes > reserve.fileBytes / 4
+    const isLarge = waitingBytes > reserve.fileBytes / 8
     // Even a small file will do: this frame or the next one may free room. It keeps some pages for frames without blocks.
     const leastBytes = sizeFor(waitingBytes) + SMALL_FILE_REST_BYTES
     const provide = (fileBytes: number): Promise<void> =>

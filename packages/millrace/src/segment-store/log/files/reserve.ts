@@ -12,8 +12,8 @@ import { createAnew, type DiskDirectory, removeIfThere, withFile } from './files
 
 /** File systems that compress do so in parts of this size at most. */
 const PIECE_BYTES = 128 * 1024
-/** Log files that the reserve has room for: while one is written, others are emptied. Small changes need two in their half of it. */
-const FILES = 8
+/** Log files that the reserve has room for: while one is written, others are emptied. */
+const FILES = 4
 /** Parts in which it is given up. */
 const PARTS = 16
 const FILE_BYTES_MIN = 4 * PAGE_BYTES
@@ -73,12 +73,17 @@ export class Reserve {
 
   /** What small changes may take of it: they take whole files. */
   get bytesForChanges(): number {
-    return this.spareBytes - this.fileBytes
+    return this.spareBytes - this.smallFileBytes
   }
 
   /** Size of the log files that are made on a full volume. */
   get fileBytes(): number {
     return Math.max(roundUp(this.#wanted / FILES, PAGE_BYTES), FILE_BYTES_MIN)
+  }
+
+  /** Of those that small frames get. Small changes need more than two in their half: a file is freed only after the next one was made. */
+  get smallFileBytes(): number {
+    return Math.max(roundUp(this.fileBytes / 2, PAGE_BYTES), FILE_BYTES_MIN)
   }
 
   /** Finds the reserve that an earlier process has left. It should have at least `wanted` bytes. */
