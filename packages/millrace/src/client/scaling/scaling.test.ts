@@ -172,6 +172,18 @@ test(
   }),
 )
 
+test(
+  'a scale that is overtaken seven times knows that its last try has succeeded',
+  withClient(async ({ orders, controller }) => {
+    await orders.create()
+    let [current, tries]: [readonly bigint[], number] = [[0n], 0]
+    controller.before = (rpc) => {
+      if (rpc === 'scale') current = controller.scale('shop/orders', current, ++tries < 8 ? [1] : [0.5, 1])
+    }
+    strictEqual((await orders.scale(2)).segments.length, 2)
+  }),
+)
+
 test('no event is lost, duplicated or reordered when a stream scales during writes over a bad network', async () => {
   for (let seed = 0; seed < 8; seed++) {
     await simulate(seed, (world) =>

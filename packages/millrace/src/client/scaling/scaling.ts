@@ -32,6 +32,12 @@ export async function scaleStream(parts: ScalingParts, to: ScaleTo, wait: Wait):
     const isDone = asked !== undefined && typeof to !== 'number' && wasCarriedOut(asked, current)
     const plan = isDone ? undefined : planScale(metadata.stream, current, to)
     if (plan === undefined) return topologyOf(metadata, current, wait)
+    if (tries > TRIES_MAX) {
+      const { stream } = metadata
+      throw new MillraceError('unavailable', `${stream} was not scaled: others scale it all the time`, {
+        stream,
+      })
+    }
     asked ??= { before: current, plan }
     const request = {
       streamInfo: metadata.info,
@@ -45,14 +51,6 @@ export async function scaleStream(parts: ScalingParts, to: ScaleTo, wait: Wait):
       return currentTopology(metadata, wait)
     }
     await checkMinimum(metadata, current.length - plan.seal.length + plan.into.length, wait)
-    if (tries === TRIES_MAX)
-      throw new MillraceError(
-        'unavailable',
-        `${metadata.stream} was not scaled: others scale it all the time`,
-        {
-          stream: metadata.stream,
-        },
-      )
     await backoff.wait(signal)
   }
 }
