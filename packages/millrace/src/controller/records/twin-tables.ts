@@ -4,8 +4,9 @@
  *
  * One of the twins leads: an entry is read and changed there, and then copied to the other one, before the call is answered. If a twin is
  * damaged, the other one goes on alone, and first raises its generation. So if both are whole at a later start, it is known which of
- * them lacks changes, and that one gets them before anything else is done. Until then it is a doubtful table, and never goes on alone. If only the copy of a change finds no room, the leader goes on alone,
- * too: a change that it has must not be refused.
+ * them lacks changes, and that one gets them before anything else is done. Until then it is a doubtful table, and does not go on alone. To know
+ * that takes a third container, which is sound. If only the copy of a change finds no room, the leader goes on alone, too: a change that it has must
+ * not be refused.
  */
 import type { Random } from '../../base/host.ts'
 import {

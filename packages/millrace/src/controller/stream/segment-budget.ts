@@ -1,5 +1,7 @@
 /**
- * Keeps memory for segments that are about to be created. It counts as memory of their scope until they are there: otherwise hundreds of
+ * Decides whether a scope may grow, in memory and on the volume. All growth is measured in segments: a group, a transaction or tags count as some.
+ *
+ * Memory is kept for segments that are about to be created. It counts as memory of their scope until they are there: otherwise hundreds of
  * changes could begin before the segments of the first one are counted.
  *
  * What is in memory is on the volume, too. A full one takes whatever the controller writes, since nothing could be deleted otherwise. So here is

@@ -28,7 +28,7 @@ const SPARSE_AMONG = 16
 const RETRY_MS = 500
 /** What a file has left behind the frame for which it was made, if the volume has no room for a larger one. */
 const SMALL_FILE_REST_BYTES: number = 2 * PAGE_BYTES
-/** Small changes have less, the parts of a copy more. */
+/** Between the largest small change, 256 KiB, and a usual part of compaction's copy, 512 KiB. */
 const SMALL_FRAME_BYTES_MAX: number = 384 * 1024
 
 export interface FilePreparerOptions {

@@ -81,7 +81,10 @@ export class Reserve {
     return Math.max(roundUp(this.#wanted / FILES, PAGE_BYTES), FILE_BYTES_MIN)
   }
 
-  /** Of those that small frames get. Small changes need more than two in their half: a file is freed only after the next one was made. */
+  /**
+   * Size of the files for small frames. Small changes may take half of the reserve. To go on for ever they need room there for two files and the
+   * checkpoints, since a file is freed only after the next one was made.
+   */
   get smallFileBytes(): number {
     return Math.max(roundUp(this.fileBytes / 2, PAGE_BYTES), FILE_BYTES_MIN)
   }
