@@ -381,9 +381,11 @@ export class StreamHandle<T> implements Stream<T> {
         streamInfo: this.#metadata.info,
         cut,
       })
-      if (status !== UpdateStreamStatus.FAILURE) return this.#check(status, UpdateStreamStatus)
-      // The answer to an earlier attempt was lost, or another program has truncated further.
-      if (await isTruncatedTo(this.#metadata, cut)) return
+      const { FAILURE, STREAM_SEALED } = UpdateStreamStatus
+      // The answer to an earlier attempt may have been lost, or another program have truncated further.
+      if ((status === FAILURE || status === STREAM_SEALED) && (await isTruncatedTo(this.#metadata, cut)))
+        return
+      if (status !== FAILURE) return this.#check(status, UpdateStreamStatus)
       throw invalidArgument(
         `${this.name} cannot be truncated there: the cut lies partly before its head or is not valid`,
       )

@@ -5,6 +5,7 @@ import type { Host } from '../../base/host.ts'
 import { Backoff, UNTIL_DONE } from '../../base/waiting.ts'
 import { ScaleResponse, ScaleStatusResponse } from '../../protocol/controller/messages.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
+import { splitSegmentId } from '../../protocol/names.ts'
 import { invalidArgument, MillraceError, streamNotFound } from '../errors.ts'
 import { planScale, type ScalePlan, type ScaleTo } from './plan.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -17,6 +18,11 @@ export interface ScalingParts {
   readonly metadata: StreamMetadata
 }
 
+interface Asked {
+  readonly before: readonly Segment[]
+  readonly plan: ScalePlan
+}
+
 /** Refusals after which the call fails. A refusal may only mean that the stream is scaling automatically at that moment. */
 const TRIES_MAX = 8
 
@@ -25,11 +31,12 @@ export async function scaleStream(parts: ScalingParts, to: ScaleTo, wait: Wait):
   const { host, controller, metadata } = parts
   const { signal } = wait
   const backoff = new Backoff(host)
-  let asked: { readonly before: readonly Segment[]; readonly plan: ScalePlan } | undefined
+  let asked: Asked | undefined
   for (let tries = 1; ; tries++) {
     const current = await metadata.writable(wait)
     // The controller also refuses a scale that it has already carried out, if the answer was lost.
-    const isDone = asked !== undefined && typeof to !== 'number' && wasCarriedOut(asked, current)
+    const isDone =
+      asked !== undefined && typeof to !== 'number' && (await wasCarriedOut(metadata, asked, wait))
     const plan = isDone ? undefined : planScale(metadata.stream, current, to)
     if (plan === undefined) return topologyOf(metadata, current, wait)
     if (tries > TRIES_MAX) {
@@ -55,12 +62,21 @@ export async function scaleStream(parts: ScalingParts, to: ScaleTo, wait: Wait):
   }
 }
 
-function wasCarriedOut(
-  { before, plan }: { readonly before: readonly Segment[]; readonly plan: ScalePlan },
-  current: readonly Segment[],
-): boolean {
-  const old = new Set(before.map(({ id }) => id))
-  const made = new Map(current.filter(({ id }) => !old.has(id)).map(({ low, high }) => [low, high]))
+/** Asks for the successors, as others may have replaced those in turn. */
+async function wasCarriedOut(
+  metadata: StreamMetadata,
+  { before, plan }: Asked,
+  wait: Wait,
+): Promise<boolean> {
+  // A commit across a scale brings back copies of older segments, under their old numbers.
+  const numberOf = ({ id }: Segment): number => splitSegmentId(id).number
+  const newest = Math.max(...before.map(numberOf))
+  const made = new Map<number, number>()
+  for (const id of plan.seal) {
+    const successors = await metadata.successors(id, wait)
+    if (successors.length === 0) return false
+    for (const one of successors) if (numberOf(one) > newest) made.set(one.low, one.high)
+  }
   return plan.into.every(({ low, high }) => made.get(low) === high)
 }
 

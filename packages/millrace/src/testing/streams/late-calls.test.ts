@@ -108,6 +108,50 @@ test('a deletion that is repeated since its answer was lost spares the stream th
     })
 })
 
+test('a call that is repeated since its answer was lost knows of its success, also after a restart and the next change', async () => {
+  const halves = [
+    { low: 0, high: 0.5 },
+    { low: 0.5, high: 1 },
+  ]
+  type Call = (orders: Stream<string>) => Promise<unknown>
+  const cases: readonly [RpcName, Call, Call][] = [
+    ['truncateStream', (orders) => orders.truncate('tail'), (others) => others.seal()],
+    ['scale', (orders) => orders.scale({ seal: ['0.#epoch.0'], into: halves }), (others) => others.scale(3)],
+  ]
+  for (const [lost, call, next] of cases)
+    await simulate('next change', async (world) => {
+      const server = new CrashingServer(world)
+      await server.start()
+      let losses = 1
+      const losing = silentAtTimes(world, (rpc) => (rpc === lost && losses-- > 0 ? 0 : undefined))
+      const others = openOrders(world, 'b')
+      await others.create({ scaling: { segments: 1 } })
+      await others.write('old')
+      const done = call(openOrders(world, 'a', losing))
+      await world.sleep(PATIENCE_MS / 2)
+      await next(others)
+      await server.crash()
+      await done
+    })
+})
+
+test('a sealed stream refuses a truncation that would delete something', async () => {
+  await simulate('sealed', async (world) => {
+    await new CrashingServer(world).start()
+    const orders = openOrders(world, 'a')
+    await orders.create()
+    await orders.write('first')
+    const first = await orders.cut('tail')
+    await orders.scale(3)
+    const scaled = await orders.cut('tail')
+    await orders.write('second')
+    await orders.seal()
+    for (const place of [first, scaled, 'tail'] as const)
+      await rejects(orders.truncate(place), { code: 'stream-sealed' })
+    await orders.truncate('head')
+  })
+})
+
 test('what a program that has ended had sent to a stream spares the one that another program has created since', async () => {
   const calls: readonly ((orders: Stream<string>) => Promise<void>)[] = [
     (orders) => orders.delete(),
