@@ -197,6 +197,59 @@ test('a full volume copies no file for the sake of its unused end, which the cop
   })
 })
 
+test('compaction comes to rest in the last small files of a full volume', async () => {
+  const log = { fileBytesFirst: 32 * 1024, fileBytesMax: 128 * 1024 }
+  for (let seed = 0; seed < 100; seed++)
+    await simulate(seed, async (world) => {
+      const node = world.node('server')
+      node.disk.capacityBytes = world.random.between(600_000, 1_100_000)
+      let events = 0
+      for (let life = 0; life < 3; life++) {
+        const host = life === 0 ? node.host : node.restart()
+        const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
+        if (life === 0)
+          store.containerOf(BUSY).submit({ kind: 'create', name: BUSY, type: 'stream', attributes: [] })
+        for (let fullFor = 0; fullFor < 3; ) {
+          const event = Buffer.alloc(world.random.between(1, 16_000))
+          if (store.admission(event.length) === 'open') await append(store, BUSY, ++events, event)
+          else await world.sleep(1000).then(() => fullFor++)
+        }
+        await world.sleep(15_000)
+        const { frames } = store.stats().log
+        await world.sleep(5000)
+        strictEqual(store.stats().log.frames, frames)
+        node.crash({ power: false })
+      }
+    })
+})
+
+test('a copy that a kill has cut short on a full volume is finished, so that small changes are taken again', async () => {
+  const fileBytes = 4 * 1024 * 1024
+  const log = { fileBytesFirst: fileBytes / 16, fileBytesMax: fileBytes }
+  const event = Buffer.alloc(50_000)
+  for (let seed = 0; seed < 20; seed++)
+    await simulate(seed, async (world) => {
+      const { random } = world
+      const node = world.node('server')
+      node.disk.capacityBytes = random.between(3 * fileBytes, 4 * fileBytes)
+      let store = await openSegmentStore({ host: node.host, directory: 'data', containers: 1, log })
+      const container = store.containerOf(BUSY)
+      for (const name of [BUSY, QUIET])
+        container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
+      for (let events = 1, fullFor = 0; fullFor < 3; )
+        if (store.admission(event.length) !== 'open') await world.sleep(1000).then(() => fullFor++)
+        else await append(store, events % 8 === 0 ? QUIET : BUSY, events++, event)
+      container.submit({ kind: 'delete', name: QUIET, type: 'stream', mustBeEmpty: false })
+      const killAt = store.stats().log.frameBytes + random.between(500_000, 3_400_000)
+      for (let ms = 0; ms < 2000 && store.stats().log.frameBytes < killAt; ms++) await world.sleep(1)
+      node.crash({ power: false })
+      store = await openSegmentStore({ host: node.restart(), directory: 'data', containers: 1, log })
+      await world.sleep(30_000)
+      ok(store.takesSmallChanges)
+      await store.close()
+    })
+})
+
 test('compaction leaves a file alone whose copy would fill another one with its blocks', async () => {
   await simulate('tiny blocks', async (world) => {
     const log = { fileBytesFirst: 64 * 1024 * 1024 }

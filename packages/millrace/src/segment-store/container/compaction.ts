@@ -121,7 +121,13 @@ export class Compaction {
       ;({ frames } = log.stats)
       await pause(clock, QUIET_MS, this.#stopping.signal, { weak: true })
     }
-    return !this.#isStopped && hasRoom(this.bytesToCopy, await log.room())
+    return !this.#isStopped && this.#fits(this.bytesToCopy, await log.room())
+  }
+
+  #fits(copyBytes: number, room: number): boolean {
+    // Small changes are refused already, as after a copy that a kill has cut short. Caution would only keep reader groups waiting.
+    if (this.#parts.log.admission(0, 0) === 'scarce') return hasRoom(copyBytes, room, PART_BYTES_MIN)
+    return copyBytes <= room * ROOM_SHARE_MAX && hasRoom(copyBytes, room, 2 * partFor(room))
   }
 
   stop(): void {
@@ -135,15 +141,15 @@ export class Compaction {
     const isNearlyFull = log.lacksRoom || room < log.stats.fileBytes * NEARLY_FULL
     const shareMax = isNearlyFull ? SHARE_MAX_WHEN_FULL : SHARE_MAX
     const found: { file: FileNumber; share: number }[] = []
-    for (const { file, bytes, usedBytes } of log.filesOfBlocks()) {
+    for (const { file, bytes, frameBytes } of log.filesOfBlocks()) {
       const copyBytes = this.#sum((container) => container.copyBytes(file))
-      if (copyBytes === 0 || !hasRoom(copyBytes, room) || tried.has(file)) continue
+      if (copyBytes === 0 || !this.#fits(copyBytes, room) || tried.has(file)) continue
       // A copy of very small parts may fill a file with its blocks long before it does with its bytes.
       const ranges = this.#sum((container) => container.rangesIn(file))
       const share = Math.max(copyBytes / bytes, ranges / FILE_BLOCKS_MAX)
       const isWorthIt = share <= SHARE_MAX || bytes - copyBytes >= Math.min(FREED_BYTES_MIN, bytes / 4)
       // The unused end of a file is no gain: the files of the copy have one, too, and would be emptied in turn for ever.
-      const dropsBytes = copyBytes < usedBytes || share <= SHARE_FILLED_BY_COPY
+      const dropsBytes = copyBytes < frameBytes || share <= SHARE_FILLED_BY_COPY
       if (share <= shareMax && isWorthIt && dropsBytes) found.push({ file, share })
     }
     return found
@@ -210,7 +216,6 @@ function partFor(room: number): number {
 }
 
 /** Some file systems need room for each write besides, until it is done. */
-function hasRoom(copyBytes: number, room: number, writeBytes = 2 * partFor(room)): boolean {
-  const neededBytes = copyBytes + Math.min(copyBytes, writeBytes, MOVE_BYTES_TARGET)
-  return copyBytes <= room * ROOM_SHARE_MAX && neededBytes <= room - ROOM_LEFT_MIN
+function hasRoom(copyBytes: number, room: number, writeBytes: number): boolean {
+  return copyBytes + Math.min(copyBytes, writeBytes, MOVE_BYTES_TARGET) <= room - ROOM_LEFT_MIN
 }

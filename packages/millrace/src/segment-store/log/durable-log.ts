@@ -119,8 +119,8 @@ export interface HeldFiles extends HeldLog {
 export interface FileOfBlocks {
   readonly file: FileNumber
   readonly bytes: number
-  /** Up to the end of its last frame. All bytes, if an earlier process has written it. */
-  readonly usedBytes: number
+  /** Without its header and its unused end. That end counts, too, if an earlier process has written the file. */
+  readonly frameBytes: number
 }
 
 export interface DurableLog {

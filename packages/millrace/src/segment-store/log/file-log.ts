@@ -245,7 +245,7 @@ class FileLog implements DurableLog {
       .map(({ fileNumber, bytes, position }) => ({
         file: fileNumber,
         bytes,
-        usedBytes: position > FIRST_FRAME_POSITION ? position : bytes,
+        frameBytes: (position > FIRST_FRAME_POSITION ? position : bytes) - FIRST_FRAME_POSITION,
       }))
       .toSorted((one, two) => one.file - two.file)
   }
