@@ -675,6 +675,11 @@ for (const [what, cutAt] of [
       await orders.truncate(cut)
       deepStrictEqual(sorted(await collect(orders.read({ until: 'tail' }))), sorted(after))
       deepStrictEqual(await byGroup('from-head', {}), sorted(after))
+
+      await orders.truncate(showCut({ scope: 'shop', stream: 'merged' }, positions))
+      await orders.seal()
+      await orders.truncate(await orders.cut('head'))
+      await rejects(orders.truncate('tail'), failsWith('stream-sealed'))
     }),
   )
 

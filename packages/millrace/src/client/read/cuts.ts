@@ -99,7 +99,10 @@ export async function isTruncatedTo(metadata: StreamMetadata, cut: Cut): Promise
   if (!(await metadata.coversAllKeys(cut))) return false
   const after = await metadata.between(cut, new Map())
   const head = await metadata.head()
-  return [...head].every(([id, offset]) => after.has(id) && offset >= (cut.get(id) ?? 0))
+  return [...head].every(([id, offset]) =>
+    // The segment has ended, or it waits for another one of the head, which then decides (pravega.md 82).
+    offset < 0 ? after.has(id) || cut.has(id) : after.has(id) && offset >= (cut.get(id) ?? 0),
+  )
 }
 
 async function lastSegments(metadata: StreamMetadata, wait: Wait): Promise<readonly bigint[]> {
