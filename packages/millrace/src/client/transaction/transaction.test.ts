@@ -293,6 +293,24 @@ test(
 )
 
 test(
+  'a commit fails with a write that was refused for its arguments just before it, but not with one that the program has heard of',
+  withClient(async ({ orders, stored }) => {
+    await using transaction = await orders.transaction()
+    await transaction.write(order(1))
+    const signal = AbortSignal.abort(new Error('enough'))
+    for (const [write, expected] of [
+      [() => transaction.write(order(2), { signal }), /enough/],
+      [() => transaction.writeAll([order(2)], { signal }), /enough/],
+      [() => transaction.write(order(2), { kye: 'a' } as never), /no option 'kye'/],
+      [() => transaction.writeAll(2 as never), /takes a list/],
+    ] as const)
+      await Promise.all([rejects(write(), expected), rejects(transaction.commit(), expected)])
+    await transaction.write(order(2), { signal }).catch(() => transaction.commit())
+    deepStrictEqual(stored('ada'), [1])
+  }),
+)
+
+test(
   'nothing more is written while one of two commits goes on',
   withClient(async ({ orders, stored }) => {
     const transaction = await orders.transaction()

@@ -182,21 +182,17 @@ class TransactionHandle<T> implements Transaction<T> {
   }
 
   write(value: T, options: Wait & WriteOptions = {}): Promise<void> {
-    return this.#call(async () => {
-      if (options.key === undefined) checkOptions('write()', options, { key: true, signal: true })
-      options.signal?.throwIfAborted()
-      if (this.#refusal !== undefined) throw this.#refusal
-      await orAborted(this.#track(this.#write(value, options)), options.signal)
-    })
+    return this.#unlessRefused(() => this.#write(value, options), options)
   }
 
   writeAll(values: Iterable<T>, options: Wait = {}): Promise<void> {
+    return this.#unlessRefused(() => this.#writeAll(values, options), options)
+  }
+
+  #unlessRefused(write: () => Promise<void>, wait: Wait): Promise<void> {
     return this.#call(async () => {
-      checkWriteAll(values, options)
-      const { signal } = options
-      signal?.throwIfAborted()
-      if (this.#refusal !== undefined) throw this.#refusal
-      await orAborted(this.#track(this.#writeAll(values, signal)), signal)
+      const refusal = this.#refusal
+      await orAborted(refusal === undefined ? this.#track(write()) : Promise.reject(refusal), wait.signal)
     })
   }
 
@@ -283,14 +279,19 @@ class TransactionHandle<T> implements Transaction<T> {
     }
   }
 
-  /** An invalid value, too, fails a `commit` that is called before the program has heard of it. */
-  async #write(value: T, options: WriteOptions): Promise<void> {
+  /** Invalid values and arguments, too, fail a `commit` that is called before the program has heard of them. */
+  async #write(value: T, options: Wait & WriteOptions): Promise<void> {
+    if (options.key === undefined) checkOptions('write()', options, { key: true, signal: true })
+    options.signal?.throwIfAborted()
     const completion = new Completion()
     this.#pusher.push(this.#sink, value, options, completion)
     await this.#durable(completion)
   }
 
-  async #writeAll(values: Iterable<T>, signal: AbortSignal | undefined): Promise<void> {
+  async #writeAll(values: Iterable<T>, options: Wait): Promise<void> {
+    checkWriteAll(values, options)
+    const { signal } = options
+    signal?.throwIfAborted()
     const completion = new Completion()
     const awaitsRoom = !isCollection(values)
     try {
