@@ -184,7 +184,8 @@ test('a container that is whole again stays shut while a full volume has no room
     const [busy, large] = store.containers as [ModelContainer, ModelContainer]
     large.onCheckpointDue = () => undefined
     await store.open(node.host)
-    for (let nth = 0; nth < 40; nth++)
+    // Its checkpoint is larger than the 60 KiB below and two spare files of 128 KiB, which a start removes.
+    for (let nth = 0; nth < 56; nth++)
       await putDurably(large, { lengths: Array.from({ length: 3000 }, () => 1) })
     await putDurably(busy)
     await world.sleep(500)
