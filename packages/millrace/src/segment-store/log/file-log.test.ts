@@ -231,6 +231,30 @@ test('a checkpoint bounds what a start reads, and an idle container needs no new
   })
 })
 
+test('checkpoints that are made together share an anchor, unless the volume has little room', async () => {
+  for (const hasRoom of [true, false])
+    await simulate(`shared anchor, ${hasRoom}`, async (world) => {
+      const node = world.node('a')
+      const store = new LogStore(8)
+      if (!hasRoom) node.disk.capacityBytes = 512 * 1024
+      await store.open(node.host)
+      await Promise.all(store.containers.map((container) => putDurably(container)))
+      await world.sleep(1000)
+      let anchors = 0
+      const countAnchors = (path: string): boolean => {
+        if (path.endsWith('anchor.new')) anchors++
+        return false
+      }
+      node.disk.inject({ action: 'rename', path: countAnchors })
+      await Promise.all(store.containers.map((container) => container.checkpoint()))
+      strictEqual(anchors, hasRoom ? 1 : 8)
+      node.crash({ power: true })
+      await store.open(node.restart())
+      deepStrictEqual(store.damaged, [])
+      for (const container of store.containers) await container.verify()
+    })
+})
+
 test('beginning a checkpoint cancels the previous one, and the log asks for one with each new file', async () => {
   await simulate(9, async (world) => {
     const store = new LogStore(2)

@@ -15,6 +15,8 @@ const LOGGED_PER_LOOK = 1 / 16
 const KEPT_FROM_CHANGES = 1 / 4
 /** A log file that is made in the reserve takes at most this share of the margin: it is freed only after the next one was made. */
 const FILE_PER_MARGIN = 1 / 4
+/** So many times the reserve is more than the log can take while the checkpoints of all containers are written. */
+const PLENTY = 16
 /** Checksums, and what others write meanwhile. */
 const ROOM_PER_STATE = 1.05
 /** Both copies, beside the anchor before it. */
@@ -73,6 +75,12 @@ export class CheckpointRoom {
 
   get isNearlyFull(): boolean {
     return this.#left !== 'much'
+  }
+
+  /** Whether the volume has plenty of room even when all containers have both files of a new checkpoint beside their last one. */
+  get takesAllTwice(): boolean {
+    const bytes = this.#options.sizes().reduce((sum, { nextBytes }) => sum + 2 * roomFor(nextBytes), 0)
+    return this.freeBytes - bytes >= PLENTY * this.#options.reserve.wantedBytes
   }
 
   /** Whether small changes would still be taken if the state were larger by so much. It counts twice: as growth, and in the largest checkpoint. */

@@ -88,7 +88,7 @@ export class Checkpoints {
   readonly #copies: CheckpointCopies
   #oldestNeeded: FileNumber
   /** One checkpoint is saved after the other: a full volume may have room for one, but not for all at once. */
-  #saving: Promise<void> = Promise.resolve()
+  #saving: Promise<unknown> = Promise.resolve()
   readonly #anchor = new SharedRuns(() => this.#writeAnchor())
   #noting: Promise<unknown> = Promise.resolve()
   /** Those with a large state that has grown, and whose new checkpoint has found no room. */
@@ -246,15 +246,20 @@ export class Checkpoints {
     entry.begun = point
     entry.shutAt = undefined
     return {
-      save: (state) => {
+      save: async (state) => {
         const message = `A later checkpoint of container ${container} was begun, or this one saved`
         assert(entry.begun === point, message)
         entry.begun = undefined
-        const saving = this.#saving.then(() => this.#save({ container, entry, point }, state))
-        this.#saving = saving.catch(() => undefined)
-        return saving
+        const { named } = await this.#inTurn(() => this.#save({ container, entry, point }, state))
+        await named
       },
     }
+  }
+
+  #inTurn<T>(step: () => Promise<T>): Promise<T> {
+    const turn = this.#saving.then(step)
+    this.#saving = turn.catch(() => undefined)
+    return turn
   }
 
   /**
@@ -295,12 +300,8 @@ export class Checkpoints {
    * room again, a new checkpoint has two copies. Resolves with false if none is large enough.
    */
   spareCopy(neededBytes: number): Promise<boolean> {
-    const sparing = this.#saving.then(
+    const sparing = this.#inTurn(
       async () => (await this.#copies.spare(({ bytes }) => bytes >= neededBytes)) !== undefined,
-    )
-    this.#saving = sparing.then(
-      () => undefined,
-      () => undefined,
     )
     return sparing.catch((error: unknown) => {
       if (!isFull(error)) throw error
@@ -311,11 +312,17 @@ export class Checkpoints {
   /** Resolves when nothing is being written. */
   async settle(): Promise<void> {
     await this.#saving
+    // The anchor that the last checkpoints have left for later.
+    await this.#saving
     await this.#noting
     await this.#anchor.settle()
   }
 
-  async #save({ container, entry, point }: Begun, state: readonly Buffer[]): Promise<void> {
+  /** `named` is there if the checkpoint does not count yet. */
+  async #save(
+    { container, entry, point }: Begun,
+    state: readonly Buffer[],
+  ): Promise<{ named?: Promise<void> }> {
     const next = { container, number: entry.checkpoint + 1 }
     try {
       await this.#write(next, state, entry)
@@ -324,8 +331,12 @@ export class Checkpoints {
       entry.bytes = lengthOf(state)
       entry.nextBytes = entry.bytes
       if (point.sequence > entry.replay.sequence) entry.replay = point
+      // With each file of the log most containers make a checkpoint. Where there is room for all of them, they share an anchor.
+      if (this.#copies.has(next) && this.#room.takesAllTwice)
+        return { named: this.#inTurn(() => this.#name(entry)) }
       await this.#lendToAnchor()
       if (!this.#copies.has(next)) await this.#writeCopy(next, state)
+      return {}
     } catch (error) {
       if (isFull(error)) {
         const bytes = lengthOf(state)
@@ -335,6 +346,15 @@ export class Checkpoints {
       throw this.#onFailed(error)
     } finally {
       if (this.#room.refusesEvents || !this.#copies.has(next)) await this.lookAtRoom()
+    }
+  }
+
+  async #name(entry: Entry): Promise<void> {
+    try {
+      if (isUnnamed(entry)) await this.#lendToAnchor()
+    } catch (error) {
+      if (isFull(error)) this.#pause(entry, 0)
+      throw this.#onFailed(error)
     }
   }
 
