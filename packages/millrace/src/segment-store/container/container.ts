@@ -310,8 +310,10 @@ export class Container implements FrameSource {
   take(): Frame | undefined {
     const frame = this.#frames.shift()
     if (frame === undefined) return undefined
+    const { metadata, blocks } = frame.finish()
     return {
-      ...frame.finish(),
+      metadata,
+      blocks,
       durable: (file) => {
         this.#giveBack(frame)
         if (this.#failure !== undefined) return

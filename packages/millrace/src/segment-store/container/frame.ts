@@ -11,6 +11,8 @@ const VERSION = 1
 /** Position of the number of operations, after the version and the number of the first one. */
 const COUNT_POSITION = 9
 const HEAD_BYTES = 13
+/** Most frames have a few operations. So little comes from Node's pool, also from the small one of a server. */
+const FIRST_BYTES = 256
 
 /** Bytes of one block in memory. */
 interface Piece {
@@ -32,7 +34,7 @@ export class FrameBuilder implements Effects {
   shown: readonly Shown[] = []
   readonly #pieces: Piece[] = []
   readonly #movedBlocks: Block[] = []
-  readonly #writer = new BinaryWriter()
+  readonly #writer = new BinaryWriter(FIRST_BYTES)
   #operations = 0
   #blockBytes = 0
 
@@ -96,21 +98,23 @@ export class FrameBuilder implements Effects {
   close(): void {
     for (const { block } of this.#pieces) block.extent.openPiece = undefined
     if (this.shown.length > 0) return
-    this.shown = Array.from(this.changed, (segment) => {
-      const { length, sealed } = segment
-      return { segment, length, sealed }
-    })
+    const shown: Shown[] = []
+    for (const segment of this.changed)
+      shown.push({ segment, length: segment.length, sealed: segment.sealed })
+    this.shown = shown
   }
 
   finish(): Pick<Frame, 'metadata' | 'blocks'> {
     this.close()
     this.#writer.setUint32(this.#operations, COUNT_POSITION)
-    const blocks: Block[] = this.#pieces.map(({ block, start, end }) => ({
-      extent: block.extent.id,
-      offset: block.offset + start,
-      bytes: block.buffer.subarray(start, end),
-    }))
-    blocks.push(...this.#movedBlocks)
+    const blocks: Block[] = []
+    for (const { block, start, end } of this.#pieces)
+      blocks.push({
+        extent: block.extent.id,
+        offset: block.offset + start,
+        bytes: block.buffer.subarray(start, end),
+      })
+    for (const block of this.#movedBlocks) blocks.push(block)
     return { metadata: this.#writer.finish(), blocks }
   }
 }

@@ -45,8 +45,10 @@ export class Batch {
     const { metadata, blocks } = frame
     const blocksPosition = this.file.position + head.length + metadata.length
     this.frames.push({ container, frame, table: head.subarray(HEADER_BYTES), blocksPosition })
-    const bytes = blocks.map((block) => block.bytes)
-    this.#add([head, metadata, ...(bytes.length > BLOCKS_APART_MAX ? [Buffer.concat(bytes)] : bytes)])
+    const buffers = [head, metadata]
+    if (blocks.length > BLOCKS_APART_MAX) buffers.push(Buffer.concat(blocks.map(({ bytes }) => bytes)))
+    else for (const { bytes } of blocks) buffers.push(bytes)
+    this.#add(buffers)
     this.file.blocks += blocks.length
   }
 

@@ -22,7 +22,14 @@ import {
 } from './durable-log.ts'
 import type { FilePreparer } from './files/file-preparer.ts'
 import type { LogPoint } from './format/anchor.ts'
-import { encodeHead, encodeMark, type FramePlace, measureFrame, PAGE_BYTES } from './format/frame.ts'
+import {
+  encodeHead,
+  encodeMark,
+  type FramePlace,
+  measureFrame,
+  NO_CONTAINER,
+  PAGE_BYTES,
+} from './format/frame.ts'
 import { LAST_MARK_BYTES, type LogFile, type LogRun } from './files/log-file.ts'
 import { untilRoom } from './files/until-room.ts'
 
@@ -322,7 +329,7 @@ export class LogWriter {
     { frame, bytes }: { frame: Frame; bytes: number },
   ): void {
     const { storeId } = this.#options.run
-    const place = { ...this.#nextPlace(), container: container.id, containerPrevious: container.lastSequence }
+    const place = this.#nextPlace(container.id, container.lastSequence)
     batch.addFrame(container.id, frame, encodeHead(frame, place, { storeId, totalBytes: bytes }))
     container.lastSequence = this.#sequence++
     this.#previousContainer = container.id
@@ -429,13 +436,20 @@ export class LogWriter {
   }
 
   #encodeMark({ last }: { last: boolean }): Buffer {
-    return encodeMark(this.#nextPlace(), { storeId: this.#options.run.storeId, last })
+    return encodeMark(this.#nextPlace(NO_CONTAINER, 0), { storeId: this.#options.run.storeId, last })
   }
 
-  #nextPlace(): Omit<FramePlace, 'container' | 'containerPrevious'> {
+  #nextPlace(container: number, containerPrevious: number): FramePlace {
+    const { epoch, epochStart } = this.#options.run
+    const { fileNumber, position } = this.#file
     return {
-      ...this.point,
-      epochStart: this.#options.run.epochStart,
+      container,
+      containerPrevious,
+      fileNumber,
+      position,
+      epoch,
+      epochStart,
+      sequence: this.#sequence,
       durableThrough: this.#durableThrough,
       previousContainer: this.#previousContainer,
     }

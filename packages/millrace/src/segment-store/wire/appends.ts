@@ -195,8 +195,8 @@ export class Appends {
 
   #admission({ segment, length }: SessionAppend): Admission {
     const admission = this.#connection.store.admission(length)
-    if (admission === 'wait' || isFullFor(admission, weightIn(segment.name, length))) return admission
-    return 'open'
+    if (admission === 'open' || admission === 'wait') return admission
+    return isFullFor(admission, weightIn(segment.name, length)) ? admission : 'open'
   }
 
   /** Forgets writers whose segment was already deleted at the last call. So late appends still get an answer. */

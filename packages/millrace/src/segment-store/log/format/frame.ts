@@ -98,9 +98,18 @@ export function encodeHead(
     at = head.writeUInt32BE(block.bytes.length, at)
     at = head.writeUInt32BE(blockCrc(place.container, block), at)
   }
+  // Field by field: a spread would take longer than all the rest of a small frame.
   writeHeader(head, options.storeId, {
-    ...place,
     kind: 'frame',
+    container: place.container,
+    fileNumber: place.fileNumber,
+    position: place.position,
+    epoch: place.epoch,
+    epochStart: place.epochStart,
+    sequence: place.sequence,
+    durableThrough: place.durableThrough,
+    containerPrevious: place.containerPrevious,
+    previousContainer: place.previousContainer,
     blockCount: blocks.length,
     metadataBytes: metadata.length,
     tableCrc: crc32(head.subarray(HEADER_BYTES)),
@@ -117,10 +126,16 @@ export function encodeMark(
 ): Buffer {
   const page = Buffer.alloc(PAGE_BYTES)
   writeHeader(page, options.storeId, {
-    ...place,
     kind: options.last ? 'last-mark' : 'mark',
     container: NO_CONTAINER,
+    fileNumber: place.fileNumber,
+    position: place.position,
+    epoch: place.epoch,
+    epochStart: place.epochStart,
+    sequence: place.sequence,
+    durableThrough: place.durableThrough,
     containerPrevious: 0,
+    previousContainer: place.previousContainer,
     blockCount: 0,
     metadataBytes: 0,
     tableCrc: 0,
