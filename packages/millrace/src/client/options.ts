@@ -20,6 +20,6 @@ export function checkWriteAll(values: Iterable<unknown>, options: Wait): void {
   const given: unknown = values
   if (typeof given !== 'object' || given === null || !(Symbol.iterator in given))
     throw invalidArgument(
-      'writeAll() takes a list of values, not a single one or an async iterable. For these there are write() and, faster, push() of a writer',
+      "writeAll() takes a list of values, not a single one or an async iterable. For these there is write(); a stream's writer also has push(), which is faster",
     )
 }

@@ -46,7 +46,8 @@ export interface Transaction<T> extends AsyncDisposable {
   writeAll(values: Iterable<T>, options?: Wait): Promise<void>
   /**
    * Resolves when everything written before is durable in the transaction, with all values of a `writeAll` that has not ended.
-   * Rejects once an event could not be stored. An invalid value fails only its own write, and a flush or commit that is called before that has ended.
+   * Rejects once an event could not be stored. A write that is refused for its value, options or signal fails only itself, and a flush or commit
+   * that is called before it has ended.
    */
   flush(options?: Wait): Promise<void>
   /**
