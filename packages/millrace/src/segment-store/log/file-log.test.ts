@@ -275,6 +275,33 @@ test('beginning a checkpoint cancels the previous one, and the log asks for one 
   })
 })
 
+test('with large files and much room, checkpoints wait for 128 MiB of them or for three seconds', async () => {
+  const MIB = 1024 ** 2
+  const lengths = Array.from({ length: 16 }, () => 64 * 1024)
+  for (const hasRoom of [true, false])
+    await simulate(`rounds of checkpoints, ${hasRoom}`, async (world) => {
+      const node = world.node('a')
+      if (!hasRoom) node.disk.capacityBytes = 64 * MIB
+      const store = new LogStore(1)
+      await store.open(node.host, { fileBytesFirst: 8 * MIB, fileBytesMax: 8 * MIB })
+      const container = store.container(0)
+      let asked = 0
+      container.onCheckpointDue = () => asked++
+      for (let nth = 0; nth < 10; nth++) await putDurably(container, { lengths })
+      strictEqual(asked, hasRoom ? 0 : 1)
+      await world.sleep(3000)
+      strictEqual(asked, 1)
+      if (!hasRoom) return
+      await container.checkpoint()
+      const beganMs = node.host.clock.monotonicMs()
+      const before = store.log.stats.frameBytes
+      while (asked === 1) await putDurably(container, { lengths })
+      ok(node.host.clock.monotonicMs() - beganMs < 3000)
+      const written = (store.log.stats.frameBytes - before) / MIB
+      ok(written > 100 && written < 128, `${written} MiB`)
+    })
+})
+
 test('files that are no longer needed are reused, so their number is bounded', async () => {
   await simulate(10, async (world) => {
     const node = world.node('a')

@@ -5,7 +5,7 @@
  * reads from them, `Checkpoints` keeps checkpoints and anchor. `recovery/start.ts` finds out where the log goes on.
  */
 import { assert } from '../../base/assert.ts'
-import { DiskError, type Host } from '../../base/host.ts'
+import { type Clock, DiskError, type Host, type Timer } from '../../base/host.ts'
 import { BlockReader } from './block-reader.ts'
 import { Checkpoints } from './checkpoints/checkpoints.ts'
 import { asLogError } from './files/disk-failure.ts'
@@ -42,6 +42,12 @@ import { heldTwice } from './files/two-copies.ts'
 const KEPT_FROM_GROWTH = 1 / 8
 /** Records are written in several steps, and only the last stays. That counts while the log still has room to go on. */
 const STATE_PER_WRITTEN = 1 / 4
+
+/**
+ * However small the states are, a round of checkpoints takes some fifty syncs. So under load, while the volume has plenty of room, it waits for so
+ * many bytes of full files, or so long. Only a log with files of this size at least is written fast enough for that to matter.
+ */
+const ROUND = { bytes: 128 * 1024 * 1024, delayMs: 3000, fileBytesMin: 8 * 1024 * 1024 }
 
 export interface FileLogOptions {
   readonly host: Host
@@ -108,6 +114,7 @@ export async function openFileLog(options: FileLogOptions): Promise<DurableLog> 
 
 class FileLog implements DurableLog {
   readonly #run: LogRun
+  readonly #clock: Clock
   readonly #reader: BlockReader
   readonly #preparer: FilePreparer
   readonly #files: FileSet
@@ -116,6 +123,7 @@ class FileLog implements DurableLog {
   readonly #recovered: Map<number, RecoveredContainer>
   readonly #unknown: StartedLog['unknown']
   readonly #containers = new Map<number, WriterContainer>()
+  #roundTimer: Timer | undefined
   #closed: LogError | undefined
   #closing: Promise<void> | undefined
 
@@ -123,6 +131,7 @@ class FileLog implements DurableLog {
     const { run, file, containers } = start
     this.#run = run
     const { clock } = settings.host
+    this.#clock = clock
     const { onDamage, blockBuffer } = settings
     this.#recovered = new Map(containers.map((one) => [one.container, one]))
     this.#unknown = start.unknown
@@ -406,6 +415,16 @@ class FileLog implements DurableLog {
 
   #onFileEntered(file: LogFile): void {
     this.#files.add(file)
+    const isEarly = this.#files.bytesFrom(this.#checkpoints.oldestNeeded) < ROUND.bytes
+    if (!isEarly || file.bytes < ROUND.fileBytesMin || !this.#checkpoints.hasPlentyOfRoom)
+      return this.#beginRound()
+    void this.#checkpoints.lookAtRoom()
+    this.#roundTimer ??= this.#clock.setTimer(ROUND.delayMs, () => this.#beginRound(), { weak: true })
+  }
+
+  #beginRound(): void {
+    this.#roundTimer?.cancel()
+    this.#roundTimer = undefined
     this.requestCheckpoints()
   }
 
@@ -419,6 +438,7 @@ class FileLog implements DurableLog {
       this.#writer.fail(error)
     }
     this.#closed = reason
+    this.#roundTimer?.cancel()
     await this.#writer.settle()
     this.#files.stop()
     // The files are closed whatever the disk says.

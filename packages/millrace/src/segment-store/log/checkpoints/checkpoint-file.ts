@@ -10,7 +10,14 @@ import { LogError } from '../durable-log.ts'
 import { asLogError, isFull } from '../files/disk-failure.ts'
 import { type CheckpointId, checkpointNames } from '../format/names.ts'
 import { PREFACE_BYTES, writePreface } from '../format/preface.ts'
-import { type DiskDirectory, removeIfThere, replaceFile, sizeOf, withFile } from '../files/files.ts'
+import {
+  type DiskDirectory,
+  placeFile,
+  removeIfThere,
+  replaceFile,
+  sizeOf,
+  withFile,
+} from '../files/files.ts'
 
 type Place = DiskDirectory & { readonly storeId: Buffer }
 
@@ -32,7 +39,8 @@ export async function writeCheckpoint(
 ): Promise<void> {
   try {
     for (const copy of copies)
-      await replaceFile(target, checkpointNames(id)[copy], encode(id, target.storeId, state))
+      await placeFile(target, checkpointNames(id)[copy], encode(id, target.storeId, state))
+    await target.disk.syncDirectory(target.directory)
   } catch (error) {
     if (isFull(error)) await removeCheckpoint(target, id, copies)
     throw error

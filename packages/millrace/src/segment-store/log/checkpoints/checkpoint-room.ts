@@ -78,7 +78,7 @@ export class CheckpointRoom {
   }
 
   /** Whether the volume has plenty of room even when all containers have both files of a new checkpoint beside their last one. */
-  get takesAllTwice(): boolean {
+  get isPlentiful(): boolean {
     const bytes = this.#options.sizes().reduce((sum, { nextBytes }) => sum + 2 * roomFor(nextBytes), 0)
     return this.freeBytes - bytes >= PLENTY * this.#options.reserve.wantedBytes
   }

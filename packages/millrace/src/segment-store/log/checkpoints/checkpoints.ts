@@ -138,6 +138,11 @@ export class Checkpoints {
   }
 
   /** See `CheckpointRoom`. */
+  get hasPlentyOfRoom(): boolean {
+    return this.#room.isPlentiful
+  }
+
+  /** See `CheckpointRoom`. */
   takesChangesAfter(bytes: number): boolean {
     const takes = this.#room.takesChangesAfter(bytes)
     // Room may have come since the last look. Whoever asks again gets it.
@@ -332,7 +337,7 @@ export class Checkpoints {
       entry.nextBytes = entry.bytes
       if (point.sequence > entry.replay.sequence) entry.replay = point
       // With each file of the log most containers make a checkpoint. Where there is room for all of them, they share an anchor.
-      if (this.#copies.has(next) && this.#room.takesAllTwice)
+      if (this.#copies.has(next) && this.hasPlentyOfRoom)
         return { named: this.#inTurn(() => this.#name(entry)) }
       await this.#lendToAnchor()
       if (!this.#copies.has(next)) await this.#writeCopy(next, state)

@@ -21,7 +21,16 @@ export async function replaceFile(
   name: string,
   pieces: Iterable<Buffer>,
 ): Promise<void> {
-  const { disk, directory } = target
+  await placeFile(target, name, pieces)
+  await target.disk.syncDirectory(target.directory)
+}
+
+/** The same without the last step: until the directory is synced, a power cut may bring back what was there before. */
+export async function placeFile(
+  { disk, directory }: DiskDirectory,
+  name: string,
+  pieces: Iterable<Buffer>,
+): Promise<void> {
   const unfinished = `${directory}/${unfinishedName(name)}`
   // An earlier attempt may have left one.
   await removeIfThere(disk, unfinished)
@@ -35,7 +44,6 @@ export async function replaceFile(
     await removeIfThere(disk, unfinished)
     throw error
   }
-  await disk.syncDirectory(directory)
 }
 
 /** Takes each piece only when the earlier ones are written, so that a generator need not hold all of them in memory. */
