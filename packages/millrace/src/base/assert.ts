@@ -3,7 +3,10 @@ export class AssertionError extends Error {
   override readonly name = 'AssertionError'
 }
 
-/** States what must hold unless the program has a bug. Wrong input from network, disk or callers throws typed errors instead. */
+/**
+ * States what must hold unless the program has a bug. Wrong input from network, disk or callers throws typed errors instead. The message is
+ * made also if all is well, so on hot paths it has no values in it.
+ */
 export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new AssertionError(message)
 }

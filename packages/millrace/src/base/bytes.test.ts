@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { readSafeInt64, roundUp, writeSafeInt64 } from './bytes.ts'
+import { readSafeInt64, roundUp, shortLived, writeSafeInt64 } from './bytes.ts'
 
 test('an int64 can be read as it was written, and one outside the safe range is undefined', () => {
   const buffer = Buffer.alloc(8)
@@ -20,4 +20,10 @@ test('rounding up keeps multiples', () => {
     [0, 1, 4096, 4097].map((value) => roundUp(value, 4096)),
     [0, 4096, 4096, 8192],
   )
+})
+
+test('short-lived buffers share their memory, but no byte of it', () => {
+  const buffers = Array.from({ length: 250 }, (_, nth) => shortLived(nth * 20).fill(nth))
+  for (const [nth, buffer] of buffers.entries()) deepStrictEqual(buffer, Buffer.alloc(nth * 20, nth))
+  strictEqual(new Set(buffers.slice(1, 50).map(({ buffer }) => buffer)).size <= 2, true)
 })

@@ -23,3 +23,21 @@ export function writeSafeInt64(buffer: Buffer, value: number, position: number):
 export function roundUp(value: number, step: number): number {
   return Math.ceil(value / step) * step
 }
+
+const SLAB_BYTES = 64 * 1024
+let slab: Buffer = Buffer.alloc(0)
+let slabUsed = 0
+
+/**
+ * Memory with unknown content, for what lives about as long as its neighbours, such as the small parts of the log's frames: each keeps a whole
+ * slab. Node's own pool is too small for them in a server.
+ */
+export function shortLived(bytes: number): Buffer {
+  if (bytes > SLAB_BYTES / 16) return Buffer.allocUnsafe(bytes)
+  if (slabUsed + bytes > slab.length) {
+    slab = Buffer.allocUnsafeSlow(SLAB_BYTES)
+    slabUsed = 0
+  }
+  slabUsed += bytes
+  return slab.subarray(slabUsed - bytes, slabUsed)
+}

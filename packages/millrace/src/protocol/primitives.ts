@@ -9,7 +9,7 @@ const STRING_BYTES_MAX = 0xffff
 
 export function writeLong(target: Buffer, position: number, value: Long): number {
   if (typeof value === 'bigint') return target.writeBigInt64BE(value, position)
-  assert(Number.isSafeInteger(value), `A long outside the safe range must be a bigint: ${value}`)
+  assert(Number.isSafeInteger(value), 'A long outside the safe range must be a bigint')
   return writeSafeInt64(target, value, position)
 }
 

@@ -12,9 +12,9 @@ export class BinaryWriter {
   #buffer: Buffer
   #length = 0
 
-  constructor(capacity = 1024) {
+  constructor(capacity = 1024, first: Buffer = Buffer.allocUnsafe(capacity)) {
     this.#capacity = capacity
-    this.#buffer = Buffer.allocUnsafe(capacity)
+    this.#buffer = first
   }
 
   get length(): number {

@@ -120,19 +120,18 @@ class NodeFile implements File {
     return this.#call(() => writeAll(this.path, this.#descriptor, pieces, position))
   }
 
-  async writeDurable(pieces: readonly Uint8Array[], position: number): Promise<void> {
-    await this.#durableCall(async () => {
-      const descriptor = await this.#openDurable()
-      return async () => {
-        if (descriptor !== 'none') return writeAll(this.path, descriptor, pieces, position)
-        await writeAll(this.path, this.#descriptor, pieces, position)
-        return syncData(this.path, this.#descriptor)
-      }
+  writeDurable(pieces: readonly Uint8Array[], position: number): Promise<void> {
+    return this.#durableCall({ isWrite: true }, () => {
+      const descriptor = this.#durableDescriptor
+      if (typeof descriptor === 'number') return writeAll(this.path, descriptor, pieces, position)
+      return writeAll(this.path, this.#descriptor, pieces, position).then(() =>
+        syncData(this.path, this.#descriptor),
+      )
     })
   }
 
-  async sync(): Promise<void> {
-    await this.#durableCall(async () => () => syncData(this.path, this.#descriptor))
+  sync(): Promise<void> {
+    return this.#durableCall({ isWrite: false }, () => syncData(this.path, this.#descriptor))
   }
 
   truncate(length: number): Promise<void> {
@@ -168,12 +167,12 @@ class NodeFile implements File {
     }
   }
 
-  /** Waits for its turn, then calls `prepare` and the function that it returns. Only a failure of the latter poisons the file. */
-  #durableCall(prepare: () => Promise<() => Promise<void>>): Promise<void> {
+  /** Waits for its turn, then calls `body`. Only a failure of that poisons the file, none to open it for durable writes. */
+  #durableCall({ isWrite }: { isWrite: boolean }, body: () => Promise<void>): Promise<void> {
     return this.#call(() => {
       const turn = this.#durableCalls.then(async () => {
         this.#checkPoison()
-        const body = await prepare()
+        if (isWrite) this.#durableDescriptor ??= await this.#openDurable()
         try {
           await body()
         } catch (error) {
@@ -194,11 +193,7 @@ class NodeFile implements File {
 
   async #openDurable(): Promise<number | 'none'> {
     assert(this.#writable, `${this.path} was opened for reading only`)
-    this.#durableDescriptor ??= process.platform === 'linux' ? await this.#reopenDurable() : 'none'
-    return this.#durableDescriptor
-  }
-
-  async #reopenDurable(): Promise<number | 'none'> {
+    if (process.platform !== 'linux') return 'none'
     try {
       // Not by the path, because the file may have been renamed.
       return await open(`/proc/self/fd/${this.#descriptor}`, O_RDWR | O_DSYNC)

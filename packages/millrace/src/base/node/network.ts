@@ -399,11 +399,12 @@ class NodeConnection implements Connection {
       const isSecure = this.#carrier !== this.#socket
       const buffers = merge(queue, isSecure ? COPIED_RUN_BYTES_MAX : COPY_BYTES_MAX)
       const last = buffers.pop()
-      this.#socket.cork()
+      const isCorked = buffers.length > 0
+      if (isCorked) this.#socket.cork()
       for (const buffer of buffers) this.#socket.write(buffer)
       // Node always calls back, even after an error, and only when the kernel no longer reads from these buffers.
       this.#socket.write(last!, () => this.#onSent(releases, bytes))
-      this.#socket.uncork()
+      if (isCorked) this.#socket.uncork()
     }
     if (this.#ending && !this.#socket.destroyed) {
       this.#ending = false

@@ -97,7 +97,9 @@ export function decodeHead({ kind, payload }: WireFrame): AnyMessage | undefined
 }
 
 function decode(kind: CommandKind, payload: readonly Buffer[]): Record<string, unknown> {
-  const reader = new ByteReader(Buffer.concat(payload), kind)
+  // A read has only texts and numbers, which keep nothing of the frame. Readers at the tail send one for each reply.
+  const bytes = kind === 'read-segment' && payload.length === 1 ? payload[0]! : Buffer.concat(payload)
+  const reader = new ByteReader(bytes, kind)
   const message: Record<string, unknown> = { kind }
   for (const { name, type, fallback } of commandOf(kind).fields) {
     reader.part = name

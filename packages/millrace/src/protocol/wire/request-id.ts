@@ -8,7 +8,7 @@ import { readSafeInt64, writeSafeInt64 } from '../../base/bytes.ts'
 const scratch = Buffer.alloc(8)
 
 export function requestIdOf(sequence: number): string {
-  assert(Number.isSafeInteger(sequence), `A sequence number is a safe integer, not ${sequence}`)
+  assert(Number.isSafeInteger(sequence), 'A sequence number is a safe integer')
   writeSafeInt64(scratch, sequence, 0)
   return scratch.toString('latin1', 0, 8)
 }

@@ -1,4 +1,5 @@
 /** Gathers operations of a container into one frame of the log, and reads them back from one. See docs/formats/operations.md. */
+import { shortLived } from '../../base/bytes.ts'
 import { BinaryReader, BinaryWriter, FormatError } from '../binary.ts'
 import type { Effects } from '../state/state.ts'
 import type { Segment } from '../state/segment.ts'
@@ -11,8 +12,8 @@ const VERSION = 1
 /** Position of the number of operations, after the version and the number of the first one. */
 const COUNT_POSITION = 9
 const HEAD_BYTES = 13
-/** Most frames have a few operations. So little comes from Node's pool, also from the small one of a server. */
-const FIRST_BYTES = 256
+/** Most frames have a few operations. */
+const FIRST_BYTES = 512
 
 /** Bytes of one block in memory. */
 interface Piece {
@@ -34,7 +35,7 @@ export class FrameBuilder implements Effects {
   shown: readonly Shown[] = []
   readonly #pieces: Piece[] = []
   readonly #movedBlocks: Block[] = []
-  readonly #writer = new BinaryWriter(FIRST_BYTES)
+  readonly #writer = new BinaryWriter(FIRST_BYTES, shortLived(FIRST_BYTES))
   #operations = 0
   #blockBytes = 0
 

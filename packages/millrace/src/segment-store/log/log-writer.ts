@@ -78,6 +78,8 @@ export class LogWriter {
   /** Containers that may have a frame, in the order in which it is their turn. */
   readonly #queue = new Set<WriterContainer>()
   readonly #idleSlots: number[]
+  /** The page for the mark of each slot's write. */
+  readonly #marks: Buffer[] = []
   /** Those under way, in log order. */
   #batches: Batch[] = []
   #file: LogFile
@@ -339,7 +341,8 @@ export class LogWriter {
     const { file } = batch
     const slot = this.#idleSlots.shift()!
     batch.lastSequence = this.#sequence - 1
-    batch.end(this.#encodeMark({ last: false }))
+    this.#marks[slot] = this.#encodeMark({ last: false }, this.#marks[slot])
+    batch.end(this.#marks[slot])
     this.#notedThrough = this.#durableThrough
     file.writesRunning++
     const put = this.#put(batch, slot).then(
@@ -435,8 +438,8 @@ export class LogWriter {
     this.#markTimer = this.#options.clock.setTimer(MARK_DELAY_MS, onTimer, { weak: true })
   }
 
-  #encodeMark({ last }: { last: boolean }): Buffer {
-    return encodeMark(this.#nextPlace(NO_CONTAINER, 0), { storeId: this.#options.run.storeId, last })
+  #encodeMark({ last }: { last: boolean }, page?: Buffer): Buffer {
+    return encodeMark(this.#nextPlace(NO_CONTAINER, 0), { storeId: this.#options.run.storeId, last }, page)
   }
 
   #nextPlace(container: number, containerPrevious: number): FramePlace {

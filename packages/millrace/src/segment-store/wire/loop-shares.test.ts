@@ -1,4 +1,4 @@
-import { ok } from 'node:assert/strict'
+import { ok, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { memoryNetwork } from '../../base/memory-network.ts'
 import { nodeHost } from '../../base/node/host.ts'
@@ -7,6 +7,7 @@ import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { WireClient } from '../../testing/scenes/wire-client.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
 import type { SegmentStore } from '../segment-store.ts'
+import { LoopShares } from './loop-shares.ts'
 import { startSegmentServer } from './segment-server.ts'
 
 const OUTSIDE = { host: 'outside', port: 1 }
@@ -150,4 +151,17 @@ test('the transient segments of many connections that close at once are deleted 
     most = Math.max(most, deleted - before)
   }
   ok(most < 100, `${most} segments in one turn`)
+})
+
+test('short requests in turns of their own never use up a share, and seldom renew it', () => {
+  const deferred: (() => void)[] = []
+  const shares = new LoopShares({ ...nodeHost().clock, defer: (callback) => void deferred.push(callback) })
+  let renewals = 0
+  for (let turn = 0; turn < 1000; turn++) {
+    shares.use('ann', 0.125)
+    ok(!shares.isUsedUp('ann'))
+    renewals += deferred.length
+    for (const callback of deferred.splice(0)) callback()
+  }
+  strictEqual(renewals, 50)
 })

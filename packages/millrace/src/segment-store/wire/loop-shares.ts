@@ -8,6 +8,9 @@ import type { Clock } from '../../base/host.ts'
 const USER_MS = 20
 const CONNECTION_MS = 2
 const STRANGERS_MS: number = CONNECTION_MS
+/** So much of a share may still count in the next turns, for so many users: to renew the shares after each short request costs more than it does. */
+const CARRIED_OVER = 1 / 8
+const USERS_CARRIED_MAX = 16
 export const STRANGERS = ''
 /** All clients of a server that asks nobody who they are. No user has such a name. */
 export const ANYBODY = '\n'
@@ -31,8 +34,9 @@ interface Share {
 
 export class LoopShares {
   readonly #clock: Clock
-  /** Of those who have sent something in this turn, or wait. */
+  /** Of those who have sent something since the shares were last renewed, or wait. */
   readonly #shares = new Map<string, Share>()
+  #isTurnDue = false
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -45,11 +49,15 @@ export class LoopShares {
   }
 
   use(user: string, ms: number): void {
-    if (ms > 0) this.#shareOf(user).usedMs += ms
+    if (ms <= 0) return
+    const share = this.#shareOf(user)
+    share.usedMs += ms
+    if (share.usedMs >= msOf(user) * CARRIED_OVER || this.#shares.size > USERS_CARRIED_MAX) this.#planTurn()
   }
 
   wait(user: string, connection: WaitingConnection): void {
     this.#shareOf(user).waiting.add(connection)
+    this.#planTurn()
   }
 
   /** Does some work now, or in its turn. */
@@ -71,13 +79,19 @@ export class LoopShares {
   #shareOf(user: string): Share {
     let share = this.#shares.get(user)
     if (share !== undefined) return share
-    if (this.#shares.size === 0) this.#clock.defer(() => this.#nextTurn())
     share = { usedMs: 0, waiting: new Set() }
     this.#shares.set(user, share)
     return share
   }
 
+  #planTurn(): void {
+    if (this.#isTurnDue) return
+    this.#isTurnDue = true
+    this.#clock.defer(() => this.#nextTurn())
+  }
+
   #nextTurn(): void {
+    this.#isTurnDue = false
     const next: WaitingConnection[] = []
     for (const [user, share] of this.#shares) {
       share.usedMs = 0
@@ -89,7 +103,7 @@ export class LoopShares {
         next.push(connection)
       }
     }
-    if (this.#shares.size > 0) this.#clock.defer(() => this.#nextTurn())
+    if (this.#shares.size > 0) this.#planTurn()
     for (const connection of next) connection.goOn()
   }
 }

@@ -23,24 +23,31 @@ export interface SharedByReads {
   readonly readReplies: Shares<string | undefined>
 }
 
-/** Short replies are most of what slow clients get. As garbage, thousands of them would take more memory than the rest of the server. */
-const FRAME_BYTES = READ_BYTES_SHORT + 1024
+/**
+ * Buffers for short replies, by their size. These are most of what slow clients and readers at the tail get. As garbage, thousands of them would take
+ * more memory than the rest of the server, and more time than the copy. None is more than four times as large as its reply.
+ */
+const SPARE_FRAMES = [1 / 16, 1 / 4, 1].map((share) => ({
+  bytes: (READ_BYTES_SHORT + 1024) * share,
+  buffers: [] as Buffer[],
+}))
 const SPARE_FRAMES_MAX = 64
-const spareFrames: Buffer[] = []
 
-/** Copies the pieces into one buffer. */
-function shortFrame(pieces: readonly Buffer[]): Buffer {
+/** Copies the pieces into one buffer, which may be used again after `giveBack`. */
+function shortFrame(pieces: readonly Buffer[]): { frame: Buffer; giveBack?: () => void } {
   const length = totalLength(pieces)
-  if (length < FRAME_BYTES / 4 || length > FRAME_BYTES) return Buffer.concat(pieces)
-  const frame = (spareFrames.pop() ?? Buffer.allocUnsafeSlow(FRAME_BYTES)).subarray(0, length)
+  const spare = SPARE_FRAMES.find(({ bytes }) => length <= bytes && length >= bytes / 4)
+  if (spare === undefined) return { frame: Buffer.concat(pieces) }
+  const buffer = spare.buffers.pop() ?? Buffer.allocUnsafeSlow(spare.bytes)
   let at = 0
-  for (const piece of pieces) at += piece.copy(frame, at)
-  return frame
-}
-
-function giveBack({ buffer }: Buffer): void {
-  if (buffer.byteLength === FRAME_BYTES && spareFrames.length < SPARE_FRAMES_MAX)
-    spareFrames.push(Buffer.from(buffer))
+  for (const piece of pieces) {
+    buffer.set(piece, at)
+    at += piece.length
+  }
+  const giveBack = (): void => {
+    if (spare.buffers.length < SPARE_FRAMES_MAX) spare.buffers.push(buffer)
+  }
+  return { frame: buffer.subarray(0, length), giveBack }
 }
 
 export class Reads {
@@ -221,11 +228,11 @@ export class Reads {
     this.#countReply(read, length)
     // A few bytes on loan would keep whole blocks of the cache in memory.
     if (length <= READ_BYTES_SHORT) {
-      const frame = shortFrame(pieces)
+      const { frame, giveBack } = shortFrame(pieces)
       release()
       return connection.sendPiece(frame, () => {
         this.#countReply(read, -length)
-        giveBack(frame)
+        giveBack?.()
       })
     }
     const last = pieces.length - 1

@@ -94,7 +94,7 @@ export class MemoryIndex {
         piece = Buffer.allocUnsafe(PIECE_BYTES)
         filled = 0
       }
-      filled = writeIndexEntry(piece, filled, { container, extent, ...this.#entry(index) })
+      filled = writeIndexEntry(piece, filled, { container, extent }, this.#entry(index))
     }
     const rest = Buffer.allocUnsafe(filled + FOOTER_BYTES)
     piece.copy(rest, 0, 0, filled)
@@ -160,9 +160,14 @@ function encodeIndexHeader(options: { storeId: Buffer; fileNumber: number; count
   return header
 }
 
-function writeIndexEntry(target: Buffer, position: number, entry: IndexEntry & BlockKey): number {
-  let at = target.writeUInt32BE(entry.container, position)
-  at = writeSafeInt64(target, entry.extent, at)
+function writeIndexEntry(
+  target: Buffer,
+  position: number,
+  key: Omit<BlockKey, 'offset'>,
+  entry: IndexEntry,
+): number {
+  let at = target.writeUInt32BE(key.container, position)
+  at = writeSafeInt64(target, key.extent, at)
   at = writeSafeInt64(target, entry.offset, at)
   at = target.writeUInt32BE(entry.position, at)
   at = target.writeUInt32BE(entry.length, at)

@@ -5,8 +5,8 @@
  * file number and position. Frames of an earlier use of the file, or a copy of a log inside an event, are not taken for frames.
  */
 import { crc32 } from 'node:zlib'
-import { assert } from '../../../base/assert.ts'
-import { readSafeInt64, roundUp, writeSafeInt64 } from '../../../base/bytes.ts'
+import { AssertionError, assert } from '../../../base/assert.ts'
+import { readSafeInt64, roundUp, shortLived, writeSafeInt64 } from '../../../base/bytes.ts'
 import { blockCrc } from './block-crc.ts'
 import { BLOCK_BYTES_MAX, type Frame, FRAME_BLOCKS_MAX, FRAME_BYTES_MAX } from '../durable-log.ts'
 
@@ -69,17 +69,18 @@ export type FramePlace = Pick<
 /** Checks that a frame is within the limits, and returns its length without padding. */
 export function measureFrame(frame: Frame): number {
   const { blocks } = frame
-  assert(blocks.length <= FRAME_BLOCKS_MAX, `A frame of ${blocks.length} blocks, at most ${FRAME_BLOCKS_MAX}`)
+  assert(blocks.length <= FRAME_BLOCKS_MAX, 'A frame has at most FRAME_BLOCKS_MAX blocks')
   let bytes = HEADER_BYTES + blocks.length * ENTRY_BYTES + frame.metadata.length
   for (const block of blocks) {
     const { length } = block.bytes
-    assert(length >= 1 && length <= BLOCK_BYTES_MAX, `A block of ${length} bytes, at most ${BLOCK_BYTES_MAX}`)
-    assert(Number.isSafeInteger(block.extent), `Extent ${block.extent} is no number of an extent`)
-    assert(block.extent >= 1 && block.extent <= EXTENT_MAX, `Extent ${block.extent} is out of range`)
-    assert(Number.isSafeInteger(block.offset + length) && block.offset >= 0, `Offset ${block.offset}`)
+    if (length < 1 || length > BLOCK_BYTES_MAX)
+      throw new AssertionError(`A block of ${length} bytes, at most ${BLOCK_BYTES_MAX}`)
+    assert(Number.isSafeInteger(block.extent), 'The number of an extent is an integer')
+    assert(block.extent >= 1 && block.extent <= EXTENT_MAX, 'The number of an extent is from 1 to EXTENT_MAX')
+    assert(Number.isSafeInteger(block.offset + length) && block.offset >= 0, 'A block lies at safe offsets')
     bytes += length
   }
-  assert(bytes <= FRAME_BYTES_MAX, `A frame of ${bytes} bytes, at most ${FRAME_BYTES_MAX}`)
+  assert(bytes <= FRAME_BYTES_MAX, 'A frame has at most FRAME_BYTES_MAX bytes')
   return bytes
 }
 
@@ -90,7 +91,7 @@ export function encodeHead(
   options: { storeId: Buffer; totalBytes: number },
 ): Buffer {
   const { blocks, metadata } = frame
-  const head = Buffer.allocUnsafe(HEADER_BYTES + blocks.length * ENTRY_BYTES)
+  const head = shortLived(HEADER_BYTES + blocks.length * ENTRY_BYTES)
   let at = HEADER_BYTES
   for (const block of blocks) {
     at = writeSafeInt64(head, block.extent, at)
@@ -119,12 +120,12 @@ export function encodeHead(
   return head
 }
 
-/** A page that says only how far the log is durable. */
+/** A page that says only how far the log is durable. `page` may be an earlier mark that is no longer needed. */
 export function encodeMark(
   place: Omit<FramePlace, 'container' | 'containerPrevious'>,
   options: { storeId: Buffer; last: boolean },
+  page: Buffer = Buffer.alloc(PAGE_BYTES),
 ): Buffer {
-  const page = Buffer.alloc(PAGE_BYTES)
   writeHeader(page, options.storeId, {
     kind: options.last ? 'last-mark' : 'mark',
     container: NO_CONTAINER,
