@@ -38,7 +38,10 @@ export interface SegmentStoreOptions {
   /** Called when the clock may be wrong. */
   readonly onClock?: (event: ClockEvent) => void
   /** For tests: the sizes of log files. */
-  readonly log?: Pick<FileLogOptions, 'slots' | 'fileBytesFirst' | 'fileBytesMax' | 'sparseFrom'>
+  readonly log?: Pick<
+    FileLogOptions,
+    'slots' | 'fileBytesFirst' | 'fileBytesMax' | 'largeFileBytes' | 'sparseFrom'
+  >
   /** For tests: memory for the cache alone; otherwise half of `memoryBytesMax`. */
   readonly cacheBytesMax?: number
   /** For tests: see `MERGE_COPY_BYTES_MAX`. */

@@ -255,6 +255,44 @@ test('checkpoints that are made together share an anchor, unless the volume has 
     })
 })
 
+test('checkpoints that would share an anchor leave the reserve alone if a quota has room for one after the other', async () => {
+  await simulate('shared anchor, quota', async (world) => {
+    const node = world.node('a')
+    node.disk.hasQuota = true
+    const store = new LogStore(8)
+    let wasFull = false
+    await store.open(node.host, { onRoom: () => (wasFull ||= store.log.lacksRoom) })
+    await Promise.all(store.containers.map((container) => putDurably(container)))
+    const saveAll = (): Promise<unknown> =>
+      Promise.all(store.containers.map(({ log }) => log.beginCheckpoint().save([Buffer.alloc(30_000)])))
+    await saveAll()
+    await world.sleep(1000)
+    node.disk.capacityBytes = node.disk.usedBytes + 200_000
+    await saveAll()
+    strictEqual(wasFull, false)
+  })
+})
+
+test('a log that has failed writes no anchor for checkpoints that were to come later', async () => {
+  await simulate('no round after a failure', async (world) => {
+    const node = world.node('a')
+    const store = new LogStore(2)
+    await store.open(node.host, { largeFileBytes: 32 * 1024 })
+    for (let nth = 0; nth < 5; nth++) for (const container of store.containers) await putDurably(container)
+    await world.sleep(300)
+    let anchors = 0
+    const countAnchors = (path: string): boolean => {
+      if (path.endsWith('anchor.new')) anchors++
+      return false
+    }
+    node.disk.inject({ action: 'write', path: countAnchors })
+    node.disk.inject({ action: 'sync', path: (path) => path.includes('checkpoint-1-') })
+    await Promise.all(store.containers.map((container) => failsWith(container.checkpoint(), 'io')))
+    await world.sleep(4000)
+    strictEqual(anchors, 0)
+  })
+})
+
 test('beginning a checkpoint cancels the previous one, and the log asks for one with each new file', async () => {
   await simulate(9, async (world) => {
     const store = new LogStore(2)

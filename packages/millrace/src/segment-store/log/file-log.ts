@@ -45,9 +45,9 @@ const STATE_PER_WRITTEN = 1 / 4
 
 /**
  * However small the states are, a round of checkpoints takes some fifty syncs. So under load, while the volume has plenty of room, it waits for so
- * many bytes of full files, or so long. Only a log with files of this size at least is written fast enough for that to matter.
+ * many times `largeFileBytes` in full files, or so long.
  */
-const ROUND = { bytes: 128 * 1024 * 1024, delayMs: 3000, fileBytesMin: 8 * 1024 * 1024 }
+const ROUND = { largeFiles: 16, delayMs: 3000 }
 
 export interface FileLogOptions {
   readonly host: Host
@@ -61,6 +61,8 @@ export interface FileLogOptions {
   readonly slots?: number
   readonly fileBytesFirst?: number
   readonly fileBytesMax?: number
+  /** Only a log with files of this size at least is written so fast that checkpoints should not come with each. */
+  readonly largeFileBytes?: number
   /** See `FilePreparer`. */
   readonly sparseFrom?: number
   readonly onProgress?: (progress: { doneBytes: number; totalBytes: number }) => void
@@ -78,6 +80,7 @@ const DEFAULTS = {
   slots: 2,
   fileBytesFirst: 4 * 1024 * 1024,
   fileBytesMax: 64 * 1024 * 1024,
+  largeFileBytes: 8 * 1024 * 1024,
   sparseFrom: 0.8,
   onProgress: (): void => undefined,
   onDamage: (): void => undefined,
@@ -115,6 +118,7 @@ export async function openFileLog(options: FileLogOptions): Promise<DurableLog> 
 class FileLog implements DurableLog {
   readonly #run: LogRun
   readonly #clock: Clock
+  readonly #largeFileBytes: number
   readonly #reader: BlockReader
   readonly #preparer: FilePreparer
   readonly #files: FileSet
@@ -132,6 +136,7 @@ class FileLog implements DurableLog {
     this.#run = run
     const { clock } = settings.host
     this.#clock = clock
+    this.#largeFileBytes = settings.largeFileBytes
     const { onDamage, blockBuffer } = settings
     this.#recovered = new Map(containers.map((one) => [one.container, one]))
     this.#unknown = start.unknown
@@ -170,6 +175,7 @@ class FileLog implements DurableLog {
       onFileUsed: () => this.#checkpoints.noteFile(),
       onFailed: (error) => {
         this.#files.stop()
+        this.#roundTimer?.cancel()
         if (error.code !== 'closed') settings.onFailure(error)
       },
     })
@@ -415,8 +421,9 @@ class FileLog implements DurableLog {
 
   #onFileEntered(file: LogFile): void {
     this.#files.add(file)
-    const isEarly = this.#files.bytesFrom(this.#checkpoints.oldestNeeded) < ROUND.bytes
-    if (!isEarly || file.bytes < ROUND.fileBytesMin || !this.#checkpoints.hasPlentyOfRoom)
+    const isEarly =
+      this.#files.bytesFrom(this.#checkpoints.oldestNeeded) < ROUND.largeFiles * this.#largeFileBytes
+    if (!isEarly || file.bytes < this.#largeFileBytes || !this.#checkpoints.hasPlentyOfRoom)
       return this.#beginRound()
     void this.#checkpoints.lookAtRoom()
     this.#roundTimer ??= this.#clock.setTimer(ROUND.delayMs, () => this.#beginRound(), { weak: true })

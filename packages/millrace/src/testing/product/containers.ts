@@ -82,6 +82,7 @@ class Lives {
       log: {
         fileBytesFirst,
         fileBytesMax: fileBytesFirst * random.pick([1, 4]),
+        largeFileBytes: 128 * KB,
         slots: random.between(1, 3),
         sparseFrom: random.pick([0, 0.5, 2]),
       },

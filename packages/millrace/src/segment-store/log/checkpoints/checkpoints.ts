@@ -90,6 +90,8 @@ export class Checkpoints {
   /** One checkpoint is saved after the other: a full volume may have room for one, but not for all at once. */
   #saving: Promise<unknown> = Promise.resolve()
   readonly #anchor = new SharedRuns(() => this.#writeAnchor())
+  /** Checkpoints wait for the anchor that they share. */
+  #isAnchorOwed = false
   #noting: Promise<unknown> = Promise.resolve()
   /** Those with a large state that has grown, and whose new checkpoint has found no room. */
   readonly #outgrown = new Set<Entry>()
@@ -337,8 +339,7 @@ export class Checkpoints {
       entry.nextBytes = entry.bytes
       if (point.sequence > entry.replay.sequence) entry.replay = point
       // With each file of the log most containers make a checkpoint. Where there is room for all of them, they share an anchor.
-      if (this.#copies.has(next) && this.hasPlentyOfRoom)
-        return { named: this.#inTurn(() => this.#name(entry)) }
+      if (this.#copies.has(next) && this.hasPlentyOfRoom) return { named: this.#nameLater(entry) }
       await this.#lendToAnchor()
       if (!this.#copies.has(next)) await this.#writeCopy(next, state)
       return {}
@@ -354,13 +355,19 @@ export class Checkpoints {
     }
   }
 
-  async #name(entry: Entry): Promise<void> {
-    try {
-      if (isUnnamed(entry)) await this.#lendToAnchor()
-    } catch (error) {
-      if (isFull(error)) this.#pause(entry, 0)
-      throw this.#onFailed(error)
-    }
+  /** Writes an anchor after the checkpoints that wait now, unless one has named this entry's by then. */
+  #nameLater(entry: Entry): Promise<void> {
+    this.#isAnchorOwed = true
+    return this.#inTurn(async () => {
+      const { failure } = this.#options.writer
+      if (failure !== undefined) throw failure
+      try {
+        if (isUnnamed(entry)) await this.#lendToAnchor()
+      } catch (error) {
+        if (isFull(error)) this.#pause(entry, 0)
+        throw this.#onFailed(error)
+      }
+    })
   }
 
   /** Whoever frees room meanwhile may be the last for a long time to ask for checkpoints. */
@@ -384,7 +391,14 @@ export class Checkpoints {
         this.#checkRefusal()
         // Otherwise checkpoints that do not count yet would fill the volume.
         if (isUnnamed(entry)) await this.#anchor.run()
-        await writeCheckpoint(run, next, state, files)
+        try {
+          await writeCheckpoint(run, next, state, files)
+        } catch (error) {
+          if (!isFull(error) || !this.#isAnchorOwed) throw error
+          // A quota may leave less than the volume has told. The anchor frees earlier checkpoints, and unlike the reserve costs no append.
+          await this.#anchor.run()
+          await writeCheckpoint(run, next, state, files)
+        }
       }, bytes)
     // Those of others only if that frees files.
     const choice = ({ container }: Copy): boolean => container === next.container || this.#keepsFiles(entry)
@@ -450,6 +464,7 @@ export class Checkpoints {
   async #writeAnchor(): Promise<void> {
     const { run, onAnchored } = this.#options
     const anchor = this.#makeAnchor()
+    this.#isAnchorOwed = false
     await writeTwice(run, ANCHOR_NAME, encodeAnchor(anchor, run.storeId))
     this.#oldestNeeded = oldestFile(anchor)
     onAnchored()
