@@ -43,7 +43,7 @@ export function adoptFrames(
       }
       const header = readHeader(head, { storeId: before, fileNumber, position, fileBytes })
       if (header === undefined) continue
-      writeHeader(head, after, header)
+      writeHeader(head, after, header, header)
       next = endOf(header)
     }
   }

@@ -240,14 +240,9 @@ test('checkpoints that are made together share an anchor, unless the volume has 
       await store.open(node.host)
       await Promise.all(store.containers.map((container) => putDurably(container)))
       await world.sleep(1000)
-      let anchors = 0
-      const countAnchors = (path: string): boolean => {
-        if (path.endsWith('anchor.new')) anchors++
-        return false
-      }
-      node.disk.inject({ action: 'rename', path: countAnchors })
+      const anchors = countAnchors(node, 'rename')
       await Promise.all(store.containers.map((container) => container.checkpoint()))
-      strictEqual(anchors, hasRoom ? 1 : 8)
+      strictEqual(anchors(), hasRoom ? 1 : 8)
       node.crash({ power: true })
       await store.open(node.restart())
       deepStrictEqual(store.damaged, [])
@@ -273,6 +268,31 @@ test('checkpoints that would share an anchor leave the reserve alone if a quota 
   })
 })
 
+test('checkpoints whose shared anchor finds no room do not count, end nothing, and are named when there is some', async () => {
+  await simulate('shared anchor, no room', async (world) => {
+    const node = world.node('a')
+    const store = new LogStore(4)
+    await store.open(node.host)
+    await Promise.all(store.containers.map((container) => putDurably(container)))
+    await world.sleep(1000)
+    const makeRoom = node.disk.inject({
+      action: 'write',
+      path: (path) => path.endsWith('anchor.new'),
+      code: 'full',
+    })
+    await Promise.all(store.containers.map((container) => failsWith(container.checkpoint(), 'full')))
+    makeRoom()
+    const anchors = countAnchors(node, 'rename')
+    await world.sleep(2000)
+    ok(anchors() > 0, 'Nobody has asked for it')
+    await Promise.all(store.containers.map((container) => putDurably(container)))
+    node.crash({ power: true })
+    await store.open(node.restart())
+    deepStrictEqual(store.damaged, [])
+    for (const container of store.containers) await container.verify()
+  })
+})
+
 test('a log that has failed writes no anchor for checkpoints that were to come later', async () => {
   await simulate('no round after a failure', async (world) => {
     const node = world.node('a')
@@ -280,16 +300,11 @@ test('a log that has failed writes no anchor for checkpoints that were to come l
     await store.open(node.host, { largeFileBytes: 32 * 1024 })
     for (let nth = 0; nth < 5; nth++) for (const container of store.containers) await putDurably(container)
     await world.sleep(300)
-    let anchors = 0
-    const countAnchors = (path: string): boolean => {
-      if (path.endsWith('anchor.new')) anchors++
-      return false
-    }
-    node.disk.inject({ action: 'write', path: countAnchors })
+    const anchors = countAnchors(node, 'write')
     node.disk.inject({ action: 'sync', path: (path) => path.includes('checkpoint-1-') })
     await Promise.all(store.containers.map((container) => failsWith(container.checkpoint(), 'io')))
     await world.sleep(4000)
-    strictEqual(anchors, 0)
+    strictEqual(anchors(), 0)
   })
 })
 
@@ -526,6 +541,17 @@ function gated(world: World): { gate: GatedDisk; host: Host } {
   const { host } = world.node('a')
   const gate = new GatedDisk(host.disk)
   return { gate, host: { ...host, disk: gate.disk } }
+}
+
+/** Returns how often the action has been done to a new anchor from now on. */
+function countAnchors({ disk }: ReturnType<World['node']>, action: 'rename' | 'write'): () => number {
+  let count = 0
+  const note = (path: string): boolean => {
+    if (path.endsWith('anchor.new')) count++
+    return false
+  }
+  disk.inject({ action, path: note })
+  return () => count
 }
 
 function isLog(path: string): boolean {

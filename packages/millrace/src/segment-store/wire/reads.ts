@@ -25,7 +25,7 @@ export interface SharedByReads {
 
 /**
  * Buffers for short replies, by their size. These are most of what slow clients and readers at the tail get. As garbage, thousands of them would take
- * more memory than the rest of the server, and more time than the copy. None is more than four times as large as its reply.
+ * more memory than the rest of the server. None is more than four times as large as its reply.
  */
 const SPARE_FRAMES = [1 / 16, 1 / 4, 1].map((share) => ({
   bytes: (READ_BYTES_SHORT + 1024) * share,

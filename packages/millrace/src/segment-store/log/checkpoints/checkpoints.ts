@@ -292,7 +292,7 @@ export class Checkpoints {
 
   release(anchor: Anchor): void {
     this.#held.delete(anchor)
-    this.#saving = this.#saving.then(async () => {
+    void this.#inTurn(async () => {
       try {
         for (const id of this.#outdated.splice(0)) await this.#remove(id)
       } catch (error) {
@@ -318,9 +318,8 @@ export class Checkpoints {
 
   /** Resolves when nothing is being written. */
   async settle(): Promise<void> {
-    await this.#saving
-    // The anchor that the last checkpoints have left for later.
-    await this.#saving
+    // A step may leave another for later, as checkpoints do with their anchor.
+    for (let last: unknown; last !== this.#saving; await last) last = this.#saving
     await this.#noting
     await this.#anchor.settle()
   }

@@ -66,6 +66,9 @@ export type FramePlace = Pick<
   | 'previousContainer'
 >
 
+/** Those that a mark has, too. */
+type MarkPlace = Omit<FramePlace, 'container' | 'containerPrevious'>
+
 /** Checks that a frame is within the limits, and returns its length without padding. */
 export function measureFrame(frame: Frame): number {
   const { blocks } = frame
@@ -99,18 +102,10 @@ export function encodeHead(
     at = head.writeUInt32BE(block.bytes.length, at)
     at = head.writeUInt32BE(blockCrc(place.container, block), at)
   }
-  // Field by field: a spread would take longer than all the rest of a small frame.
-  writeHeader(head, options.storeId, {
+  writeHeader(head, options.storeId, place, {
     kind: 'frame',
     container: place.container,
-    fileNumber: place.fileNumber,
-    position: place.position,
-    epoch: place.epoch,
-    epochStart: place.epochStart,
-    sequence: place.sequence,
-    durableThrough: place.durableThrough,
     containerPrevious: place.containerPrevious,
-    previousContainer: place.previousContainer,
     blockCount: blocks.length,
     metadataBytes: metadata.length,
     tableCrc: crc32(head.subarray(HEADER_BYTES)),
@@ -122,21 +117,14 @@ export function encodeHead(
 
 /** A page that says only how far the log is durable. `page` may be an earlier mark that is no longer needed. */
 export function encodeMark(
-  place: Omit<FramePlace, 'container' | 'containerPrevious'>,
+  place: MarkPlace,
   options: { storeId: Buffer; last: boolean },
   page: Buffer = Buffer.alloc(PAGE_BYTES),
 ): Buffer {
-  writeHeader(page, options.storeId, {
+  writeHeader(page, options.storeId, place, {
     kind: options.last ? 'last-mark' : 'mark',
     container: NO_CONTAINER,
-    fileNumber: place.fileNumber,
-    position: place.position,
-    epoch: place.epoch,
-    epochStart: place.epochStart,
-    sequence: place.sequence,
-    durableThrough: place.durableThrough,
     containerPrevious: 0,
-    previousContainer: place.previousContainer,
     blockCount: 0,
     metadataBytes: 0,
     tableCrc: 0,
@@ -146,25 +134,30 @@ export function encodeMark(
   return page
 }
 
-export function writeHeader(target: Buffer, storeId: Buffer, header: FrameHeader): void {
-  const last = header.kind === 'last-mark' ? FLAG_LAST : 0
+export function writeHeader(
+  target: Buffer,
+  storeId: Buffer,
+  place: MarkPlace,
+  rest: Omit<FrameHeader, keyof MarkPlace>,
+): void {
+  const last = rest.kind === 'last-mark' ? FLAG_LAST : 0
   target.writeUInt32BE(MAGIC, 0)
-  target.writeUInt32BE((header.kind === 'frame' ? 0 : FLAG_MARK) | last, 8)
-  target.writeUInt32BE(header.container, 12)
+  target.writeUInt32BE((rest.kind === 'frame' ? 0 : FLAG_MARK) | last, 8)
+  target.writeUInt32BE(rest.container, 12)
   storeId.copy(target, 16)
-  writeSafeInt64(target, header.fileNumber, 32)
-  writeSafeInt64(target, header.position, 40)
-  writeSafeInt64(target, header.epoch, 48)
-  writeSafeInt64(target, header.epochStart, 56)
-  writeSafeInt64(target, header.sequence, 64)
-  writeSafeInt64(target, header.durableThrough, 72)
-  writeSafeInt64(target, header.containerPrevious, 80)
-  target.writeUInt32BE(header.previousContainer, 88)
-  target.writeUInt32BE(header.blockCount, 92)
-  target.writeUInt32BE(header.metadataBytes, 96)
-  target.writeUInt32BE(header.tableCrc, 100)
-  target.writeUInt32BE(header.metadataCrc, 104)
-  target.writeUInt32BE(header.totalBytes, 108)
+  writeSafeInt64(target, place.fileNumber, 32)
+  writeSafeInt64(target, place.position, 40)
+  writeSafeInt64(target, place.epoch, 48)
+  writeSafeInt64(target, place.epochStart, 56)
+  writeSafeInt64(target, place.sequence, 64)
+  writeSafeInt64(target, place.durableThrough, 72)
+  writeSafeInt64(target, rest.containerPrevious, 80)
+  target.writeUInt32BE(place.previousContainer, 88)
+  target.writeUInt32BE(rest.blockCount, 92)
+  target.writeUInt32BE(rest.metadataBytes, 96)
+  target.writeUInt32BE(rest.tableCrc, 100)
+  target.writeUInt32BE(rest.metadataCrc, 104)
+  target.writeUInt32BE(rest.totalBytes, 108)
   target.fill(0, 112, HEADER_BYTES)
   target.writeUInt32BE(crc32(target.subarray(8, HEADER_BYTES)), 4)
 }

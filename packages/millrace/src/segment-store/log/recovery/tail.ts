@@ -312,7 +312,12 @@ async function copyTail(
     const { storeId } = run
     for await (const { header, bytes } of intactFrames(run, tail)) {
       const { durableThrough } = tail
-      writeHeader(bytes, storeId, { ...header, fileNumber, position, epoch, epochStart, durableThrough })
+      writeHeader(
+        bytes,
+        storeId,
+        { ...header, fileNumber, position, epoch, epochStart, durableThrough },
+        header,
+      )
       const padding = Buffer.alloc(roundUp(bytes.length, PAGE_BYTES) - bytes.length)
       await target.write([bytes, padding], position)
       position += bytes.length + padding.length
