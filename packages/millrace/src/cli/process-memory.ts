@@ -15,6 +15,15 @@ export function tuneCollector(): void {
 }
 
 /**
+ * V8 optimises a function after some thousand calls, and much of a server runs only once for each sync. Until then it takes a tenth more of the
+ * processor, just when clients catch up after a restart. To be called when the start is over, which has nothing to gain.
+ */
+export function optimiseSooner(): void {
+  setFlagsFromString('--invocation-count-for-maglev=100')
+  setFlagsFromString('--invocation-count-for-turbofan=600')
+}
+
+/**
  * Node cuts small buffers from a pool, and each keeps all of it, up to 64 KiB, as long as it lives. Clients decide how long a reply does. With a
  * pool of this size, none keeps much more than it counts for.
  */
