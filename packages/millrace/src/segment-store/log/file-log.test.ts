@@ -433,6 +433,31 @@ test('on a full volume what was accepted is written in place of the reserve, and
   })
 })
 
+test('on a full volume small frames between large ones take little more room than they have bytes', async () => {
+  for (let seed = 0; seed < 10; seed++)
+    await simulate(`unused ends ${seed}`, async (world) => {
+      const node = world.node('a')
+      const store = new LogStore(2)
+      const fileBytes = 4 * 1024 * 1024
+      await store.open(node.host, { fileBytesFirst: fileBytes, fileBytesMax: fileBytes })
+      const put = (blocks: number): Promise<number> =>
+        putDurably(store.container(blocks % 2), { lengths: Array<number>(blocks).fill(65_000) })
+      await world.sleep(1000)
+      node.disk.capacityBytes = node.disk.usedBytes
+      while (!store.log.lacksRoom || store.log.stats.files < 3) await put(8)
+      const unusedBytes = (): number => store.log.stats.fileBytes - store.log.stats.frameBytes
+      const before = unusedBytes()
+      for (let pair = 0; pair < 3; pair++) for (const blocks of [1, 8]) await put(blocks)
+      await world.sleep(100)
+      ok(unusedBytes() - before < 100_000, `${unusedBytes() - before} more bytes are unused`)
+      node.crash({ power: true })
+      node.disk.capacityBytes = Math.max(node.disk.capacityBytes, node.disk.usedBytes)
+      await store.open(node.restart())
+      deepStrictEqual(store.damaged, [])
+      for (const container of store.containers) await container.verify()
+    })
+})
+
 test('the log goes on when the process cannot open any more files for a while', async () => {
   for (let seed = 0; seed < 10; seed++)
     await simulate(`no more files ${seed}`, async (world) => {

@@ -141,6 +141,11 @@ export class FilePreparer {
     const isWelcome = spare.bytes >= this.#fileBytes / 2 && !this.#options.run.reserve.isShort
     if (isWelcome && this.#spares.length < SPARES_MAX) this.#spares.push(spare)
     else await removeIfThere(this.#options.run.disk, spare.path)
+    this.noteRoom()
+  }
+
+  /** The volume has more room than at the last attempt. */
+  noteRoom(): void {
     this.#pausing?.abort()
   }
 

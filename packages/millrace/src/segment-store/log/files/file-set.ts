@@ -5,6 +5,7 @@
 import type { Clock } from '../../../base/host.ts'
 import type { BlockReader } from '../block-reader.ts'
 import { type Block, type BlockAddress, type FileNumber, LogError } from '../durable-log.ts'
+import { isFull } from './disk-failure.ts'
 import type { FilePreparer } from './file-preparer.ts'
 import { indexName, logName } from '../format/names.ts'
 import type { LogFile, LogRun } from './log-file.ts'
@@ -135,6 +136,7 @@ export class FileSet {
     const { run, clock } = this.#options
     const { fileNumber } = file
     await file.closeSlots()
+    if (run.reserve.isShort) await this.#trim(file)
     await untilRoom(clock, this.#stopping.signal, async () => {
       const { index } = file
       // An index with gaps is not written: the next start makes it anew, and the damage may have been repaired by then.
@@ -149,6 +151,20 @@ export class FileSet {
       }
     })
     this.#freeIfUnneeded(file)
+  }
+
+  /** A small frame may get a file that the next one does not fit. A few such ends would take the room that a copy of compaction has counted on. */
+  async #trim(file: LogFile): Promise<void> {
+    const { run, preparer } = this.#options
+    if (!this.#isNeeded(file) || this.#stopping.signal.aborted) return
+    file.users++
+    try {
+      if (await file.trim(run.disk)) preparer.noteRoom()
+    } catch (error) {
+      if (!isFull(error)) throw error
+    } finally {
+      file.users--
+    }
   }
 
   #isNeeded(file: LogFile): boolean {

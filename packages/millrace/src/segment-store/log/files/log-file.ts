@@ -90,6 +90,18 @@ export class LogFile {
     await withFile(disk, this.path, 'write', (file) => file.truncate(position))
   }
 
+  /** Gives back the room behind the last mark of a sealed file. Resolves with whether there was any to give. */
+  async trim(disk: Disk): Promise<boolean> {
+    const bytes = Math.max(this.position, this.fixedBytes) + LAST_MARK_BYTES
+    if (this.isSparse || bytes >= this.#bytes) return false
+    await withFile(disk, this.path, 'write', async (file) => {
+      await file.truncate(bytes)
+      this.#bytes = bytes
+      await file.sync()
+    })
+    return true
+  }
+
   async writeDurable(disk: Disk, slot: number, pieces: readonly Buffer[], position: number): Promise<void> {
     const file = (this.slots[slot] ??= await disk.open(this.path, 'write'))
     try {
