@@ -1,7 +1,7 @@
 /**
  * `power-server.ts --data DIR --controller-port N --segment-store-port N --json`: the real server on a disk that loses unsynced writes
- * when the process is killed, as in a power cut. MILLRACE_TEST_POWER_SEED decides what is lost. SIGUSR2 plants a bug: the next sync
- * does nothing, and later ones are never answered.
+ * when the process is killed, as in a power cut. MILLRACE_TEST_POWER_SEED decides what is lost. SIGUSR2 plants a bug: see
+ * lying-disk.ts.
  */
 import { parseArgs } from 'node:util'
 import { showAddress } from '../../packages/millrace/src/base/host.ts'
@@ -9,9 +9,6 @@ import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
 import { startServer } from '../../packages/millrace/src/server/server.ts'
 import { powerDisk } from '../../packages/millrace/src/testing/disks/power-disk.ts'
 import { lyingDisk } from './lying-disk.ts'
-
-/** With more than one, the log itself would notice that frames are missing before others, and refuse to open. */
-const PRETENDED_SYNCS = 1
 
 const { values } = parseArgs({
   options: {
@@ -24,7 +21,7 @@ const { values } = parseArgs({
 const real = nodeHost()
 const seed = process.env['MILLRACE_TEST_POWER_SEED'] ?? '1'
 const disk = lyingDisk(powerDisk(real.disk, { seed }))
-process.once('SIGUSR2', () => disk.lie(PRETENDED_SYNCS))
+process.once('SIGUSR2', () => disk.lie(() => console.log(JSON.stringify({ event: 'lied' }))))
 const server = await startServer({
   host: { ...real, disk },
   data: values.data ?? './millrace-data',

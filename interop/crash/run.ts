@@ -39,8 +39,8 @@ const KILL_AT_START_CHANCE = 0.2
 const KILL_AT_START_MS_MAX = 300
 const LOAD_MS_MIN = 200
 const LOAD_MS_MAX = 1500
-/** Time for the planted bug to take effect: for a pretended sync and its acknowledgements. */
-const LIES_MS = 100
+/** Time for the acknowledgements of a pretended sync to arrive, also on a busy machine. */
+const LIES_MS = 1000
 const LAST_ACKS_MS_MAX = 150_000
 /** The check reads all events twice, some 30 MB for each cycle. */
 const CHECK_MS_MAX = Math.max(300_000, CYCLES * 10_000)
@@ -134,6 +134,7 @@ async function killAndRestart(
   await sleep(loadMs)
   if (BUG) {
     parts.server.child.signal('SIGUSR2')
+    await parts.server.child.event('lied', FIRST_ACK_MS_MAX)
     await sleep(LIES_MS)
   }
   await parts.server.child.kill()
