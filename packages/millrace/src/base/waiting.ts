@@ -1,7 +1,8 @@
 /** Waiting that signals can abort. An aborted function rejects with the reason of the signal. */
 import type { Clock, Host } from './host.ts'
 
-type MaybeSignal = AbortSignal | undefined
+/** Programs in JavaScript may pass `null`, as to `fetch`. */
+type MaybeSignal = AbortSignal | undefined | null
 
 export function throwIfAborted(signals: readonly MaybeSignal[]): void {
   for (const signal of signals) signal?.throwIfAborted()
@@ -71,7 +72,7 @@ function beginToWait(signal: AbortSignal): Waiting {
 
 /** Settles like `promise`, unless a signal is aborted first; then the result of `promise` is ignored. */
 export function orAborted<T>(promise: Promise<T>, ...signals: readonly MaybeSignal[]): Promise<T> {
-  if (signals.every((signal) => signal === undefined)) return promise
+  if (!signals.some(Boolean)) return promise
   // If a signal is aborted already, nothing else handles a rejection.
   promise.catch(() => undefined)
   return untilAborted<T>((resolve, reject) => {
@@ -104,7 +105,7 @@ export function untilAborted<T>(
       cancel?.()
       settle(reject)(signals.find((signal) => signal?.aborted)?.reason)
     }
-    for (const signal of signals) if (signal !== undefined) forgets.push(onAborted(signal, onAbort))
+    for (const signal of signals) if (signal) forgets.push(onAborted(signal, onAbort))
   })
 }
 

@@ -311,6 +311,20 @@ test(
 )
 
 test(
+  'a signal of null is none, as for fetch, and options of null are refused without harm',
+  withClient(async ({ orders, stored }) => {
+    const options = { signal: null } as never
+    await orders.write(order(1), options)
+    const transaction = await orders.transaction()
+    await transaction.write(order(2), options)
+    await rejects(transaction.writeAll([order(3)], null as never), { code: 'invalid-argument' })
+    await transaction.commit()
+    await rejects(transaction.write(order(4), null as never), { code: 'txn-committed' })
+    deepStrictEqual(stored('ada'), [1, 2])
+  }),
+)
+
+test(
   'nothing more is written while one of two commits goes on',
   withClient(async ({ orders, stored }) => {
     const transaction = await orders.transaction()

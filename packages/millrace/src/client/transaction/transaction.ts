@@ -190,10 +190,11 @@ class TransactionHandle<T> implements Transaction<T> {
     return this.#unlessRefused(() => this.#writeAll(values, options), options)
   }
 
-  #unlessRefused(write: () => Promise<void>, wait: Wait): Promise<void> {
+  #unlessRefused(write: () => Promise<void>, wait: Wait | null): Promise<void> {
     return this.#call(async () => {
+      const signal = wait?.signal
       const refusal = this.#refusal
-      await orAborted(refusal === undefined ? this.#track(write()) : Promise.reject(refusal), wait.signal)
+      await orAborted(refusal === undefined ? this.#track(write()) : Promise.reject(refusal), signal)
     })
   }
 
@@ -280,7 +281,7 @@ class TransactionHandle<T> implements Transaction<T> {
     }
   }
 
-  /** Invalid values and arguments, too, fail a `commit` that is called before the program has heard of them. */
+  /** Invalid values and arguments, too, fail a `commit` that is called in the same tick. */
   async #write(value: T, options: Wait & WriteOptions): Promise<void> {
     if (options.key === undefined) checkOptions('write()', options, { key: true, signal: true })
     options.signal?.throwIfAborted()
