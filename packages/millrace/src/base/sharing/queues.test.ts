@@ -26,6 +26,36 @@ test('work on one key runs in order, even after a failure, and other keys do not
   strictEqual(queue.busy, 0)
 })
 
+test('work that shares a turn runs at once, after what came before and before what comes later', async () => {
+  const queue = new KeyedQueue()
+  const gates = [deferred<void>(), deferred<void>()] as const
+  const log: string[] = []
+  const note = (name: string, gate?: { promise: Promise<void> }) => async (): Promise<void> => {
+    log.push(name)
+    await gate?.promise
+  }
+  const logged = async (): Promise<readonly string[]> => {
+    await new Promise((resolve) => void setImmediate(resolve))
+    return log.splice(0)
+  }
+  void queue.run('key', note('first', gates[0]))
+  void queue.runShared('key', note('slow', gates[1]))
+  const failing = rejects(
+    queue.runShared('key', () => Promise.reject(new Error('failed'))),
+    /failed/,
+  )
+  deepStrictEqual(await logged(), ['first'])
+  gates[0].resolve()
+  await failing
+  void queue.runShared('key', note('quick'))
+  void queue.run('key', note('alone'))
+  void queue.runShared('key', note('last'))
+  deepStrictEqual(await logged(), ['slow', 'quick'])
+  gates[1].resolve()
+  deepStrictEqual(await logged(), ['alone', 'last'])
+  strictEqual(queue.busy, 0)
+})
+
 test('who leaves before any of their work has begun leaves the queue at once, and keeps nobody from their turn', async () => {
   const gate = deferred<void>()
   const log: string[] = []

@@ -8,6 +8,8 @@ export interface Caller {
 export class KeyedQueue {
   /** Settles when the last queued work of the key has ended. */
   readonly #tails = new Map<string, Promise<void>>()
+  /** For tails whose work shares its turn: when that begins. */
+  readonly #sharedTurns = new WeakMap<Promise<void>, Promise<void>>()
   readonly #caller: () => Caller | undefined
 
   /** `caller` tells who asks for the work that is queued now. */
@@ -23,12 +25,28 @@ export class KeyedQueue {
   /** Rejects with the reason of the caller's signal if that is aborted before anything has begun. */
   run<T>(key: string, work: () => Promise<T>): Promise<T> {
     const before = this.#tails.get(key) ?? Promise.resolve()
-    const turn = this.#turnAfter(before)
+    return this.#add(key, { before, turn: this.#turnAfter(before) }, work)
+  }
+
+  /** Runs beside the work that was queued last, if that was queued this way, too. Nobody leaves such a turn. */
+  runShared<T>(key: string, work: () => Promise<T>): Promise<T> {
+    const before = this.#tails.get(key) ?? Promise.resolve()
+    const turn = this.#sharedTurns.get(before) ?? before
+    const result = this.#add(key, { before, turn }, work)
+    this.#sharedTurns.set(this.#tails.get(key)!, turn)
+    return result
+  }
+
+  #add<T>(
+    key: string,
+    { before, turn }: Record<'before' | 'turn', Promise<void>>,
+    work: () => Promise<T>,
+  ): Promise<T> {
     const result = turn.then(work)
     const leave = (): void => {
       if (this.#tails.get(key) === tail) this.#tails.delete(key)
     }
-    // Who leaves early does not make the turn of the next one come earlier.
+    // Who leaves early, or ends before those beside it, does not make the turn of the next one come earlier.
     const tail = (turn === before ? result : before.then(() => result)).then(leave, leave)
     this.#tails.set(key, tail)
     return result

@@ -401,6 +401,35 @@ test('a transaction takes segments and calls only for those segments of the stre
   strictEqual(fake.segments.get('shop/orders/7.#epoch.0')?.writeOffset, 10)
 })
 
+test('the segments of a transaction are created at the same time, and its end waits for all of them', async () => {
+  await simulate('creations', async (world) => {
+    const fake = new FakeSegments()
+    const connection = fake.connect()
+    const gates: Deferred<void>[] = []
+    const held: typeof connection = {
+      ...connection,
+      async createSegment(name, options) {
+        if (name.includes('#transaction')) await gates[gates.push(deferred()) - 1]!.promise
+        return connection.createSegment(name, options)
+      },
+    }
+    const fixture = await openOrders(3, openController(fake, held, { host: world.node('a').host }))
+    const transaction = await begin({ service: fixture.service })
+    const creations = transaction.parts.map((part) => fixture.createTransactionSegment(part))
+    await world.sleep(10)
+    strictEqual(gates.length, 3)
+    const aborting = abort(fixture, transaction)
+    for (const gate of gates.toReversed()) {
+      await world.sleep(10)
+      strictEqual(await stateOf(fixture, transaction), 'OPEN')
+      gate.resolve()
+    }
+    await Promise.all([...creations, aborting])
+    await world.sleep(10)
+    deepStrictEqual(segmentsOf(fake), ['0.0', '1.0', '2.0'])
+  })
+})
+
 test('no segment is created for a transaction that has ended, or beside a segment that was not in its epoch', async () => {
   const fixture = await openOrders()
   const { service, fake } = fixture

@@ -210,7 +210,8 @@ export class Transactions {
     const named = parseTransactionSegment(segment)
     if (named === undefined) return
     const { scope, stream, transaction: id } = named
-    await this.#inTurn({ id }, async () => {
+    // Beside each other, since each waits for the disk.
+    await this.#with.queue.runShared(turnOf(id), async () => {
       const found = await this.#find({ scope, stream, id })
       if (typeof found !== 'object' || stateOf(found) !== 'open') return
       const open = await this.#with.findScope(scope)
@@ -548,8 +549,12 @@ export class Transactions {
 
   /** Serializes the changes of a transaction, so that a commit waits until its creation is complete. */
   #inTurn<T>({ id }: { id: string }, work: () => Promise<T>): Promise<T> {
-    return this.#with.queue.run(`transaction\0${id}`, work)
+    return this.#with.queue.run(turnOf(id), work)
   }
+}
+
+function turnOf(id: string): string {
+  return `transaction\0${id}`
 }
 
 function nameOf({ stream, id }: Transaction): TransactionName {
