@@ -430,6 +430,30 @@ test('the segments of a transaction are created at the same time, and its end wa
   })
 })
 
+test('a creation of a segment that fails does not keep the next one, asked for meanwhile, from being committed', async () => {
+  await simulate('two creations', async (world) => {
+    const fake = new FakeSegments()
+    const connection = fake.connect()
+    let creations = 0
+    const failing: typeof connection = {
+      ...connection,
+      async createSegment(name, options) {
+        if (!name.includes('#transaction') || ++creations > 1) return connection.createSegment(name, options)
+        await world.sleep(10)
+        throw new SegmentError('data-loss', name, 'its container is damaged')
+      },
+    }
+    const fixture = await openOrders(1, openController(fake, failing, { host: world.node('a').host }))
+    const transaction = await begin({ service: fixture.service })
+    const create = (): Promise<void> => fixture.createTransactionSegment(transaction.parts[0]!)
+    await Promise.all([rejects(create(), { code: 'data-loss' }), create()])
+    fake.append(transaction.parts[0]!, 10)
+    await commit(fixture, transaction)
+    strictEqual(await stateOf(fixture, transaction), 'COMMITTED')
+    strictEqual(fake.segments.get('shop/orders/0.#epoch.0')?.writeOffset, 10)
+  })
+})
+
 test('no segment is created for a transaction that has ended, or beside a segment that was not in its epoch', async () => {
   const fixture = await openOrders()
   const { service, fake } = fixture

@@ -12,6 +12,7 @@ import { ControllerError, type RpcName } from '../../protocol/controller/service
 import {
   epochOfTransaction,
   isMarkStream,
+  type ParsedSegmentName,
   parseTransactionSegment,
   scopedName,
   segmentIdOf,
@@ -209,28 +210,34 @@ export class Transactions {
   async createSegment(segment: string): Promise<void> {
     const named = parseTransactionSegment(segment)
     if (named === undefined) return
+    const { queue } = this.#with
+    const turn = turnOf(named.transaction)
+    // Beside each other, since each waits for the disk. But not two of the same: one that fails may undo what the other has noted.
+    await queue.runShared(turn, () =>
+      queue.run(`${turn}\0${segmentIdOf(named)}`, () => this.#createSegment(segment, named)),
+    )
+  }
+
+  async #createSegment(segment: string, named: ParsedSegmentName & { transaction: string }): Promise<void> {
     const { scope, stream, transaction: id } = named
-    // Beside each other, since each waits for the disk.
-    await this.#with.queue.runShared(turnOf(id), async () => {
-      const found = await this.#find({ scope, stream, id })
-      if (typeof found !== 'object' || stateOf(found) !== 'open') return
-      const open = await this.#with.findScope(scope)
-      const record = open === undefined ? undefined : await this.#with.streams.peek(open, stream)
-      if (open === undefined || record === undefined) return
-      const question = (known: StreamRecord): StreamSegment | undefined =>
-        findSegment(known, segmentIdOf(named))
-      const parent = await this.#with.streams.ask(open, stream, { record, question })
-      if (parent === undefined || !isInEpoch(parent, epochOfTransaction(id))) return
-      const isFirst = found.writtenTo?.has(parent.id) === false
-      found.writtenTo?.add(parent.id)
-      try {
-        await this.#with.segments.createSegment(segment, segmentOptions(record.settings))
-      } catch (error) {
-        // Nothing was created in the damaged container, so nothing has to be merged or deleted there.
-        if (isFirst && isSegmentError(error, 'data-loss')) found.writtenTo?.delete(parent.id)
-        throw error
-      }
-    })
+    const found = await this.#find({ scope, stream, id })
+    if (typeof found !== 'object' || stateOf(found) !== 'open') return
+    const open = await this.#with.findScope(scope)
+    const record = open === undefined ? undefined : await this.#with.streams.peek(open, stream)
+    if (open === undefined || record === undefined) return
+    const question = (known: StreamRecord): StreamSegment | undefined =>
+      findSegment(known, segmentIdOf(named))
+    const parent = await this.#with.streams.ask(open, stream, { record, question })
+    if (parent === undefined || !isInEpoch(parent, epochOfTransaction(id))) return
+    const isFirst = found.writtenTo?.has(parent.id) === false
+    found.writtenTo?.add(parent.id)
+    try {
+      await this.#with.segments.createSegment(segment, segmentOptions(record.settings))
+    } catch (error) {
+      // Nothing was created in the damaged container, so nothing has to be merged or deleted there.
+      if (isFirst && isSegmentError(error, 'data-loss')) found.writtenTo?.delete(parent.id)
+      throw error
+    }
   }
 
   async ping(name: TransactionName, leaseMs: number): Promise<PingAnswer | 'unknown'> {
