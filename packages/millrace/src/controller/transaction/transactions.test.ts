@@ -401,7 +401,7 @@ test('a transaction takes segments and calls only for those segments of the stre
   strictEqual(fake.segments.get('shop/orders/7.#epoch.0')?.writeOffset, 10)
 })
 
-test('the segments of a transaction are created at the same time, and its end waits for all of them', async () => {
+test('the segments of a transaction are created eight at a time, and its end waits for all of them', async () => {
   await simulate('creations', async (world) => {
     const fake = new FakeSegments()
     const connection = fake.connect()
@@ -413,20 +413,23 @@ test('the segments of a transaction are created at the same time, and its end wa
         return connection.createSegment(name, options)
       },
     }
-    const fixture = await openOrders(3, openController(fake, held, { host: world.node('a').host }))
+    const fixture = await openOrders(9, openController(fake, held, { host: world.node('a').host }))
     const transaction = await begin({ service: fixture.service })
     const creations = transaction.parts.map((part) => fixture.createTransactionSegment(part))
     await world.sleep(10)
-    strictEqual(gates.length, 3)
+    strictEqual(gates.length, 8)
     const aborting = abort(fixture, transaction)
-    for (const gate of gates.toReversed()) {
-      await world.sleep(10)
+    for (const gate of gates) {
       strictEqual(await stateOf(fixture, transaction), 'OPEN')
       gate.resolve()
+      await world.sleep(10)
     }
     await Promise.all([...creations, aborting])
     await world.sleep(10)
-    deepStrictEqual(segmentsOf(fake), ['0.0', '1.0', '2.0'])
+    deepStrictEqual(
+      segmentsOf(fake),
+      Array.from({ length: 9 }, (_, number) => `${number}.0`),
+    )
   })
 })
 

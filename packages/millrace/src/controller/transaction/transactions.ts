@@ -74,6 +74,8 @@ interface Dependencies {
   readonly onFailure: (failure: { rpc: RpcName; error: unknown }) => void
 }
 
+/** Segments of one transaction. Thousands that had waited for its turn would hold up everybody else. */
+const CREATIONS_AT_ONCE = 8n
 const EXPIRY_RETRY_MS = 1000
 /** If leases turn out to have ended so long ago, this process stood still, or was too busy, and could not hear pings either. */
 const HELD_UP_MS_MIN = 1000
@@ -212,10 +214,9 @@ export class Transactions {
     if (named === undefined) return
     const { queue } = this.#with
     const turn = turnOf(named.transaction)
-    // Beside each other, since each waits for the disk. But not two of the same: one that fails may undo what the other has noted.
-    await queue.runShared(turn, () =>
-      queue.run(`${turn}\0${segmentIdOf(named)}`, () => this.#createSegment(segment, named)),
-    )
+    // Some at a time, since each waits for the disk. But not two of the same: one that fails may undo what the other has noted.
+    const lane = `${turn}\0${segmentIdOf(named) % CREATIONS_AT_ONCE}`
+    await queue.runShared(turn, () => queue.run(lane, () => this.#createSegment(segment, named)))
   }
 
   async #createSegment(segment: string, named: ParsedSegmentName & { transaction: string }): Promise<void> {
