@@ -277,7 +277,7 @@ test('checkpoints whose shared anchor finds no room do not count, end nothing, a
     await world.sleep(1000)
     const makeRoom = node.disk.inject({
       action: 'write',
-      path: (path) => path.endsWith('anchor.new'),
+      path: isNewAnchor,
       code: 'full',
     })
     await Promise.all(store.containers.map((container) => failsWith(container.checkpoint(), 'full')))
@@ -290,6 +290,24 @@ test('checkpoints whose shared anchor finds no room do not count, end nothing, a
     await store.open(node.restart())
     deepStrictEqual(store.damaged, [])
     for (const container of store.containers) await container.verify()
+  })
+})
+
+test('a log that is closed does not make up for an anchor that found no room: the next process may have the files', async () => {
+  await simulate('no anchor after the end', async (world) => {
+    const node = world.node('a')
+    const store = new LogStore(1)
+    await store.open(node.host)
+    await putDurably(store.container(0))
+    await world.sleep(1000)
+    const makeRoom = node.disk.inject({ action: 'write', path: isNewAnchor, code: 'full' })
+    await failsWith(store.container(0).checkpoint(), 'full')
+    await store.log.close()
+    makeRoom()
+    const anchors = countAnchors(node, 'write')
+    store.log.requestCheckpoints()
+    await world.sleep(2000)
+    strictEqual(anchors(), 0)
   })
 })
 
@@ -572,11 +590,15 @@ function gated(world: World): { gate: GatedDisk; host: Host } {
 function countAnchors({ disk }: ReturnType<World['node']>, action: 'rename' | 'write'): () => number {
   let count = 0
   const note = (path: string): boolean => {
-    if (path.endsWith('anchor.new')) count++
+    if (isNewAnchor(path)) count++
     return false
   }
   disk.inject({ action, path: note })
   return () => count
+}
+
+function isNewAnchor(path: string): boolean {
+  return path.endsWith('anchor.new')
 }
 
 function isLog(path: string): boolean {

@@ -280,6 +280,8 @@ export class Checkpoints {
 
   /** Writes the anchor if there was no room for it after the last checkpoint: without it, the checkpoint frees nothing. */
   retryAnchor(): void {
+    // The last checkpoint may end while the log closes, and ask for more.
+    if (this.#options.refusal() !== undefined) return
     if ([...this.#entries.values()].some(isUnnamed)) this.noteFile()
   }
 
