@@ -352,13 +352,13 @@ test('with large files and much room, checkpoints wait for 128 MiB of them or fo
   for (const hasRoom of [true, false])
     await simulate(`rounds of checkpoints, ${hasRoom}`, async (world) => {
       const node = world.node('a')
-      if (!hasRoom) node.disk.capacityBytes = 64 * MIB
+      if (!hasRoom) node.disk.capacityBytes = 128 * MIB
       const store = new LogStore(1)
-      await store.open(node.host, { fileBytesFirst: 8 * MIB, fileBytesMax: 8 * MIB })
+      await store.open(node.host, { fileBytesFirst: 16 * MIB, fileBytesMax: 16 * MIB })
       const container = store.container(0)
       let asked = 0
       container.onCheckpointDue = () => asked++
-      for (let nth = 0; nth < 10; nth++) await putDurably(container, { lengths })
+      for (let nth = 0; nth < 20; nth++) await putDurably(container, { lengths })
       strictEqual(asked, hasRoom ? 0 : 1)
       await world.sleep(3000)
       strictEqual(asked, 1)

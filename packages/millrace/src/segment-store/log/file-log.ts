@@ -47,7 +47,7 @@ const STATE_PER_WRITTEN = 1 / 4
  * However small the states are, a round of checkpoints takes some fifty syncs. So under load, while the volume has plenty of room, it waits for so
  * many times `largeFileBytes` in full files, or so long.
  */
-const ROUND = { largeFiles: 16, delayMs: 3000 }
+const ROUND = { largeFiles: 8, delayMs: 3000 }
 
 export interface FileLogOptions {
   readonly host: Host
@@ -80,7 +80,7 @@ const DEFAULTS = {
   slots: 2,
   fileBytesFirst: 4 * 1024 * 1024,
   fileBytesMax: 64 * 1024 * 1024,
-  largeFileBytes: 8 * 1024 * 1024,
+  largeFileBytes: 16 * 1024 * 1024,
   sparseFrom: 0.8,
   onProgress: (): void => undefined,
   onDamage: (): void => undefined,
