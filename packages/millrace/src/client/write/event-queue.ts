@@ -132,6 +132,18 @@ export class EventQueue {
     this.#sent = 0
   }
 
+  /** Makes one batch of all, if together they are no more than a full one and none is in flight. */
+  join(): void {
+    if (this.#sent > 0 || this.#batches.length < 2 || this.#bytes > BATCH_BYTES_FULL) return
+    const slab = this.#slabs.take(this.#bytes)
+    let end = 0
+    for (const batch of this.#batches) {
+      end += batch.slab.bytes.copy(slab.bytes, end, batch.start, batch.end)
+      batch.slab.unpin()
+    }
+    this.#batches = [{ slab, start: 0, end, firstNumber: this.#firstNumberOf(0) }]
+  }
+
   /** Removes all events up to this number, since they are durable. Returns their size. */
   acknowledge(eventNumber: number): number {
     const endNumber = eventNumber + 1

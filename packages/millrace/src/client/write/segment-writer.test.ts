@@ -122,6 +122,20 @@ test(
 )
 
 test(
+  'the first frame, which travels alone, has all events that wait, from several slabs',
+  inWorld(async (world) => {
+    const { store, write, parts } = await bench(world)
+    const segment = store.create(S)
+    const counts = frames(store)
+    const events = Array.from({ length: 100 }, (_, index) => String(index).padEnd(1000))
+    await Promise.all(events.map(write))
+    deepStrictEqual(segment.events, events)
+    deepStrictEqual(counts, [100])
+    strictEqual(parts.slabs.pinnedBytes, 0)
+  }),
+)
+
+test(
   'while frames are in flight, small events wait and share the next frame',
   inWorld(async (world) => {
     const { store, write } = await bench(world)

@@ -272,6 +272,8 @@ class Session {
       if (typeof lastEventNumber === 'bigint' || lastEventNumber >= queue.nextNumber) return this.#distrust()
       this.#acknowledge(lastEventNumber)
     }
+    // The first batch travels alone, and a short writer, as that of a transaction, would wait for a second sync.
+    queue.join()
     queue.rewind()
     this.#state = 'open'
     this.sendOn()
