@@ -4,6 +4,11 @@ import type { Clock, Host } from './host.ts'
 /** Programs in JavaScript may pass `null`, as to `fetch`. */
 type MaybeSignal = AbortSignal | undefined | null
 
+/** Aborted when the first of them is. */
+export function anyOf(...signals: readonly MaybeSignal[]): AbortSignal {
+  return AbortSignal.any(signals.filter((signal) => signal !== undefined && signal !== null))
+}
+
 export function throwIfAborted(signals: readonly MaybeSignal[]): void {
   for (const signal of signals) signal?.throwIfAborted()
 }

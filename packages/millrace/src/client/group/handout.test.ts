@@ -208,3 +208,15 @@ test(
     throws(() => group.segments({ onDamage: 'skip' } as never), failsWith('invalid-argument', /onDamage/))
   }),
 )
+
+test(
+  'a signal of null is none for segments(), watch() and the commit of a reader',
+  groupScene(1, async ({ orders }) => {
+    const none = { signal: null as never }
+    await orders.writeAll(numbered(0, 3))
+    deepStrictEqual(sorted(await coordinate(orders, { until: 'tail', ...none })), idRange(0, 3))
+    for await (const { epoch } of orders.watch(none)) if (epoch === 0) break
+    await using reader = orders.group('other').reader({ until: 'tail' })
+    for await (const _ of reader) await reader.commit(none)
+  }),
+)

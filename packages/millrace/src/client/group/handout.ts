@@ -1,6 +1,6 @@
 /** Hands out the segments of a group one by one, to a program that has workers of its own read them. */
 import { assert } from '../../base/assert.ts'
-import { orAborted } from '../../base/waiting.ts'
+import { anyOf, orAborted } from '../../base/waiting.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { asMillraceError, invalidArgument } from '../errors.ts'
 import type { EventBatch } from '../read/events.ts'
@@ -35,10 +35,7 @@ export function handOut(parts: HandoutParts, { signal }: Wait): AsyncIterable<Gr
   return {
     [Symbol.asyncIterator]() {
       const left = new AbortController()
-      const signals = [parts.identity.context.closing, left.signal, signal].filter(
-        (each) => each !== undefined,
-      )
-      const segments = follow(parts, AbortSignal.any(signals), left.signal)
+      const segments = follow(parts, anyOf(parts.identity.context.closing, left.signal, signal), left.signal)
       return {
         next: () => segments.next(),
         return: () => {

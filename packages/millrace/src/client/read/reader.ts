@@ -2,7 +2,7 @@
 import type { StreamCut } from './cuts.ts'
 import type { Place } from './places.ts'
 import type { Clock, Host } from '../../base/host.ts'
-import { orAborted } from '../../base/waiting.ts'
+import { anyOf, orAborted } from '../../base/waiting.ts'
 import {
   asMillraceError,
   invalidArgument,
@@ -351,7 +351,7 @@ export class StreamEventReader<T> extends EventReader<T> implements StreamReader
 export class GroupEventReader<T> extends EventReader<T> implements GroupReader<T> {
   commit({ signal }: Wait = {}): Promise<void> {
     const committed = this.withSource(async (source, ended) => {
-      await source.commit?.(signal === undefined ? ended : AbortSignal.any([ended, signal]))
+      await source.commit?.(signal === undefined ? ended : anyOf(ended, signal))
     })
     return orAborted(committed, signal)
   }

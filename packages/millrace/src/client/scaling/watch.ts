@@ -1,6 +1,6 @@
 /** Watches the segments of a stream. The controller is polled, and epochs that passed between two polls are fetched as well. */
 import type { Host } from '../../base/host.ts'
-import { sleep } from '../../base/waiting.ts'
+import { anyOf, sleep } from '../../base/waiting.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { asMillraceError, isMillraceError } from '../errors.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -30,8 +30,7 @@ export function watchTopology(parts: WatchParts, { signal }: Wait): AsyncIterabl
   return {
     [Symbol.asyncIterator]() {
       const left = new AbortController()
-      const signals = [parts.closing, left.signal, signal].filter((each) => each !== undefined)
-      const wait = { signal: AbortSignal.any(signals) }
+      const wait = { signal: anyOf(parts.closing, left.signal, signal) }
       const topologies = follow(parts, wait, left.signal)
       return {
         next: () => topologies.next(),
