@@ -5,7 +5,7 @@
  */
 import type { Stream } from 'millrace'
 import { Histogram } from '../../packages/millrace/src/base/histogram.ts'
-import { tuneCollector } from '../../packages/millrace/src/cli/process-memory.ts'
+import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { connectFrom, report, streamOf } from './client.ts'
 import { EventSource, KEYS, writerOf } from './events.ts'
 import { type Latencies, latenciesOf } from './latencies.ts'

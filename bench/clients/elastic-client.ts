@@ -6,7 +6,7 @@
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { connect, type Stream, type Writer } from 'millrace'
 import { Histogram } from '../../packages/millrace/src/base/histogram.ts'
-import { tuneCollector } from '../../packages/millrace/src/cli/process-memory.ts'
+import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { BYTES, report } from './client.ts'
 import { EventChecker, EventSource, intendedMsOf, keysOf } from './events.ts'
 import { type Latencies, latenciesOf } from './latencies.ts'

@@ -4,7 +4,7 @@
  */
 import { Histogram } from '../../packages/millrace/src/base/histogram.ts'
 import { inParallel } from '../../packages/millrace/src/base/sharing/queues.ts'
-import { tuneCollector } from '../../packages/millrace/src/cli/process-memory.ts'
+import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { connectFrom, report, streamOf } from './client.ts'
 import { EventSource } from './events.ts'
 import { type Latencies, latenciesOf } from './latencies.ts'

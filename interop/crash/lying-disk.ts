@@ -4,8 +4,8 @@ import { wrapDisk, wrapFile } from '../../packages/millrace/src/testing/disks/wr
 
 export interface LyingDisk extends Disk {
   /**
-   * Answers the next durable write, which is one of the log's frames, without a sync, and calls back. Later syncs are never answered, as if the
-   * power had failed: after a second lie the log itself would notice that frames are missing before others, and refuse to open.
+   * Answers the next durable write, which is one of the log, without a sync, and calls back. If it has only a mark, nothing is lost. Later syncs
+   * are never answered, as if the power had failed: after a second lie the log itself would notice that frames are missing before others, and refuse to open.
    */
   lie(onLied: () => void): void
 }

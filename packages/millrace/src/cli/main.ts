@@ -1,6 +1,6 @@
 /** Runs the command `millrace` in this process. */
 import { Exit, explain } from './exit.ts'
-import { tuneCollector } from './process-memory.ts'
+import { tuneCollector } from './v8-settings.ts'
 import { runCommand } from './run-command.ts'
 import { stopSignal } from './signals.ts'
 import { Terminal } from './terminal.ts'

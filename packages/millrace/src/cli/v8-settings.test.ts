@@ -1,7 +1,7 @@
 import { notStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { setTimeout } from 'node:timers/promises'
 import { test } from 'node:test'
-import { giveBackMemory, shrinkBufferPool, tuneCollector } from './process-memory.ts'
+import { giveBackMemory, shrinkBufferPool, tuneCollector } from './v8-settings.ts'
 
 test('giving back memory frees garbage at once', async () => {
   tuneCollector()
