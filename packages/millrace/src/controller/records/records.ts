@@ -38,7 +38,8 @@ export class Records<T> {
   readonly #random: Random
   readonly #codec: RecordCodec<T>
   readonly #complete: (key: RecordKey, record: T) => Promise<T>
-  readonly #cache: RecordCache<StoredRecord<T>>
+  readonly #cache: RecordCache<StoredRecord<T> | 'absent'>
+  readonly #cachesAbsence: (key: RecordKey) => boolean
   /** Reads under way, shared by all callers. A write removes the read of its key, whose result may be outdated. */
   readonly #reads = new Map<string, Promise<StoredRecord<T> | undefined>>()
 
@@ -47,6 +48,8 @@ export class Records<T> {
     options: {
       codec: RecordCodec<T>
       cacheBytesMax: number
+      /** For the few entries that are read all the time, whether or not they exist. Names that clients make up would only fill the cache. */
+      cachesAbsence?: (key: RecordKey) => boolean
       /** Adds what a record of an earlier version lacks. */
       complete?: (key: RecordKey, record: T) => Promise<T>
     },
@@ -56,15 +59,17 @@ export class Records<T> {
     this.#codec = options.codec
     this.#complete = options.complete ?? (async (_key, record) => record)
     this.#cache = new RecordCache(options.cacheBytesMax)
+    this.#cachesAbsence = options.cachesAbsence ?? ((): boolean => false)
   }
 
   /** Undefined if the entry or its table does not exist. */
   async get(key: RecordKey): Promise<StoredRecord<T> | undefined> {
     const id = idOf(key)
     const known = this.#cache.get(id) ?? this.#reads.get(id)
-    if (known !== undefined) return known
+    if (known !== undefined) return known === 'absent' ? undefined : known
     const read = this.#read(key).then((found) => {
-      if (this.#reads.get(id) === read && found !== undefined) this.#cache.set(id, found, found.bytes)
+      if (this.#reads.get(id) === read && (found !== undefined || this.#cachesAbsence(key)))
+        this.#cache.set(id, found ?? 'absent', found?.bytes ?? id.length)
       return found
     })
     this.#reads.set(id, read)

@@ -74,7 +74,8 @@ export class Workflow<T, K extends RecordKey> {
       const found = await this.#records.get(key)
       const interrupted = found !== undefined && this.#rules.hasWork(found.record) ? found.record : undefined
       for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
-        const stored = await this.#finishWork(key)
+        // That there is no record is not cached, and need not be read again.
+        const stored = found === undefined && attempt === 0 ? undefined : await this.#finishWork(key)
         const change = await decide(stored?.record, interrupted)
         if (!('next' in change)) return change.answer
         if (!(await this.#write(key, change.next, stored))) continue

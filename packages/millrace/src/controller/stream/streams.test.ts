@@ -450,3 +450,19 @@ test('a segment that a client has deleted does not keep the others from being tr
   await service.truncateStream({ streamInfo: orders, cut: cutOf({ 0: 10, 1: 50 }) })
   strictEqual(fake.segments.get('shop/orders/1.#epoch.0')?.startOffset, 50)
 })
+
+test('a new stream and its mark stream each read their twin records and their tombstone once, and nothing else', async () => {
+  const fake = new FakeSegments()
+  const connection = fake.connect()
+  const { service } = openController(fake, connection, { isWhole: () => true })
+  await service.createScope({ scope: 'shop' })
+  await service.createStream(streamConfig('shop/first'))
+  const before = connection.calls.length
+  await service.createStream(streamConfig('shop/orders'))
+  const reads = connection.calls.slice(before).filter(({ name }) => /^(read|list)/.test(name))
+  const ofEach = ['members', 'members', 'deleted-streams']
+  deepStrictEqual(
+    reads.map(({ segment }) => /members|deleted-streams|$/.exec(segment)![0]),
+    [...ofEach, ...ofEach],
+  )
+})

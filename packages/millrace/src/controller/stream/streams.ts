@@ -101,6 +101,7 @@ export class Streams {
   readonly #postponed: PostponedWork
   readonly #subscribers: Subscribers
   readonly #volume: Volume
+  readonly #isWhole: () => boolean
   readonly #budget: SegmentBudget
   readonly #queue: KeyedQueue
   readonly #retention: RetentionNotes | undefined
@@ -116,6 +117,8 @@ export class Streams {
     postponed: PostponedWork
     subscribers: Subscribers
     volume: Volume
+    /** See `ControllerOptions`. */
+    isWhole?: (() => boolean) | undefined
     memory: ScopeMemory
     /** Undefined if nobody obeys retention policies. */
     retention?: RetentionNotes | undefined
@@ -128,6 +131,7 @@ export class Streams {
     this.#postponed = dependencies.postponed
     this.#subscribers = dependencies.subscribers
     this.#volume = dependencies.volume
+    this.#isWhole = dependencies.isWhole ?? ((): boolean => false)
     this.#budget = new SegmentBudget(dependencies.memory, dependencies.volume)
     this.#queue = queue
     this.#retention = dependencies.retention
@@ -218,9 +222,10 @@ export class Streams {
       if (!isInternalName(stream)) this.refuseIfFull('stream')
       if (!isPart) reserve(settings.scalingPolicy.minNumSegments + tagsAsSegments(settings))
       const unused = await this.#tombstones.firstNumber({ scope: scope.scope, stream })
-      const firstNumber = isInternalName(stream)
-        ? unused
-        : await this.#subscribers.soundNumber(keyOf(scope, stream), unused)
+      const firstNumber =
+        isInternalName(stream) || this.#isWhole()
+          ? unused
+          : await this.#subscribers.soundNumber(keyOf(scope, stream), unused)
       if (firstNumber + settings.scalingPolicy.minNumSegments > INT32_MAX)
         throw new ControllerError(
           'out-of-range',
@@ -247,8 +252,6 @@ export class Streams {
     stream: string,
     { rolloverSizeBytes }: { rolloverSizeBytes: bigint },
   ): Promise<void> {
-    const found = await this.read(scope, stream)
-    if (found?.state.kind === 'sealed') await this.end(scope, stream, { kind: 'delete', force: true })
     const scalingPolicy = {
       scaleType: ScaleType.FIXED_NUM_SEGMENTS,
       targetRate: 0,
@@ -262,7 +265,11 @@ export class Streams {
       timestampAggregationTimeout: 0n,
       rolloverSizeBytes,
     }
-    await this.create(scope, stream, settings, { isPart: true })
+    const create = (): Promise<string> => this.create(scope, stream, settings, { isPart: true })
+    if ((await create()) === 'created') return
+    const found = await this.read(scope, stream)
+    if (found?.state.kind === 'sealed') await this.end(scope, stream, { kind: 'delete', force: true })
+    await create()
   }
 
   /** Changes a stream and resolves when the change is carried out. */
@@ -461,7 +468,7 @@ export class Streams {
         try {
           if (isEnding) await this.#postpone(key, record, await this.#doAll(merges, merge))
           else {
-            await this.#segments.checkTargets(key, merges)
+            if (!this.#isWhole()) await this.#segments.checkTargets(key, merges)
             await inParallel(merges, CALLS_AT_ONCE, merge)
           }
           return { answer: 'merged' }

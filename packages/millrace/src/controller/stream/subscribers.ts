@@ -245,6 +245,8 @@ export class StreamSubscribers {
    * being deleted or created.
    */
   async moveTo(to: StreamSubscribers): Promise<void> {
+    // Mostly there are none.
+    if (await this.#ifReliable(() => this.#clear({ mustBeEmpty: true }))) return
     const known = await this.#ifReliable(() => this.#withoutCuts())
     const subscribers = known ?? (await unlessDamaged(this.#findAll()))
     if (subscribers === undefined) await this.#doubtful.add(to.#table)

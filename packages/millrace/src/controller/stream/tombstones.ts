@@ -81,7 +81,11 @@ export class Tombstones {
     options: { cacheBytesMax: number },
   ) {
     this.#clock = dependencies.clock
-    this.#records = new Records(dependencies, { codec: CODEC, ...options })
+    this.#records = new Records(dependencies, {
+      codec: CODEC,
+      cachesAbsence: ({ key }) => FLOORS.has(key),
+      ...options,
+    })
   }
 
   /** The number for the first segment of a new stream. */

@@ -1,13 +1,15 @@
 /**
  * Carries out commits and aborts in the background. Each stream has one batch of commits at a time, in the order of the requests;
- * aborts run in parallel to it. A transaction is committed once it is merged; its record is removed while the next batch is
- * merged. Failed work is retried until it succeeds, because clients were told that it would be done.
+ * aborts run in parallel to it. A transaction is committed once it is merged; its record is removed a moment later, together with those of
+ * the next ones. Failed work is retried until it succeeds, because clients were told that it would be done.
  */
 import type { Clock, Timer } from '../../base/host.ts'
+import { pause } from '../../base/waiting.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { epochOfTransaction } from '../../protocol/names.ts'
 import { uuidHex } from '../../protocol/uuid.ts'
 import { isSegmentError, type SegmentError } from '../../client/wire/segment-calls.ts'
+import { TRANSACTIONS_AT_ONCE } from '../limits.ts'
 import type { Commit, ScopeTable, Streams } from '../stream/streams.ts'
 import type { FinishedState } from './life.ts'
 import type { CommitBatch, Transaction, StreamTransactions } from './stream-transactions.ts'
@@ -41,6 +43,8 @@ interface Dependencies {
   readonly onFailure: (failure: { rpc: 'commitTransaction' | 'abortTransaction'; error: unknown }) => void
 }
 
+/** To write off costs three syncs, however many transactions there are, and nobody waits for it. */
+const GATHER_MS = 50
 const RETRY_MS_FIRST = 100
 const RETRY_MS_MAX = 3000
 
@@ -58,6 +62,8 @@ export class TransactionSettler {
     abort: new Map(),
     'write-off': new Map(),
   }
+  /** Aborted to write off at once. */
+  readonly #gathering = new Map<StreamTransactions, AbortController>()
   #isClosed = false
 
   constructor(dependencies: Dependencies) {
@@ -80,9 +86,9 @@ export class TransactionSettler {
       if (this.#isClosed) throw new ControllerError('unavailable', 'The controller is closed')
       for (const kind of due) {
         // Work that began before this call may fail for a reason that no longer holds: the end of a stream waits for no damage.
-        await this.#runs[kind].get(stream)
+        await this.#hurried(stream, this.#runs[kind].get(stream))
         if (!hasWork(stream, kind)) continue
-        const failure = await this.#run(stream, kind)
+        const failure = await this.#hurried(stream, this.#run(stream, kind))
         if (failure !== undefined) throw failure.error
       }
     }
@@ -107,7 +113,13 @@ export class TransactionSettler {
     for (const kind of KINDS) for (const { timer } of this.#retries[kind].values()) timer?.cancel()
     const running = KINDS.flatMap((kind) => [...this.#runs[kind]])
     for (const [stream] of running) stream.endWaiting()
-    await Promise.allSettled(running.map(([, run]) => run))
+    await Promise.allSettled(running.map(async ([stream, run]) => this.#hurried(stream, run)))
+  }
+
+  /** For work that somebody waits for. */
+  #hurried<T>(stream: StreamTransactions, run: T): T {
+    this.#gathering.get(stream)?.abort()
+    return run
   }
 
   /** Joins work that is already running. Resolves with the failure, if any, after scheduling a retry. */
@@ -143,8 +155,18 @@ export class TransactionSettler {
       case 'abort':
         return this.#abort(stream, stream.nextAborts())
       case 'write-off':
-        return this.#with.finish(stream, stream.nextMerged(), 'committed')
+        return this.#writeOff(stream)
     }
+  }
+
+  async #writeOff(stream: StreamTransactions): Promise<void> {
+    if (stream.nextMerged().length < TRANSACTIONS_AT_ONCE) {
+      const hurry = new AbortController()
+      this.#gathering.set(stream, hurry)
+      await pause(this.#with.clock, GATHER_MS, hurry.signal, { weak: true })
+      this.#gathering.delete(stream)
+    }
+    await this.#with.finish(stream, stream.nextMerged(), 'committed')
   }
 
   #retryLater(stream: StreamTransactions, kind: Kind, error: unknown): void {
@@ -223,6 +245,8 @@ export class TransactionSettler {
       return { epoch: epochOfTransaction(id), id: uuidHex(id), writtenTo }
     })
     if (open !== undefined) await this.#with.streams.drop(open, stream.name, dropped)
+    // Outcomes are listed in the order in which they are stored.
+    await this.#hurried(stream, this.#runs['write-off'].get(stream))
     await this.#with.finish(stream, transactions, 'aborted')
   }
 

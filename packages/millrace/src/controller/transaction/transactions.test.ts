@@ -285,23 +285,35 @@ test('commits that come during a merge are merged next, in order, up to a hundre
   strictEqual(merges, 2 * (1 + 3))
 })
 
-test('a commit needs three calls besides its merges, a creation two', async () => {
+test('a transaction needs four calls, and those that follow each other share two more, at the latest when the controller closes', async () => {
+  await simulate('calls', async (world) => {
+    const fake = new FakeSegments()
+    const connection = fake.connect()
+    const fixture = await openOrders(1, openController(fake, connection, { host: world.node('a').host }))
+    await commit(fixture, await begin(fixture))
+    await world.sleep(100)
+    const own = ['updateTable', 'createSegment', 'updateTable', 'mergeAll']
+    for (const end of [() => world.sleep(100), () => fixture.close()]) {
+      const before = connection.calls.length
+      for (let i = 0; i < 2; i++) await commit(fixture, await begin(fixture))
+      await end()
+      const changes = changesOf(connection.calls.slice(before))
+      deepStrictEqual(changes, [...own, ...own, 'updateTable', 'removeFromTable'])
+    }
+  })
+})
+
+test('where no container is damaged, a commit asks nothing about the segments into which it merges', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
-  const fixture = await openOrders(1, openController(fake, connection))
+  let isWhole = true
+  const fixture = await openOrders(2, openController(fake, connection, { isWhole: () => isWhole }))
+  const questions = (): number => connection.calls.filter(({ name }) => name === 'segmentState').length
   await commit(fixture, await begin(fixture))
-  await new Promise((resolve) => setImmediate(resolve))
-  const before = connection.calls.length
+  strictEqual(questions(), 0)
+  isWhole = false
   await commit(fixture, await begin(fixture))
-  await new Promise((resolve) => setImmediate(resolve))
-  deepStrictEqual(changesOf(connection.calls.slice(before)), [
-    'updateTable',
-    'createSegment',
-    'updateTable',
-    'mergeAll',
-    'updateTable',
-    'removeFromTable',
-  ])
+  strictEqual(questions(), 2)
 })
 
 test('a failed commit is reported and retried until it succeeds', async () => {
@@ -607,7 +619,7 @@ test('a time-out that fails is retried', async () => {
   })
 })
 
-test('timers exist only while transactions are open, and never keep the process alive', async () => {
+test('timers exist only while transactions are unfinished, and never keep the process alive', async () => {
   const real = nodeHost()
   const timers = new Set<object>()
   const clock: Host['clock'] = {
@@ -630,6 +642,7 @@ test('timers exist only while transactions are open, and never keep the process 
   strictEqual(timers.size, 1)
   await commit(fixture, one)
   await abort(fixture, other)
+  while (fixture.stats().transactions > 0) await new Promise((resolve) => setImmediate(resolve))
   strictEqual(timers.size, 0)
   await begin(fixture)
   await fixture.close()
