@@ -246,7 +246,10 @@ export class TransactionSettler {
     })
     if (open !== undefined) await this.#with.streams.drop(open, stream.name, dropped)
     // Outcomes are listed in the order in which they are stored.
-    await this.#hurried(stream, this.#runs['write-off'].get(stream))
+    const last = stream.nextMerged().at(-1)
+    const writeOffs = this.#runs['write-off']
+    while (last !== undefined && stream.unfinished.has(last.id) && writeOffs.has(stream))
+      await this.#hurried(stream, writeOffs.get(stream))
     await this.#with.finish(stream, transactions, 'aborted')
   }
 

@@ -903,6 +903,30 @@ test('outcomes of transactions are kept for a day, then deleted with their table
   )
 })
 
+test('an abort is listed after the commits that had ended before it, also while others are being written off', async () => {
+  await simulate('order', async (world) => {
+    const fake = new FakeSegments()
+    const connection = fake.connect()
+    const slow: typeof connection = {
+      ...connection,
+      removeFromTable: (...call) => world.sleep(5).then(() => connection.removeFromTable(...call)),
+    }
+    const fixture = await openOrders(1, openController(fake, slow, { host: world.node('a').host }))
+    const all = [await begin(fixture), await begin(fixture), await begin(fixture)] as const
+    await commit(fixture, all[0])
+    await world.sleep(52)
+    await commit(fixture, all[1])
+    await world.sleep(1)
+    await abort(fixture, all[2])
+    await world.sleep(200)
+    const { response } = await fixture.service.listCompletedTransactions({ streamInfo: orders })
+    deepStrictEqual(
+      response.map(({ txnId }) => txnId),
+      all.map(({ txnId }) => txnId).toReversed(),
+    )
+  })
+})
+
 test('a stream refuses transactions above its limit of unfinished ones', async () => {
   const fixture = await openOrders(1, openWith(new FakeSegments(), { transactions: { unfinishedMax: 3 } }))
   const [first] = [await begin(fixture), await begin(fixture), await begin(fixture)]
