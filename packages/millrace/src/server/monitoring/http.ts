@@ -1,5 +1,5 @@
 /** Serves `/healthz`, `/readyz` and `/metrics`. */
-import { createServer, type RequestListener, type Server as WebServer, type ServerResponse } from 'node:http'
+import type { RequestListener, Server as WebServer, ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import { type Address, NetworkError, type ServerTls, showAddress } from '../../base/host.ts'
@@ -7,6 +7,9 @@ import { LISTENING } from '../../base/node/network.ts'
 import { Metrics } from './metrics.ts'
 import type { Server } from '../server.ts'
 import { showVolume, type VolumeWatch } from './volume-watch.ts'
+
+// An import would load all that the module has, with a client for WebSockets.
+const { createServer } = process.getBuiltinModule('node:http')
 
 const CONNECTIONS_MAX = 50
 /** Whoever asks on and on without taking the answers is disconnected. */
