@@ -216,7 +216,9 @@ export function txnLimit(stream: string, cause: ControllerError): MillraceError 
 
 export function txnOutcomeUnknown({ stream, transaction }: TransactionName, cause?: unknown): MillraceError {
   const problem = `It is not known whether the transaction ${transaction} of ${stream} was committed`
-  return new MillraceError('unknown-outcome', problem, { stream, transaction, cause })
+  const isForgotten = isMillraceError(cause) && ['txn-not-found', 'stream-not-found'].includes(cause.code)
+  const why = isForgotten ? ': the store no longer knows it, as after its stream was deleted' : ''
+  return new MillraceError('unknown-outcome', problem + why, { stream, transaction, cause })
 }
 
 export function eventsInDoubt(stream: string, segment: string): MillraceError {

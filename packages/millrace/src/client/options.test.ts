@@ -10,6 +10,7 @@ test(
       [() => store.stream('a/b', { key, craete: false } as never), /stream\(\) has no option 'craete'/],
       [() => store.stream('a/b', { key, create: { segments: 8 } } as never), /no option 'segments'.*scaling/],
       [() => store.stream('a/b', {} as never), /`key`/],
+      [() => store.stream('a/b', undefined as never), /object of options: key,/],
       [() => store.stream('a/b', { key, create: true } as never), /policy of a stream takes an object/],
       [() => store.streams({ scopes: 'a' } as never), /streams\(\) has no option 'scopes'/],
       [() => orders.read({ untill: 'tail' } as never), /read\(\) has no option 'untill'/],

@@ -9,7 +9,7 @@ export function checkOptions<T extends object>(
   known: { readonly [Name in keyof Required<T>]: true },
 ): void {
   if (typeof options !== 'object' || options === null)
-    throw invalidArgument(`${what} takes an object of options`)
+    throw invalidArgument(`${what} takes an object of options: ${Object.keys(known).join(', ')}`)
   for (const [name, value] of Object.entries(options))
     if (value !== undefined && !Object.hasOwn(known, name))
       throw invalidArgument(`${what} has no option '${name}'. It has ${Object.keys(known).join(', ')}`)

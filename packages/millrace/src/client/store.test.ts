@@ -426,7 +426,7 @@ test(
     )
     await rejects(
       orders.write({ id: 1 } as unknown as Order),
-      failsWith('invalid-argument', /A key must be a string, not undefined/),
+      failsWith('invalid-argument', /A key must be a string, not undefined.*shop\/orders/),
     )
     const free = store.stream<number>('shop/free', { key: null, create: { scaling: { segments: 4 } } })
     for (let i = 0; i < 40; i++) await free.write(i, i % 2 === 0 ? { key: 'even' } : {})

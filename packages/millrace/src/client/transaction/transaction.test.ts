@@ -10,6 +10,7 @@ import {
   playClient,
   withClient,
 } from '../../testing/scenes/client.ts'
+import { groupScene, numbered } from '../../testing/scenes/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { isMillraceError } from '../errors.ts'
 
@@ -753,5 +754,15 @@ test(
     await transaction[Symbol.asyncDispose]()
     const again = await other('again').openTransaction(transaction.id)
     await again.commit()
+  }),
+)
+
+test(
+  'a commit whose stream was deleted says that the store no longer knows the transaction',
+  groupScene(1, async ({ orders }) => {
+    const transaction = await orders.transaction()
+    await transaction.writeAll(numbered(0, 1))
+    await orders.delete()
+    await rejects(transaction.commit(), failsWith('unknown-outcome', /after its stream was deleted/))
   }),
 )

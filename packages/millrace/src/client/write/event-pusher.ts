@@ -96,10 +96,11 @@ export class EventPusher<T> {
 
   #hashOf(value: T, given: string | undefined): number {
     const { keyOf, stream } = this.#form
-    if (keyOf === null) return given === undefined ? this.#keylessHash() : this.#hashes.of(checkedKey(given))
+    if (keyOf === null)
+      return given === undefined ? this.#keylessHash() : this.#hashes.of(checkedKey(given, stream))
     if (given !== undefined)
       throw invalidArgument(`Events of ${stream} have keys of their own, so a write cannot give another key`)
-    return this.#hashes.of(checkedKey(keyOf(value)))
+    return this.#hashes.of(checkedKey(keyOf(value), stream))
   }
 }
 
@@ -116,7 +117,9 @@ function put(sink: EventSink, encoded: Encoded, hash: number, completion: Comple
   else sink.pushBytes(encoded, hash, completion)
 }
 
-function checkedKey(key: unknown): string {
+function checkedKey(key: unknown, stream: string): string {
   if (typeof key === 'string') return key
-  throw invalidArgument(`A key must be a string, not ${key === null ? 'null' : typeof key}`)
+  throw invalidArgument(
+    `A key must be a string, not ${key === null ? 'null' : typeof key}: see the option \`key\` for ${stream}`,
+  )
 }
