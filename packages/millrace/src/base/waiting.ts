@@ -4,9 +4,14 @@ import type { Clock, Host } from './host.ts'
 /** Programs in JavaScript may pass `null`, as to `fetch`. */
 type MaybeSignal = AbortSignal | undefined | null
 
+export function isSignal(signal: MaybeSignal): signal is AbortSignal {
+  return signal !== undefined && signal !== null
+}
+
 /** Aborted when the first of them is. */
 export function anyOf(...signals: readonly MaybeSignal[]): AbortSignal {
-  return AbortSignal.any(signals.filter((signal) => signal !== undefined && signal !== null))
+  const given = signals.filter(isSignal)
+  return given.length === 1 ? given[0]! : AbortSignal.any(given)
 }
 
 export function throwIfAborted(signals: readonly MaybeSignal[]): void {
@@ -77,7 +82,7 @@ function beginToWait(signal: AbortSignal): Waiting {
 
 /** Settles like `promise`, unless a signal is aborted first; then the result of `promise` is ignored. */
 export function orAborted<T>(promise: Promise<T>, ...signals: readonly MaybeSignal[]): Promise<T> {
-  if (!signals.some(Boolean)) return promise
+  if (!signals.some(isSignal)) return promise
   // If a signal is aborted already, nothing else handles a rejection.
   promise.catch(() => undefined)
   return untilAborted<T>((resolve, reject) => {
@@ -110,7 +115,7 @@ export function untilAborted<T>(
       cancel?.()
       settle(reject)(signals.find((signal) => signal?.aborted)?.reason)
     }
-    for (const signal of signals) if (signal) forgets.push(onAborted(signal, onAbort))
+    for (const signal of signals) if (isSignal(signal)) forgets.push(onAborted(signal, onAbort))
   })
 }
 

@@ -1,4 +1,4 @@
-/** Adjusts V8 to a process that has a small heap, creates much garbage, and is busy from its start. */
+/** Adjusts V8 and Node to a process that has a small heap, creates much garbage, and is busy from its start. */
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 

@@ -73,7 +73,7 @@ export interface ControllerOptions extends Whereabouts {
   /** If absent, the volume is never full. */
   readonly volume?: Volume
   /** True if no container is damaged, so that no calls are needed to find that out. */
-  readonly isWhole?: () => boolean
+  readonly hasNoDamage?: () => boolean
   /** Deletes the segments of a scope that clients have made without the controller. If absent, there are none. */
   readonly deleteAllIn?: (scope: string) => Promise<void>
   /** If absent, scopes may have any number of streams and transactions. */
@@ -366,7 +366,7 @@ function assemble(
       findAll: (stream) => scopes.subscribersOf(stream),
     }),
     volume,
-    isWhole: options.isWhole,
+    hasNoDamage: options.hasNoDamage,
     memory,
     retention: options.retention && {
       remember: async (name) => retainer?.remember(name),

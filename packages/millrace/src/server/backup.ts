@@ -2,7 +2,7 @@
 import { resolve, sep } from 'node:path'
 import { DiskError } from '../base/host.ts'
 import { deferred } from '../base/deferred.ts'
-import { sleep } from '../base/waiting.ts'
+import { anyOf, sleep } from '../base/waiting.ts'
 import { LogError } from '../segment-store/log/durable-log.ts'
 import { type CopiedStore, copyStore, type CopyStoreOptions } from '../segment-store/backup/copy-store.ts'
 import { heldElsewhere } from './held-files.ts'
@@ -78,8 +78,4 @@ async function backUpAlone(options: BackupOptions): Promise<CopiedStore> {
   } finally {
     await server.close().finally(closed.resolve)
   }
-}
-
-function anyOf(signal: AbortSignal | undefined, other: AbortSignal): AbortSignal {
-  return signal === undefined ? other : AbortSignal.any([signal, other])
 }

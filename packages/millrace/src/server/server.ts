@@ -331,7 +331,7 @@ function startController(parts: {
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,
     volume: store,
-    isWhole: () => store.containers.every(({ failure }) => failure === undefined),
+    hasNoDamage: () => store.containers.every(({ failure }) => failure === undefined),
     deleteAllIn: (scope) => store.deleteAllIn(scope),
     memory: store.stateMemory,
     history: options.history,

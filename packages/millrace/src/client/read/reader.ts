@@ -351,7 +351,7 @@ export class StreamEventReader<T> extends EventReader<T> implements StreamReader
 export class GroupEventReader<T> extends EventReader<T> implements GroupReader<T> {
   commit({ signal }: Wait = {}): Promise<void> {
     const committed = this.withSource(async (source, ended) => {
-      await source.commit?.(signal === undefined ? ended : anyOf(ended, signal))
+      await source.commit?.(anyOf(ended, signal))
     })
     return orAborted(committed, signal)
   }

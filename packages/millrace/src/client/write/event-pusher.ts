@@ -1,4 +1,5 @@
 /** Checks and encodes values, and pushes them into a sink with the hashes of their keys. */
+import { isSignal } from '../../base/waiting.ts'
 import type { Completion } from './completion.ts'
 import { invalidArgument } from '../errors.ts'
 import type { EventSink, WaitingEvent } from './event-sink.ts'
@@ -57,7 +58,7 @@ export class EventPusher<T> {
     completion: Completion,
   ): Promise<void> {
     // Events take more memory while they wait than in their queues, so a call that finds room has it for all.
-    const options = { awaitsRoom: signal !== undefined && sink.room !== undefined }
+    const options = { awaitsRoom: isSignal(signal) && sink.room !== undefined }
     const all: WaitingEvent[] = []
     try {
       for (const value of values) {

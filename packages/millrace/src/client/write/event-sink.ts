@@ -1,7 +1,7 @@
 /** Puts encoded events into the queues of their segments, and tells producers when too many bytes are not durable yet. */
 import { assert } from '../../base/assert.ts'
 import { type Deferred, deferred } from '../../base/deferred.ts'
-import { untilAborted } from '../../base/waiting.ts'
+import { isSignal, untilAborted } from '../../base/waiting.ts'
 import { storeClosed } from '../errors.ts'
 import type { Completion } from './completion.ts'
 import type { EventQueue } from './event-queue.ts'
@@ -66,7 +66,7 @@ export class EventSink {
    */
   mustWait(
     hash: number,
-    { signal, awaitsRoom = signal !== undefined }: Wait & { awaitsRoom?: boolean },
+    { signal, awaitsRoom = isSignal(signal) }: Wait & { awaitsRoom?: boolean },
   ): boolean {
     // Nearly always, and this is asked for every event.
     if (this.#waiters.size === 0 && (!awaitsRoom || this.#bytes <= this.#options.bytesMax)) return false

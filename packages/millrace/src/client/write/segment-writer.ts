@@ -272,7 +272,8 @@ class Session {
       if (typeof lastEventNumber === 'bigint' || lastEventNumber >= queue.nextNumber) return this.#distrust()
       this.#acknowledge(lastEventNumber)
     }
-    // The first batch travels alone, and a short writer, as that of a transaction, would wait for a second sync.
+    // The first batch travels alone, and a short writer, as that of a transaction, would wait for a second sync. What an
+    // earlier session has sent stays as it is.
     queue.join()
     queue.rewind()
     this.#state = 'open'

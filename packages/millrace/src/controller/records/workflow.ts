@@ -74,7 +74,7 @@ export class Workflow<T, K extends RecordKey> {
       const found = await this.#records.get(key)
       const interrupted = found !== undefined && this.#rules.hasWork(found.record) ? found.record : undefined
       for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
-        // That there is no record is not cached, and need not be read again.
+        // A missing record has no work, and asking for it again would go to the store.
         const stored = found === undefined && attempt === 0 ? undefined : await this.#finishWork(key)
         const change = await decide(stored?.record, interrupted)
         if (!('next' in change)) return change.answer

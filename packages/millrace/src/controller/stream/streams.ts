@@ -101,7 +101,7 @@ export class Streams {
   readonly #postponed: PostponedWork
   readonly #subscribers: Subscribers
   readonly #volume: Volume
-  readonly #isWhole: () => boolean
+  readonly #hasNoDamage: () => boolean
   readonly #budget: SegmentBudget
   readonly #queue: KeyedQueue
   readonly #retention: RetentionNotes | undefined
@@ -118,7 +118,7 @@ export class Streams {
     subscribers: Subscribers
     volume: Volume
     /** See `ControllerOptions`. */
-    isWhole?: (() => boolean) | undefined
+    hasNoDamage?: (() => boolean) | undefined
     memory: ScopeMemory
     /** Undefined if nobody obeys retention policies. */
     retention?: RetentionNotes | undefined
@@ -131,7 +131,7 @@ export class Streams {
     this.#postponed = dependencies.postponed
     this.#subscribers = dependencies.subscribers
     this.#volume = dependencies.volume
-    this.#isWhole = dependencies.isWhole ?? ((): boolean => false)
+    this.#hasNoDamage = dependencies.hasNoDamage ?? ((): boolean => false)
     this.#budget = new SegmentBudget(dependencies.memory, dependencies.volume)
     this.#queue = queue
     this.#retention = dependencies.retention
@@ -223,7 +223,7 @@ export class Streams {
       if (!isPart) reserve(settings.scalingPolicy.minNumSegments + tagsAsSegments(settings))
       const unused = await this.#tombstones.firstNumber({ scope: scope.scope, stream })
       const firstNumber =
-        isInternalName(stream) || this.#isWhole()
+        isInternalName(stream) || this.#hasNoDamage()
           ? unused
           : await this.#subscribers.soundNumber(keyOf(scope, stream), unused)
       if (firstNumber + settings.scalingPolicy.minNumSegments > INT32_MAX)
@@ -266,6 +266,7 @@ export class Streams {
       rolloverSizeBytes,
     }
     const create = (): Promise<string> => this.create(scope, stream, settings, { isPart: true })
+    // Most are new, and are spared a read.
     if ((await create()) === 'created') return
     const found = await this.read(scope, stream)
     if (found?.state.kind === 'sealed') await this.end(scope, stream, { kind: 'delete', force: true })
@@ -468,7 +469,7 @@ export class Streams {
         try {
           if (isEnding) await this.#postpone(key, record, await this.#doAll(merges, merge))
           else {
-            if (!this.#isWhole()) await this.#segments.checkTargets(key, merges)
+            if (!this.#hasNoDamage()) await this.#segments.checkTargets(key, merges)
             await inParallel(merges, CALLS_AT_ONCE, merge)
           }
           return { answer: 'merged' }

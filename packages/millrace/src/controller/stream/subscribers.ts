@@ -245,7 +245,7 @@ export class StreamSubscribers {
    * being deleted or created.
    */
   async moveTo(to: StreamSubscribers): Promise<void> {
-    // Mostly there are none.
+    // One call, where there are none, as for most streams: a table without entries is deleted, and there is nothing to move.
     if (await this.#ifReliable(() => this.#clear({ mustBeEmpty: true }))) return
     const known = await this.#ifReliable(() => this.#withoutCuts())
     const subscribers = known ?? (await unlessDamaged(this.#findAll()))

@@ -43,7 +43,7 @@ interface Dependencies {
   readonly onFailure: (failure: { rpc: 'commitTransaction' | 'abortTransaction'; error: unknown }) => void
 }
 
-/** To write off costs three syncs, however many transactions there are, and nobody waits for it. */
+/** To write off costs three syncs, however many transactions there are. Whoever has to wait for it ends this pause. */
 const GATHER_MS = 50
 const RETRY_MS_FIRST = 100
 const RETRY_MS_MAX = 3000
@@ -86,9 +86,12 @@ export class TransactionSettler {
       if (this.#isClosed) throw new ControllerError('unavailable', 'The controller is closed')
       for (const kind of due) {
         // Work that began before this call may fail for a reason that no longer holds: the end of a stream waits for no damage.
-        await this.#hurried(stream, this.#runs[kind].get(stream))
+        this.#stopGathering(stream)
+        await this.#runs[kind].get(stream)
         if (!hasWork(stream, kind)) continue
-        const failure = await this.#hurried(stream, this.#run(stream, kind))
+        const run = this.#run(stream, kind)
+        this.#stopGathering(stream)
+        const failure = await run
         if (failure !== undefined) throw failure.error
       }
     }
@@ -113,13 +116,12 @@ export class TransactionSettler {
     for (const kind of KINDS) for (const { timer } of this.#retries[kind].values()) timer?.cancel()
     const running = KINDS.flatMap((kind) => [...this.#runs[kind]])
     for (const [stream] of running) stream.endWaiting()
-    await Promise.allSettled(running.map(async ([stream, run]) => this.#hurried(stream, run)))
+    for (const gathering of this.#gathering.values()) gathering.abort()
+    await Promise.allSettled(running.map(([, run]) => run))
   }
 
-  /** For work that somebody waits for. */
-  #hurried<T>(stream: StreamTransactions, run: T): T {
+  #stopGathering(stream: StreamTransactions): void {
     this.#gathering.get(stream)?.abort()
-    return run
   }
 
   /** Joins work that is already running. Resolves with the failure, if any, after scheduling a retry. */
@@ -245,11 +247,13 @@ export class TransactionSettler {
       return { epoch: epochOfTransaction(id), id: uuidHex(id), writtenTo }
     })
     if (open !== undefined) await this.#with.streams.drop(open, stream.name, dropped)
-    // Outcomes are listed in the order in which they are stored.
-    const last = stream.nextMerged().at(-1)
+    // Outcomes are listed in the order in which they are stored. A write-off that has failed must not hold up aborts, though.
+    const last = stream.lastMerged
     const writeOffs = this.#runs['write-off']
-    while (last !== undefined && stream.unfinished.has(last.id) && writeOffs.has(stream))
-      await this.#hurried(stream, writeOffs.get(stream))
+    while (last !== undefined && stream.unfinished.has(last.id) && writeOffs.has(stream)) {
+      this.#stopGathering(stream)
+      await writeOffs.get(stream)
+    }
     await this.#with.finish(stream, transactions, 'aborted')
   }
 

@@ -175,6 +175,10 @@ export class StreamTransactions {
     return { epoch, transactions: inOrder.slice(0, count) }
   }
 
+  get lastMerged(): Transaction | undefined {
+    return [...this.#merged].at(-1)
+  }
+
   nextMerged(): readonly Transaction[] {
     return [...this.#merged].slice(0, TRANSACTIONS_AT_ONCE)
   }

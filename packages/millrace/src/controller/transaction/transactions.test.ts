@@ -306,12 +306,12 @@ test('a transaction needs four calls, and those that follow each other share two
 test('where no container is damaged, a commit asks nothing about the segments into which it merges', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
-  let isWhole = true
-  const fixture = await openOrders(2, openController(fake, connection, { isWhole: () => isWhole }))
+  let hasNoDamage = true
+  const fixture = await openOrders(2, openController(fake, connection, { hasNoDamage: () => hasNoDamage }))
   const questions = (): number => connection.calls.filter(({ name }) => name === 'segmentState').length
   await commit(fixture, await begin(fixture))
   strictEqual(questions(), 0)
-  isWhole = false
+  hasNoDamage = false
   await commit(fixture, await begin(fixture))
   strictEqual(questions(), 2)
 })
@@ -912,12 +912,13 @@ test('an abort is listed after the commits that had ended before it, also while 
       removeFromTable: (...call) => world.sleep(5).then(() => connection.removeFromTable(...call)),
     }
     const fixture = await openOrders(1, openController(fake, slow, { host: world.node('a').host }))
-    const all = [await begin(fixture), await begin(fixture), await begin(fixture)] as const
-    await commit(fixture, all[0])
+    const all: OpenTransaction[] = []
+    while (all.length < 152) all.push(await begin(fixture))
+    await commit(fixture, all[0]!)
     await world.sleep(52)
-    await commit(fixture, all[1])
+    for (const each of all.slice(1, -1)) await commit(fixture, each)
     await world.sleep(1)
-    await abort(fixture, all[2])
+    await abort(fixture, all.at(-1)!)
     await world.sleep(200)
     const { response } = await fixture.service.listCompletedTransactions({ streamInfo: orders })
     deepStrictEqual(

@@ -74,8 +74,8 @@ interface Dependencies {
   readonly onFailure: (failure: { rpc: RpcName; error: unknown }) => void
 }
 
-/** Segments of one transaction. Thousands that had waited for its turn would hold up everybody else. */
-const CREATIONS_AT_ONCE = 8n
+/** In each, one segment of a transaction is created at a time. Thousands at once would hold up everybody else. */
+const CREATION_LANES = 8n
 const EXPIRY_RETRY_MS = 1000
 /** If leases turn out to have ended so long ago, this process stood still, or was too busy, and could not hear pings either. */
 const HELD_UP_MS_MIN = 1000
@@ -215,7 +215,7 @@ export class Transactions {
     const { queue } = this.#with
     const turn = turnOf(named.transaction)
     // Some at a time, since each waits for the disk. But not two of the same: one that fails may undo what the other has noted.
-    const lane = `${turn}\0${segmentIdOf(named) % CREATIONS_AT_ONCE}`
+    const lane = `${turn}\0${segmentIdOf(named) % CREATION_LANES}`
     await queue.runShared(turn, () => queue.run(lane, () => this.#createSegment(segment, named)))
   }
 
