@@ -451,8 +451,8 @@ test('on a full volume what was accepted is written in place of the reserve, and
   })
 })
 
-test('on a full volume small frames between large ones take little more room than they have bytes', async () => {
-  for (let seed = 0; seed < 10; seed++)
+test('on a full volume small frames between large ones take little more room than they have bytes, and are safe if no file can be shortened', async () => {
+  for (let seed = 0; seed < 15; seed++)
     await simulate(`unused ends ${seed}`, async (world) => {
       const node = world.node('a')
       const store = new LogStore(2)
@@ -465,9 +465,19 @@ test('on a full volume small frames between large ones take little more room tha
       while (!store.log.lacksRoom || store.log.stats.files < 3) await put(8)
       const unusedBytes = (): number => store.log.stats.fileBytes - store.log.stats.frameBytes
       const before = unusedBytes()
+      const isRefused = seed >= 10
+      const end = node.disk.inject({
+        action: 'truncate',
+        code: 'full',
+        path: (path) => /log-\d+$/.test(path),
+        chance: Number(isRefused),
+      })
       for (let pair = 0; pair < 3; pair++) for (const blocks of [1, 8]) await put(blocks)
       await world.sleep(100)
-      ok(unusedBytes() - before < 100_000, `${unusedBytes() - before} more bytes are unused`)
+      end()
+      const moreBytes = unusedBytes() - before
+      strictEqual(moreBytes >= 100_000, isRefused, `${moreBytes} more bytes are unused`)
+      strictEqual(store.log.failure, undefined)
       node.crash({ power: true })
       node.disk.capacityBytes = Math.max(node.disk.capacityBytes, node.disk.usedBytes)
       await store.open(node.restart())
