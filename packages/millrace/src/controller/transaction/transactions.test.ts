@@ -928,6 +928,23 @@ test('an abort is listed after the commits that had ended before it, also while 
   })
 })
 
+test('a commit does not wait for calls that name its id with another stream', async () => {
+  await simulate('turns', async (world) => {
+    const fake = new FakeSegments()
+    const connection = fake.connect()
+    const slow: typeof connection = {
+      ...connection,
+      readTable: (...call) => world.sleep(10).then(() => connection.readTable(...call)),
+    }
+    const fixture = await openOrders(1, openController(fake, slow, { host: world.node('a').host }))
+    const transaction = await begin(fixture)
+    const other = fixture.service.abortTransaction(request(transaction, 'other'))
+    await world.sleep(1)
+    strictEqual(await Promise.race([commit(fixture, transaction), other]), 'SUCCESS')
+    await other
+  })
+})
+
 test('a stream refuses transactions above its limit of unfinished ones', async () => {
   const fixture = await openOrders(1, openWith(new FakeSegments(), { transactions: { unfinishedMax: 3 } }))
   const [first] = [await begin(fixture), await begin(fixture), await begin(fixture)]

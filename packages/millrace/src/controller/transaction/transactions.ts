@@ -191,7 +191,7 @@ export class Transactions {
       stream.put(transaction)
       return { record, transaction }
     })
-    await this.#inTurn(transaction, async () => {
+    await this.#inTurn(nameOf(transaction), async () => {
       try {
         const createdAtMs = this.#with.time.now()
         transaction.stored = await this.#putNew(nameOf(transaction), { state: 'open', createdAtMs, leaseMs })
@@ -213,7 +213,7 @@ export class Transactions {
     const named = parseTransactionSegment(segment)
     if (named === undefined) return
     const { queue } = this.#with
-    const turn = turnOf(named.transaction)
+    const turn = turnOf({ scope: named.scope, stream: named.stream, id: named.transaction })
     // Some at a time, since each waits for the disk. But not two of the same: one that fails may undo what the other has noted.
     const lane = `${turn}\0${segmentIdOf(named) % CREATION_LANES}`
     await queue.runShared(turn, () => queue.run(lane, () => this.#createSegment(segment, named)))
@@ -423,7 +423,7 @@ export class Transactions {
 
   /** Stores a longer lease, for the next controller to grant. */
   #storeLease(transaction: Transaction, leaseMs: number): Promise<void> {
-    return this.#inTurn(transaction, async () => {
+    return this.#inTurn(nameOf(transaction), async () => {
       const { stored } = transaction
       if (stored === undefined || stored.record.state !== 'open' || stored.record.leaseMs >= leaseMs) return
       const key = transactionKey(nameOf(transaction))
@@ -556,13 +556,14 @@ export class Transactions {
   }
 
   /** Serializes the changes of a transaction, so that a commit waits until its creation is complete. */
-  #inTurn<T>({ id }: { id: string }, work: () => Promise<T>): Promise<T> {
-    return this.#with.queue.run(turnOf(id), work)
+  #inTurn<T>(name: TransactionName, work: () => Promise<T>): Promise<T> {
+    return this.#with.queue.run(turnOf(name), work)
   }
 }
 
-function turnOf(id: string): string {
-  return `transaction\0${id}`
+/** With its stream, since anybody may name its id together with a stream of their own. */
+function turnOf({ scope, stream, id }: TransactionName): string {
+  return `transaction\0${scopedName(scope, stream)}\0${id}`
 }
 
 function nameOf({ stream, id }: Transaction): TransactionName {
