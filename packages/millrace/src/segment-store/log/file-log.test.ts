@@ -346,7 +346,7 @@ test('beginning a checkpoint cancels the previous one, and the log asks for one 
   })
 })
 
-test('with large files and much room, checkpoints wait for 128 MiB of them or for three seconds', async () => {
+test('with large files and much room, checkpoints wait for 128 MiB of them or until three seconds after the last ones', async () => {
   const MIB = 1024 ** 2
   const lengths = Array.from({ length: 16 }, () => 64 * 1024)
   for (const hasRoom of [true, false])
@@ -358,18 +358,28 @@ test('with large files and much room, checkpoints wait for 128 MiB of them or fo
       const container = store.container(0)
       let asked = 0
       container.onCheckpointDue = () => asked++
-      for (let nth = 0; nth < 20; nth++) await putDurably(container, { lengths })
-      strictEqual(asked, hasRoom ? 0 : 1)
-      await world.sleep(3000)
+      const fillFile = async (): Promise<void> => {
+        for (let nth = 0; nth < 17; nth++) await putDurably(container, { lengths })
+      }
+      await fillFile()
       strictEqual(asked, 1)
+      await container.checkpoint()
+      await fillFile()
+      strictEqual(asked, hasRoom ? 1 : 2)
+      await world.sleep(3000)
+      strictEqual(asked, 2)
       if (!hasRoom) return
       await container.checkpoint()
       const beganMs = node.host.clock.monotonicMs()
       const before = store.log.stats.frameBytes
-      while (asked === 1) await putDurably(container, { lengths })
+      while (asked === 2) await putDurably(container, { lengths })
       ok(node.host.clock.monotonicMs() - beganMs < 3000)
       const written = (store.log.stats.frameBytes - before) / MIB
       ok(written > 100 && written < 128, `${written} MiB`)
+      await container.checkpoint()
+      await world.sleep(3000)
+      await fillFile()
+      strictEqual(asked, 4)
     })
 })
 

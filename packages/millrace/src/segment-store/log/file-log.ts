@@ -45,7 +45,7 @@ const STATE_PER_WRITTEN = 1 / 4
 
 /**
  * However small the states are, a round of checkpoints takes some fifty syncs. So under load, while the volume has plenty of room, it waits for so
- * many times `largeFileBytes` in full files, or so long.
+ * many times `largeFileBytes` in full files, or until so long after the last one.
  */
 const ROUND = { largeFiles: 8, delayMs: 3000 }
 
@@ -128,6 +128,7 @@ class FileLog implements DurableLog {
   readonly #unknown: StartedLog['unknown']
   readonly #containers = new Map<number, WriterContainer>()
   #roundTimer: Timer | undefined
+  #roundBeganMs = Number.NEGATIVE_INFINITY
   #closed: LogError | undefined
   #closing: Promise<void> | undefined
 
@@ -423,15 +424,17 @@ class FileLog implements DurableLog {
     this.#files.add(file)
     const isEarly =
       this.#files.bytesFrom(this.#checkpoints.oldestNeeded) < ROUND.largeFiles * this.#largeFileBytes
-    if (!isEarly || file.bytes < this.#largeFileBytes || !this.#checkpoints.hasPlentyOfRoom)
+    const leftMs = this.#roundBeganMs + ROUND.delayMs - this.#clock.monotonicMs()
+    if (!isEarly || leftMs <= 0 || file.bytes < this.#largeFileBytes || !this.#checkpoints.hasPlentyOfRoom)
       return this.#beginRound()
     void this.#checkpoints.lookAtRoom()
-    this.#roundTimer ??= this.#clock.setTimer(ROUND.delayMs, () => this.#beginRound(), { weak: true })
+    this.#roundTimer ??= this.#clock.setTimer(leftMs, () => this.#beginRound(), { weak: true })
   }
 
   #beginRound(): void {
     this.#roundTimer?.cancel()
     this.#roundTimer = undefined
+    this.#roundBeganMs = this.#clock.monotonicMs()
     this.requestCheckpoints()
   }
 
