@@ -320,6 +320,8 @@ class Lives {
     this.#disk.capacityBytes = Number.POSITIVE_INFINITY
     await this.#world.sleep(3000)
     for (const [, model] of this.#containers) ok(model.isDurable, 'A change is still not durable')
+    // Checkpoints may have waited as long, and compaction follows them.
+    if (this.#store.stats().inFlightBytes > 0) await this.#world.sleep(1000)
     const { inFlightBytes, pinnedBytes } = this.#store.stats()
     deepStrictEqual({ inFlightBytes, pinnedBytes }, { inFlightBytes: 0, pinnedBytes: 0 })
     await this.#compareBytes()
