@@ -1,6 +1,7 @@
 import { notStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { setTimeout } from 'node:timers/promises'
 import { test } from 'node:test'
+import { GCProfiler } from 'node:v8'
 import { giveBackMemory, shrinkBufferPool, tuneCollector } from './v8-settings.ts'
 
 test('giving back memory frees garbage at once', async () => {
@@ -9,10 +10,17 @@ test('giving back memory frees garbage at once', async () => {
   const [dropped, kept] = [new WeakRef({ bytes: Buffer.alloc(1000) }), new WeakRef(held)]
   // A weak reference keeps its object alive until the end of the turn that created it.
   await setTimeout(1)
-  giveBackMemory()
+  giveBackMemory({ utilization: 0.01 })
   strictEqual(dropped.deref(), undefined)
   notStrictEqual(kept.deref(), undefined)
   strictEqual(held.bytes.length, 1000)
+})
+
+test('a busy process is not held up by a collection', () => {
+  const profiler = new GCProfiler()
+  profiler.start()
+  giveBackMemory({ utilization: 0.6 })
+  ok(profiler.stop().statistics.every(({ gcType }) => gcType !== 'MarkSweepCompact'))
 })
 
 test('a small buffer keeps little more memory than its own', () => {

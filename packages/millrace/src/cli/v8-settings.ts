@@ -15,12 +15,13 @@ export function tuneCollector(): void {
 }
 
 /**
- * V8 optimises a function after some thousand calls, and much of a server runs only once for each sync. Until then it takes a tenth more of the
- * processor, just when clients catch up after a restart. To be called when the start is over, which has nothing to gain.
+ * Much of a server runs only once for each sync, so it stays unoptimised for long, just when clients catch up after a restart. With these flags V8's
+ * quick compiler begins four times sooner, and its thorough one four times later: on the controller's many functions that one took nearly as much
+ * of the processor as they did themselves. To be called when the start is over, which has nothing to gain.
  */
-export function optimiseSooner(): void {
+export function tuneCompilers(): void {
   setFlagsFromString('--invocation-count-for-maglev=100')
-  setFlagsFromString('--invocation-count-for-turbofan=600')
+  setFlagsFromString('--invocation-count-for-turbofan=12000')
 }
 
 /**
@@ -31,8 +32,15 @@ export function shrinkBufferPool(): void {
   Buffer.poolSize = 1024
 }
 
-/** Frees memory that only the start of the process needed, 11 of 93 MiB; V8 would keep it for long. Takes about 25 ms. */
-export function giveBackMemory(): void {
+/** The share of its time that a quiet process works. */
+const QUIET_SHARE_MAX = 0.25
+
+/**
+ * Frees memory that only the start of the process needed, 11 of 93 MiB; V8 would keep it for long. That takes about 25 ms. A busy process is left
+ * alone: its clients would wait several times as long, for memory that it needs again at once.
+ */
+export function giveBackMemory({ utilization }: { readonly utilization: number }): void {
+  if (utilization > QUIET_SHARE_MAX) return
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as (options: { type: 'major'; flavor: 'last-resort' }) => void
   collect({ type: 'major', flavor: 'last-resort' })

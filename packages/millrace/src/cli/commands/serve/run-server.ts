@@ -12,7 +12,7 @@ import { type Server, type ServerEvent, type ServerOptions, startServer } from '
 import type { TlsEvent, TlsFiles } from '../../../server/tls-files.ts'
 import { showVolume, VolumeWatch } from '../../../server/monitoring/volume-watch.ts'
 import { CommandError, Exit } from '../../exit.ts'
-import { giveBackMemory, optimiseSooner, shrinkBufferPool } from '../../v8-settings.ts'
+import { giveBackMemory, shrinkBufferPool, tuneCompilers } from '../../v8-settings.ts'
 import { LimitedLines } from './limited-lines.ts'
 import { showRetention } from '../policy-options.ts'
 import { openAccess } from './serve-access.ts'
@@ -96,8 +96,9 @@ export async function serve(
     }
     // Node saves compiled code only at a normal exit. Saving it now speeds up the next start even after a kill.
     flushCompileCache()
-    optimiseSooner()
-    setTimeout(giveBackMemory, TRIM_AFTER_MS).unref()
+    tuneCompilers()
+    const atStart = performance.eventLoopUtilization()
+    setTimeout(() => giveBackMemory(performance.eventLoopUtilization(atStart)), TRIM_AFTER_MS).unref()
     const end = stopping.aborted ? undefined : await Promise.race([once(stopping, 'abort'), failure])
     if (end instanceof Error)
       throw new CommandError(Exit.failed, `The store has failed: ${end.message}`, { cause: end })
