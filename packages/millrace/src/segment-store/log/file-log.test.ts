@@ -1,10 +1,13 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
+import { deferred } from '../../base/deferred.ts'
 import type { Host } from '../../base/host.ts'
 import { GatedDisk } from '../../testing/disks/gated-disk.ts'
+import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { durable, failsWith, LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { openSegmentStore } from '../open-store.ts'
 import { LogError } from './durable-log.ts'
 
 test('frames that containers queue in the same turn share one write and one sync', async () => {
@@ -493,6 +496,37 @@ test('on a full volume small frames between large ones take little more room tha
       await store.open(node.restart())
       deepStrictEqual(store.damaged, [])
       for (const container of store.containers) await container.verify()
+    })
+})
+
+test('the reserve is made whole again after a checkpoint has drawn on it while the next file grew', async () => {
+  for (let seed = 0; seed < 5; seed++)
+    await simulate(`growing ${seed}`, async (world) => {
+      const { disk, host } = world.node('a')
+      const growing = deferred<void>()
+      let mayGrow = Promise.resolve()
+      const open: Host['disk']['open'] = async (path, mode) => {
+        const file = await host.disk.open(path, mode)
+        return isLog(path) ? wrapFile(file, { sync: () => mayGrow.then(() => file.sync()) }) : file
+      }
+      const store = await openSegmentStore({
+        host: { ...host, disk: wrapDisk(host.disk, { open }) },
+        directory: 'data',
+        containers: 1,
+      })
+      store.containerOf('a').submit({ kind: 'create', name: 'a', type: 'stream', attributes: [] })
+      await world.sleep(2000)
+      mayGrow = growing.promise
+      strictEqual(store.admission(8 * 1024 * 1024), 'wait')
+      await world.sleep(1000)
+      disk.capacityBytes = disk.usedBytes
+      store.containerOf('a').checkpointDue()
+      await world.sleep(1000)
+      ok(store.lacksRoom)
+      disk.capacityBytes = Number.POSITIVE_INFINITY
+      growing.resolve()
+      await world.sleep(3000)
+      strictEqual(store.admission(100), 'open')
     })
 })
 

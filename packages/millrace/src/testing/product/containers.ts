@@ -324,6 +324,7 @@ class Lives {
     if (this.#store.stats().inFlightBytes > 0) await this.#world.sleep(1000)
     const { inFlightBytes, pinnedBytes } = this.#store.stats()
     deepStrictEqual({ inFlightBytes, pinnedBytes }, { inFlightBytes: 0, pinnedBytes: 0 })
+    ok(this.#opensNothing || !this.#store.lacksRoom, 'The store has not noticed that there is room')
     await this.#compareBytes()
     if (this.#shut.size === 0 && this.#world.random.chance(0.05)) await this.#loseSector()
     this.#heldAtRest = this.#shut.size === 0 ? this.#bytesHeld() : undefined

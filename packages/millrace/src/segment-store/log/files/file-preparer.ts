@@ -99,8 +99,7 @@ export class FilePreparer {
   /** Starts to prepare a file with room for a frame of this size, unless there is one, and restores the reserve if it is short. */
   prepare(frameBytes: number): void {
     this.#expectedBytes = Math.max(this.#expectedBytes, frameBytes)
-    if (this.#making !== undefined || this.#stopping.signal.aborted) return
-    if (this.#isReadyFor(this.#expectedBytes) && !this.#options.run.reserve.isShort) return
+    if (this.#making !== undefined || this.#stopping.signal.aborted || this.#isPrepared) return
     this.#making = this.#make().then(
       () => {
         this.#making = undefined
@@ -175,6 +174,10 @@ export class FilePreparer {
     await this.#remove(file)
   }
 
+  get #isPrepared(): boolean {
+    return this.#isReadyFor(this.#expectedBytes) && !this.#options.run.reserve.isShort
+  }
+
   #isReadyFor(frameBytes: number): boolean {
     return this.ready !== undefined && this.ready.bytes >= sizeFor(frameBytes)
   }
@@ -188,7 +191,8 @@ export class FilePreparer {
         if (!this.#isReadyFor(this.#expectedBytes)) await this.#provide(this.#fileBytes, this.#expectedBytes)
         this.#noSpace = false
         this.#isStuck = false
-        if (this.#isReadyFor(this.#expectedBytes)) return
+        // Meanwhile a larger frame may have come, or a write may have drawn on the reserve.
+        if (this.#isPrepared) return
       } catch (error) {
         if (!isFull(error)) throw error
         await this.#onFull()
