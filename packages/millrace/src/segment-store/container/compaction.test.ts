@@ -1,12 +1,14 @@
-import { ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
 import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { allDurable, appendTo, readAll } from '../../testing/stores/segments.ts'
-import { FILE_BLOCKS_MAX } from '../log/durable-log.ts'
+import { type DurableLog, FILE_BLOCKS_MAX } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { openSegmentStore } from '../open-store.ts'
+import { Compaction } from './compaction.ts'
+import type { Container } from './container.ts'
 
 const LOG = { fileBytesFirst: 64 * 1024, fileBytesMax: 64 * 1024 }
 const BUSY = 'shop/busy/0.#epoch.0'
@@ -221,6 +223,32 @@ test('compaction comes to rest in the last small files of a full volume', async 
         node.crash({ power: false })
       }
     })
+})
+
+test('a full volume leaves a file of one small frame alone, unless it has an unused end', async () => {
+  await simulate('one frame', async (world) => {
+    const files = [3, 4].map((pages) => ({ file: pages, bytes: pages * 4096, frameBytes: 4096 }))
+    const admission = (): 'full' => 'full'
+    const log = { lacksRoom: true, admission, room: async () => 200_000, filesOfBlocks: () => files }
+    const emptied: number[] = []
+    const container = {
+      copyBytes: () => 4500,
+      rangesIn: () => 1,
+      evacuate(file: number): number[] {
+        emptied.push(file)
+        return []
+      },
+    }
+    await new Compaction({
+      clock: world.node('server').host.clock,
+      log: log as unknown as DurableLog,
+      containers: [container as unknown as Container],
+      admission,
+      isOver: () => false,
+      durable: async () => undefined,
+    }).run()
+    deepStrictEqual(emptied, [4])
+  })
 })
 
 test('a copy that a kill has cut short on a full volume is finished, so that small changes are taken again', async () => {

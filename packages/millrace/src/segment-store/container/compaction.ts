@@ -25,6 +25,8 @@ const SHARE_MAX_WHEN_FULL = 15 / 16
 const FREED_BYTES_MIN: number = MOVE_BYTES_TARGET / 2
 /** A copy fills its files further than this. */
 const SHARE_FILLED_BY_COPY = 1 / 2
+/** The header and the last mark, which are most of a file with one small frame. */
+const FILE_BYTES_BESIDE_FRAMES: number = 8 * 1024
 /** The volume is nearly full if it has less room for the log than this share of what the log takes. */
 const NEARLY_FULL = 1 / 5
 /** A copy takes at most this share of the room that is left. The rest is for truncations, and for a start if this process is killed. */
@@ -148,8 +150,9 @@ export class Compaction {
       const ranges = this.#sum((container) => container.rangesIn(file))
       const share = Math.max(copyBytes / bytes, ranges / FILE_BLOCKS_MAX)
       const isWorthIt = share <= SHARE_MAX || bytes - copyBytes >= Math.min(FREED_BYTES_MIN, bytes / 4)
-      // The unused end of a file is no gain: the files of the copy have one, too, and would be emptied in turn for ever.
-      const dropsBytes = copyBytes < frameBytes || share <= SHARE_FILLED_BY_COPY
+      // A short unused end is no gain: the files of the copy have one, too, and would be emptied in turn for ever.
+      const hasLongEnd = share <= SHARE_FILLED_BY_COPY && bytes - frameBytes > FILE_BYTES_BESIDE_FRAMES
+      const dropsBytes = copyBytes < frameBytes || hasLongEnd
       if (share <= shareMax && isWorthIt && dropsBytes) found.push({ file, share })
     }
     return found
