@@ -9,7 +9,6 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { epochOfTransaction } from '../../protocol/names.ts'
 import { uuidHex } from '../../protocol/uuid.ts'
 import { isSegmentError, type SegmentError } from '../../client/wire/segment-calls.ts'
-import { TRANSACTIONS_AT_ONCE } from '../limits.ts'
 import type { Commit, ScopeTable, Streams } from '../stream/streams.ts'
 import type { FinishedState } from './life.ts'
 import type { CommitBatch, Transaction, StreamTransactions } from './stream-transactions.ts'
@@ -162,10 +161,11 @@ export class TransactionSettler {
   }
 
   async #writeOff(stream: StreamTransactions): Promise<void> {
-    if (stream.nextMerged().length < TRANSACTIONS_AT_ONCE) {
+    if (!stream.hasBatchOfMerged) {
       const hurry = new AbortController()
       this.#gathering.set(stream, hurry)
-      await pause(this.#with.clock, GATHER_MS, hurry.signal, { weak: true })
+      // Not weak: a program that just ends would leave the next one transactions that are committing again.
+      await pause(this.#with.clock, GATHER_MS, hurry.signal)
       this.#gathering.delete(stream)
     }
     await this.#with.finish(stream, stream.nextMerged(), 'committed')
@@ -237,6 +237,7 @@ export class TransactionSettler {
     const outcome = open === undefined ? 'missing' : await this.#with.streams.commit(open, stream.name, take)
     const transactions = batch?.transactions ?? []
     if (outcome === 'merged') stream.noteMerged(transactions)
+    if (stream.hasBatchOfMerged) this.#stopGathering(stream)
     // Streams are sealed and deleted after their transactions ended, unless another controller did this, or nobody could read those.
     if (outcome === 'missing' || outcome === 'sealed') await this.#abort(stream, transactions)
   }

@@ -85,6 +85,10 @@ export class StreamTransactions {
     return this.#merged.size > 0
   }
 
+  get hasBatchOfMerged(): boolean {
+    return this.#merged.size >= TRANSACTIONS_AT_ONCE
+  }
+
   get hasAborts(): boolean {
     return this.#aborting.size > 0
   }

@@ -619,13 +619,14 @@ test('a time-out that fails is retried', async () => {
   })
 })
 
-test('timers exist only while transactions are unfinished, and never keep the process alive', async () => {
+test('timers exist only while transactions are unfinished, and keep the process alive only until a commit is written off', async () => {
   const real = nodeHost()
   const timers = new Set<object>()
+  const keptAliveMs: number[] = []
   const clock: Host['clock'] = {
     ...real.clock,
     setTimer(delayMs, callback, options) {
-      strictEqual(options?.weak, true)
+      if (options?.weak !== true) keptAliveMs.push(delayMs)
       const timer = real.clock.setTimer(delayMs, callback, options)
       timers.add(timer)
       return {
@@ -647,6 +648,16 @@ test('timers exist only while transactions are unfinished, and never keep the pr
   await begin(fixture)
   await fixture.close()
   strictEqual(timers.size, 0)
+  deepStrictEqual(keptAliveMs, [50])
+})
+
+test('a full batch of commits is written off at once', async () => {
+  await simulate('full batch', async (world) => {
+    const fixture = await openOrders(1, openWith(new FakeSegments(), { host: world.node('a').host }))
+    for (let i = 0; i < 100; i++) await commit(fixture, await begin(fixture))
+    await world.sleep(1)
+    strictEqual(fixture.stats().transactions, 0)
+  })
 })
 
 test('a new controller carries out earlier commits and aborts without any call', async () => {

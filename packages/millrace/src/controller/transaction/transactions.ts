@@ -235,7 +235,7 @@ export class Transactions {
     try {
       await this.#with.segments.createSegment(segment, segmentOptions(record.settings))
     } catch (error) {
-      // Nothing was created in the damaged container, so nothing has to be merged or deleted there.
+      // The damaged container has at most an empty segment, for which no commit should wait.
       if (isFirst && isSegmentError(error, 'data-loss')) found.writtenTo?.delete(parent.id)
       throw error
     }
