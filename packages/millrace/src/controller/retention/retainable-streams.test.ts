@@ -1,5 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { deferred } from '../../base/deferred.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { GroupRetention, RetentionType } from '../../protocol/controller/messages.ts'
 import { GrownSegments } from '../../segment-store/load/growth.ts'
@@ -16,12 +17,14 @@ import { CALLS_AT_ONCE } from '../limits.ts'
 
 const SEGMENT = 'shop/orders/0.#epoch.0'
 
-test('events stay if a group is created or begins again, or the limit is taken away, while retention is about to delete them', async () => {
-  for (const what of ['created', 'reset', 'unlimited'])
+test('events stay, up to the maximum, if a group is created or begins again, or the limit is taken away, while retention is about to delete them', async () => {
+  const cases = ['created', 'reset', 'unlimited'].flatMap((what) => [0n, 40n].map((max) => ({ what, max })))
+  for (const { what, max } of cases)
     await simulate(what, async (world) => {
       const fake = new FakeSegments()
       fake.index = (_, { value }) => value
       const calls = fake.connect()
+      const changed = deferred<void>()
       let change: (() => Promise<unknown>) | undefined
       const segments: typeof calls = {
         ...calls,
@@ -32,6 +35,7 @@ test('events stay if a group is created or begins again, or the limit is taken a
           change = undefined
           // Retention goes on with the subscribers as they were.
           await page.then(now, now)
+          changed.resolve()
           return page
         },
       }
@@ -59,11 +63,14 @@ test('events stay if a group is created or begins again, or the limit is taken a
         change = () => service.updateReaderGroup(group)
       } else if (what === 'unlimited') change = () => service.updateStream(streamConfig('shop/orders'))
       else change = () => service.createReaderGroup(group)
-      const retentionPolicy = { retentionType: RetentionType.SIZE, retentionParam: 10n, retentionMax: 0n }
+      const retentionPolicy = { retentionType: RetentionType.SIZE, retentionParam: 10n, retentionMax: max }
       await service.updateStream(streamConfig('shop/orders', { retentionPolicy }))
-      await world.sleep(60_000)
-      strictEqual(change, undefined)
-      strictEqual(fake.segments.get(SEGMENT)?.startOffset, 0)
+      await changed.promise
+      // Already with this look: a group could do the same to each of them.
+      for (const ms of [1, 60_000]) {
+        await world.sleep(ms)
+        strictEqual(fake.segments.get(SEGMENT)?.startOffset, max === 0n || what === 'unlimited' ? 0 : 60)
+      }
       await hasRead(what === 'reset' ? 1n : 0n)
       await world.sleep(60_000)
       strictEqual(fake.segments.get(SEGMENT)?.startOffset, what === 'unlimited' ? 0 : 90)

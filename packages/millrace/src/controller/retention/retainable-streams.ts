@@ -175,9 +175,8 @@ class RetainedStream {
       const value = Math.min(ageMs, Number.MAX_SAFE_INTEGER)
       return (await cutSince(this.#searched, { head, since: { about: 'younger', value } })) ?? head
     }
-    const obeyed = await this.#obey(limits, since)
-    if (obeyed === undefined) return LOOK_AGAIN
-    const { decision, truncated } = obeyed
+    const { decision, truncated } = await this.#obey(limits, since)
+    if (decision === undefined) return { ...LOOK_AGAIN, truncated }
     const { isHeld } = decision
     const ages = await this.#agesAfter(decision.place)
     if (ages.length === 0)
@@ -188,28 +187,28 @@ class RetainedStream {
 
   async obeySize(limits: Limits): Promise<Look> {
     const measured = await this.measure()
-    const obeyed = await this.#obey(limits, (bytes) => cutKeeping(measured, bytes))
-    if (obeyed === undefined) return LOOK_AGAIN
-    const { decision, truncated } = obeyed
+    const { decision, truncated } = await this.#obey(limits, (bytes) => cutKeeping(measured, bytes))
+    if (decision === undefined) return { ...LOOK_AGAIN, truncated }
     const bytes = await measured.bytesAfter(cutOf(decision.place))
     return lookBySize(limits, { bytes, isHeld: decision.isHeld, truncated })
   }
 
   /**
-   * Truncates at the place that the limits and the subscribers allow. `keeping` finds the newest place that keeps so much. Undefined if a
+   * Truncates at the place that the limits and the subscribers allow. `keeping` finds the newest place that keeps so much. No decision stands if a
    * subscriber or a policy has come meanwhile that allows less.
    */
   async #obey(
     limits: Limits,
     keeping: (limit: number) => Promise<Cut>,
-  ): Promise<{ decision: Decision; truncated: boolean } | undefined> {
+    assumed?: 'nothing',
+  ): Promise<{ decision?: Decision; truncated: boolean }> {
     const min = await keeping(limits.min)
     const nothing = await this.#ask((known) => {
       const head = headOf(known)
       return isBefore(head, placeOf(known, min)) ? undefined : { place: head, isHeld: false }
     })
     if (nothing !== undefined) return { decision: nothing, truncated: false }
-    const read = await this.#controlled.streams.readByAll(this.#open, this.#stream)
+    const read = assumed ?? (await this.#controlled.streams.readByAll(this.#open, this.#stream))
     const max = read === 'no-subscribers' || limits.max === Infinity ? undefined : await keeping(limits.max)
     const decideFor = (known: StreamRecord, byAll: ReadByAll): Decision => {
       const head = headOf(known)
@@ -232,7 +231,9 @@ class RetainedStream {
     const isKept = (known: StreamRecord, byAll: ReadByAll): boolean =>
       !haveSameRetention(known, this.#record) || isBefore(decideFor(known, byAll).place, placeOf(known, cut))
     const outcome = await this.truncateAt(cut, isKept)
-    return outcome === 'kept' ? undefined : { decision, truncated: outcome === 'done' }
+    if (outcome !== 'kept') return { decision, truncated: outcome === 'done' }
+    // Subscribers can do that at every look. What is beyond the maximum goes even if they have read nothing.
+    return { truncated: read !== 'nothing' && (await this.#obey(limits, keeping, 'nothing')).truncated }
   }
 
   /** Who may only read the stream can subscribe to it, and report any offset. Those of the `found` cuts come from the index. */
@@ -349,7 +350,7 @@ class RetainedStream {
 
 const AGAIN_MS = 8000
 
-const LOOK_AGAIN: Look = { next: { inMs: AGAIN_MS }, isHeld: true, truncated: false }
+const LOOK_AGAIN = { next: { inMs: AGAIN_MS }, isHeld: true }
 
 const NOTHING: Extent = { start: 0, end: 0 }
 
