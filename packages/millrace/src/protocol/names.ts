@@ -66,6 +66,11 @@ export function isInternalName(name: string): boolean {
   return name.startsWith('_')
 }
 
+/** Such a stream would belong to a group, stream or table without a name, on which nobody can have rights. */
+export function isBareAffix(stream: string): boolean {
+  return [GROUP_PREFIX, MARK_PREFIX, TABLE_SUFFIX].includes(stream)
+}
+
 /** The stream that holds the state of a reader group. */
 export function groupStreamOf(group: string): string {
   return GROUP_PREFIX + group

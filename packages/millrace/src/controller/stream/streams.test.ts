@@ -84,7 +84,7 @@ test('createStream has a status for each reason not to create', async () => {
     (await service.createStream(streamConfig(name))).status
   strictEqual(await create('shop/orders'), CreateStreamStatus.STREAM_EXISTS)
   strictEqual(await create('nowhere/orders'), CreateStreamStatus.SCOPE_NOT_FOUND)
-  for (const name of ['', 'with space', 'a_b', '__x', '_', 'é', 'x'.repeat(256)])
+  for (const name of ['', 'with space', 'a_b', '__x', '_', '_RG', '_MARK', '_kvtable', 'é', 'x'.repeat(256)])
     strictEqual(await create(`shop/${name}`), CreateStreamStatus.INVALID_STREAM_NAME, name)
   for (const name of ['x'.repeat(255), '_RGold', 'a.b-c'])
     strictEqual(await create(`shop/${name}`), CreateStreamStatus.SUCCESS, name)
