@@ -25,6 +25,7 @@ import {
   ended,
   mergedInto,
   openOrders,
+  type OpenTransaction,
   orders,
   request,
   scale,
@@ -875,5 +876,52 @@ test('transactions that a damaged container refuses leave no work behind', async
   await rejects(begin(fixture), { code: 'data-loss' })
   await fixture.service.sealStream(orders)
   deepStrictEqual(postponed(fake), ['shop/orders/1.#epoch.0/seal-segment'])
+  await fixture.close()
+})
+
+/** A transaction on two segments, with events only for the first. The container of the second is damaged. */
+async function besideDamage(): Promise<{ fixture: ControllerFixture; sound: OpenTransaction }> {
+  const first = await openOrders(2)
+  const fixture = startWithout(first.fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
+  const sound = await begin({ service: fixture.service })
+  await fixture.createTransactionSegment(sound.parts[0]!)
+  fixture.fake.append(sound.parts[0]!, 10)
+  return { fixture, sound }
+}
+
+test('a commit waits rather than bring back a damaged segment that a scale has replaced', async () => {
+  const { fixture, sound } = await besideDamage()
+  await scale(fixture, [1n], [[0.5, 1]])
+  const before = await fixture.service.getCurrentSegments(orders)
+  await commit(fixture, sound)
+  await rejects(ended(fixture, sound), { code: 'data-loss' })
+  deepStrictEqual(await fixture.service.getCurrentSegments(orders), before)
+  await fixture.close()
+  strictEqual(await ended(openController(fixture.fake), sound), 'COMMITTED')
+})
+
+test('a commit across a scale does not wait for a damaged segment that the stream still has', async () => {
+  const { fixture, sound } = await besideDamage()
+  await scale(fixture, [0n], [[0, 0.5]])
+  await commit(fixture, sound)
+  strictEqual(await ended(fixture, sound), 'COMMITTED')
+})
+
+test('finished transactions are listed beside a commit that waits for a damaged container', async () => {
+  const fake = new FakeSegments()
+  const connection = fake.connect(({ name, segment }) =>
+    name === 'mergeAll' && segment === 'shop/orders/1.#epoch.0'
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+      : undefined,
+  )
+  const fixture = await openOrders(2, openController(fake, connection))
+  const [blocked, sound] = [await begin(fixture), await begin({ service: fixture.service })]
+  for (const transaction of [blocked, sound]) await commit(fixture, transaction)
+  strictEqual(await ended(fixture, sound), 'COMMITTED')
+  const { response } = await fixture.service.listCompletedTransactions({ streamInfo: orders })
+  deepStrictEqual(
+    response.map(({ txnId }) => txnId),
+    [sound.txnId],
+  )
   await fixture.close()
 })

@@ -84,17 +84,19 @@ export class SegmentWorker {
       }
   }
 
-  /** Rejects if a damaged container prevents one of the merges: the others would make a part of a transaction readable. */
-  async checkTargets({ scope, stream }: StreamName, merges: readonly Merge[]): Promise<void> {
-    if (merges.length < 2) return
-    await inParallel(merges, CALLS_AT_ONCE, async ({ id }) => {
+  /** Rejects if a damaged container has one of these segments, or has had it. */
+  async requireSound(
+    { scope, stream }: StreamName,
+    segments: readonly { readonly id: bigint }[],
+  ): Promise<void> {
+    await inParallel(segments, CALLS_AT_ONCE, async ({ id }) => {
       await this.#lengthOf(segmentNameOfId(scope, stream, id))
     })
   }
 
   /**
-   * Whether all segments that the transactions had beside these segments are merged. Asks for at least one beside each, so that a
-   * damaged container is noticed.
+   * Whether all segments that the transactions had beside these segments are merged. Asks for at least one beside each that was
+   * written to, so that a damaged container is noticed.
    */
   async areMerged(
     stream: StreamName,

@@ -469,7 +469,8 @@ export class Streams {
         try {
           if (isEnding) await this.#postpone(key, record, await this.#doAll(merges, merge))
           else {
-            if (!this.#hasNoDamage()) await this.#segments.checkTargets(key, merges)
+            // If damage prevented one of them, the others would make a part of a transaction readable.
+            if (merges.length > 1 && !this.#hasNoDamage()) await this.#segments.requireSound(key, merges)
             await inParallel(merges, CALLS_AT_ONCE, merge)
           }
           return { answer: 'merged' }
@@ -487,7 +488,11 @@ export class Streams {
       if (areMerged) return { answer: 'merged' }
       const change = changeStream(record, { epoch, transactions, kind: 'roll', nowMs: this.#clock.now() })
       if (isDeleting || 'refused' in change) return { answer: 'sealed' }
-      reserve(segments.length + currentSegments(record).length)
+      const current = new Set(currentSegments(record).map(({ number }) => number))
+      // A copy lies in the container of its original. That of a damaged segment would stop the readers that have left it behind.
+      const replaced = segments.filter(({ number }) => !current.has(number))
+      if (!isEnding && !this.#hasNoDamage()) await this.#segments.requireSound(key, replaced)
+      reserve(segments.length + current.size)
       return { next: change.record, answerFor: () => 'merged' }
     })
   }

@@ -77,12 +77,13 @@ export class TransactionSettler {
         void this.#run(stream, kind)
   }
 
-  /** Works until nothing is left to do or `isEnough` returns true. Does not wait for retries: rejects with the first failure. */
+  /** Works until nothing is left to do or `isEnough` returns true. Does not wait for retries: after a failure it rejects, unless the other work was enough. */
   async settle(stream: StreamTransactions, isEnough: () => boolean = () => false): Promise<void> {
     while (!isEnough()) {
       const due = KINDS.filter((kind) => hasWork(stream, kind))
       if (due.length === 0) return
       if (this.#isClosed) throw new ControllerError('unavailable', 'The controller is closed')
+      let first: Failure | undefined
       for (const kind of due) {
         // Work that began before this call may fail for a reason that no longer holds: the end of a stream waits for no damage.
         this.#stopGathering(stream)
@@ -91,8 +92,9 @@ export class TransactionSettler {
         const run = this.#run(stream, kind)
         this.#stopGathering(stream)
         const failure = await run
-        if (failure !== undefined) throw failure.error
+        first ??= failure
       }
+      if (first !== undefined && !isEnough()) throw first.error
     }
   }
 
@@ -109,14 +111,21 @@ export class TransactionSettler {
     return isSegmentError(error, 'data-loss') ? error : undefined
   }
 
-  /** Starts no more work and resolves when current work has ended. */
+  /** Starts no more commits and aborts, and resolves when the current ones have ended and are written off. */
   async close(): Promise<void> {
     this.#isClosed = true
     for (const kind of KINDS) for (const { timer } of this.#retries[kind].values()) timer?.cancel()
     const running = KINDS.flatMap((kind) => [...this.#runs[kind]])
     for (const [stream] of running) stream.endWaiting()
+    await Promise.allSettled(this.#runs.commit.values())
     for (const gathering of this.#gathering.values()) gathering.abort()
     await Promise.allSettled(running.map(([, run]) => run))
+    const streams = new Set(running.map(([stream]) => stream))
+    await Promise.allSettled(
+      [...streams].map(async (stream) => {
+        while (stream.hasMerged) await this.#writeOff(stream)
+      }),
+    )
   }
 
   #stopGathering(stream: StreamTransactions): void {
@@ -161,7 +170,7 @@ export class TransactionSettler {
   }
 
   async #writeOff(stream: StreamTransactions): Promise<void> {
-    if (!stream.hasBatchOfMerged) {
+    if (!stream.hasBatchOfMerged && !this.#isClosed) {
       const hurry = new AbortController()
       this.#gathering.set(stream, hurry)
       // Not weak: a program that just ends would leave the next one transactions that are committing again.

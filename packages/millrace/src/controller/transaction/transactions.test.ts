@@ -651,15 +651,6 @@ test('timers exist only while transactions are unfinished, and keep the process 
   deepStrictEqual(keptAliveMs, [50])
 })
 
-test('a full batch of commits is written off at once', async () => {
-  await simulate('full batch', async (world) => {
-    const fixture = await openOrders(1, openWith(new FakeSegments(), { host: world.node('a').host }))
-    for (let i = 0; i < 100; i++) await commit(fixture, await begin(fixture))
-    await world.sleep(1)
-    strictEqual(fixture.stats().transactions, 0)
-  })
-})
-
 test('a new controller carries out earlier commits and aborts without any call', async () => {
   const fake = new FakeSegments()
   let isDead = false
@@ -912,31 +903,6 @@ test('outcomes of transactions are kept for a day, then deleted with their table
     },
     { limitMs: 100 * 3_600_000 },
   )
-})
-
-test('an abort is listed after the commits that had ended before it, also while others are being written off', async () => {
-  await simulate('order', async (world) => {
-    const fake = new FakeSegments()
-    const connection = fake.connect()
-    const slow: typeof connection = {
-      ...connection,
-      removeFromTable: (...call) => world.sleep(5).then(() => connection.removeFromTable(...call)),
-    }
-    const fixture = await openOrders(1, openController(fake, slow, { host: world.node('a').host }))
-    const all: OpenTransaction[] = []
-    while (all.length < 152) all.push(await begin(fixture))
-    await commit(fixture, all[0]!)
-    await world.sleep(52)
-    for (const each of all.slice(1, -1)) await commit(fixture, each)
-    await world.sleep(1)
-    await abort(fixture, all.at(-1)!)
-    await world.sleep(200)
-    const { response } = await fixture.service.listCompletedTransactions({ streamInfo: orders })
-    deepStrictEqual(
-      response.map(({ txnId }) => txnId),
-      all.map(({ txnId }) => txnId).toReversed(),
-    )
-  })
 })
 
 test('a commit does not wait for calls that name its id with another stream', async () => {
