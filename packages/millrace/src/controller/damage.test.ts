@@ -925,3 +925,12 @@ test('finished transactions are listed beside a commit that waits for a damaged 
   )
   await fixture.close()
 })
+
+test('so they are if that commit is of a transaction from before the start', async () => {
+  const first = await openOrders(2)
+  const old = await begin(first)
+  const fixture = startWithout(first.fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
+  await commit(fixture, old)
+  await rejects(ended(fixture, old), { code: 'data-loss' })
+  deepStrictEqual((await fixture.service.listCompletedTransactions({ streamInfo: orders })).response, [])
+})

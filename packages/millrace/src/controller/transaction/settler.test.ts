@@ -1,12 +1,14 @@
-/** When commits are written off. */
+/** In which batches commits are merged and written off. */
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { type ControllerFixture, openController } from '../../testing/scenes/controller.ts'
 import {
   abort,
   begin,
   commit,
+  mergedInto,
   openOrders,
   type OpenTransaction,
   orders,
@@ -60,5 +62,33 @@ test('an abort is listed after the commits that had ended before it, also while 
       response.map(({ txnId }) => txnId),
       all.map(({ txnId }) => txnId).toReversed(),
     )
+  })
+})
+
+test('a commit keeps its place although damage prevents another one of its batch', async () => {
+  await simulate('mixed batch', async (world) => {
+    const fake = new FakeSegments()
+    let isDamaged = false
+    const connection = fake.connect(({ segment }) =>
+      isDamaged && segment.startsWith('shop/orders/1.')
+        ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+        : undefined,
+    )
+    const mergeAll: typeof connection.mergeAll = (merge) =>
+      world.sleep(5).then(() => connection.mergeAll(merge))
+    const { host } = world.node('a')
+    const fixture = await openOrders(2, openController(fake, { ...connection, mergeAll }, { host }))
+    const all: OpenTransaction[] = []
+    for (const segment of [0, 1, 0, 0]) {
+      const transaction = await begin({ service: fixture.service })
+      await fixture.createTransactionSegment(transaction.parts[segment]!)
+      all.push(transaction)
+    }
+    isDamaged = true
+    for (const [i, pauseMs] of [1, 1, 4, 100].entries()) {
+      await commit(fixture, all[i]!)
+      await world.sleep(pauseMs)
+    }
+    deepStrictEqual(mergedInto(fake, '0.0', all), [0, 2, 3])
   })
 })

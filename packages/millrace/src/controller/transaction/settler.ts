@@ -201,18 +201,21 @@ export class TransactionSettler {
     this.#retries[kind].delete(stream)
   }
 
-  async #commitNext(stream: StreamTransactions): Promise<void> {
+  async #commitNext(stream: StreamTransactions, most?: number): Promise<void> {
     let batch: CommitBatch | undefined
     try {
-      await this.#commit(stream, () => (batch = stream.nextCommits()))
+      await this.#commit(stream, () => (batch = stream.nextCommits(most)))
     } catch (error) {
       // The end of a stream passes over damaged segments, but not over a damaged record of the stream.
       if (!isSegmentError(error, 'data-loss') || batch === undefined || stream.isEnding) throw error
-      stream.noteBlocked(batch.transactions)
+      const { transactions } = batch
+      if (transactions.length === 1) return stream.noteBlocked(transactions[0]!)
+      // The damage may concern only some of them. Later commits must not overtake the others.
+      for (let left = transactions.length; left > 0; left--) await this.#commitNext(stream, 1)
     }
   }
 
-  /** One by one, since the damage may concern only some of them. */
+  /** One by one, since they may wait for different containers. */
   async #commitBlocked(stream: StreamTransactions): Promise<void> {
     let damage: Failure | undefined
     for (const transaction of stream.blocked)

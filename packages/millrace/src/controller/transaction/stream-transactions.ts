@@ -133,10 +133,9 @@ export class StreamTransactions {
     }
   }
 
-  /** Called when a damaged container prevents at least one of these commits. */
-  noteBlocked(transactions: readonly Transaction[]): void {
-    for (const transaction of transactions)
-      if (this.#committing.delete(transaction)) this.#blocked.add(transaction)
+  /** Called when a damaged container prevents this commit. */
+  noteBlocked(transaction: Transaction): void {
+    if (this.#committing.delete(transaction)) this.#blocked.add(transaction)
   }
 
   isBlocked(transaction: Transaction): boolean {
@@ -168,14 +167,14 @@ export class StreamTransactions {
   }
 
   /** Undefined if nothing is to be committed. */
-  nextCommits(): CommitBatch | undefined {
+  nextCommits(most: number = TRANSACTIONS_AT_ONCE): CommitBatch | undefined {
     const inOrder = this.#commits.toSorted(byOrder)
     const first = inOrder[0]
     if (first === undefined) return undefined
     const epoch = epochOfTransaction(first.id)
     // Commits keep their order, so a transaction of another epoch ends the batch.
     const other = inOrder.findIndex(({ id }) => epochOfTransaction(id) !== epoch)
-    const count = Math.min(other < 0 ? inOrder.length : other, TRANSACTIONS_AT_ONCE)
+    const count = Math.min(other < 0 ? inOrder.length : other, most)
     return { epoch, transactions: inOrder.slice(0, count) }
   }
 
@@ -191,9 +190,9 @@ export class StreamTransactions {
     return [...this.#aborting].slice(0, TRANSACTIONS_AT_ONCE)
   }
 
-  /** Transactions that a client may know to be committed, from this process or an earlier one. */
+  /** Transactions that a client may know to be committed, from this process or an earlier one, and that wait for no damage. */
   knownCommitted(): readonly Transaction[] {
-    return [...this.#merged, ...[...this.#blocked, ...this.#committing].filter(({ isResumed }) => isResumed)]
+    return [...this.#merged, ...[...this.#committing].filter(({ isResumed }) => isResumed)]
   }
 }
 

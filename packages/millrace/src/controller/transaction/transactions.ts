@@ -290,7 +290,9 @@ export class Transactions {
     // A client that was told of a commit must find it in the list.
     const told = stream?.knownCommitted() ?? []
     if (stream !== undefined)
-      await this.#settler.settle(stream, () => told.every(({ id }) => !stream.unfinished.has(id)))
+      await this.#settler.settle(stream, () =>
+        told.every((one) => !stream.unfinished.has(one.id) || stream.isBlocked(one)),
+      )
     return this.#finished.newest(lifeOf(scope, name.stream, record))
   }
 
