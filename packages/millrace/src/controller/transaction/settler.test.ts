@@ -1,5 +1,5 @@
 /** In which batches commits are merged and written off. */
-import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
@@ -12,6 +12,7 @@ import {
   openOrders,
   type OpenTransaction,
   orders,
+  scale,
 } from '../../testing/scenes/transaction.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
@@ -65,30 +66,73 @@ test('an abort is listed after the commits that had ended before it, also while 
   })
 })
 
+/** Each transaction has written to some of two segments. Then the container of the second is damaged. Questions, merges and aborts take time. */
+async function beginBeforeDamage(
+  world: World,
+  written: readonly (readonly number[])[],
+): Promise<{ fixture: ControllerFixture; all: readonly OpenTransaction[] }> {
+  const fake = new FakeSegments()
+  let isDamaged = false
+  const connection = fake.connect(({ segment }) =>
+    isDamaged && segment.startsWith('shop/orders/1.')
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+      : undefined,
+  )
+  const slow: typeof connection = {
+    ...connection,
+    mergeAll: (merge) => world.sleep(5).then(() => connection.mergeAll(merge)),
+    segmentState: (segment) => world.sleep(5).then(() => connection.segmentState(segment)),
+    updateTable: (...call) =>
+      world
+        .sleep(call[1].some(({ value }) => value.includes('aborting')) ? 20 : 0)
+        .then(() => connection.updateTable(...call)),
+  }
+  const fixture = await openOrders(2, openController(fake, slow, { host: world.node('a').host }))
+  const all: OpenTransaction[] = []
+  for (const segments of written) {
+    const transaction = await begin({ service: fixture.service })
+    for (const segment of segments) await fixture.createTransactionSegment(transaction.parts[segment]!)
+    all.push(transaction)
+  }
+  isDamaged = true
+  return { fixture, all }
+}
+
 test('a commit keeps its place although damage prevents another one of its batch', async () => {
   await simulate('mixed batch', async (world) => {
-    const fake = new FakeSegments()
-    let isDamaged = false
-    const connection = fake.connect(({ segment }) =>
-      isDamaged && segment.startsWith('shop/orders/1.')
-        ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
-        : undefined,
-    )
-    const mergeAll: typeof connection.mergeAll = (merge) =>
-      world.sleep(5).then(() => connection.mergeAll(merge))
-    const { host } = world.node('a')
-    const fixture = await openOrders(2, openController(fake, { ...connection, mergeAll }, { host }))
-    const all: OpenTransaction[] = []
-    for (const segment of [0, 1, 0, 0]) {
-      const transaction = await begin({ service: fixture.service })
-      await fixture.createTransactionSegment(transaction.parts[segment]!)
-      all.push(transaction)
-    }
-    isDamaged = true
+    const { fixture, all } = await beginBeforeDamage(world, [[0], [1], [0], [0]])
     for (const [i, pauseMs] of [1, 1, 4, 100].entries()) {
       await commit(fixture, all[i]!)
       await world.sleep(pauseMs)
     }
-    deepStrictEqual(mergedInto(fake, '0.0', all), [0, 2, 3])
+    deepStrictEqual(mergedInto(fixture.fake, '0.0', all), [0, 2, 3])
   })
+})
+
+test('the others of such a batch share their rolls', async () => {
+  await simulate('few rolls', async (world) => {
+    const { fixture, all } = await beginBeforeDamage(
+      world,
+      Array.from({ length: 60 }, (_, i) => [i === 30 ? 1 : 0]),
+    )
+    await scale(fixture, [0n], [[0, 0.5]])
+    for (const transaction of all) await commit(fixture, transaction)
+    await world.sleep(10_000)
+    strictEqual(fixture.stats().transactions, 1)
+    ok(fixture.fake.segments.size < 20, `${fixture.fake.segments.size} segments`)
+  })
+})
+
+test('commits that wait for damage keep their order, whenever the stream is sealed', async () => {
+  for (let ms = 0; ms < 300; ms += 7)
+    await simulate(`sealed after ${ms} ms`, async (world) => {
+      const { fixture, all } = await beginBeforeDamage(
+        world,
+        Array.from({ length: 5 }, () => [0, 1]),
+      )
+      for (const transaction of all.slice(0, -1)) await commit(fixture, transaction)
+      await world.sleep(ms)
+      await fixture.service.sealStream(orders)
+      deepStrictEqual(mergedInto(fixture.fake, '0.0', all), [0, 1, 2, 3])
+    })
 })

@@ -77,13 +77,12 @@ export class TransactionSettler {
         void this.#run(stream, kind)
   }
 
-  /** Works until nothing is left to do or `isEnough` returns true. Does not wait for retries: after a failure it rejects, unless the other work was enough. */
+  /** Works until only blocked commits are left or `isEnough` returns true. Does not wait for retries: rejects with the first failure. */
   async settle(stream: StreamTransactions, isEnough: () => boolean = () => false): Promise<void> {
     while (!isEnough()) {
-      const due = KINDS.filter((kind) => hasWork(stream, kind))
+      const due = KINDS.filter((kind) => kind !== 'blocked-commit' && hasWork(stream, kind))
       if (due.length === 0) return
       if (this.#isClosed) throw new ControllerError('unavailable', 'The controller is closed')
-      let first: Failure | undefined
       for (const kind of due) {
         // Work that began before this call may fail for a reason that no longer holds: the end of a stream waits for no damage.
         this.#stopGathering(stream)
@@ -92,9 +91,8 @@ export class TransactionSettler {
         const run = this.#run(stream, kind)
         this.#stopGathering(stream)
         const failure = await run
-        first ??= failure
+        if (failure !== undefined) throw failure.error
       }
-      if (first !== undefined && !isEnough()) throw first.error
     }
   }
 
@@ -210,8 +208,8 @@ export class TransactionSettler {
       if (!isSegmentError(error, 'data-loss') || batch === undefined || stream.isEnding) throw error
       const { transactions } = batch
       if (transactions.length === 1) return stream.noteBlocked(transactions[0]!)
-      // The damage may concern only some of them. Later commits must not overtake the others.
-      for (let left = transactions.length; left > 0; left--) await this.#commitNext(stream, 1)
+      // The damage may concern only some of them. The others keep their places, and the next batch has the rest.
+      await this.#commitNext(stream, Math.ceil(transactions.length / 2))
     }
   }
 
@@ -221,7 +219,10 @@ export class TransactionSettler {
     for (const transaction of stream.blocked)
       try {
         const batch = { epoch: epochOfTransaction(transaction.id), transactions: [transaction] }
-        await this.#commit(stream, () => (stream.isBlocked(transaction) ? batch : undefined))
+        // The end of the stream takes all of them, from the first one on.
+        await this.#commit(stream, () =>
+          stream.isBlocked(transaction) && !stream.isEnding ? batch : undefined,
+        )
       } catch (error) {
         if (!isSegmentError(error, 'data-loss')) throw error
         damage ??= { error }
