@@ -2,7 +2,13 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { showCut, type StreamCut } from '../client/read/cuts.ts'
 import type { Stream } from '../client/stream.ts'
-import { GroupRetention, RetentionType, UpdateSubscriberStatus } from '../protocol/controller/messages.ts'
+import {
+  GroupRetention,
+  RetentionType,
+  UpdateStreamStatus,
+  UpdateSubscriberStatus,
+} from '../protocol/controller/messages.ts'
+import { damageText } from '../testing/failures/damage-text.ts'
 import { cutOf, groupConfig, streamConfig, streamInfo } from '../testing/scenes/controller.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
@@ -241,6 +247,49 @@ test('a scope with a size loses its oldest events, whatever stream has them', as
     const kept = await bytesOf(busy)
     ok(kept >= 100_000 && kept < 130_000, `${kept} bytes`)
     for (const stream of [sealed, elsewhere]) strictEqual(await bytesOf(stream), written)
+    await close()
+  })
+})
+
+test('events that stay behind a damaged segment do not cost the other streams of the scope theirs', async () => {
+  await simulate('behind damage', async (world) => {
+    const node = world.node('a')
+    const options = { scopeSizes: new Map([['shop', 100_000]]) }
+    const single = { key: null, create: { scaling: { segments: 1 } } }
+    const before = await embeddedStore(node.host, options)
+    const transaction = await before.store.stream<string>('shop/damaged', single).transaction()
+    await transaction.write('a')
+    await transaction.commit()
+    await before.close()
+    node.crash()
+    await damageText(node, 'shop/damaged/0.#epoch.0#transaction')
+    const { store, close } = await embeddedStore(node.host, options)
+    const damaged = store.stream<string>('shop/damaged', single)
+    strictEqual((await damaged.info()).damaged.length, 1)
+    await damaged.scale(2)
+    await damaged.writeAll(eventsOf(0, 150))
+    const other = store.stream<string>('shop/other', single)
+    for (let n = 1; n <= 20; n++) {
+      await other.writeAll(eventsOf(n, 10))
+      await world.sleep(20_000)
+      const { length } = await kept(other)
+      ok(length >= Math.min(n * 10, 99) && length < 130, `${length} of ${n * 10} events are kept`)
+    }
+    await close()
+  })
+})
+
+test('a stream is not truncated where the way from its head to some segments would be lost', async () => {
+  await simulate('passed over', async (world) => {
+    const { store, server, close } = await embeddedStore(world.node('a').host)
+    const orders = store.stream<string>('shop/orders', { key: null })
+    await orders.create({ scaling: { segments: 1 } })
+    for (const segments of [2, 1, 2]) await orders.scale(segments)
+    const head = await orders.cut('head')
+    const cut = cutOf({ '1.1': 0, '3.5': 0 })
+    const { status } = await server.controller.truncateStream({ streamInfo: streamInfo('shop/orders'), cut })
+    strictEqual(status, UpdateStreamStatus.FAILURE)
+    strictEqual(await orders.cut('head'), head)
     await close()
   })
 })

@@ -34,6 +34,7 @@ import {
   frontierOf,
   headCut,
   isBefore,
+  overtakenBy,
   segmentsBefore,
   segmentsBetween,
 } from './cut.ts'
@@ -404,13 +405,21 @@ function truncate(
   const from = headOf(record)
   if (isBefore(to, from)) return refuse('backwards-cut', 'The stream begins after this cut')
   if (!isBefore(from, to)) return { record }
+  const head = cutOf(to)
+  // It would be deleted, and nobody would get from the head to the segments that follow it.
+  const skipped = [...overtakenBy(record, to)].find((id) => !head.has(id))
+  if (skipped !== undefined)
+    return refuse(
+      'invalid-cut',
+      `The cut passes over segment ${showSegmentId(skipped)} for only some of its keys`,
+    )
   const passed = withoutDivided(segmentsBetween(record, { from, to }), to)
   const obsolete = passed.length <= OBSOLETE_IDS_MAX ? passed : { sinceEpoch: epochsOf(from).first }
   // What this truncation passes is still to be deleted, so only what earlier ones have passed is forgotten.
   const { history, pages } = forgetPassed(record, { head: from, inUseSince, pagesKept })
   const state = {
     kind: 'truncating',
-    cut: cutOf(to),
+    cut: head,
     obsolete,
     ...(pages.length === 0 ? {} : { pages }),
   } as const
