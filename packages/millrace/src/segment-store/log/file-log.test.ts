@@ -499,6 +499,17 @@ test('on a full volume small frames between large ones take little more room tha
     })
 })
 
+test('the log goes on at full speed when the volume does not tell its free room', async () => {
+  await simulate('unknown room', async (world) => {
+    const { disk, host } = world.node('a')
+    disk.inject({ action: 'free-bytes', code: 'io' })
+    const store = new LogStore(1)
+    await store.open(host, { fileBytesFirst: 256 * 1024, fileBytesMax: 256 * 1024, sparseFrom: 0 })
+    for (let i = 0; i < 30; i++) await putDurably(store.container(0), { lengths: [60_000] })
+    strictEqual(store.log.failure, undefined)
+  })
+})
+
 test('the reserve is made whole again after a checkpoint has drawn on it while the next file grew', async () => {
   for (let seed = 0; seed < 5; seed++)
     await simulate(`growing ${seed}`, async (world) => {

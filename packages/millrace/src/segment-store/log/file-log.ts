@@ -26,7 +26,7 @@ import {
   type LogStats,
 } from './durable-log.ts'
 import { FilePreparer } from './files/file-preparer.ts'
-import { sizeOf } from './files/files.ts'
+import { freeBytesOf, sizeOf } from './files/files.ts'
 import { type Anchor, encodeAnchor } from './format/anchor.ts'
 import { FileSet } from './files/file-set.ts'
 import { NO_CONTAINER, PAGE_BYTES } from './format/frame.ts'
@@ -187,7 +187,7 @@ class FileLog implements DurableLog {
       containers,
       oldestNeeded: start.oldestNeeded,
       bytesFrom: (file) => this.#files.bytesFrom(file),
-      freeBytes: () => this.#freeBytes(),
+      freeBytes: () => freeBytesOf(this.#run),
       refusal: () => this.#writer.failure ?? this.#closed,
       onAnchored: () => this.#files.freeUnneeded(),
       onRetry: () => this.requestCheckpoints(),
@@ -227,14 +227,7 @@ class FileLog implements DurableLog {
   async room(): Promise<number> {
     const { reserve } = this.#run
     // A quota may leave less than the file system tells.
-    return (reserve.isShort ? 0 : await this.#freeBytes()) + reserve.usableBytes
-  }
-
-  async #freeBytes(): Promise<number> {
-    const { disk, directory } = this.#run
-    // Room that nobody knows of is none.
-    const { freeBytes } = await disk.space(directory).catch(() => ({ freeBytes: 0 }))
-    return freeBytes
+    return (reserve.isShort ? 0 : await freeBytesOf(this.#run)) + reserve.usableBytes
   }
 
   get failure(): LogError | undefined {

@@ -68,6 +68,7 @@ class Lives {
       readMs: random.pick([0.1, 3]),
       syncMs: random.pick([0.3, 3]),
     }
+    if (random.chance(0.2)) this.#disk.inject({ action: 'free-bytes', code: 'io', chance: 0.1 })
     this.failure = new Promise((_, reject) => {
       this.#fail = reject
     })

@@ -414,8 +414,8 @@ export class Checkpoints {
 
   /** Resolves with whether there may be room for so many bytes now. If even all copies are too little, they stay. */
   async #spareFor(bytes: number, choice: (copy: Copy) => boolean): Promise<boolean> {
-    const { disk, directory, reserve } = this.#options.run
-    let missingBytes = bytes - (await disk.space(directory)).freeBytes - reserve.usableBytes
+    const { freeBytes, run } = this.#options
+    let missingBytes = bytes - (await freeBytes()) - run.reserve.usableBytes
     if (missingBytes > this.#copies.bytes(choice)) return false
     while (missingBytes > 0) {
       const copy = await this.#copies.spare(choice)

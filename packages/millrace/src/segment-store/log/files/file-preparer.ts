@@ -20,7 +20,7 @@ import {
   type LogRun,
 } from './log-file.ts'
 import type { SpareFile } from './log-file.ts'
-import { removeIfThere } from './files.ts'
+import { freeBytesOf, removeIfThere } from './files.ts'
 
 const SPARES_MAX = 2
 /** As many files must have room where one of them is sparse: then it is full long before the volume is. */
@@ -245,9 +245,9 @@ export class FilePreparer {
   }
 
   async #maySparse(bytes: number): Promise<boolean> {
-    const { disk, directory, reserve } = this.#options.run
-    if (!this.#isHurried || reserve.isShort) return false
-    return (await disk.space(directory)).freeBytes >= SPARSE_AMONG * bytes
+    const { run } = this.#options
+    if (!this.#isHurried || run.reserve.isShort) return false
+    return (await freeBytesOf(run)) >= SPARSE_AMONG * bytes
   }
 
   /** Removes a file that was not used. If that is impossible now, the next file takes its place. */

@@ -100,6 +100,12 @@ export async function sizeOf(disk: Disk, path: string): Promise<number | undefin
   }
 }
 
+/** Room that nobody knows of is none. */
+export async function freeBytesOf({ disk, directory }: DiskDirectory): Promise<number> {
+  const { freeBytes } = await disk.space(directory).catch(() => ({ freeBytes: 0 }))
+  return freeBytes
+}
+
 /** The first bytes of a file; fewer if it is shorter. */
 export function readStart(disk: Disk, path: string, length: number): Promise<Buffer> {
   return withFile(disk, path, 'read', (file) => readBytes(file, length))
