@@ -12,6 +12,7 @@ import { damageText } from '../testing/failures/damage-text.ts'
 import { cutOf, groupConfig, streamConfig, streamInfo } from '../testing/scenes/controller.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
+import type { SimNode } from '../testing/sim/world.ts'
 
 const MINUTE = 60_000
 
@@ -251,24 +252,51 @@ test('a scope with a size loses its oldest events, whatever stream has them', as
   })
 })
 
+const SINGLE = { key: null, create: { scaling: { segments: 1 } } }
+const SIZED = { scopeSizes: new Map([['shop', 100_000]]) }
+
+/** Leaves a store with a stream that has 2 MB of events behind a damaged segment. */
+async function writeBehindDamage(node: SimNode): Promise<void> {
+  const before = await embeddedStore(node.host)
+  const transaction = await before.store.stream<string>('shop/damaged', SINGLE).transaction()
+  await transaction.write('a')
+  await transaction.commit()
+  await before.close()
+  node.crash()
+  await damageText(node, 'shop/damaged/0.#epoch.0#transaction')
+  const { store, close } = await embeddedStore(node.host)
+  const damaged = store.stream<string>('shop/damaged', SINGLE)
+  strictEqual((await damaged.info()).damaged.length, 1)
+  await damaged.scale(2)
+  await damaged.writeAll(eventsOf(0, 2000))
+  await close()
+}
+
+test('a scope that gets a size loses its oldest events first, however many lie behind a damaged segment', async () => {
+  await simulate('oldest beside damage', async (world) => {
+    const node = world.node('a')
+    await writeBehindDamage(node)
+    const before = await embeddedStore(node.host)
+    for (let n = 0; n < 160; n++) {
+      await before.store
+        .stream<string>(n < 4 || n >= 100 ? 'shop/fresh' : 'shop/old', SINGLE)
+        .writeAll(eventsOf(n, 1))
+      await world.sleep(10_000)
+    }
+    await before.close()
+    const { store, close } = await embeddedStore(node.host, SIZED)
+    await world.sleep(2 * MINUTE)
+    strictEqual((await kept(store.stream<string>('shop/fresh', SINGLE))).length, 60)
+    await close()
+  })
+})
+
 test('events that stay behind a damaged segment do not cost the other streams of the scope theirs', async () => {
   await simulate('behind damage', async (world) => {
     const node = world.node('a')
-    const options = { scopeSizes: new Map([['shop', 100_000]]) }
-    const single = { key: null, create: { scaling: { segments: 1 } } }
-    const before = await embeddedStore(node.host, options)
-    const transaction = await before.store.stream<string>('shop/damaged', single).transaction()
-    await transaction.write('a')
-    await transaction.commit()
-    await before.close()
-    node.crash()
-    await damageText(node, 'shop/damaged/0.#epoch.0#transaction')
-    const { store, close } = await embeddedStore(node.host, options)
-    const damaged = store.stream<string>('shop/damaged', single)
-    strictEqual((await damaged.info()).damaged.length, 1)
-    await damaged.scale(2)
-    await damaged.writeAll(eventsOf(0, 150))
-    const other = store.stream<string>('shop/other', single)
+    await writeBehindDamage(node)
+    const { store, close } = await embeddedStore(node.host, SIZED)
+    const other = store.stream<string>('shop/other', SINGLE)
     for (let n = 1; n <= 20; n++) {
       await other.writeAll(eventsOf(n, 10))
       await world.sleep(20_000)

@@ -22,29 +22,34 @@ const EXCESS_MAX = 1 / 200
 const MS_MIN = 1000
 
 /**
- * Keeps at least `limit` bytes; the head if there are not more. The place is the same moment in all segments. Within that moment, and where the
+ * Keeps at least `bytes`; the head if there are not more. The place is the same moment in all segments. Within that moment, and where the
  * clock stood still, each segment gives up the same part.
  */
-export async function cutKeeping(stream: MeasuredStream, limit: number): Promise<Cut> {
-  const { head, tail, extents } = stream
-  const total = await stream.bytesAfter(head)
-  if (total <= limit) return head
-  if (limit === 0) return tail
+export async function cutKeeping(whole: MeasuredStream, bytes: number): Promise<Cut> {
+  const { head, tail, extents } = whole
+  if ((await whole.bytesAfter(head)) <= bytes) return head
+  if (bytes === 0) return tail
   const filled = [...extents].flatMap(([id, { start, end }]) => (end > start ? [id] : []))
   // A segment that follows others is reached only by time.
   const isSimple = filled.length === 1 && head.has(filled[0]!)
-  const bytes = isSimple ? limit : limit + (await bytesOutOfReach(stream))
+  const stream = isSimple ? whole : await withinReach(whole)
+  const total = await stream.bytesAfter(head)
   if (total <= bytes) return head
   const found = isSimple ? { from: head, to: tail } : await searchByTime(stream, { bytes, total })
   const excess = (await stream.bytesAfter(found.from)) - bytes
   return isSimple || excess > bytes * EXCESS_MAX ? advance(stream, found, excess) : found.from
 }
 
-/** No search by time gets past a damaged segment. If what lies behind it counted, the newest events of all other segments would go instead. */
-async function bytesOutOfReach(stream: MeasuredStream): Promise<number> {
+/**
+ * The stream as if it ended at its damaged segments, which no search by time gets past. If what lies behind them counted, the newest events of all
+ * other segments would go instead.
+ */
+async function withinReach(stream: MeasuredStream): Promise<MeasuredStream> {
   const since = { about: 'time', value: Number.MAX_SAFE_INTEGER } as const
-  const last = await cutSince(stream, { head: stream.head, since })
-  return last === undefined ? 0 : stream.bytesAfter(last)
+  const tail = (await cutSince(stream, { head: stream.head, since })) ?? stream.tail
+  const behind = await stream.bytesAfter(tail)
+  if (behind === 0) return stream
+  return { ...stream, tail, bytesAfter: async (cut) => (await stream.bytesAfter(cut)) - behind }
 }
 
 interface Bounds {
