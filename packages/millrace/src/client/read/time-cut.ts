@@ -1,5 +1,6 @@
 /** Finds where the events of a stream begin that have arrived at a time or later, by asking the index of each segment. */
 import type { Clock } from '../../base/host.ts'
+import { mapInParallel } from '../../base/sharing/queues.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
 import type { IndexQuestion, TimeQuestion } from '../../protocol/segment-index.ts'
 import { MillraceError } from '../errors.ts'
@@ -25,6 +26,9 @@ interface Start {
   /** Whether the segment is sealed, and all its events are older. */
   readonly isPassed: boolean
 }
+
+/** The streams of a scope may have a hundred thousand. Questions about all of them at once would hold up the server for seconds. */
+export const SEGMENTS_AT_ONCE = 256
 
 /** Clocks that differ by no more agree. */
 const SKEW_MS_MAX = 1000
@@ -124,7 +128,7 @@ export async function cutSince(
   for (let next: Iterable<bigint> = head.keys(); ; ) {
     const ids = [...next]
     if (ids.length === 0) return cut
-    const starts = await Promise.all(ids.map((id) => startIn(stream, { id, since }, wait)))
+    const starts = await mapInParallel(ids, SEGMENTS_AT_ONCE, (id) => startIn(stream, { id, since }, wait))
     const found = ids.map(async (id, index) => {
       const start = starts[index]
       if (start === undefined) return false

@@ -1,12 +1,14 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/deferred.ts'
+import { SEGMENTS_AT_ONCE } from '../../client/read/time-cut.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { GroupRetention, RetentionType } from '../../protocol/controller/messages.ts'
 import { GrownSegments } from '../../segment-store/load/growth.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import {
   cutOf,
+  fixed,
   groupConfig,
   openController,
   streamConfig,
@@ -139,6 +141,35 @@ test('a scope with a size loses the old events of its other streams, though one 
     await world.sleep(1900)
     const whole = streams.filter((stream) => fake.segments.get(`${stream}/0.#epoch.0`)?.startOffset === 0)
     deepStrictEqual(whole, ['shop/s100'])
+    await close()
+  })
+})
+
+test('the index is asked about only some segments of a scope at a time', async () => {
+  await simulate('wide', async (world) => {
+    const fake = new FakeSegments()
+    fake.index = (_, { about, value }) => (about === 'arrival' ? 0 : Math.min(value, 100))
+    const calls = fake.connect()
+    let [open, most] = [0, 0]
+    const ask: typeof calls.ask = async (...question) => {
+      most = Math.max(most, ++open)
+      await world.sleep(1)
+      open--
+      return calls.ask(...question)
+    }
+    const retention = { growth: new GrownSegments(), scopeSizes: new Map([['shop', 50_000]]) }
+    const { service, start, close } = openController(
+      fake,
+      { ...calls, ask },
+      { host: world.node('a').host, retention },
+    )
+    await service.createScope({ scope: 'shop' })
+    await service.createStream(streamConfig('shop/orders', { scalingPolicy: fixed(1000) }))
+    for (let number = 0; number < 1000; number++) fake.append(`shop/orders/${number}.#epoch.0`, 100)
+    await start()
+    await world.sleep(5000)
+    strictEqual(fake.segments.get(SEGMENT)?.startOffset, 50)
+    strictEqual(most, SEGMENTS_AT_ONCE)
     await close()
   })
 })

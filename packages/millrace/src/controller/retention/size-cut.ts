@@ -1,6 +1,7 @@
 /** Finds the newest place in a stream after which so many bytes are kept. */
+import { inParallel, mapInParallel } from '../../base/sharing/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
-import { cutSince, type SearchedStream } from '../../client/read/time-cut.ts'
+import { cutSince, type SearchedStream, SEGMENTS_AT_ONCE } from '../../client/read/time-cut.ts'
 import { askIndex, batchAt } from './borders.ts'
 
 export interface Extent {
@@ -67,12 +68,10 @@ async function searchByTime(
   const { bytes, total } = wanted
   // If every segment gave up the same part, that would be enough. The moment lies between the earliest and the latest of these places.
   const part = 1 - bytes / total
-  const times = await Promise.all(
-    [...extents].map(async ([id, { start, end }]) =>
-      end === start
-        ? undefined
-        : askIndex(stream, id, { about: 'arrival', value: start + Math.floor(part * (end - start)) }),
-    ),
+  const times = await mapInParallel([...extents], SEGMENTS_AT_ONCE, async ([id, { start, end }]) =>
+    end === start
+      ? undefined
+      : askIndex(stream, id, { about: 'arrival', value: start + Math.floor(part * (end - start)) }),
   )
   const known = times.filter((ms) => ms !== undefined)
   let bounds: Bounds = { from: head, to: tail }
@@ -105,12 +104,10 @@ async function advance(stream: MeasuredStream, { from, to }: Bounds, excess: num
   })
   const part = Math.min(1, excess / shared.reduce((sum, { length }) => sum + length, 0))
   const cut = new Map(from)
-  await Promise.all(
-    shared.map(async ({ id, offset, length }) => {
-      const wanted = offset + Math.floor(part * length)
-      const start = wanted === stream.extents.get(id)?.end ? wanted : await batchAt(stream, id, wanted)
-      cut.set(id, Math.max(offset, start))
-    }),
-  )
+  await inParallel(shared, SEGMENTS_AT_ONCE, async ({ id, offset, length }) => {
+    const wanted = offset + Math.floor(part * length)
+    const start = wanted === stream.extents.get(id)?.end ? wanted : await batchAt(stream, id, wanted)
+    cut.set(id, Math.max(offset, start))
+  })
   return cut
 }
