@@ -3,8 +3,9 @@ import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
 import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
 import { allDurable, appendTo, readAll } from '../../testing/stores/segments.ts'
-import { type DurableLog, FILE_BLOCKS_MAX } from '../log/durable-log.ts'
+import { type Admission, type DurableLog, FILE_BLOCKS_MAX } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { openSegmentStore } from '../open-store.ts'
 import { Compaction } from './compaction.ts'
@@ -228,8 +229,7 @@ test('compaction comes to rest in the last small files of a full volume', async 
 test('a full volume leaves a file of one small frame alone, unless it has an unused end', async () => {
   await simulate('one frame', async (world) => {
     const files = [3, 4].map((pages) => ({ file: pages, bytes: pages * 4096, frameBytes: 4096 }))
-    const admission = (): 'full' => 'full'
-    const log = { lacksRoom: true, admission, room: async () => 200_000, filesOfBlocks: () => files }
+    const log = { lacksRoom: true, room: async () => 200_000, filesOfBlocks: () => files }
     const emptied: number[] = []
     const container = {
       copyBytes: () => 4500,
@@ -239,17 +239,53 @@ test('a full volume leaves a file of one small frame alone, unless it has an unu
         return []
       },
     }
-    await new Compaction({
-      clock: world.node('server').host.clock,
-      log: log as unknown as DurableLog,
-      containers: [container as unknown as Container],
-      admission,
-      isOver: () => false,
-      durable: async () => undefined,
-    }).run()
+    await compactStandIns(world, { log, container })
     deepStrictEqual(emptied, [4])
   })
 })
+
+test('a copy that begins again with smaller parts does not move what is still on its way', async () => {
+  await simulate('less room', async (world) => {
+    let room = 100_000_000
+    const files = [{ file: 1, bytes: 4_000_000, frameBytes: 4_000_000 }]
+    const log = {
+      lacksRoom: false,
+      stats: { fileBytes: 0 },
+      room: async () => room,
+      filesOfBlocks: () => files,
+    }
+    const steps: string[] = []
+    const container = {
+      copyBytes: () => 900_000,
+      rangesIn: () => 2,
+      *evacuate(): Generator<number> {
+        steps.push('begun')
+        if (steps.length > 1) return
+        yield 300_000
+        steps.push('moved')
+        room = 500_000
+        yield 500_000
+      },
+    }
+    await compactStandIns(world, { log, container, durable: async () => void steps.push('durable') })
+    deepStrictEqual(steps, ['begun', 'moved', 'durable', 'begun', 'durable'])
+  })
+})
+
+function compactStandIns(
+  world: World,
+  parts: { log: { lacksRoom: boolean }; container: object; durable?: () => Promise<void> },
+): Promise<void> {
+  const admission = (): Admission => (parts.log.lacksRoom ? 'full' : 'open')
+  return new Compaction({
+    clock: world.node('server').host.clock,
+    log: { ...parts.log, admission } as unknown as DurableLog,
+    containers: [parts.container as Container],
+    admission,
+    isOver: () => false,
+    durable: parts.durable ?? (async (): Promise<void> => undefined),
+  }).run()
+}
 
 test('a copy that a kill has cut short on a full volume is finished, so that small changes are taken again', async () => {
   const fileBytes = 4 * 1024 * 1024

@@ -16,6 +16,7 @@ import {
   type FileNumber,
   LogError,
 } from '../log/durable-log.ts'
+import { FIRST_FRAME_POSITION, LAST_MARK_BYTES } from '../log/files/log-file.ts'
 
 /** A file is emptied if the copy takes at most this share of its room. */
 const SHARE_MAX = 1 / 4
@@ -26,7 +27,7 @@ const FREED_BYTES_MIN: number = MOVE_BYTES_TARGET / 2
 /** A copy fills its files further than this. */
 const SHARE_FILLED_BY_COPY = 1 / 2
 /** The header and the last mark, which are most of a file with one small frame. */
-const FILE_BYTES_BESIDE_FRAMES: number = 8 * 1024
+const FILE_BYTES_BESIDE_FRAMES: number = FIRST_FRAME_POSITION + LAST_MARK_BYTES
 /** The volume is nearly full if it has less room for the log than this share of what the log takes. */
 const NEARLY_FULL = 1 / 5
 /** A copy takes at most this share of the room that is left. The rest is for truncations, and for a start if this process is killed. */
@@ -191,9 +192,10 @@ export class Compaction {
         const room = await log.room()
         if (this.#isStopped) break
         if (!hasRoom(bytes, room, MOVE_BYTES_TARGET)) {
-          // The part may have been cut when there was more room.
-          if (partFor(room) < partFor(roomLeft)) return await this.#empty(file)
-          break
+          if (partFor(room) >= partFor(roomLeft)) break
+          // The part was cut when there was more room. What is on its way still counts as lying in the file, and would be moved again.
+          await this.#parts.durable()
+          return await this.#empty(file)
         }
         roomLeft = room - bytes
         bytesMoved += bytes

@@ -1,6 +1,7 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SimRandom } from '../../../testing/sim/sim-random.ts'
+import { BLOCK_BYTES_MAX } from '../durable-log.ts'
 import { type BlockKey, type IndexEntry, MemoryIndex, StoredIndex } from './block-index.ts'
 import { ENTRY_BYTES } from './frame.ts'
 
@@ -28,6 +29,19 @@ test('the index in memory and the stored one find every byte of every block, and
       deepStrictEqual(index.find(key), expected)
       deepStrictEqual(stored.find(key), expected)
     }
+  }
+})
+
+test('the rest of a block is found behind smaller ones that lie within it', () => {
+  const index = new MemoryIndex()
+  const key = { container: 1, extent: 2, offset: 0 }
+  const outer = { offset: 1000, position: 4096, length: BLOCK_BYTES_MAX, crc: 0 }
+  for (const entry of [outer, { ...outer, length: 10 }, { ...outer, offset: 2000, length: 10 }])
+    add(index, { key, entry })
+  for (const each of [index, StoredIndex.of(index, OPTIONS)]) {
+    for (const offset of [1010, 2010, 999 + BLOCK_BYTES_MAX])
+      deepStrictEqual(each.find({ ...key, offset }), outer)
+    strictEqual(each.find({ ...key, offset: 1000 + BLOCK_BYTES_MAX }), undefined)
   }
 })
 
@@ -69,15 +83,17 @@ function randomIndex(random: SimRandom, blocks: number): { index: MemoryIndex; m
     model.push({ key: { container, extent, offset }, entry })
   }
   // Tables of one block each, some of them exchanged: extents need not grow.
-  for (const { key, entry } of random.chance(0.5) ? model : model.toReversed()) {
-    const table = Buffer.alloc(ENTRY_BYTES)
-    table.writeBigUInt64BE(BigInt(key.extent), 0)
-    table.writeBigUInt64BE(BigInt(entry.offset), 8)
-    table.writeUInt32BE(entry.length, 16)
-    table.writeUInt32BE(entry.crc, 20)
-    index.add(key.container, table, entry.position)
-  }
+  for (const block of random.chance(0.5) ? model : model.toReversed()) add(index, block)
   return { index, model }
+}
+
+function add(index: MemoryIndex, { key, entry }: Model): void {
+  const table = Buffer.alloc(ENTRY_BYTES)
+  table.writeBigUInt64BE(BigInt(key.extent), 0)
+  table.writeBigUInt64BE(BigInt(entry.offset), 8)
+  table.writeUInt32BE(entry.length, 16)
+  table.writeUInt32BE(entry.crc, 20)
+  index.add(key.container, table, entry.position)
 }
 
 function holds({ key, entry }: Model, wanted: BlockKey): boolean {

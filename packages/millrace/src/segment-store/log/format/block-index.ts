@@ -6,7 +6,7 @@ import { crc32 } from 'node:zlib'
 import { assert } from '../../../base/assert.ts'
 import { firstIndexWhere } from '../../../base/binary-search.ts'
 import { readSafeInt64, writeSafeInt64 } from '../../../base/bytes.ts'
-import { FILE_BLOCKS_MAX, FRAME_BLOCKS_MAX, type LogError } from '../durable-log.ts'
+import { BLOCK_BYTES_MAX, FILE_BLOCKS_MAX, FRAME_BLOCKS_MAX, type LogError } from '../durable-log.ts'
 import { ENTRY_BYTES, readEntry } from './frame.ts'
 import { PREFACE_BYTES, writePreface } from './preface.ts'
 
@@ -205,16 +205,18 @@ export class StoredIndex {
     return this.#entries.length
   }
 
-  /** The block that holds the byte: the last one that begins at or before it, if it is long enough. */
+  /** The block that holds the byte. That is the last one that begins at or before it, unless bytes were copied to this file twice. */
   find(key: BlockKey): IndexEntry | undefined {
     const count = this.#entries.length / STORED_ENTRY_BYTES
     const next = firstIndexWhere(count, (index) => this.#isAfter(index, key))
-    if (next === 0) return undefined
-    const start = (next - 1) * STORED_ENTRY_BYTES
-    const entry = this.#entryAt(start)
-    if (this.#entries.readUInt32BE(start) !== key.container) return undefined
-    if (readSafeInt64(this.#entries, start + 4) !== key.extent) return undefined
-    return key.offset < entry.offset + entry.length ? entry : undefined
+    for (let start = (next - 1) * STORED_ENTRY_BYTES; start >= 0; start -= STORED_ENTRY_BYTES) {
+      if (this.#entries.readUInt32BE(start) !== key.container) break
+      if (readSafeInt64(this.#entries, start + 4) !== key.extent) break
+      const entry = this.#entryAt(start)
+      if (key.offset < entry.offset + entry.length) return entry
+      if (key.offset - entry.offset >= BLOCK_BYTES_MAX) break
+    }
+    return undefined
   }
 
   #isAfter(index: number, key: BlockKey): boolean {
