@@ -1,4 +1,4 @@
-import { ok } from 'node:assert/strict'
+import { ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { LONG_MIN } from '../protocol/wire/commands.ts'
 import { simulate } from '../testing/sim/simulate.ts'
@@ -54,6 +54,24 @@ test('checkpoints of a large table write less than the log, and a start reads a 
     const again = await openSegmentStore({ host: node.restart(), ...open, onProgress })
     ok(read < 5 * TABLE_BYTES, `A start reads ${read} bytes of the log`)
     await again.close()
+  })
+})
+
+test('a store with a large table takes events on a volume that does not tell its free room', async () => {
+  await simulate('unknown room', async (world) => {
+    const { disk, host } = world.node('server')
+    disk.inject({ action: 'free-bytes', code: 'io' })
+    const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
+    const container = store.containerOf('table')
+    container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+    for (let key = 0; key < 32; key++) {
+      const entries = [{ key: Buffer.from([key]), value: Buffer.alloc(TABLE_BYTES / 32), version: LONG_MIN }]
+      container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries })
+      await allDurable(container)
+    }
+    await world.sleep(5000)
+    strictEqual(store.admission(100), 'open')
+    await store.close()
   })
 })
 

@@ -227,7 +227,7 @@ class FileLog implements DurableLog {
   async room(): Promise<number> {
     const { reserve } = this.#run
     // A quota may leave less than the file system tells.
-    return (reserve.isShort ? 0 : await freeBytesOf(this.#run)) + reserve.usableBytes
+    return (reserve.isShort ? 0 : ((await freeBytesOf(this.#run)) ?? 0)) + reserve.usableBytes
   }
 
   get failure(): LogError | undefined {

@@ -31,8 +31,8 @@ export interface StateSize {
 
 export interface CheckpointRoomOptions {
   readonly reserve: Pick<Reserve, 'wantedBytes' | 'usableBytes' | 'isShort'>
-  /** What the volume says it has free. */
-  readonly freeBytes: () => Promise<number>
+  /** What the volume says it has free; undefined if it does not. */
+  readonly freeBytes: () => Promise<number | undefined>
   readonly copyBytes: () => number
   /** Of the containers that make checkpoints. */
   readonly sizes: () => readonly StateSize[]
@@ -49,7 +49,7 @@ interface Needs {
 
 export class CheckpointRoom {
   readonly #options: CheckpointRoomOptions
-  /** At the last look. */
+  /** When the volume has told it last. If it never does, only writes that find no room count, as under a quota. */
   #freeBytes = Number.POSITIVE_INFINITY
   #left: 'much' | 'little' | 'for changes' | 'for freeing' = 'much'
   /** See `LOGGED_PER_LOOK`. */
@@ -102,7 +102,7 @@ export class CheckpointRoom {
     const before = this.#left
     if (!this.refusesChanges) this.#judge({ mayRelax: false })
     const meanwhile = this.#left
-    this.#freeBytes = await this.#options.freeBytes()
+    this.#freeBytes = (await this.#options.freeBytes()) ?? this.#freeBytes
     this.#judge({ mayRelax: true })
     return this.#left !== before || this.#left !== meanwhile
   }

@@ -43,8 +43,8 @@ export interface CheckpointsOptions {
   readonly oldestNeeded: FileNumber
   /** Size of the files from this one on that are full. */
   readonly bytesFrom: (file: FileNumber) => number
-  /** What the volume says it has free. */
-  readonly freeBytes: () => Promise<number>
+  /** What the volume says it has free; undefined if it does not. */
+  readonly freeBytes: () => Promise<number | undefined>
   /** Why nothing may be written any more. */
   readonly refusal: () => LogError | undefined
   readonly onAnchored: () => void
@@ -415,7 +415,7 @@ export class Checkpoints {
   /** Resolves with whether there may be room for so many bytes now. If even all copies are too little, they stay. */
   async #spareFor(bytes: number, choice: (copy: Copy) => boolean): Promise<boolean> {
     const { freeBytes, run } = this.#options
-    let missingBytes = bytes - (await freeBytes()) - run.reserve.usableBytes
+    let missingBytes = bytes - ((await freeBytes()) ?? 0) - run.reserve.usableBytes
     if (missingBytes > this.#copies.bytes(choice)) return false
     while (missingBytes > 0) {
       const copy = await this.#copies.spare(choice)

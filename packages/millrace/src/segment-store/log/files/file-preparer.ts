@@ -103,6 +103,8 @@ export class FilePreparer {
     this.#making = this.#make().then(
       () => {
         this.#making = undefined
+        // A write may have drawn on it just now, when nothing could be begun.
+        if (this.#options.run.reserve.isShort) this.prepare(0)
         this.#options.onChange()
       },
       (error: unknown) => {
@@ -247,7 +249,7 @@ export class FilePreparer {
   async #maySparse(bytes: number): Promise<boolean> {
     const { run } = this.#options
     if (!this.#isHurried || run.reserve.isShort) return false
-    return (await freeBytesOf(run)) >= SPARSE_AMONG * bytes
+    return ((await freeBytesOf(run)) ?? 0) >= SPARSE_AMONG * bytes
   }
 
   /** Removes a file that was not used. If that is impossible now, the next file takes its place. */

@@ -100,10 +100,10 @@ export async function sizeOf(disk: Disk, path: string): Promise<number | undefin
   }
 }
 
-/** Room that nobody knows of is none. */
-export async function freeBytesOf({ disk, directory }: DiskDirectory): Promise<number> {
-  const { freeBytes } = await disk.space(directory).catch(() => ({ freeBytes: 0 }))
-  return freeBytes
+/** Undefined if the volume does not tell. */
+export async function freeBytesOf({ disk, directory }: DiskDirectory): Promise<number | undefined> {
+  const space = await disk.space(directory).catch(() => undefined)
+  return space?.freeBytes
 }
 
 /** The first bytes of a file; fewer if it is shorter. */
