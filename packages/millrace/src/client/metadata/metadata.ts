@@ -201,6 +201,20 @@ export class StreamMetadata {
     return splitSegmentId(id).number < first ? 'replaced' : 'sealed'
   }
 
+  /**
+   * Whether the segment was truncated away, or deleted with an earlier stream of this name. A damaged container cannot tell that. False if the
+   * controller does not answer.
+   */
+  async isGone(id: bigint, wait: Wait): Promise<boolean> {
+    try {
+      const head = await this.head(wait)
+      const offset = head.get(id)
+      return offset === undefined ? !(await this.between(head, new Map(), wait)).has(id) : offset < 0
+    } catch {
+      return false
+    }
+  }
+
   /** The segments between two cuts; an empty `to` is the tail. Rejects `invalid-argument` for cuts of another stream. */
   async between(from: Cut, to: Cut, { signal }: Wait = {}): Promise<ReadonlySet<bigint>> {
     const request = { streamInfo: this.info, from, to }

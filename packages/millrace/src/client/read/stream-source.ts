@@ -5,6 +5,7 @@
 import { streamReplaced } from '../errors.ts'
 import type { Claim, EventBatch } from './events.ts'
 import type { EventSource } from './reader.ts'
+import { isSegmentError } from '../wire/segment-calls.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
 import { type Part, partBetween, passedBy, readersCut, unreadOfFirstKnown } from './segment-order.ts'
 import { SegmentReaders } from './segment-readers.ts'
@@ -112,7 +113,12 @@ export class StreamSource implements EventSource {
           await this.#readAfter(id, signal)
           break
         case 'failed':
-          throw chunk.error
+          if (!isSegmentError(chunk.error, 'data-loss') || !(await this.#metadata.isGone(id, { signal })))
+            throw chunk.error
+          this.#options.onGap({ segment, from: this.#reading.get(id)!.offset, to: undefined })
+          this.#readers.remove(id)
+          await this.#readAfter(id, signal)
+          break
       }
     }
   }

@@ -128,17 +128,19 @@ export async function cutSince(
   for (let next: Iterable<bigint> = head.keys(); ; ) {
     const ids = [...next]
     if (ids.length === 0) return cut
-    const starts = await mapInParallel(ids, SEGMENTS_AT_ONCE, (id) => startIn(stream, { id, since }, wait))
-    const found = ids.map(async (id, index) => {
-      const start = starts[index]
-      if (start === undefined) return false
+    const starts = await mapInParallel(ids, SEGMENTS_AT_ONCE, async (id) => {
       const first = head.get(id) ?? 0
-      // Below 0 stands for the end of the segment.
-      cut.set(id, first < 0 ? first : Math.max(start.offset, first))
-      if (start.isPassed) passed.set(id, await stream.successors(id, wait))
-      return true
+      // Below 0 stands for the end of the segment, which is deleted then: a damaged container would not say so.
+      const start = first < 0 ? { offset: first, isPassed: true } : await startIn(stream, { id, since }, wait)
+      if (start === undefined) return undefined
+      const successors = start.isPassed ? await stream.successors(id, wait) : undefined
+      return { id, offset: Math.max(start.offset, first), successors }
     })
-    if ((await Promise.all(found)).includes(false)) return undefined
+    for (const start of starts) {
+      if (start === undefined) return undefined
+      cut.set(start.id, start.offset)
+      if (start.successors !== undefined) passed.set(start.id, start.successors)
+    }
     const replaced = replaceable(passed)
     // Those that follow begin at their first event.
     next = new Set([...replaced.values()].flat().map(({ id }) => id))

@@ -9,6 +9,7 @@ import {
 } from '../../client/wire/segment-calls.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { segmentNameOfId, type StreamName, transactionSegmentName } from '../../protocol/names.ts'
+import { CREATION_TIME } from '../../protocol/segment-attributes.ts'
 import { uuidOfHex } from '../../protocol/uuid.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { CALLS_AT_ONCE } from '../limits.ts'
@@ -90,7 +91,8 @@ export class SegmentWorker {
     segments: readonly { readonly id: bigint }[],
   ): Promise<void> {
     await inParallel(segments, CALLS_AT_ONCE, async ({ id }) => {
-      await this.#lengthOf(segmentNameOfId(scope, stream, id))
+      // Not its length: a damaged container still tells that of a sealed segment.
+      await unlessMissing(this.#segments.attribute(segmentNameOfId(scope, stream, id), CREATION_TIME))
     })
   }
 

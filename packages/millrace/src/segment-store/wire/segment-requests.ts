@@ -74,10 +74,14 @@ export function answerSegmentRequest(
   }
 }
 
-/** What a damaged container can still answer for certain: a sealed segment has its final length. */
+/** What a damaged container can still answer for certain: a sealed segment has its final length and index. Its attributes may have changed. */
 export function finalAnswer(container: Container, message: AnyMessage): AnyMessage | undefined {
-  if (container.failure?.code !== 'damaged' || message.kind !== 'get-stream-segment-info') return undefined
-  return container.find(message.segment)?.durablySealed === true ? info(container, message) : undefined
+  if (container.failure?.code !== 'damaged' || !('segment' in message)) return undefined
+  if (container.find(message.segment)?.durablySealed !== true) return undefined
+  if (message.kind === 'get-stream-segment-info') return info(container, message)
+  const asksIndex =
+    message.kind === 'get-segment-attribute' && questionOfAttribute(message.attributeId) !== undefined
+  return asksIndex ? attribute(container, message) : undefined
 }
 
 /** Submits a change. Returns `done`, or the reply that says why the change was refused. */

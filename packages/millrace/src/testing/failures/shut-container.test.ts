@@ -7,6 +7,9 @@ import type { GroupSegment } from '../../client/group/handout.ts'
 import { createStore } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
+import type { StreamCut } from '../../client/read/cuts.ts'
+import { segmentIdOf } from '../../protocol/names.ts'
+import { showStreamCut } from '../../protocol/stream-cut.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import { openSegmentStore } from '../../segment-store/open-store.ts'
 import { type Server, startServer } from '../../server/server.ts'
@@ -46,8 +49,8 @@ function ordersOf(host: Host): Stream<string> {
 }
 
 /** As an error in the program does. */
-function shutOrders({ store }: Server): void {
-  store.containerOf('shop/orders/0.#epoch.0').fail(new LogError('damaged', 'an error in the program'))
+function shutOrders({ store }: Server, segment = '0.#epoch.0'): void {
+  store.containerOf(`shop/orders/${segment}`).fail(new LogError('damaged', 'an error in the program'))
 }
 
 interface Running {
@@ -398,5 +401,76 @@ test('while a container is shut, the others do not copy what it keeps on the dis
     // The new events, and a file that is not full.
     ok(grownBytes <= 768 * KB, `The log has grown by ${grownBytes} bytes`)
     await store.close()
+  })
+})
+
+test('a commit waits instead of copying a replaced segment whose container was shut after it was sealed', async () => {
+  await besideRunningWriter(async ({ server, orders }) => {
+    await orders.scale(2)
+    const transaction = await orders.transaction()
+    await transaction.write('1')
+    await orders.scale(1)
+    const unused = ['1.#epoch.1', '2.#epoch.1'].find((id) => {
+      const name = `shop/orders/${id}`
+      const beside = server.store.containerOf(name).describe()
+      return !beside.some((segment) => segment.name.startsWith(`${name}#transaction`))
+    })
+    shutOrders(server, unused)
+    await rejects(transaction.commit(), { code: 'unknown-outcome' })
+    await orders.write('2')
+    deepStrictEqual(await valuesOf(orders.read({ until: 'tail' })), ['0', '2'])
+  })
+})
+
+for (const state of ['sealed', 'deleted'])
+  for (const retention of [{ bytes: 100 * KB }, { ageMs: 10_000 }])
+    test(`retention of ${JSON.stringify(retention)} passes a segment that was ${state} before its container was shut`, async () => {
+      await besideRunningWriter(async ({ world, server, orders }) => {
+        await orders.scale(2)
+        await orders.write('1')
+        await orders.scale(1)
+        const positions = new Map([
+          [segmentIdOf({ epoch: 1, number: 1 }), -1],
+          [segmentIdOf({ epoch: 1, number: 2 }), 0],
+        ])
+        if (state === 'deleted')
+          await orders.truncate(showStreamCut({ scope: 'shop', stream: 'orders', positions }) as StreamCut)
+        shutOrders(server, '1.#epoch.1')
+        await orders.update({ retention })
+        const writer = ordersOf(world.node('writer').host)
+        for (let second = 0; second < 100; second++) {
+          await writer.write('2'.padEnd(10 * KB))
+          await world.sleep(1000)
+        }
+        const { events, damaged } = await orders.info()
+        deepStrictEqual(damaged, [])
+        ok(events >= 9 && events <= 20, `${events} events are kept`)
+      })
+    })
+
+test('readers that stood in a damaged segment go on at the head once it is truncated away', async () => {
+  await simulate(1, async (world) => {
+    const missed: Missed[] = []
+    const orders = pairOf(world.node('client').host, missed)
+    const { server } = await damageOrders(world, orders)
+    const from = await orders.cut('head')
+    await orders.group('billing').create()
+    await orders.scale(4)
+    await rejects(valuesOf(orders.read({ from, until: 'tail' })), { code: 'data-loss' })
+    await orders.truncate('tail')
+    await pairOf(world.node('writer').host, []).write('a4')
+    for (const reader of [
+      orders.read({ from, until: 'tail' }),
+      orders.group('billing').reader({ until: 'tail' }),
+    ]) {
+      missed.length = 0
+      // What the damaged container still has is deleted when it is whole again.
+      deepStrictEqual(await valuesOf(reader), ['a1', 'a2', 'a4'])
+      deepStrictEqual(
+        missed.filter(({ segment }) => segment === SHUT).map(({ from: offset }) => offset),
+        [24],
+      )
+    }
+    await server.close()
   })
 })

@@ -279,7 +279,7 @@ export class GroupSource implements EventSource {
           break
         case 'failed':
           if (!isSegmentError(chunk.error, 'data-loss')) throw chunk.error
-          void this.#failUnlessReplaced(holding, chunk.error)
+          void this.#failUnlessGone(holding, chunk.error)
           break
       }
     }
@@ -523,13 +523,12 @@ export class GroupSource implements EventSource {
     )
   }
 
-  /** A damaged container cannot tell that the stream was deleted. If it was created again, the segment counts as missing. */
-  async #failUnlessReplaced(holding: Holding, error: unknown): Promise<void> {
+  /** Damage is no loss in a segment that its stream no longer has: that counts as missing. */
+  async #failUnlessGone(holding: Holding, error: unknown): Promise<void> {
     const { signal } = this.#closing
-    const { metadata } = this.#parts.identity
-    const after = await metadata.after(holding.id, { signal }).catch(() => undefined)
+    const isGone = await this.#parts.identity.metadata.isGone(holding.id, { signal })
     if (signal.aborted || holding.lost) return
-    if (after !== 'replaced') return this.#fail(error)
+    if (!isGone) return this.#fail(error)
     this.#reportMissed({ segment: holding.segment, from: holding.position, to: undefined })
     this.#readers.remove(holding.id)
     this.#findFollowing(holding)
