@@ -9,7 +9,14 @@ import type { Segment } from '../state/segment.ts'
 import type { SegmentCut } from '../state/segment-cut.ts'
 import type { MergedRun } from '../state/merged-runs.ts'
 import type { Extents } from './extents.ts'
-import { countOf, readAttributes, readType, writeAttributes, writeType } from '../state/operation.ts'
+import {
+  countOf,
+  readAttributes,
+  readType,
+  repeated,
+  writeAttributes,
+  writeType,
+} from '../state/operation.ts'
 import { eventsIn } from '../state/attributes.ts'
 import { Marks } from '../state/marks.ts'
 import { Table } from '../state/table.ts'
@@ -120,7 +127,7 @@ export function decodeState(bytes: Buffer, into: CheckpointParts, nowMs: number)
 function readOldRanges(from: Reader, extent: number, extents: Extents): void {
   from.uint32()
   const end = from.integer()
-  const ranges = Array.from({ length: countOf(from, 16) }, () => ({
+  const ranges = repeated(countOf(from, 16), () => ({
     from: from.integer(),
     file: from.integer(),
   }))
@@ -168,7 +175,7 @@ function readSegment(from: Reader, version: number): Segment {
   const attributes = readValues(from)
   // Version 1 has the numbers of writers among the attributes, where they are found as well.
   const writers = version === 1 ? new Writers() : readWriters(from)
-  const runs: MergedRun[] = Array.from({ length: countOf(from, 32) }, () => ({
+  const runs: MergedRun[] = repeated(countOf(from, 32), () => ({
     start: from.integer(),
     length: from.integer(),
     extent: from.integer(),
@@ -243,7 +250,7 @@ function restoreMarks(
   for (const { key, value } of stored.marks?.table?.from(0) ?? []) {
     const from = new BinaryReader(value)
     const segment = state.byId(Number(key.readBigInt64BE()))
-    segment?.marks.restore(Array.from({ length: value.length / 8 }, () => numberOf(from.long())))
+    segment?.marks.restore(repeated(value.length / 8, () => numberOf(from.long())))
   }
   if (isComplete) return
   for (const { marks, attributes, startOffset, length, table, lastModifiedMs } of state.segments) {
@@ -285,7 +292,9 @@ function readWriters(from: Reader): Writers {
 }
 
 function readValues(from: Reader): Map<string, Long> {
-  return new Map(readAttributes(from).map(({ id, value }) => [id, value]))
+  const values = new Map<string, Long>()
+  for (const { id, value } of readAttributes(from)) values.set(id, value)
+  return values
 }
 
 function readTable(from: Reader, length: number): Table {

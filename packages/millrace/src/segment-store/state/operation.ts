@@ -238,7 +238,7 @@ export function readOperation(from: BinaryReader): Operation {
       const segment = from.integer()
       const length = from.integer()
       const count = countOf(from, 8)
-      const entries = Array.from({ length: count }, () => ({ key: from.bytes(), value: from.bytes() }))
+      const entries = repeated(count, () => ({ key: from.bytes(), value: from.bytes() }))
       return { kind: 'table-put', segment, length, entries }
     }
     case CODES['table-remove']: {
@@ -249,7 +249,7 @@ export function readOperation(from: BinaryReader): Operation {
         kind: 'table-remove',
         segment,
         length,
-        keys: Array.from({ length: count }, () => from.bytes()),
+        keys: repeated(count, () => from.bytes()),
       }
     }
     case CODES.move:
@@ -276,8 +276,14 @@ function writeValues(to: BinaryWriter, values: readonly AttributeValue[]): void 
 }
 
 export function readAttributes(from: BinaryReader): AttributeValue[] {
-  const count = countOf(from, 24)
-  return Array.from({ length: count }, () => ({ id: from.uuid(), value: from.long() }))
+  return repeated(countOf(from, 24), () => ({ id: from.uuid(), value: from.long() }))
+}
+
+/** A start reads lists by the ten thousand, and `Array.from` takes several times as long. */
+export function repeated<T>(count: number, read: () => T): T[] {
+  const items: T[] = []
+  while (items.length < count) items.push(read())
+  return items
 }
 
 /** Reads the number of items that follow. Throws if so many, of at least `bytesMin` bytes each, cannot follow. */

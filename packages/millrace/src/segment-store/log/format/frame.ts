@@ -162,6 +162,11 @@ export function writeHeader(
   target.writeUInt32BE(crc32(target.subarray(8, HEADER_BYTES)), 4)
 }
 
+/** A quick look for those who search thousands of pages. */
+export function mayHaveHeader(source: Buffer, position: number): boolean {
+  return source[position] === MAGIC >>> 24
+}
+
 /** The header at the start of `source`; undefined if there is none, or if it belongs to another file or position. */
 export function readHeader(
   source: Buffer,

@@ -10,6 +10,7 @@ import {
   type FrameBody,
   type FrameHeader,
   HEADER_BYTES,
+  mayHaveHeader,
   PAGE_BYTES,
   readBody,
   readHeader,
@@ -17,6 +18,8 @@ import {
 import { FIRST_FRAME_POSITION } from '../files/log-file.ts'
 
 const WINDOW_BYTES = 256 * 1024
+/** After a whole window without a frame, most likely the unused rest of the file follows. */
+const SEARCH_WINDOW_BYTES = 2 * 1024 * 1024
 
 export interface ScannedFile {
   readonly file: File
@@ -27,7 +30,7 @@ export interface ScannedFile {
 
 export class FrameScanner {
   readonly #of: ScannedFile
-  readonly #window: Buffer
+  #window: Buffer
   #windowStart = 0
   #windowBytes = 0
   #position: number
@@ -58,8 +61,9 @@ export class FrameScanner {
     this.hiddenPages = 0
     for (let position = this.#position; position + HEADER_BYTES <= fileBytes; position += PAGE_BYTES) {
       if (!this.#holds(position, HEADER_BYTES)) await this.#load(position)
-      const source = this.#slice(position, HEADER_BYTES)
-      const header = readHeader(source, { storeId, fileNumber, position, fileBytes })
+      const header = mayHaveHeader(this.#window, position - this.#windowStart)
+        ? readHeader(this.#slice(position, HEADER_BYTES), { storeId, fileNumber, position, fileBytes })
+        : undefined
       if (header !== undefined) {
         this.#position = endOf(header)
         return header
@@ -91,6 +95,8 @@ export class FrameScanner {
   }
 
   async #load(position: number): Promise<void> {
+    if (position - this.#position >= WINDOW_BYTES && this.#window.length < SEARCH_WINDOW_BYTES)
+      this.#window = Buffer.allocUnsafe(SEARCH_WINDOW_BYTES)
     this.#windowStart = position
     this.#windowBytes = 0
     this.#unreadable.clear()
