@@ -1,8 +1,21 @@
 import { notStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { setTimeout } from 'node:timers/promises'
 import { test } from 'node:test'
-import { GCProfiler } from 'node:v8'
-import { giveBackMemory, shrinkBufferPool, tuneCollector } from './v8-settings.ts'
+import { GCProfiler, getHeapSpaceStatistics } from 'node:v8'
+import { giveBackMemory, keepYoungGenerationSmall, shrinkBufferPool, tuneCollector } from './v8-settings.ts'
+
+test('the young generation grows only once it may', () => {
+  const kept: object[] = []
+  const bytesAfterKeeping = (): number => {
+    for (let number = 0; number < 1_000_000; number++) kept.push({ number })
+    return getHeapSpaceStatistics().find(({ space_name: name }) => name === 'new_space')!.space_size
+  }
+  const letGrow = keepYoungGenerationSmall()
+  const small = bytesAfterKeeping()
+  letGrow()
+  const grown = bytesAfterKeeping()
+  ok(small <= 16 * 1024 ** 2 && grown > small, `It has ${small} bytes, then ${grown}`)
+})
 
 test('giving back memory frees garbage at once', async () => {
   tuneCollector()

@@ -15,6 +15,15 @@ export function tuneCollector(): void {
 }
 
 /**
+ * V8 doubles the young generation whenever enough has survived in it, and nearly all that a start loads does. It would end at 32 MiB, which most
+ * loads do not need. Returns a function that lets it grow again.
+ */
+export function keepYoungGenerationSmall(): () => void {
+  setFlagsFromString('--semi-space-growth-factor=1')
+  return () => setFlagsFromString('--semi-space-growth-factor=2')
+}
+
+/**
  * Much of a server runs only once for each sync, so it stays unoptimised for long, just when clients catch up after a restart. With these flags V8's
  * quick compiler begins four times sooner, and its thorough one four times later: on the controller's many functions that one took nearly as much
  * of the processor as they did themselves. To be called when the start is over, which has nothing to gain.
@@ -37,7 +46,7 @@ const QUIET_SHARE_MAX = 0.25
 
 /**
  * Frees memory that only the start of the process needed, 11 of 93 MiB; V8 would keep it for long. That takes about 25 ms. A busy process is left
- * alone: its clients would wait several times as long, for memory that it needs again at once.
+ * alone: its clients would have to wait, for memory that it needs again at once.
  */
 export function giveBackMemory({ utilization }: { readonly utilization: number }): void {
   if (utilization > QUIET_SHARE_MAX) return

@@ -61,6 +61,9 @@ export async function serve(
       throw nameThePort(error, config)
     },
   )
+  // Now, since a store that has just started is busy, and each step of loading would wait for it.
+  const monitoring =
+    config.httpPort === undefined ? undefined : await import('../../../server/monitoring/http.ts')
   const parts = { tls: tls?.current, logins: access.logins }
   const server = await start(config, parts, (event) => {
     if (event.kind === 'replaying') {
@@ -86,8 +89,11 @@ export async function serve(
   })
   let http: HttpServer | undefined
   try {
-    await watch.start()
-    if (config.httpPort !== undefined) http = await startHttp(server, config, { watch, tls: tls?.current })
+    const address = { host: config.host, port: config.httpPort ?? 0 }
+    const listening = monitoring?.startHttp(server, address, { watch, tls: tls?.current })
+    ;[http] = await Promise.all([listening, watch.start()]).catch((error: unknown) => {
+      throw nameThePort(error, config)
+    })
     await announce(terminal, config, { server, http, json })
     if (!inWords) {
       const { retention, scopeSizes } = config
@@ -159,18 +165,6 @@ async function start(
     },
     onEvent,
   }).catch((error: unknown) => {
-    throw nameThePort(error, config)
-  })
-}
-
-async function startHttp(
-  server: Server,
-  config: ServerConfig,
-  options: { readonly watch: VolumeWatch; readonly tls: TlsFiles['current'] | undefined },
-): Promise<HttpServer> {
-  const { host, httpPort: port = 0 } = config
-  const http = await import('../../../server/monitoring/http.ts')
-  return http.startHttp(server, { host, port }, options).catch((error: unknown) => {
     throw nameThePort(error, config)
   })
 }

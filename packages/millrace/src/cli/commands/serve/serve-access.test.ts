@@ -93,15 +93,24 @@ test('the password of the first user can come from a file, and --insecure leaves
     strictEqual((await millrace(write, { input: '2\n' })).status, 1)
   }))
 
+const HOOK = `import { registerHooks } from 'node:module'
+  registerHooks({ load: (url, context, next) => (console.error('loads', url), next(url, context)) })`
+const TELLS_LOADS = {
+  NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(HOOK).replaceAll("'", '%27')}`,
+}
+
+test('a server that has nothing to log at its level loads no logger', () =>
+  inDirectory(async (folder) => {
+    const { server } = await serveProcess(join(folder, 'data'), ['--log-level', 'error'], TELLS_LOADS)
+    await server.end('SIGTERM')
+    match(server.stderr, /loads .*server-log/)
+    doesNotMatch(server.stderr, /loads .*pino/)
+  }))
+
 test('a server without users loads nothing of the locks, and a file that comes by hand locks it as soon as it is right', () =>
   inDirectory(async (folder) => {
     const data = join(folder, 'data')
-    const hook = `import { registerHooks } from 'node:module'
-      registerHooks({ load: (url, context, next) => (console.error('loads', url), next(url, context)) })`
-    const env = {
-      NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(hook).replaceAll("'", '%27')}`,
-    }
-    const { server, ready } = await serveProcess(data, [], env)
+    const { server, ready } = await serveProcess(data, [], TELLS_LOADS)
     await using _ = server
     const write = (): Promise<Outcome> =>
       millrace(['write', 'demo/x', ...reach(ready.controller)], { input: '1\n' })

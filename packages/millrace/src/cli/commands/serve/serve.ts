@@ -2,6 +2,7 @@
 import { Command, InvalidArgumentError, Option } from 'commander'
 import { readConfig, type ServerConfig, SETTINGS } from '../../../server/config.ts'
 import type { Terminal } from '../../terminal.ts'
+import { keepYoungGenerationSmall } from '../../v8-settings.ts'
 
 const HELP = `
 Each setting comes from its option, else from the environment variable in parentheses, else from the file, else it has
@@ -43,7 +44,8 @@ export function serveCommand(terminal: Terminal): Command {
     const flags = Object.fromEntries([...names].map(([key, name]) => [key, options[name]?.toString()]))
     const config = readConfig({ flags, env: process.env, file: options['config'] as string | undefined })
     // The server is loaded only now, so that --help is fast.
-    const { serve } = await import('./run-server.ts')
+    const letGrow = keepYoungGenerationSmall()
+    const { serve } = await import('./run-server.ts').finally(letGrow)
     await serve(terminal, config, { json: options['json'] === true })
   })
 }

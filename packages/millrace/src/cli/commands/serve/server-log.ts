@@ -21,12 +21,8 @@ export class ServerLog {
   }
 
   write(level: Level, fields: object, message: string): void {
-    if (this.#reader !== undefined) {
-      const isWanted =
-        this.#level !== 'silent' && LOG_LEVELS.indexOf(level) <= LOG_LEVELS.indexOf(this.#level)
-      if (isWanted) this.#reader.note(sentenceOf(fields, message))
-      return
-    }
+    if (this.#level === 'silent' || LOG_LEVELS.indexOf(level) > LOG_LEVELS.indexOf(this.#level)) return
+    if (this.#reader !== undefined) return this.#reader.note(sentenceOf(fields, message))
     this.#logger ??= import('../../../server/logger.ts').then(({ createLogger }) => createLogger(this.#level))
     void this.#logger.then((logger) => logger[level](fields, message))
   }
