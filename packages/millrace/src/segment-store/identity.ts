@@ -61,7 +61,7 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
     const { version, ...known } = await readIdentity(
       { disk: host.disk, directory },
       IDENTITY_NAME,
-      options.onDamage,
+      (damage) => options.onDamage?.(damage),
     )
     if (options.containers !== undefined && options.containers !== known.containers)
       throw new DiskError(
@@ -147,9 +147,9 @@ export function heldIdentity(identity: StoreIdentity): HeldFile {
 export async function readIdentity(
   { disk, directory }: DiskDirectory,
   name: string,
-  onDamage?: IdentityOptions['onDamage'],
+  onRepair?: IdentityOptions['onDamage'],
 ): Promise<StoreIdentity & { readonly version: number }> {
-  const known = await readEither({ disk, directory }, name, { bytesMax: BYTES, decode, onDamage })
+  const known = await readEither({ disk, directory }, name, { bytesMax: BYTES, decode, onRepair })
   if (known !== undefined) return known
   const path = `${directory}/${name}`
   const start = await readStart(disk, path, BYTES)

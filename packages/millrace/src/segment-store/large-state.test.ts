@@ -1,6 +1,7 @@
 import { ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { LONG_MIN } from '../protocol/wire/commands.ts'
+import { wrapDisk } from '../testing/disks/wrapped-disk.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { allDurable, appendTo } from '../testing/stores/segments.ts'
 import { openSegmentStore } from './open-store.ts'
@@ -57,23 +58,28 @@ test('checkpoints of a large table write less than the log, and a start reads a 
   })
 })
 
-test('a store with a large table takes events on a volume that does not tell its free room', async () => {
-  await simulate('unknown room', async (world) => {
-    const { disk, host } = world.node('server')
-    disk.inject({ action: 'free-bytes', code: 'io' })
-    const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
-    const container = store.containerOf('table')
-    container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
-    for (let key = 0; key < 32; key++) {
-      const entries = [{ key: Buffer.from([key]), value: Buffer.alloc(TABLE_BYTES / 32), version: LONG_MIN }]
-      container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries })
-      await allDurable(container)
-    }
-    await world.sleep(5000)
-    strictEqual(store.admission(100), 'open')
-    await store.close()
+for (const how of ['fails', 'has only zeros'])
+  test(`a store with a large table takes events on a volume whose account of its room ${how}`, async () => {
+    await simulate('unknown room', async (world) => {
+      const node = world.node('server')
+      node.disk.inject({ action: 'free-bytes', code: 'io' })
+      const zeros = wrapDisk(node.host.disk, { space: async () => ({ freeBytes: 0, totalBytes: 0 }) })
+      const host = how === 'fails' ? node.host : { ...node.host, disk: zeros }
+      const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
+      const container = store.containerOf('table')
+      container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+      for (let key = 0; key < 32; key++) {
+        const entries = [
+          { key: Buffer.from([key]), value: Buffer.alloc(TABLE_BYTES / 32), version: LONG_MIN },
+        ]
+        container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries })
+        await allDurable(container)
+      }
+      await world.sleep(5000)
+      strictEqual(store.admission(100), 'open')
+      await store.close()
+    })
   })
-})
 
 for (const [when, afterMs] of [
   ['while', 50],

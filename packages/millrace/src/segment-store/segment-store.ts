@@ -176,12 +176,13 @@ export class SegmentStore {
   async holdFiles(): Promise<HeldFiles> {
     const { log, identity } = this.#parts
     const atMs = this.host.clock.now()
-    const { files, missing, release } = await log.holdFiles()
+    const { files, missing, shutThrough, release } = await log.holdFiles()
     return {
       atMs,
       storeId: identity.storeId.toString('hex'),
       files: [heldIdentity(identity), ...files.map((file) => ({ ...file, name: `log/${file.name}` }))],
       missing: missing.map((name) => `log/${name}`),
+      shutThrough,
       release: async () => {
         await release()
         this.compact()

@@ -122,8 +122,7 @@ export async function heldElsewhere(
   // The process may have been stopped.
   const answer = orAborted(list.promise, signal)
   answer.catch(() => connection.destroy())
-  const held = JSON.parse(await answer) as Omit<HeldFiles, 'release' | 'missing'> &
-    Partial<Pick<HeldFiles, 'missing'>>
+  const held = JSON.parse(await answer) as Pick<HeldFiles, 'atMs' | 'storeId' | 'files'>
   const release = (): Promise<void> => {
     if (!isAsked) connection.write(LINE_END)
     isAsked = true
@@ -136,5 +135,5 @@ export async function heldElsewhere(
     connection.write(PROGRESS)
   }
   // A process of an earlier version does not say what is missing.
-  return { held: { ...held, missing: held.missing ?? [], release }, lost: lost.signal, noteProgress }
+  return { held: { missing: [], shutThrough: 0, ...held, release }, lost: lost.signal, noteProgress }
 }

@@ -2,6 +2,7 @@
  * Copies the files of a store into a folder that has earlier backups of it. Only what is new is copied: log files only grow, so their copies
  * are continued in place, and what changes gets a copy beside the last one. The last backup is complete until the new one is.
  */
+import { crc32 } from 'node:zlib'
 import { type Disk, DiskError, type File, type Host, LOCK_NAME } from '../../base/host.ts'
 import { type HeldFile, type HeldFiles, LogError } from '../log/durable-log.ts'
 import { isDamagedSince, isWhole } from '../log/checkpoints/checkpoint-file.ts'
@@ -141,7 +142,12 @@ class Backup {
   async #keepMissing(): Promise<readonly CopiedFile[]> {
     const { held, from, onDamage } = this.#options
     const copies = new Set(await this.#disk.list(this.#directory))
-    const missing = this.#last.files.filter(({ name }) => held.missing.includes(name))
+    const present = new Set(held.files.map(({ name }) => name))
+    const missing = this.#last.files.filter(
+      ({ name }) =>
+        held.missing.includes(name) ||
+        (!present.has(name) && (numberOf(name) ?? Infinity) <= held.shutThrough),
+    )
     for (const { name, copy } of missing) {
       const path = `${from}/${name}`
       const message = copies.has(copy)
@@ -239,7 +245,11 @@ class Backup {
   }
 
   /** Whether a file differs from its copy only where it was damaged since. Then the copy is the better one, too. */
-  async #isDamaged({ name, content }: HeldFile, copy: File, bytes: number): Promise<boolean> {
+  async #isDamaged(
+    { name, content, bytes: ownBytes }: HeldFile,
+    copy: File,
+    bytes: number,
+  ): Promise<boolean> {
     // It comes from memory.
     if (content !== undefined) return false
     const { from, held, onDamage } = this.#options
@@ -249,7 +259,7 @@ class Backup {
     const isSame = await withFile(this.#disk, path, 'read', (file) =>
       fileNumber === undefined
         ? isDamagedSince(file, copy, bytes)
-        : hasSameFrames({ file, storeId, fileNumber, bytes }, copy),
+        : hasSameFrames({ file, storeId, fileNumber, bytes: ownBytes }, { file: copy, bytes }),
     )
     const message = `${path} is damaged. The backup keeps what it has of it, and a store that is restored has that again`
     if (isSame) onDamage?.(new LogError('damaged', message, { path }))
@@ -274,10 +284,17 @@ class Backup {
     const from = `${this.#options.from}/${name}`
     const path = `${this.#directory}/${copy.copy}`
     const gaps: number[] = []
+    const trusts = earlier !== undefined && (await this.#isSound(earlier))
     const to = await (start === 0 ? createAnew(this.#disk, path) : this.#disk.open(path, 'write'))
     try {
       const copied = await this.#withSource(file, (source) =>
-        copier.copy({ from: this.#withoutGaps(source, { path: from, earlier, gaps }), to, start, end, crc }),
+        copier.copy({
+          from: this.#withoutGaps(source, { path: from, earlier, trusts, gaps }),
+          to,
+          start,
+          end,
+          crc,
+        }),
       )
       if (copied !== undefined)
         return { ...done, bytes: end, crc: copied, ...(gaps.length === 0 ? {} : { gaps }) }
@@ -291,6 +308,25 @@ class Backup {
     throw new LogError('damaged', message, { path: from })
   }
 
+  /** Whether a copy still has what was written to it. */
+  async #isSound({ copy, bytes, crc }: CopiedFile): Promise<boolean> {
+    const piece = Buffer.allocUnsafe(COMPARED_BYTES)
+    const checksumOf = async (file: File): Promise<number> => {
+      let checksum = 0
+      for (let at = 0; at < bytes; at += piece.length) {
+        const filled = await file.read(piece.subarray(0, bytes - at), at)
+        checksum = crc32(piece.subarray(0, filled), checksum)
+      }
+      return checksum
+    }
+    try {
+      return (await withFile(this.#disk, `${this.#directory}/${copy}`, 'read', checksumOf)) === crc
+    } catch (error) {
+      if (!(error instanceof DiskError) || error.code === 'full') throw error
+      return false
+    }
+  }
+
   async #withSource<T>({ name, content }: HeldFile, use: (source: Source) => Promise<T>): Promise<T> {
     if (content === undefined) return withFile(this.#disk, `${this.#options.from}/${name}`, 'read', use)
     const bytes = Buffer.from(content, 'base64')
@@ -299,21 +335,29 @@ class Backup {
 
   /**
    * A store with a bad sector needs a backup more than any other. What cannot be read now is taken from the earlier copy, or else noted in
-   * `gaps`.
+   * `gaps`. If one `trusts` that copy, all is taken that it has: the store may have other damage by now.
    */
   #withoutGaps(
     source: Source,
-    { path, earlier, gaps }: { path: string; earlier: CopiedFile | undefined; gaps: number[] },
+    {
+      path,
+      earlier,
+      trusts,
+      gaps,
+    }: { path: string; earlier: CopiedFile | undefined; trusts: boolean; gaps: number[] },
   ): Source {
     return {
       read: async (target, start) => {
-        const unreadable: { readonly cause: DiskError; readonly position: number }[] = []
+        const unreadable = new Map<number, DiskError>()
         const filled = await readDamaged(source, target, start, (cause, position) =>
-          unreadable.push({ cause, position }),
+          unreadable.set(position, cause),
         )
-        for (const { cause, position } of unreadable) {
+        const pages = trusts ? pagesIn(start, filled) : unreadable.keys()
+        for (const position of pages) {
           const page = target.subarray(position - start, position - start + PAGE_BYTES)
           if (earlier !== undefined && (await this.#readEarlier(earlier, page, position))) continue
+          const cause = unreadable.get(position)
+          if (cause === undefined) continue
           gaps.push(position)
           const message = `${path} cannot be read at ${position}, and is damaged there in the backup, too: ${cause.message}`
           this.#options.onDamage?.(new LogError('damaged', message, { path, position, cause }))
@@ -350,6 +394,10 @@ class Backup {
       if (!(error instanceof DiskError)) throw error
     }
   }
+}
+
+function* pagesIn(start: number, bytes: number): Generator<number> {
+  for (let position = start; position < start + bytes; position += PAGE_BYTES) yield position
 }
 
 /** Undefined unless it is a log file. */

@@ -121,6 +121,26 @@ test('a store that was put back to an older state, and went on from there, is co
   })
 })
 
+test('a store that went back is copied again also if its first other frame reaches beyond the copy', async () => {
+  await simulate('longer frame', async (world) => {
+    const { host } = world.node('server')
+    const first = await open(host)
+    await write(first, 0, 1)
+    await first.close()
+    await copyFolder(host, 'data', 'older')
+    const newer = await open(host)
+    appendTo(newer.containers[0]!, NAME, { eventNumber: 2, data: Buffer.alloc(100) })
+    await allDurable(newer.containers[0]!)
+    await backUp(newer)
+    await newer.close()
+    const older = await open(host, 'older')
+    await write(older, 1, 2)
+    await backUp(older)
+    await older.close()
+    strictEqual(await restoredEvents(host, 'restored'), 2)
+  })
+})
+
 test('a file that a start has sealed is copied again if it has other frames before its unused end', async () => {
   await simulate('sealed', async (world) => {
     const node = world.node('server')
@@ -165,6 +185,8 @@ test('a store is restored from a folder that only can be read, and not while a b
     const lock = await host.disk.lock('backup', 'a backup')
     await rejects(restoreStore({ host, from: 'backup', to: 'restored' }), refusal('locked', /a backup/))
     await lock.release()
+    // Both have a second copy.
+    for (const name of ['manifest', `${FILES_NAME}/store.1`]) disk.flipBit(`backup/${name}`, 20, 0)
     for (const action of ['lock', 'write', 'rename'] as const)
       disk.inject({ action, code: 'read-only', path: (path) => path.startsWith('backup') })
     strictEqual(await restoredEvents(host, 'restored'), 40)
@@ -331,8 +353,9 @@ test('what the disk of a store could not read is told by each backup, and is in 
     deepStrictEqual(await damagedAt(), [first])
     deepStrictEqual(await damagedAt(), [first])
     recover()
-    // The last backup still has this one.
+    // The last backup still has these.
     disk.losePage(`data/${log.name}`, second)
+    for (const position of [70_000, 75_000]) disk.flipBit(`data/${log.name}`, position, 3)
     deepStrictEqual(await damagedAt(), [])
     strictEqual(await restoredEvents(host, 'restored'), 80)
     strictEqual((await backUp(store)).copiedBytes, 0)
@@ -365,6 +388,25 @@ for (const isShut of [false, true])
       await store.close()
     })
   })
+
+test('an old log file that is missing stays in the backup while its container is shut', async () => {
+  await simulate('missing and shut', async (world) => {
+    const { host, disk } = world.node('server')
+    const first = await open(host)
+    await write(first, 0, 80)
+    await world.sleep(2000)
+    await backUp(first)
+    await first.close()
+    await host.disk.remove('data/log/log-0000000001')
+    for (const name of await host.disk.list('data/log'))
+      if (name.startsWith('checkpoint-0-')) disk.flipBit(`data/log/${name}`, 100, 3)
+    const store = await open(host)
+    ok(store.containers[0]!.failure !== undefined)
+    await backUp(store)
+    strictEqual(await restoredEvents(host, 'restored'), 80)
+    await store.close()
+  })
+})
 
 test('a file that is missing in the store and in the backup is named, and the rest can be restored', async () => {
   await simulate('missing twice', async (world) => {

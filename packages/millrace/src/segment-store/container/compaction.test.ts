@@ -228,7 +228,9 @@ test('compaction comes to rest in the last small files of a full volume', async 
 
 test('a full volume leaves a file of one small frame alone, unless it has an unused end', async () => {
   await simulate('one frame', async (world) => {
-    const files = [3, 4].map((pages) => ({ file: pages, bytes: pages * 4096, frameBytes: 4096 }))
+    const files = [3, 4].map((pages) => {
+      return { file: pages, bytes: pages * 4096, frameBytes: 4096, unusedBytes: (pages - 3) * 4096 }
+    })
     const log = { lacksRoom: true, room: async () => 200_000, filesOfBlocks: () => files }
     const emptied: number[] = []
     const container = {
@@ -247,7 +249,7 @@ test('a full volume leaves a file of one small frame alone, unless it has an unu
 test('a copy that begins again with smaller parts does not move what is still on its way', async () => {
   await simulate('less room', async (world) => {
     let room = 100_000_000
-    const files = [{ file: 1, bytes: 4_000_000, frameBytes: 4_000_000 }]
+    const files = [{ file: 1, bytes: 4_000_000, frameBytes: 4_000_000, unusedBytes: 0 }]
     const log = {
       lacksRoom: false,
       stats: { fileBytes: 0 },

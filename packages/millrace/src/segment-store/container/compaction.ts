@@ -16,7 +16,6 @@ import {
   type FileNumber,
   LogError,
 } from '../log/durable-log.ts'
-import { FIRST_FRAME_POSITION, LAST_MARK_BYTES } from '../log/files/log-file.ts'
 
 /** A file is emptied if the copy takes at most this share of its room. */
 const SHARE_MAX = 1 / 4
@@ -26,8 +25,6 @@ const SHARE_MAX_WHEN_FULL = 15 / 16
 const FREED_BYTES_MIN: number = MOVE_BYTES_TARGET / 2
 /** A copy fills its files further than this. */
 const SHARE_FILLED_BY_COPY = 1 / 2
-/** The header and the last mark, which are most of a file with one small frame. */
-const FILE_BYTES_BESIDE_FRAMES: number = FIRST_FRAME_POSITION + LAST_MARK_BYTES
 /** The volume is nearly full if it has less room for the log than this share of what the log takes. */
 const NEARLY_FULL = 1 / 5
 /** A copy takes at most this share of the room that is left. The rest is for truncations, and for a start if this process is killed. */
@@ -144,7 +141,7 @@ export class Compaction {
     const isNearlyFull = log.lacksRoom || room < log.stats.fileBytes * NEARLY_FULL
     const shareMax = isNearlyFull ? SHARE_MAX_WHEN_FULL : SHARE_MAX
     const found: { file: FileNumber; share: number }[] = []
-    for (const { file, bytes, frameBytes } of log.filesOfBlocks()) {
+    for (const { file, bytes, frameBytes, unusedBytes } of log.filesOfBlocks()) {
       const copyBytes = this.#sum((container) => container.copyBytes(file))
       if (copyBytes === 0 || !this.#fits(copyBytes, room) || tried.has(file)) continue
       // A copy of very small parts may fill a file with its blocks long before it does with its bytes.
@@ -152,7 +149,7 @@ export class Compaction {
       const share = Math.max(copyBytes / bytes, ranges / FILE_BLOCKS_MAX)
       const isWorthIt = share <= SHARE_MAX || bytes - copyBytes >= Math.min(FREED_BYTES_MIN, bytes / 4)
       // A short unused end is no gain: the files of the copy have one, too, and would be emptied in turn for ever.
-      const hasLongEnd = share <= SHARE_FILLED_BY_COPY && bytes - frameBytes > FILE_BYTES_BESIDE_FRAMES
+      const hasLongEnd = share <= SHARE_FILLED_BY_COPY && unusedBytes > 0
       const dropsBytes = copyBytes < frameBytes || hasLongEnd
       if (share <= shareMax && isWorthIt && dropsBytes) found.push({ file, share })
     }

@@ -102,8 +102,10 @@ export interface HeldFile {
 
 export interface HeldLog {
   readonly files: readonly HeldFile[]
-  /** Names of log files and checkpoints that are not there, although containers have something in them, or may have. */
+  /** Names of log files and checkpoints that are not there, although containers have something in them. */
   readonly missing: readonly string[]
+  /** Any log file up to this one that is not there may have had something of a container that is shut. 0 if none is. */
+  readonly shutThrough: FileNumber
   /** Rejects if the store was closed before: what was read since may not be what was held. May be called again. */
   release(): Promise<void>
 }
@@ -121,6 +123,8 @@ export interface FileOfBlocks {
   readonly bytes: number
   /** Without its header and its unused end. That end counts, too, if an earlier process has written the file. */
   readonly frameBytes: number
+  /** What further frames could have had. */
+  readonly unusedBytes: number
 }
 
 export interface DurableLog {

@@ -17,7 +17,6 @@ import {
   type ContainerLog,
   type ContainerRecovery,
   type DurableLog,
-  type FileNumber,
   type FileOfBlocks,
   type FrameSource,
   type HeldFile,
@@ -31,7 +30,7 @@ import { type Anchor, encodeAnchor } from './format/anchor.ts'
 import { FileSet } from './files/file-set.ts'
 import { NO_CONTAINER, PAGE_BYTES } from './format/frame.ts'
 import { type CheckpointId, ANCHOR_NAME, checkpointNames, logName } from './format/names.ts'
-import { FIRST_FRAME_POSITION, type LogFile, type LogRun } from './files/log-file.ts'
+import { FIRST_FRAME_POSITION, LAST_MARK_BYTES, type LogFile, type LogRun } from './files/log-file.ts'
 import { LogWriter, WriterContainer } from './log-writer.ts'
 import type { RecoveredContainer } from './recovery/containers.ts'
 import { type StartedLog, startLog } from './recovery/start.ts'
@@ -251,11 +250,11 @@ class FileLog implements DurableLog {
           // To empty a file that a backup holds would free nothing.
           sealed && fileNumber < oldestNeeded && holds === 0 && ![...pins].some(isShut),
       )
-      .map(({ fileNumber, bytes, position }) => ({
-        file: fileNumber,
-        bytes,
-        frameBytes: (position > FIRST_FRAME_POSITION ? position : bytes) - FIRST_FRAME_POSITION,
-      }))
+      .map(({ fileNumber: file, bytes, position }) => {
+        const end = position > FIRST_FRAME_POSITION ? position : bytes
+        const unusedBytes = Math.max(0, bytes - end - LAST_MARK_BYTES)
+        return { file, bytes, frameBytes: end - FIRST_FRAME_POSITION, unusedBytes }
+      })
       .toSorted((one, two) => one.file - two.file)
   }
 
@@ -310,7 +309,8 @@ class FileLog implements DurableLog {
     const files: HeldFile[] = [heldTwice(ANCHOR_NAME, encodeAnchor(anchor, this.#run.storeId))]
     for (const { fileNumber, fixedBytes, sealed, writesRunning } of logFiles)
       files.push({ name: logName(fileNumber), bytes: fixedBytes, grows: !sealed || writesRunning > 0 })
-    const missing = this.#missingFiles(anchor, logFiles).map(logName)
+    const missing = this.#files.missing.map(logName)
+    const shutThrough = Math.max(0, ...anchor.entries.map(({ shutAt }) => shutAt?.fileNumber ?? 0))
     try {
       for (const { container, checkpoint: number } of anchor.entries) {
         if (number === 0) continue
@@ -319,7 +319,7 @@ class FileLog implements DurableLog {
         // One of the two may have been given up for room.
         if (found.length === 0) missing.push(...checkpointNames({ container, number }))
       }
-      return { files, missing, release }
+      return { files, missing, shutThrough, release }
     } catch (error) {
       await release()
       throw asLogError(error)
@@ -358,16 +358,6 @@ class FileLog implements DurableLog {
       for (const { fileNumber } of this.#files.all)
         if (!needed.has(fileNumber)) this.#files.unpin(fileNumber, container)
     }
-  }
-
-  /** Nobody knows which files have frames of a container that is shut. */
-  #missingFiles({ entries }: Anchor, files: readonly LogFile[]): readonly FileNumber[] {
-    const missing = new Set(this.#files.missing)
-    const present = new Set(files.map(({ fileNumber }) => fileNumber))
-    for (const { replay, shutAt } of entries)
-      for (let file = replay.fileNumber; file <= (shutAt?.fileNumber ?? 0); file++)
-        if (!present.has(file)) missing.add(file)
-    return [...missing]
   }
 
   /** Those that are there: a checkpoint of an older version has no copy, and one of a container that is shut may be missing. */

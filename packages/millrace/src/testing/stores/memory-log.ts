@@ -46,7 +46,7 @@ export class MemoryLog implements DurableLog {
   }
 
   async holdFiles(): Promise<HeldLog> {
-    return { files: [], missing: [], release: async () => undefined }
+    return { files: [], missing: [], shutThrough: 0, release: async () => undefined }
   }
 
   requestCheckpoints(): void {

@@ -321,7 +321,11 @@ export class Checkpoints {
   /** Resolves when nothing is being written. */
   async settle(): Promise<void> {
     // A step may leave another for later, as checkpoints do with their anchor.
-    for (let last: unknown; last !== this.#saving; await last) last = this.#saving
+    let last: unknown
+    while (last !== this.#saving) {
+      last = this.#saving
+      await last
+    }
     await this.#noting
     await this.#anchor.settle()
   }

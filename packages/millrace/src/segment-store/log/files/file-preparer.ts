@@ -103,7 +103,7 @@ export class FilePreparer {
     this.#making = this.#make().then(
       () => {
         this.#making = undefined
-        // A write may have drawn on it just now, when nothing could be begun.
+        // A write may have drawn on the reserve since `#make` has looked, and its `prepare` was passed over.
         if (this.#options.run.reserve.isShort) this.prepare(0)
         this.#options.onChange()
       },

@@ -100,10 +100,10 @@ export async function sizeOf(disk: Disk, path: string): Promise<number | undefin
   }
 }
 
-/** Undefined if the volume does not tell. */
+/** Undefined if the volume does not tell. Nobody may count on such room, and nothing is refused for want of it. */
 export async function freeBytesOf({ disk, directory }: DiskDirectory): Promise<number | undefined> {
   const space = await disk.space(directory).catch(() => undefined)
-  return space?.freeBytes
+  return space?.totalBytes === 0 ? undefined : space?.freeBytes
 }
 
 /** The first bytes of a file; fewer if it is shorter. */

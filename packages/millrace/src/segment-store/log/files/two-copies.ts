@@ -33,14 +33,15 @@ export interface ReadEitherOptions<T> {
   readonly bytesMax: number
   /** Returns undefined for anything but a whole and intact copy. */
   readonly decode: (copy: Buffer) => T | undefined
-  readonly onDamage?: ((error: LogError) => void) | undefined
+  /** Only with it, a damaged file is written again: a backup may lie where nobody can write. */
+  readonly onRepair?: ((damage: LogError) => void) | undefined
 }
 
-/** Reads the content from a copy that is intact, and restores the other one if needed. Undefined if neither is intact. */
+/** Reads the content from a copy that is intact. Undefined if neither is intact. */
 export async function readEither<T>(
   target: DiskDirectory,
   name: string,
-  { bytesMax, decode, onDamage }: ReadEitherOptions<T>,
+  { bytesMax, decode, onRepair }: ReadEitherOptions<T>,
 ): Promise<T | undefined> {
   const path = `${target.directory}/${name}`
   const bytes = await readWholeFile(target.disk, path, 2 * roundUp(bytesMax, PAGE_BYTES))
@@ -49,9 +50,9 @@ export async function readEither<T>(
     const value = decode(copy)
     if (value === undefined) continue
     const whole = twice(copy)
-    if (whole.equals(bytes)) return value
+    if (onRepair === undefined || whole.equals(bytes)) return value
     const message = `${path} was damaged; it is written again from an intact copy`
-    if (whole.length === bytes.length) onDamage?.(new LogError('damaged', message, { path }))
+    if (whole.length === bytes.length) onRepair(new LogError('damaged', message, { path }))
     await rewrite(target, name, copy)
     return value
   }

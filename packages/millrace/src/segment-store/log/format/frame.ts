@@ -67,7 +67,7 @@ export type FramePlace = Pick<
 >
 
 /** Those that a mark has, too. */
-type MarkPlace = Omit<FramePlace, 'container' | 'containerPrevious'>
+type HeaderPlace = Omit<FramePlace, 'container' | 'containerPrevious'>
 
 /** Checks that a frame is within the limits, and returns its length without padding. */
 export function measureFrame(frame: Frame): number {
@@ -117,7 +117,7 @@ export function encodeHead(
 
 /** A page that says only how far the log is durable. `page` may be an earlier mark that is no longer needed. */
 export function encodeMark(
-  place: MarkPlace,
+  place: HeaderPlace,
   options: { storeId: Buffer; last: boolean },
   page: Buffer = Buffer.alloc(PAGE_BYTES),
 ): Buffer {
@@ -134,11 +134,12 @@ export function encodeMark(
   return page
 }
 
+/** In two parts, so that the writer need not join them for each frame. Whoever has a whole header passes it as both. */
 export function writeHeader(
   target: Buffer,
   storeId: Buffer,
-  place: MarkPlace,
-  rest: Omit<FrameHeader, keyof MarkPlace>,
+  place: HeaderPlace,
+  rest: Omit<FrameHeader, keyof HeaderPlace>,
 ): void {
   const last = rest.kind === 'last-mark' ? FLAG_LAST : 0
   target.writeUInt32BE(MAGIC, 0)

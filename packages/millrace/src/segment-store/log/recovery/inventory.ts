@@ -114,7 +114,7 @@ async function readAnchor(options: InventoryOptions): Promise<Anchor> {
   const anchor = await readEither(options, ANCHOR_NAME, {
     bytesMax: ANCHOR_BYTES_MAX,
     decode: (bytes) => decodeAnchor(bytes, options.storeId),
-    onDamage: options.onDamage,
+    onRepair: options.onDamage,
   })
   if (anchor !== undefined) return anchor
   const message = `${path} is damaged or of another store; without it the log cannot be read`

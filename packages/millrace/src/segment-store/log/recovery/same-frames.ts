@@ -1,20 +1,23 @@
-import type { File } from '../../../base/host.ts'
 import { readDamaged } from '../../read-damaged.ts'
 import { type FrameHeader, HEADER_BYTES, PAGE_BYTES, readHeader } from '../format/frame.ts'
 import { FrameScanner, type ScannedFile } from './frame-scanner.ts'
 import { isIntact } from './tail.ts'
 
 /**
- * Whether a copy has all frames of a log file that are intact. Where else they differ, the file was damaged since it was copied: perhaps nothing of it is
- * left. False if the copy has no intact frame.
+ * Whether a copy has all frames of a log file that are intact, as far as it goes. Where else they differ, the file was damaged since it was copied: perhaps
+ * nothing of it is left. False if the copy has no intact frame.
  */
-export async function hasSameFrames(of: ScannedFile, copy: File): Promise<boolean> {
+export async function hasSameFrames(
+  of: ScannedFile,
+  copy: Pick<ScannedFile, 'file' | 'bytes'>,
+): Promise<boolean> {
   for await (const { header, bytes } of intactFrames(of)) {
-    const copied = Buffer.alloc(bytes.length)
-    await copy.read(copied, header.position)
-    if (!bytes.equals(copied)) return false
+    if (header.position >= copy.bytes) break
+    const copied = Buffer.alloc(Math.min(bytes.length, copy.bytes - header.position))
+    await copy.file.read(copied, header.position)
+    if (!bytes.subarray(0, copied.length).equals(copied)) return false
   }
-  const first = await intactFrames({ ...of, file: copy }).next()
+  const first = await intactFrames({ ...of, ...copy }).next()
   return first.done !== true
 }
 
