@@ -14,8 +14,10 @@ const BILLS: StreamLife = { table: 'members.1', stream: 'bills', firstNumber: 3 
 const { clock, random } = nodeHost()
 const DAY_MS = 24 * 3_600_000
 
-function open(segments: ReturnType<FakeSegments['connect']>): FinishedTransactions {
-  return new FinishedTransactions({ segments, clock }, { keptMs: 86_400_000 })
+/** With a time that follows the wall clock, however wrong that is. */
+function open(segments: ReturnType<FakeSegments['connect']>, wall = clock): FinishedTransactions {
+  const time = { now: () => wall.now(), ageOf: (ms: number) => wall.now() - ms }
+  return new FinishedTransactions({ segments, time }, { keptMs: DAY_MS })
 }
 
 function ended(life: StreamLife, from: number, to: number): FinishedTransaction[] {
@@ -162,7 +164,7 @@ test('sweeping twice at a time forgets only what is old', async () => {
     async (world) => {
       const segments = new FakeSegments().connect()
       const { host } = world.node('a')
-      const finished = new FinishedTransactions({ segments, clock: host.clock }, { keptMs: DAY_MS })
+      const finished = open(segments, host.clock)
       const all = ended(ORDERS, 0, 9)
       for (const one of all) {
         await finished.add(ORDERS, [one])
@@ -187,8 +189,7 @@ test('no outcome of the last day is forgotten when the wall clock is ahead for a
     async (world) => {
       const segments = new FakeSegments().connect()
       const node = world.node('a')
-      const start = (): FinishedTransactions =>
-        new FinishedTransactions({ segments, clock: node.host.clock }, { keptMs: DAY_MS })
+      const start = (): FinishedTransactions => open(segments, node.host.clock)
       const finished = start()
       const all = ended(ORDERS, 0, 48)
       for (const one of all) {

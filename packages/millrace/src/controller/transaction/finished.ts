@@ -7,7 +7,6 @@
  * left over. While its container is damaged, a spare table lists the new ones, and earlier ones are found by their time.
  */
 import { assert } from '../../base/assert.ts'
-import type { Clock } from '../../base/host.ts'
 import {
   isSegmentError,
   type SegmentCalls,
@@ -114,9 +113,15 @@ const SLICES_TRIED = 8
 /** By the number of the slice: the table that lists it. Undefined if that table is damaged, and the slice may not exist. */
 type Slices = Map<number, string | undefined>
 
+/** The time of the store. The wall clock may be wrong, and after one day of next year no slice would grow old for a year. */
+export interface Time {
+  now(): number
+  ageOf(ms: number): number
+}
+
 export class FinishedTransactions {
   readonly #segments: SegmentCalls
-  readonly #clock: Clock
+  readonly #time: Time
   readonly #keptMs: number
   readonly #sliceMs: number
   #slices: Promise<Slices> | undefined
@@ -127,9 +132,9 @@ export class FinishedTransactions {
   #turn: Promise<unknown> = Promise.resolve()
   #current: CurrentSlice | undefined
 
-  constructor(dependencies: { segments: SegmentCalls; clock: Clock }, options: { keptMs: number }) {
+  constructor(dependencies: { segments: SegmentCalls; time: Time }, options: { keptMs: number }) {
     this.#segments = dependencies.segments
-    this.#clock = dependencies.clock
+    this.#time = dependencies.time
     this.#keptMs = options.keptMs
     this.#sliceMs = Math.ceil(options.keptMs / SLICES)
   }
@@ -168,12 +173,11 @@ export class FinishedTransactions {
 
   /** Newest first. */
   async newest(life: StreamLife): Promise<readonly FinishedTransaction[]> {
-    const oldestMs = this.#clock.now() - this.#keptMs
     const { entries, failed } = await this.#readAll([...pageKeys(life), ...keysOfVersion1(life)])
     if (failed !== undefined) throw failed.reason
     const newestFirst = entries
       .flatMap((entry) => unpack(life, decode(PAGE_CODEC, entry)))
-      .filter(({ endedAtMs }) => endedAtMs >= oldestMs)
+      .filter(({ endedAtMs }) => this.#time.ageOf(endedAtMs) <= this.#keptMs)
       .toSorted((a, b) => b.endedAtMs - a.endedAtMs || b.turn - a.turn)
     const found = new Map<string, FinishedState>()
     for (const { id, state } of newestFirst) if (!found.has(id)) found.set(id, state)
@@ -219,7 +223,7 @@ export class FinishedTransactions {
   async #write(ended: readonly Ended[]): Promise<void> {
     let tried = 0
     for (;;) {
-      const endedAtMs = this.#clock.now()
+      const endedAtMs = this.#time.now()
       const slice = await this.#choose(Math.floor(endedAtMs / this.#sliceMs))
       try {
         return await this.#writeInto(await this.#open(slice), ended, endedAtMs)
@@ -341,7 +345,7 @@ export class FinishedTransactions {
   }
 
   #isOld(slice: number): boolean {
-    return (slice + 1) * this.#sliceMs + this.#keptMs <= this.#clock.now()
+    return this.#time.ageOf((slice + 1) * this.#sliceMs) >= this.#keptMs
   }
 
   async #read(slice: number, keys: readonly Buffer[]): Promise<TableEntry[]> {
@@ -365,7 +369,7 @@ export class FinishedTransactions {
           for (const { key } of entries) slices.set(Number(key.toString('utf8')), list)
       } catch (error) {
         if (!isSegmentError(error, 'data-loss')) throw error
-        const present = Math.floor(this.#clock.now() / this.#sliceMs)
+        const present = Math.floor(this.#time.now() / this.#sliceMs)
         for (let slice = present - SLICES; slice <= present + SLICES; slice++)
           if (!slices.has(slice)) slices.set(slice, undefined)
       }

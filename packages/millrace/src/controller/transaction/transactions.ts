@@ -18,7 +18,7 @@ import {
   segmentIdOf,
 } from '../../protocol/names.ts'
 import { Deadlines } from './deadlines.ts'
-import { type FinishedTransaction, FinishedTransactions } from './finished.ts'
+import { type FinishedTransaction, FinishedTransactions, type Time } from './finished.ts'
 import { type KeyedQueue, inParallel } from '../../base/sharing/queues.ts'
 import { CALLS_AT_ONCE, CONFLICTS_MAX } from '../limits.ts'
 import { Records, type StoredRecord, untilKnown } from '../records/records.ts'
@@ -62,8 +62,7 @@ export type DecisionOutcome = 'done' | 'unknown' | { readonly refused: Transacti
 interface Dependencies {
   readonly segments: SegmentCalls
   readonly clock: Clock
-  /** The time of the store. The wall clock may be wrong. */
-  readonly time: { now(): number; ageOf(ms: number): number }
+  readonly time: Time
   readonly random: Random
   readonly queue: KeyedQueue
   readonly streams: Streams
@@ -100,13 +99,13 @@ export class Transactions {
   #isClosed = false
 
   constructor(dependencies: Dependencies, limits: TransactionLimits) {
-    const { segments, clock, random } = dependencies
+    const { segments, clock, time, random } = dependencies
     this.#with = dependencies
     this.#limits = limits
     // No cache: this class keeps the transactions themselves.
     this.#records = new Records({ segments, random }, { codec: TRANSACTION_CODEC, cacheBytesMax: 0 })
     this.#numbers = new TransactionNumbers({ segments, random })
-    this.#finished = new FinishedTransactions({ segments, clock }, { keptMs: limits.keptMs })
+    this.#finished = new FinishedTransactions({ segments, time }, { keptMs: limits.keptMs })
     this.#deadlines = new Deadlines(clock, (due) => void this.#expire(due))
     this.#settler = new TransactionSettler({
       ...dependencies,

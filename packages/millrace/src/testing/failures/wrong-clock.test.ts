@@ -104,3 +104,29 @@ test('programs that only read, for a moment a day on a machine that is off meanw
   }
   await simulate('moments', scenario, { limitMs: 40 * DAY_MS })
 })
+
+test('outcomes of transactions are forgotten in time also after the clock has shown next year', async () => {
+  const scenario = async (world: World): Promise<void> => {
+    const node = world.node('server')
+    const { store } = await embed({ host: node.host, data: 'data', containers: 1 }, undefined)
+    const orders = store.stream('shop/orders', { key: null })
+    const commit = async (): Promise<string> => {
+      const transaction = await orders.transaction()
+      await transaction.commit()
+      await world.sleep(1000)
+      return transaction.id
+    }
+    node.shiftClock(365 * DAY_MS)
+    await commit()
+    node.shiftClock(-365 * DAY_MS)
+    const id = await commit()
+    for (let hours = 0; hours < 48; hours += 4) {
+      if (hours < 24) strictEqual(await orders.transactionStatus(id), 'committed')
+      await world.sleep(4 * HOUR_MS)
+      await commit()
+    }
+    strictEqual(await orders.transactionStatus(id), 'unknown')
+    await store.close()
+  }
+  await simulate('next year', scenario, { limitMs: 3 * DAY_MS })
+})
