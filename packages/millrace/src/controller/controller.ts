@@ -72,8 +72,8 @@ export interface ControllerOptions extends Whereabouts {
   readonly time?: StoreTime
   /** If absent, the volume is never full. */
   readonly volume?: Volume
-  /** True if no container is damaged, so that no calls are needed to find that out. */
-  readonly hasNoDamage?: () => boolean
+  /** False if no container is damaged, so that no calls are needed to find that out. */
+  readonly mayHaveDamage?: () => boolean
   /** Deletes the segments of a scope that clients have made without the controller. If absent, there are none. */
   readonly deleteAllIn?: (scope: string) => Promise<void>
   /** If absent, scopes may have any number of streams and transactions. */
@@ -366,7 +366,7 @@ function assemble(
       findAll: (stream) => scopes.subscribersOf(stream),
     }),
     volume,
-    hasNoDamage: options.hasNoDamage,
+    mayHaveDamage: options.mayHaveDamage,
     memory,
     retention: options.retention && {
       remember: async (name) => retainer?.remember(name),

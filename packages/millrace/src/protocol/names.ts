@@ -67,7 +67,7 @@ export function isInternalName(name: string): boolean {
 }
 
 /** Such a stream would belong to a group, stream or table without a name, on which nobody can have rights. */
-export function isBareAffix(stream: string): boolean {
+export function isReservedStreamName(stream: string): boolean {
   return [GROUP_PREFIX, MARK_PREFIX, TABLE_SUFFIX].includes(stream)
 }
 

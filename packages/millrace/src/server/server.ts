@@ -331,7 +331,7 @@ function startController(parts: {
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,
     volume: store,
-    hasNoDamage: () => store.containers.every(({ failure }) => failure === undefined),
+    mayHaveDamage: () => store.containers.some(({ failure }) => failure !== undefined),
     deleteAllIn: (scope) => store.deleteAllIn(scope),
     memory: store.stateMemory,
     history: options.history,

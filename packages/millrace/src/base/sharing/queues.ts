@@ -28,7 +28,7 @@ export class KeyedQueue {
     return this.#add(key, { before, turn: this.#turnAfter(before) }, work)
   }
 
-  /** Runs beside the work that was queued last, if that was queued this way, too. Nobody leaves such a turn. */
+  /** Runs beside the work that was queued last, if that was queued this way, too. The caller's signal is ignored. */
   runShared<T>(key: string, work: () => Promise<T>): Promise<T> {
     const before = this.#tails.get(key) ?? Promise.resolve()
     const turn = this.#sharedTurns.get(before) ?? before

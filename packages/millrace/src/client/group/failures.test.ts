@@ -1,5 +1,9 @@
 import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
+import { deferred } from '../../base/deferred.ts'
+import { CONTROLLER } from '../../testing/product/crashing-server.ts'
+import { createStore } from '../store.ts'
+import { connectLocalController } from '../wire/local-controller.ts'
 import { isMillraceError } from '../errors.ts'
 import { failsWith } from '../../testing/scenes/client.ts'
 import {
@@ -541,5 +545,72 @@ test(
     }
     await rejects(idsOf(reader), refusal)
     deepStrictEqual(await idsOf(orders.group('billing').reader({ until: 'tail' })), idRange(0, 4))
+  }),
+)
+
+test(
+  'a commit ends though its reader was taken over and has finished meanwhile',
+  groupScene(1, async ({ orders, world, ordersOf }) => {
+    await orders.writeAll(numbered(0, 2))
+    const reader = orders.group('billing').reader({ until: 'tail' })
+    await reader[Symbol.asyncIterator]().next()
+    const other = ordersOf('two').group('billing').reader()
+    const taken = other[Symbol.asyncIterator]().next()
+    await world.sleep(3000)
+    world.network.partition(['one'], ['server'])
+    await taken
+    world.network.heal()
+    await world.sleep(30_000)
+    const ended = reader.commit().then(() => true)
+    ok(await Promise.race([ended, world.sleep(1000)]))
+  }),
+)
+
+test(
+  'a program that is slow to open a group does not give its state to a new one of that name',
+  groupScene(1, async ({ orders, world, client }) => {
+    await orders.writeAll(numbered(0, 1))
+    await orders.group('billing', { from: 'tail' }).create()
+    /** Resolves with a function that lets the program go on, when it has the configuration and asks for the state. */
+    const beginToOpen = async (name: string): Promise<() => Promise<void>> => {
+      const { host } = client(name).node
+      const real = connectLocalController(host, CONTROLLER)
+      const gate = deferred<void>()
+      const getCurrentSegments: typeof real.getCurrentSegments = async (request) => {
+        if (request.stream === '_RGbilling') await gate.promise
+        return real.getCurrentSegments(request)
+      }
+      const store = createStore({ host, controller: { ...real, getCurrentSegments } })
+      const opened = store.stream('shop/orders', { key: null }).group('billing').create()
+      await world.sleep(1000)
+      return async () => {
+        gate.resolve()
+        await opened
+        await store.close()
+      }
+    }
+    const slow = await beginToOpen('slow')
+    await orders.group('billing').delete()
+    const creator = await beginToOpen('creator')
+    await slow()
+    await creator()
+    deepStrictEqual(await idsOf(orders.group('billing').reader({ until: 'tail' })), [0])
+  }),
+)
+
+test(
+  'retention hears how far a group has read whose programs all end soon, together with their stores',
+  groupScene(1, async ({ orders, world, client, ordersOf }) => {
+    await orders.create({ retention: { ageMs: 10_000 } })
+    await orders.group('billing', { keeps: 'unread' }).create()
+    for (let job = 0; job < 3; job++) {
+      await orders.writeAll(numbered(job, job + 1))
+      const reading = idsOf(ordersOf(`job-${job}`).group('billing').reader()).catch(() => undefined)
+      await world.sleep(20_000)
+      await client(`job-${job}`).store.close()
+      await reading
+      await world.sleep(60_000)
+    }
+    strictEqual((await orders.info()).events, 1)
   }),
 )

@@ -160,7 +160,7 @@ export class HandedSegment implements GroupSegment {
 
   async #checkEnded({ sealed, isDamaged }: KnownState, wait: Wait): Promise<void> {
     const { metadata } = this.#parts.identity
-    if (sealed || (isDamaged && (await metadata.after(this.#holding.id, wait)) !== undefined)) return
+    if (sealed || (isDamaged && (await metadata.isLeft(this.#holding.id, wait)))) return
     throw invalidArgument(
       `Segment ${this.id} of ${metadata.stream} still takes events. Acknowledge it when it was read to its end, or ask for segments until the tail`,
     )

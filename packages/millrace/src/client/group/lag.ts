@@ -1,5 +1,6 @@
 /** How much of its stream a group has still to read. */
 import { dateOf } from '../../base/date.ts'
+import { greatestOf } from '../../base/extremes.ts'
 import { mapInParallel } from '../../base/sharing/queues.ts'
 import { segmentIdOfName, showSegmentId } from '../../protocol/names.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
@@ -73,7 +74,10 @@ export async function unreadOf(
   return {
     bytes: found.reduce((sum, { bytes }) => sum + bytes, 0),
     events: found.reduce((sum, { events }) => sum + events, 0),
-    ms: Math.max(0, ...found.map(({ events, sinceMs = Number.NaN }) => (events > 0 ? nowMs - sinceMs : 0))),
+    ms: Math.max(
+      0,
+      greatestOf(found.map(({ events, sinceMs = Number.NaN }) => (events > 0 ? nowMs - sinceMs : 0))),
+    ),
     damaged: found
       .filter(({ isDamaged }) => isDamaged)
       .map(({ segment }) => showSegmentId(segmentIdOfName(segment))),

@@ -1,5 +1,6 @@
 /** Describes a stream: its policy, segments, head, tail and size. */
 import { dateOf } from '../../base/date.ts'
+import { leastOf } from '../../base/extremes.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { showCut, type StreamCut, tailOf } from '../read/cuts.ts'
 import { type Counted, countEvents } from './counts.ts'
@@ -46,7 +47,7 @@ export async function describeStream(
   const found = await Promise.all(
     [...between].map(async (id) => ({ id, ...(await contentOf(segments, metadata.nameOf(id), wait)) })),
   )
-  const oldestMs = Math.min(...found.map(({ sinceMs }) => sinceMs ?? Infinity))
+  const oldestMs = leastOf(found.map(({ sinceMs }) => sinceMs ?? Infinity))
   return {
     name: metadata.stream,
     sealed: current.length === 0,

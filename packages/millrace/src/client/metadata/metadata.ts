@@ -186,6 +186,11 @@ export class StreamMetadata {
     }
   }
 
+  /** Whether a segment takes no more events. Rejects `stream-not-found`. */
+  async isLeft(id: bigint, wait: Wait): Promise<boolean> {
+    return (await this.after(id, wait)) !== undefined
+  }
+
   /** What comes after a segment; undefined while it takes events. Rejects `stream-not-found`. */
   async after(id: bigint, wait: Wait): Promise<After | undefined> {
     const successors = await this.knownSuccessors(id, wait)

@@ -63,7 +63,7 @@ export class SharesSource implements EventSource {
           break
         }
         case 'shut':
-          if (await this.#hasAll(share, signal)) this.#finish(index)
+          if (chunk.isLeft === true || share.until !== undefined) this.#finish(index)
           break
         case 'limit':
         case 'ended':
@@ -84,11 +84,6 @@ export class SharesSource implements EventSource {
     this.#parts.pool.close()
   }
 
-  /** Whether a segment whose container is damaged gets nothing more that belongs to the share. */
-  async #hasAll({ id, until }: Share, signal: AbortSignal | undefined): Promise<boolean> {
-    return until !== undefined || (await this.#metadata.after(id, { signal })) !== undefined
-  }
-
   #notRetained({ id }: Share, startOffset?: number): Error {
     return segmentNotRetained(this.#metadata.stream, showSegmentId(id), startOffset)
   }
@@ -104,7 +99,12 @@ export class SharesSource implements EventSource {
       if (earlier.size > 0) continue
       this.#waiting.delete(index)
       const { id, from, until } = this.#options.shares[index]!
-      this.#readers.add(BigInt(index), { segment: this.#metadata.nameOf(id), offset: from, endOffset: until })
+      this.#readers.add(BigInt(index), {
+        segment: this.#metadata.nameOf(id),
+        offset: from,
+        endOffset: until,
+        isLeft: (wait) => this.#metadata.isLeft(id, wait),
+      })
     }
   }
 }

@@ -14,7 +14,7 @@ import { Backoff } from '../../base/waiting.ts'
 import type { Message } from '../../protocol/wire/commands.ts'
 import { decodeFailed, MillraceError } from '../errors.ts'
 import { EVENT_HEADER_BYTES } from '../write/event-queue.ts'
-import { SegmentError } from '../wire/segment-calls.ts'
+import { SegmentError, type Wait } from '../wire/segment-calls.ts'
 import { type ConnectionParts, connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { Listener, Reply, StoreConnection } from '../wire/store-connection.ts'
@@ -38,9 +38,9 @@ export type Chunk =
   | { readonly kind: 'gap'; readonly from: number; readonly to: number | undefined; readonly error?: unknown }
   /**
    * The container is damaged and has nothing more of the segment. Comes again after each attempt to read on: the container may be
-   * whole after a restart.
+   * whole after a restart. With `isLeft`, nothing was written to the segment since that attempt, or will be.
    */
-  | { readonly kind: 'shut' }
+  | { readonly kind: 'shut'; readonly isLeft?: boolean }
   /** The segment is sealed and has been read to its end. */
   | { readonly kind: 'ended' }
   /** Everything before `endOffset` has been read, or before `mendedAt`: the segment broke off there, and has turned out to end there. */
@@ -58,6 +58,8 @@ export interface SegmentReaderOptions {
   readonly eventBytesMax?: number
   /** Whether to go on after damage. Otherwise it ends reading with a `failed` chunk. */
   readonly skipDamage?: boolean
+  /** Whether the stream writes to other segments now. Asked before each further attempt to read from a damaged container. */
+  readonly isLeft?: ((wait: Wait) => Promise<boolean>) | undefined
   /** Bounds what is in memory and has not been taken. Several readers may share it. */
   readonly budget: ByteBudget
   /** How much to ask the store for in the next read. `mayWait` says that there may be no more events yet. */
@@ -99,6 +101,7 @@ export class SegmentReader {
   #damage: unknown
   /** Where the segment broke off because its container is damaged, once that was reported. */
   #shutAt: number | undefined
+  #isLeft = false
   readonly #backoff: Backoff
   readonly #listener: Listener = {
     reply: (reply) => {
@@ -170,11 +173,19 @@ export class SegmentReader {
         else if (end === 'broken') {
           this.#parts.locations.forget(this.segment)
           mayBeRestored = true
-        } else if (end === 'pause') await this.#backoff.wait(signal)
+        } else if (end === 'pause') await this.#pause()
       }
     } catch (error) {
       if (!signal.aborted) this.#put({ kind: 'failed', error })
     }
+  }
+
+  /** Asks before the next read: after an earlier one the container may have been whole again, and the segment have grown. */
+  async #pause(): Promise<void> {
+    const { signal } = this.#stopped
+    await this.#backoff.wait(signal)
+    if (this.#shutAt === this.#eventOffset)
+      this.#isLeft ||= (await this.#options.isLeft?.({ signal })) === true
   }
 
   /** No event is that short: a tail is one byte behind where a damaged segment breaks off (`tailOf`). */
@@ -438,7 +449,7 @@ export class SegmentReader {
     const from = this.#eventOffset
     if (this.#shutAt !== from) this.#put({ kind: 'gap', from, to: undefined, error })
     this.#shutAt = from
-    this.#put({ kind: 'shut' })
+    this.#put({ kind: 'shut', isLeft: this.#isLeft })
   }
 
   #end(chunk: Chunk): void {

@@ -4,7 +4,7 @@
  */
 import { ByteBudget } from '../../base/sharing/byte-budget.ts'
 import { throwIfAborted } from '../../base/waiting.ts'
-import { type Chunk, SegmentReader } from './segment-reader.ts'
+import { type Chunk, SegmentReader, type SegmentReaderOptions } from './segment-reader.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
 
 /** Roughly what all reads under way ask for together. */
@@ -29,6 +29,8 @@ export interface SegmentReadersOptions {
   readonly onReady?: () => void
 }
 
+export type SegmentPart = Pick<SegmentReaderOptions, 'segment' | 'offset' | 'endOffset' | 'isLeft'>
+
 export class SegmentReaders {
   readonly #parts: ConnectionParts
   readonly #options: SegmentReadersOptions
@@ -51,7 +53,7 @@ export class SegmentReaders {
     return this.#readers.size
   }
 
-  add(id: bigint, from: { segment: string; offset: number; endOffset?: number | undefined }): void {
+  add(id: bigint, from: SegmentPart): void {
     const reader = new SegmentReader(this.#parts, {
       ...from,
       skipDamage: this.#options.skipDamage,

@@ -99,25 +99,23 @@ export class StreamSource implements EventSource {
           break
         }
         case 'shut':
-          if (!(await this.#hasLeft(id, signal))) break
-          this.#readers.remove(id)
-          await this.#readAfter(id, signal)
+          if (chunk.isLeft === true || this.#part?.limits.has(id) === true) await this.#leave(id, signal)
           break
         case 'limit':
           this.#readers.remove(id)
           break
         case 'ended':
+          await this.#leave(id, signal)
+          break
         case 'missing':
-          if (chunk.kind === 'missing') this.#options.onGap({ segment, from: chunk.from, to: undefined })
-          this.#readers.remove(id)
-          await this.#readAfter(id, signal)
+          this.#options.onGap({ segment, from: chunk.from, to: undefined })
+          await this.#leave(id, signal)
           break
         case 'failed':
           if (!isSegmentError(chunk.error, 'data-loss') || !(await this.#metadata.isGone(id, { signal })))
             throw chunk.error
           this.#options.onGap({ segment, from: this.#reading.get(id)!.offset, to: undefined })
-          this.#readers.remove(id)
-          await this.#readAfter(id, signal)
+          await this.#leave(id, signal)
           break
       }
     }
@@ -155,12 +153,13 @@ export class StreamSource implements EventSource {
     this.#reading.set(id, new Place(offset))
     if (this.#part?.segments.has(id) === false) return
     const segment = this.#metadata.nameOf(id)
-    this.#readers.add(id, { segment, offset, endOffset: this.#part?.limits.get(id) })
+    const endOffset = this.#part?.limits.get(id)
+    this.#readers.add(id, { segment, offset, endOffset, isLeft: (wait) => this.#metadata.isLeft(id, wait) })
   }
 
-  /** Whether nothing that will be written to the segment is for this reader. */
-  async #hasLeft(id: bigint, signal: AbortSignal | undefined): Promise<boolean> {
-    return this.#part?.limits.has(id) === true || (await this.#metadata.after(id, { signal })) !== undefined
+  async #leave(id: bigint, signal: AbortSignal | undefined): Promise<void> {
+    this.#readers.remove(id)
+    await this.#readAfter(id, signal)
   }
 
   /** Goes on after a segment that has been read to its end. */

@@ -5,6 +5,7 @@ import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-ca
 import type { IndexQuestion, TimeQuestion } from '../../protocol/segment-index.ts'
 import { MillraceError } from '../errors.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
+import { SEGMENTS_AT_ONCE } from './segment-order.ts'
 
 interface Successor {
   readonly id: bigint
@@ -26,9 +27,6 @@ interface Start {
   /** Whether the segment is sealed, and all its events are older. */
   readonly isPassed: boolean
 }
-
-/** The streams of a scope may have a hundred thousand. Questions about all of them at once would hold up the server for seconds. */
-export const SEGMENTS_AT_ONCE = 256
 
 /** Clocks that differ by no more agree. */
 const SKEW_MS_MAX = 1000

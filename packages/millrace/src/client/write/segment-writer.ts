@@ -272,8 +272,8 @@ class Session {
       if (typeof lastEventNumber === 'bigint' || lastEventNumber >= queue.nextNumber) return this.#distrust()
       this.#acknowledge(lastEventNumber)
     }
-    // The first batch travels alone, and a short writer, as that of a transaction, would wait for a second sync. What an
-    // earlier session has sent stays as it is.
+    // The first batch travels alone, and a short writer, as that of a transaction, would wait for a second sync. Before the
+    // rewind, so that batches which the last session had in flight are not copied.
     queue.join()
     queue.rewind()
     this.#state = 'open'

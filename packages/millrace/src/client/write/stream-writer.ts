@@ -131,12 +131,12 @@ export class StreamWriter {
    * controller can.
    */
   async #leaveDamaged(writer: SegmentWriter, segment: Segment): Promise<void> {
-    const isInUse = await this.#metadata.after(segment.id, { signal: this.#closing }).then(
-      (after) => after === undefined,
+    const isLeft = await this.#metadata.isLeft(segment.id, { signal: this.#closing }).catch(
       // After any other failure the next event that the segment refuses makes another attempt.
-      (error: unknown) => !isMillraceError(error) || error.code !== 'stream-not-found',
+      (error: unknown) => isMillraceError(error) && error.code === 'stream-not-found',
     )
-    if (isInUse || this.sink.closed || writer.ended) return
+    // The container may be whole by now, and have stored what is in flight. Then it also tells that the segment has ended.
+    if (!isLeft || this.sink.closed || writer.ended || writer.queue.batchesInFlight > 0) return
     writer.close()
     await this.#replace(writer, segment)
   }

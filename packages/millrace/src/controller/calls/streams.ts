@@ -18,7 +18,7 @@ import {
   KEEPS_SCALING,
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
-import { anyNameProblem, isBareAffix, isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
+import { anyNameProblem, isReservedStreamName, isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { NoTableError } from '../records/records.ts'
 import { settingsOf } from './requests.ts'
 import type { Scopes } from '../scopes.ts'
@@ -87,7 +87,11 @@ export function streamCalls(
       const asked = settingsOf(config)
       const own = asked.retentionPolicy ?? (isInternalName(stream) ? undefined : retentionOfNew)
       const settings = { ...asked, retentionPolicy: own }
-      if (anyNameProblem('stream', stream) !== undefined || isBareAffix(stream) || scope === SYSTEM_SCOPE)
+      if (
+        anyNameProblem('stream', stream) !== undefined ||
+        isReservedStreamName(stream) ||
+        scope === SYSTEM_SCOPE
+      )
         return { status: CreateStreamStatus.INVALID_STREAM_NAME }
       const open = await scopes.open(scope)
       if (open === undefined) return { status: CreateStreamStatus.SCOPE_NOT_FOUND }

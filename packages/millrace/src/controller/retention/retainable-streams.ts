@@ -1,4 +1,5 @@
 /** Streams as retention sees them: it finds out what they keep, and truncates them. */
+import { greatestOf } from '../../base/extremes.ts'
 import { inParallel, mapInParallel } from '../../base/sharing/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
@@ -181,7 +182,7 @@ class RetainedStream {
     const ages = await this.#agesAfter(decision.place)
     if (ages.length === 0)
       return { next: nextLook(limits, { isHeld, oldestAgeMs: undefined }), isHeld, truncated }
-    const { inMs } = nextLook(limits, { isHeld, oldestAgeMs: Math.max(...ages), bytesPerMs })
+    const { inMs } = nextLook(limits, { isHeld, oldestAgeMs: greatestOf(ages), bytesPerMs })
     return { next: { inMs: soonest(inMs) }, isHeld, truncated }
   }
 
@@ -203,11 +204,11 @@ class RetainedStream {
     assumed?: 'nothing',
   ): Promise<{ decision?: Decision; truncated: boolean }> {
     const min = await keeping(limits.min)
-    const nothing = await this.#ask((known) => {
+    const unchanged = await this.#ask((known) => {
       const head = headOf(known)
       return isBefore(head, placeOf(known, min)) ? undefined : { place: head, isHeld: false }
     })
-    if (nothing !== undefined) return { decision: nothing, truncated: false }
+    if (unchanged !== undefined) return { decision: unchanged, truncated: false }
     const read = assumed ?? (await this.#controlled.streams.readByAll(this.#open, this.#stream))
     const max = read === 'no-subscribers' || limits.max === Infinity ? undefined : await keeping(limits.max)
     const decideFor = (known: StreamRecord, byAll: ReadByAll): Decision => {
@@ -232,7 +233,7 @@ class RetainedStream {
       !haveSameRetention(known, this.#record) || isBefore(decideFor(known, byAll).place, placeOf(known, cut))
     const outcome = await this.truncateAt(cut, isKept)
     if (outcome !== 'kept') return { decision, truncated: outcome === 'done' }
-    // Subscribers can do that at every look. What is beyond the maximum goes even if they have read nothing.
+    // Groups could begin again at every look. What is beyond the maximum goes even if they have read nothing.
     return { truncated: read !== 'nothing' && (await this.#obey(limits, keeping, 'nothing')).truncated }
   }
 

@@ -1,7 +1,9 @@
 /** Finds the newest place in a stream after which so many bytes are kept. */
+import { greatestOf, leastOf } from '../../base/extremes.ts'
 import { inParallel, mapInParallel } from '../../base/sharing/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
-import { cutSince, type SearchedStream, SEGMENTS_AT_ONCE } from '../../client/read/time-cut.ts'
+import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
+import { cutSince, type SearchedStream } from '../../client/read/time-cut.ts'
 import { askIndex, batchAt } from './borders.ts'
 
 export interface Extent {
@@ -76,8 +78,8 @@ async function searchByTime(
   const known = times.filter((ms) => ms !== undefined)
   let bounds: Bounds = { from: head, to: tail }
   if (known.length === 0) return bounds
-  let fromMs = Math.min(...known)
-  let toMs = Math.max(...known) + 1
+  let fromMs = leastOf(known)
+  let toMs = greatestOf(known) + 1
   const narrow = async (ms: number): Promise<number> => {
     const cut = (await cutSince(stream, { head, since: { about: 'time', value: ms } })) ?? head
     const excess = (await stream.bytesAfter(cut)) - bytes

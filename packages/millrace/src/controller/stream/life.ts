@@ -406,7 +406,7 @@ function truncate(
   if (isBefore(to, from)) return refuse('backwards-cut', 'The stream begins after this cut')
   if (!isBefore(from, to)) return { record }
   const head = cutOf(to)
-  // It would be deleted, and nobody would get from the head to the segments that follow it.
+  // A segment that the cut passes over would be deleted, and nobody would get from the head to those that follow it.
   const skipped = [...overtakenBy(record, to)].find((id) => !head.has(id))
   if (skipped !== undefined)
     return refuse(

@@ -85,7 +85,7 @@ export class SegmentWorker {
       }
   }
 
-  /** Rejects if a damaged container has one of these segments, or has had it. */
+  /** Rejects if a damaged container has one of these segments, also if that is sealed or truncated away. */
   async requireSound(
     { scope, stream }: StreamName,
     segments: readonly { readonly id: bigint }[],

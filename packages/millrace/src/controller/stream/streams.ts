@@ -101,7 +101,7 @@ export class Streams {
   readonly #postponed: PostponedWork
   readonly #subscribers: Subscribers
   readonly #volume: Volume
-  readonly #hasNoDamage: () => boolean
+  readonly #mayHaveDamage: () => boolean
   readonly #budget: SegmentBudget
   readonly #queue: KeyedQueue
   readonly #retention: RetentionNotes | undefined
@@ -118,7 +118,7 @@ export class Streams {
     subscribers: Subscribers
     volume: Volume
     /** See `ControllerOptions`. */
-    hasNoDamage?: (() => boolean) | undefined
+    mayHaveDamage?: (() => boolean) | undefined
     memory: ScopeMemory
     /** Undefined if nobody obeys retention policies. */
     retention?: RetentionNotes | undefined
@@ -131,7 +131,7 @@ export class Streams {
     this.#postponed = dependencies.postponed
     this.#subscribers = dependencies.subscribers
     this.#volume = dependencies.volume
-    this.#hasNoDamage = dependencies.hasNoDamage ?? ((): boolean => false)
+    this.#mayHaveDamage = dependencies.mayHaveDamage ?? ((): boolean => true)
     this.#budget = new SegmentBudget(dependencies.memory, dependencies.volume)
     this.#queue = queue
     this.#retention = dependencies.retention
@@ -223,7 +223,7 @@ export class Streams {
       if (!isPart) reserve(settings.scalingPolicy.minNumSegments + tagsAsSegments(settings))
       const unused = await this.#tombstones.firstNumber({ scope: scope.scope, stream })
       const firstNumber =
-        isInternalName(stream) || this.#hasNoDamage()
+        isInternalName(stream) || !this.#mayHaveDamage()
           ? unused
           : await this.#subscribers.soundNumber(keyOf(scope, stream), unused)
       if (firstNumber + settings.scalingPolicy.minNumSegments > INT32_MAX)
@@ -470,7 +470,7 @@ export class Streams {
           if (isEnding) await this.#postpone(key, record, await this.#doAll(merges, merge))
           else {
             // If damage prevented one of them, the others would make a part of a transaction readable.
-            if (merges.length > 1 && !this.#hasNoDamage()) await this.#segments.requireSound(key, merges)
+            if (merges.length > 1 && this.#mayHaveDamage()) await this.#segments.requireSound(key, merges)
             await inParallel(merges, CALLS_AT_ONCE, merge)
           }
           return { answer: 'merged' }
@@ -491,7 +491,7 @@ export class Streams {
       const current = new Set(currentSegments(record).map(({ number }) => number))
       // A copy lies in the container of its original. That of a damaged segment would stop the readers that have left it behind.
       const replaced = segments.filter(({ number }) => !current.has(number))
-      if (!isEnding && !this.#hasNoDamage()) await this.#segments.requireSound(key, replaced)
+      if (!isEnding && this.#mayHaveDamage()) await this.#segments.requireSound(key, replaced)
       reserve(segments.length + current.size)
       return { next: change.record, answerFor: () => 'merged' }
     })

@@ -10,6 +10,7 @@
  * Every new stream needs the table of the tombstones. While its container is damaged, a number in another table stands in for them: it
  * is greater than all of theirs.
  */
+import { greatestOf } from '../../base/extremes.ts'
 import { inParallel } from '../../base/sharing/queues.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
@@ -181,7 +182,7 @@ export class Tombstones {
 
   async #forget(floor: RecordKey, tombstones: readonly Listed[]): Promise<void> {
     if (tombstones.length === 0) return
-    await this.#raise(floor, Math.max(...tombstones.map(({ record }) => record.nextNumber)))
+    await this.#raise(floor, greatestOf(tombstones.map(({ record }) => record.nextNumber)))
     await inParallel(tombstones, CALLS_AT_ONCE, async ({ key, ...stored }) => {
       await this.#records.remove({ table: TOMBSTONES_TABLE, key }, stored)
     })

@@ -306,12 +306,15 @@ test('a transaction needs four calls, and those that follow each other share two
 test('where no container is damaged, a commit asks nothing about the segments into which it merges', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
-  let hasNoDamage = true
-  const fixture = await openOrders(2, openController(fake, connection, { hasNoDamage: () => hasNoDamage }))
+  let mayHaveDamage = false
+  const fixture = await openOrders(
+    2,
+    openController(fake, connection, { mayHaveDamage: () => mayHaveDamage }),
+  )
   const questions = (): number => connection.calls.filter(({ name }) => name === 'segmentState').length
   await commit(fixture, await begin(fixture))
   strictEqual(questions(), 0)
-  hasNoDamage = false
+  mayHaveDamage = true
   await commit(fixture, await begin(fixture))
   strictEqual(questions(), 2)
 })

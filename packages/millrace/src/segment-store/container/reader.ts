@@ -161,7 +161,9 @@ export class ContainerReader {
       if (refused !== undefined || length === 0 || !(error instanceof LogError)) {
         release()
         if (refused !== undefined) return { refused }
-        throw error
+        if (!(error instanceof NoFileError)) throw error
+        const message = `The bytes of ${segment.name} at ${offset} are lost with a file of the log that is gone`
+        throw new LogError('damaged', message, { cause: error })
       }
     }
     const end = offset + length
@@ -263,7 +265,7 @@ export class ContainerReader {
     this.#throwIfFailed()
     const file = extent === undefined ? undefined : this.#extents.fileOf(extent, offset)
     if (extent === undefined || file === undefined)
-      throw new LogError(
+      throw new NoFileError(
         'not-found',
         `Container ${this.#parts.container} has no file for extent ${extent?.id} at ${offset}`,
       )
@@ -275,6 +277,9 @@ export class ContainerReader {
     if (failure !== undefined && failure.code !== 'damaged') throw failure
   }
 }
+
+/** The bytes were deleted, or were in the newest file when a user gave that up. */
+class NoFileError extends LogError {}
 
 /** For each segment. Every append wakes them, and they may wait for ever. */
 const FAR_READS_MAX = 16

@@ -1,6 +1,6 @@
 /** What a full volume still takes: whatever frees room, and small changes as long as they leave some for that. */
 import { groupOfStream, SYSTEM_SCOPE } from '../../protocol/names.ts'
-import type { AnyMessage, CommandKind } from '../../protocol/wire/commands.ts'
+import { type AnyMessage, type CommandKind, LONG_MIN } from '../../protocol/wire/commands.ts'
 import { ATTRIBUTE_BYTES, SEGMENT_BYTES, SMALL_CHANGE_BYTES_MAX } from '../limits.ts'
 import type { Admission } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
@@ -48,8 +48,10 @@ export function addsToMemory(message: AnyMessage): boolean {
     case 'create-table-segment':
     case 'create-transient-segment':
     case 'update-table-entries':
-    case 'update-segment-attribute':
       return true
+    case 'update-segment-attribute':
+      // Otherwise it only replaces one, as readers of groups do.
+      return message.expectedValue === LONG_MIN
     case 'merge-segments':
       // It gives back what its source has taken. Writers of large events set one attribute.
       return message.attributeUpdates.length * ATTRIBUTE_BYTES > SEGMENT_BYTES

@@ -74,7 +74,10 @@ export function answerSegmentRequest(
   }
 }
 
-/** What a damaged container can still answer for certain: a sealed segment has its final length and index. Its attributes may have changed. */
+/**
+ * What a damaged container can still answer for certain: a sealed segment has its final length and index. Its attributes may have changed; by that
+ * refusal the controller's `requireSound` knows of the damage.
+ */
 export function finalAnswer(container: Container, message: AnyMessage): AnyMessage | undefined {
   if (container.failure?.code !== 'damaged' || !('segment' in message)) return undefined
   if (container.find(message.segment)?.durablySealed !== true) return undefined

@@ -1,6 +1,7 @@
 /** Containers of a real server that are shut by damage, or by an error in the program, and are whole again after a restart. */
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { deferred } from '../../base/deferred.ts'
 import type { Host } from '../../base/host.ts'
 import type { Diagnostic } from '../../client/diagnostics.ts'
 import type { GroupSegment } from '../../client/group/handout.ts'
@@ -8,6 +9,7 @@ import { createStore } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import type { StreamCut } from '../../client/read/cuts.ts'
+import { type ControllerClient, ControllerError } from '../../protocol/controller/service.ts'
 import { segmentIdOf } from '../../protocol/names.ts'
 import { showStreamCut } from '../../protocol/stream-cut.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
@@ -31,11 +33,15 @@ function serve(host: Host): Promise<Server> {
 }
 
 /** Two segments. Events with the key `a` lie in the second one, which has a container of its own. */
-function pairOf(host: Host, missed: Missed[]): Stream<string> {
+function pairOf(
+  host: Host,
+  missed: Missed[],
+  controller = connectLocalController(host, CONTROLLER),
+): Stream<string> {
   const report = (diagnostic: Diagnostic): void => {
     if (diagnostic.kind === 'events-missed') missed.push(diagnostic)
   }
-  const store = createStore({ host, controller: connectLocalController(host, CONTROLLER), report })
+  const store = createStore({ host, controller, report })
   return store.stream<string>('shop/orders', {
     key: (value) => value[0]!,
     create: { scaling: { segments: 2 } },
@@ -43,9 +49,21 @@ function pairOf(host: Host, missed: Missed[]): Stream<string> {
 }
 
 /** The only key is the empty one, so all events have an order. */
-function ordersOf(host: Host): Stream<string> {
-  const store = createStore({ host, controller: connectLocalController(host, CONTROLLER) })
+function ordersOf(host: Host, controller = connectLocalController(host, CONTROLLER)): Stream<string> {
+  const store = createStore({ host, controller })
   return store.stream<string>('shop/orders', { key: () => '', create: { scaling: { segments: 1 } } })
+}
+
+/** `before` may delay or fail each question about what follows a segment. */
+function beforeSuccessors(host: Host, before: () => unknown): ControllerClient {
+  const controller = connectLocalController(host, CONTROLLER)
+  return {
+    ...controller,
+    async getSegmentsImmediatelyFollowing(request, context) {
+      await before()
+      return controller.getSegmentsImmediatelyFollowing(request, context)
+    },
+  }
 }
 
 /** As an error in the program does. */
@@ -471,6 +489,95 @@ test('readers that stood in a damaged segment go on at the head once it is trunc
         [24],
       )
     }
+    await server.close()
+  })
+})
+
+test('a group whose question about a damaged segment has failed reads what is written there after the repair', async () => {
+  await simulate(1, async (world) => {
+    const { host } = world.node('client')
+    let isRefused = false
+    const controller = beforeSuccessors(host, () => {
+      if (isRefused) throw new ControllerError('unauthenticated', 'The token has ended')
+    })
+    const orders = pairOf(host, [], controller)
+    const { repair } = await damageOrders(world, orders)
+    const reader = orders.group('billing').reader({ onDamage: 'skip' })
+    const reading = valuesOf(reader)
+    for (isRefused of [false, true, false]) await world.sleep(1500)
+    const server = await repair()
+    await orders.write('a4')
+    await world.sleep(10_000)
+    await reader.close()
+    deepStrictEqual(await reading, ['a1', 'a2', 'a3', 'a4', 'c1'])
+    await server.close()
+  })
+})
+
+test('a reader that is busy while a damaged segment is repaired, written and left gets all of it', async () => {
+  await simulate(1, async (world) => {
+    const orders = pairOf(world.node('client').host, [])
+    const { repair } = await damageOrders(world, orders)
+    const values: string[] = []
+    for await (const { value } of orders.read({ onDamage: 'skip' })) {
+      if (values.push(value) > 1) continue
+      await world.sleep(3000)
+      await repair()
+      await orders.write('a4')
+      await orders.scale(4)
+      await orders.seal()
+    }
+    deepStrictEqual(values.toSorted(), ['a1', 'a2', 'a3', 'a4', 'c1'])
+  })
+})
+
+test('a writer that hears late that the stream has left a damaged segment does not double what that has stored since', async () => {
+  await simulate(1, async (world) => {
+    const node = world.node('server')
+    const server = await serve(node.host)
+    const answer = deferred<void>()
+    const controller = beforeSuccessors(world.node('relay').host, () => answer.promise)
+    const [running, orders] = [
+      ordersOf(world.node('writer').host, controller),
+      ordersOf(world.node('other').host),
+    ]
+    await running.write('0')
+    shutOrders(server)
+    await rejects(running.write('1'), { code: 'data-loss' })
+    node.crash()
+    await serve(node.restart())
+    await running.write('2')
+    await orders.info()
+    world.network.block('server', 'writer')
+    const written = running.write('3')
+    await world.sleep(200)
+    await orders.scale(2)
+    answer.resolve()
+    await world.sleep(2000)
+    world.network.heal()
+    await written
+    deepStrictEqual(await valuesOf(orders.read({ until: 'tail' })), ['0', '2', '3'])
+  })
+})
+
+test('readers pass the events that were in a log file which is given up', async () => {
+  await simulate(1, async (world) => {
+    const { host } = world.node('server')
+    const first = await serve(host)
+    const orders = ordersOf(world.node('client').host)
+    for (let nth = 0; nth < 45; nth++) await orders.write('0'.repeat(50_000))
+    await world.sleep(1000)
+    await first.close()
+    const newest = (await host.disk.list('data/log')).findLast((name) => /^log-\d+$/.test(name))
+    await host.disk.remove(`data/log/${newest}`)
+    await (await host.disk.open(`data/log/${newest}.lost`, 'create')).close()
+    const server = await serve(host)
+    await ordersOf(world.node('writer').host).write('1')
+    await rejects(valuesOf(orders.read({ until: 'tail' })), {
+      code: 'data-loss',
+      message: /lost with a file/,
+    })
+    strictEqual((await valuesOf(orders.read({ until: 'tail', onDamage: 'skip' }))).at(-1), '1')
     await server.close()
   })
 })

@@ -371,3 +371,28 @@ test('a program that opens a writer for each request takes no more memory than w
     strictEqual(events, 50)
   })
 })
+
+for (const fillsAt of [0, 3000])
+  test(`a reader of a group goes on when the memory is full after ${fillsAt} events, ${fillsAt > 0 ? 'and shortens' : 'before it first shortens'} its log`, async () => {
+    await simulate('reading on', async (world) => {
+      const server = await serve(world.node('server'))
+      const { host } = world.node('client')
+      const segments = createSegmentCalls({ host, locate: async () => SEGMENT_STORE })
+      // Each commit has the name.
+      const orders = connect(host).stream<number>(`greedy/${'o'.repeat(200)}`, { key: null })
+      await orders.writeAll(Array.from({ length: fillsAt + 6000 }, (_, number) => number))
+      await segments.createTable('greedy/table')
+      const put = (number: number): Promise<unknown> =>
+        segments.updateTable('greedy/table', [
+          { key: Buffer.from(`${number}`), value: Buffer.alloc(50_000), condition: 'any' },
+        ])
+      const reader = orders.group('billing').reader({ until: 'tail' })
+      for await (const event of reader) {
+        if (event.value === fillsAt) ok(isFull(await failureOf(put)))
+        event.ack()
+        await reader.commit()
+      }
+      const log = server.store.containers[0]!.find('greedy/_RGbilling/0.#epoch.0')!
+      strictEqual(log.startOffset > 0, fillsAt > 0)
+    })
+  })

@@ -22,8 +22,6 @@ export class Holding implements Claim {
   lost = false
   /** The segment is not being read, because the reader may be about to release it. */
   paused = false
-  /** The stream writes the keys of the segment to other segments now. Noted only if its container is damaged. */
-  isLeft = false
   #position: number
 
   readonly #onVainAck: () => void

@@ -14,14 +14,14 @@ import { orAborted, sleep } from '../../../base/waiting.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../../protocol/uuid.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
-import { MillraceError, readerReplaced } from '../../errors.ts'
+import { isMillraceError, MillraceError, readerReplaced } from '../../errors.ts'
 import type { EventBatch } from '../../read/events.ts'
 import type { EventSource } from '../../read/reader.ts'
 import { SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
 import { SegmentReaders } from '../../read/segment-readers.ts'
 import type { Gap } from '../../read/stream-source.ts'
 import { openPool } from '../../store-context.ts'
-import { isSegmentError } from '../../wire/segment-calls.ts'
+import { isSegmentError, type Wait } from '../../wire/segment-calls.ts'
 import type { StorePool } from '../../wire/store-pool.ts'
 import type { GroupIdentity } from '../state/access.ts'
 import { Alarm } from './alarm.ts'
@@ -144,7 +144,7 @@ export class GroupSource implements EventSource {
         if (signal?.aborted !== true) this.#lostAcks = undefined
         throw ackedTooLate(this.#parts.identity.name)
       }
-      if (this.#heartbeat === undefined || this.#closing.signal.aborted) return
+      if (this.#heartbeat === undefined || this.#finished || this.#closing.signal.aborted) return
       const written = await group.update((state) => {
         const isStill = isMember(state, { reader, heartbeat: this.#heartbeat })
         const now = isStill ? recordNow(state, { reader, holdings: this.#holdings }) : undefined
@@ -263,7 +263,7 @@ export class GroupSource implements EventSource {
           break
         }
         case 'shut':
-          this.#passShut(holding)
+          this.#passShut(holding, chunk)
           break
         case 'limit':
           if (chunk.mendedAt !== undefined) this.#parts.bounds?.endAt(segment, chunk.mendedAt)
@@ -482,7 +482,9 @@ export class GroupSource implements EventSource {
     if (this.#setEnd(holding)) return this.#alarm.ring()
     const { id, segment, position } = holding
     const { groupEnd, cut } = this.#limitsOf(segment)
-    this.#readers.add(id, { segment, offset: position, endOffset: Math.min(groupEnd, cut) })
+    const isLeft = (wait: Wait): Promise<boolean> =>
+      this.#parts.identity.metadata.isLeft(id, wait).catch(saysLeft)
+    this.#readers.add(id, { segment, offset: position, endOffset: Math.min(groupEnd, cut), isLeft })
   }
 
   /** Returns whether the holding has reached a limit. */
@@ -506,21 +508,11 @@ export class GroupSource implements EventSource {
    * Passes a segment whose container is damaged once the stream has left the segment. Until then the container may become whole again,
    * and the segment grow.
    */
-  #passShut(holding: Holding): void {
-    const { bounds, identity } = this.#parts
-    bounds?.endAt(holding.segment, holding.position)
-    if (this.#setEnd(holding) || holding.isLeft) this.#readers.remove(holding.id)
-    if (holding.end !== undefined) return this.#alarm.ring()
-    if (holding.isLeft) return this.#findFollowing(holding)
-    const note = (isLeft: boolean): void => {
-      holding.isLeft = isLeft
-    }
-    // After a failure, `#findFollowing` says why.
-    const after = identity.metadata.after(holding.id, { signal: this.#closing.signal })
-    after.then(
-      (segments) => note(segments !== undefined),
-      () => note(true),
-    )
+  #passShut(holding: Holding, { isLeft = false }: { readonly isLeft?: boolean }): void {
+    this.#parts.bounds?.endAt(holding.segment, holding.position)
+    if (this.#setEnd(holding) || isLeft) this.#readers.remove(holding.id)
+    if (holding.end !== undefined) this.#alarm.ring()
+    else if (isLeft) this.#findFollowing(holding)
   }
 
   /** Damage is no loss in a segment that its stream no longer has: that counts as missing. */
@@ -574,4 +566,9 @@ export class GroupSource implements EventSource {
     const mostMs = needsHeartbeats(group.state, reader) ? WATCH_MS : REFRESH_MS_MAX
     return Math.min(Math.max(refreshMs, REFRESH_MS_MIN), mostMs)
   }
+}
+
+/** What follows the segments of a deleted stream is found out like for all others. After another failure the question is repeated. */
+function saysLeft(error: unknown): boolean {
+  return isMillraceError(error) && error.code === 'stream-not-found'
 }

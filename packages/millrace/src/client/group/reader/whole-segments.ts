@@ -3,7 +3,7 @@
  * stands for it. The program says when the segment has been read.
  */
 import type { Chunk } from '../../read/segment-reader.ts'
-import type { SegmentChunk } from '../../read/segment-readers.ts'
+import type { SegmentChunk, SegmentPart } from '../../read/segment-readers.ts'
 
 const NO_EVENTS = Buffer.alloc(0)
 
@@ -20,7 +20,7 @@ export class WholeSegments {
     return this
   }
 
-  add(id: bigint, from: { segment: string; offset: number; endOffset?: number | undefined }): void {
+  add(id: bigint, from: SegmentPart): void {
     const { segment, offset, endOffset = Number.POSITIVE_INFINITY } = from
     this.#ends.set(id, Number.isFinite(endOffset) ? endOffset : undefined)
     this.put({ id, segment }, { kind: 'events', data: NO_EVENTS, offset })

@@ -81,8 +81,11 @@ export class GroupAccess {
     if (this.#keeps !== undefined && config.retention !== RETENTION[this.#keeps])
       throw groupKeepsOtherwise(name, this.#keeps)
     const synchronizer = await this.#fetch()
+    if (synchronizer.isInitialized) return synchronizer
+    // This may be the state of a new group of the same name.
+    if ((await configOf(this.#identity))?.groupId !== config.groupId) return this.#open(create)
     // The process that created the group may have died before it wrote the first state.
-    if (!synchronizer.isInitialized) await synchronizer.initialize(await startOf(config, metadata, {}))
+    await synchronizer.initialize(await startOf(config, metadata, {}))
     return synchronizer
   }
 

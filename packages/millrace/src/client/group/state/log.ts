@@ -12,7 +12,7 @@ import { PAYLOAD_BYTES_MAX } from '../../../protocol/wire/commands.ts'
 import { groupNotFound, groupTooLarge, MillraceError } from '../../errors.ts'
 import { SegmentReader } from '../../read/segment-reader.ts'
 import { type ConnectionParts, connectTo } from '../../wire/segment-connection.ts'
-import { type SegmentCalls, SegmentError } from '../../wire/segment-calls.ts'
+import { isSegmentError, type SegmentCalls, SegmentError } from '../../wire/segment-calls.ts'
 import type { StoreConnection } from '../../wire/store-connection.ts'
 import { EVENT_HEADER_BYTES } from '../../write/event-queue.ts'
 import { ANYWHERE, ConditionalWriter } from '../../write/conditional-writer.ts'
@@ -152,8 +152,8 @@ export class GroupLog {
       // Has no effect if another process has moved the mark first, which is just as good.
       await this.#parts.segments.updateAttribute(this.#segment, { attributeId: MARK, value, expected })
     } catch (error) {
-      // Whether the mark was moved does not matter: the next compaction reads it again.
-      if (!(error instanceof SegmentError) || error.code !== 'unknown-outcome') throw error
+      // Whether the mark was moved does not matter: the next compaction reads it again. The first one takes memory.
+      if (!isSegmentError(error, 'unknown-outcome') && !isSegmentError(error, 'memory-full')) throw error
     }
   }
 
