@@ -51,7 +51,6 @@ function take(socket: net.Socket, record: Buffer): void {
 
 interface TlsHandle {
   readonly useUserBuffer?: unknown
-  onhandshakestart: () => void
   onhandshakedone: () => void
 }
 
@@ -72,7 +71,7 @@ export function tuneTls(secure: TLSSocket, carrier: net.Socket): net.Socket {
   const options: object = { handle, allowHalfOpen: true, onread }
   const socket = new net.Socket(options)
   // New keys during the connection are nothing that the new socket would have to know.
-  handle.onhandshakestart = handle.onhandshakedone = () => undefined
+  handle.onhandshakedone = () => undefined
   secure.on('error', (error) => socket.destroy(error))
   carrier.once('close', () => socket.destroy())
   const push = socket.push.bind(socket)

@@ -12,9 +12,14 @@ import {
   type TlsErrorCode,
 } from '../host.ts'
 import { untilAborted } from '../waiting.ts'
+import { nodeClock } from './clock.ts'
 
 /** A client that has not finished its handshake by then is disconnected. */
 const HANDSHAKE_MS_MAX = 10_000
+
+/** Honest clients change their keys after gigabytes, or once an hour. */
+const NEW_KEYS_FREE = 20
+const MS_PER_NEW_KEY = 1000
 
 /** The shorter key is as good, and takes a tenth less of the processor. */
 const CIPHERS = `TLS_AES_128_GCM_SHA256:${tls.DEFAULT_CIPHERS}`
@@ -23,8 +28,32 @@ const CIPHERS = `TLS_AES_128_GCM_SHA256:${tls.DEFAULT_CIPHERS}`
 export function createTlsServer(current: () => ServerTls, options: tls.TlsOptions): tls.Server {
   const server = tls.createServer({ ...tlsServerOptions(current()), ...options })
   renewCertificate(server, current)
+  server.on('secureConnection', limitNewKeys)
   // Node closes the socket after most errors, but not when the time is up.
   return server.on('tlsClientError', (_error, socket) => socket.destroy())
+}
+
+/** What Node does not document. */
+interface KeyHandle {
+  onhandshakestart: () => void
+  onkeylog: () => void
+  enableKeylogCallback?: () => void
+}
+
+/**
+ * Disconnects a client that asks for new keys again and again, by another handshake or as TLS 1.3 does. Such requests take time, also if they are
+ * refused, and no other limit sees them: nothing of them arrives here.
+ */
+function limitNewKeys(socket: tls.TLSSocket): void {
+  const { _handle: handle } = socket as unknown as { readonly _handle?: KeyHandle | null }
+  if (handle?.enableKeylogCallback === undefined) return
+  const carrier = carrierOf(socket)
+  const sinceMs = nodeClock.monotonicMs()
+  let count = 0
+  handle.onhandshakestart = handle.onkeylog = () => {
+    if (++count > NEW_KEYS_FREE + (nodeClock.monotonicMs() - sinceMs) / MS_PER_NEW_KEY) carrier.destroy()
+  }
+  handle.enableKeylogCallback()
 }
 
 /** For `tls.createServer`, and for those of HTTP that are made of it. */
