@@ -236,12 +236,11 @@ test('a new key is known at once, and a withdrawn one is forgotten', async (t) =
   equal(issuer.asked, 3)
   issuer.keys = [issuerKey('again')]
   await time.advance(10 * MINUTE)
-  // It is still taken, but now the keys are read again.
-  const late = tokenOf({ exp }, { key: next })
-  await identify(late)
+  // The keys are read again though no token has come.
   while (taken() < 4) await new Promise(setImmediate)
-  await time.advance(MINUTE)
-  await rejects(identify(late), { code: 'unauthenticated' })
+  const late = rejects(identify(tokenOf({ exp }, { key: next })), { code: 'unauthenticated' })
+  await time.advance(MINUTE / 2)
+  await late
 })
 
 test('however many keys are invented, the issuer is asked only now and then, and a real new key is found soon', async (t) => {

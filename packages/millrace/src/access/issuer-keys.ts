@@ -1,6 +1,6 @@
 /** The public keys with which a company's login signs its tokens, as it publishes them (OpenID Connect Discovery). */
 import { createLocalJWKSet, type JSONWebKeySet } from 'jose'
-import type { Clock } from '../base/host.ts'
+import type { Clock, Timer } from '../base/host.ts'
 import { pause } from '../base/waiting.ts'
 
 /** Keys that are older are read again, since one may have been withdrawn. */
@@ -28,6 +28,7 @@ export class IssuerKeys {
   readonly #closing = new AbortController()
   #known: KeySet | undefined
   #hasFailed = false
+  #timer: Timer | undefined
   #renewing: Promise<KeySet | undefined> | undefined
   /** When the issuer was asked last. */
   #askedMs = Number.NEGATIVE_INFINITY
@@ -38,7 +39,6 @@ export class IssuerKeys {
 
   /** What was read last, however long the issuer has not answered since. Undefined: nothing yet. */
   known(): KeySet | undefined {
-    if (this.#options.clock.monotonicMs() - this.#askedMs > FRESH_MS) void this.renew()
     return this.#known
   }
 
@@ -52,6 +52,7 @@ export class IssuerKeys {
 
   close(): void {
     this.#closing.abort()
+    this.#timer?.cancel()
   }
 
   async #renew(): Promise<KeySet | undefined> {
@@ -60,6 +61,9 @@ export class IssuerKeys {
     if (waitMs > 0) await pause(clock, waitMs, this.#closing.signal, { weak: true })
     if (this.#closing.signal.aborted) return undefined
     this.#askedMs = clock.monotonicMs()
+    this.#timer?.cancel()
+    // Not only when a token comes: that one would be checked with the old keys.
+    this.#timer = clock.setTimer(FRESH_MS, () => void this.renew(), { weak: true })
     try {
       const keys = await this.#read()
       const text = JSON.stringify(keys)
