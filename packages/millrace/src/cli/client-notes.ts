@@ -14,7 +14,7 @@ export async function withClientNotes<T>(terminal: Terminal, run: () => Promise<
     if (diagnostic.kind === 'events-missed') {
       const { segment, from, to, error } = diagnostic
       const missed =
-        to === undefined ? `All events from byte ${from} on` : `${showCount(to - from, 'byte')} of events`
+        to === undefined ? `Any events from byte ${from} on` : `${showCount(to - from, 'byte')} of events`
       const reason =
         error === undefined ? 'were truncated before they could be read' : 'are damaged and were skipped'
       terminal.note(`${missed} in ${segment} ${reason}`)

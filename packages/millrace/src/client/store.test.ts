@@ -122,6 +122,9 @@ test(
     strictEqual((await orders.info()).bytes, 0)
     await rejects(store.stream('shop/bills', { key: null }).cut('head'), missing)
     await store.stream('shop/bills', { key: null, create: {} }).cut('head')
+    await rejects(store.stream('shop/carts', { key: null }).scale(2), missing)
+    await store.stream('shop/carts', { key: null, create: {} }).scale(2)
+    await store.stream('shop/mails', { key: null, create: {} }).update({ retention: { ageMs: 60_000 } })
   }),
 )
 

@@ -84,7 +84,7 @@ export interface StreamOptions<T> {
   /** Replaces JSON as the format of events. */
   readonly codec?: Codec<T> | undefined
   /**
-   * How to create the stream if it is missing at its first use. With `false` it must exist. By default the first write creates it, and
+   * How to create the stream if it is missing when it is first written, read, scaled or updated. With `false` it must exist. By default the first write creates it, and
    * reading a missing stream fails: its name may be a mistake.
    */
   readonly create?: false | StreamPolicy | undefined
@@ -102,7 +102,10 @@ export interface Stream<T = Json> {
    * the call has ended, what they come from must not change, and later writes may come between them.
    */
   writeAll(values: Iterable<T>, options?: Wait): Promise<void>
-  /** With more than `bytesMax` bytes that are not durable yet, `push` asks the program to wait. */
+  /**
+   * With more than `bytesMax` bytes that are not durable yet, `push` asks the program to wait. Each writer has an order of its own: `flush` it before
+   * you write the same key in another way.
+   */
   writer(options?: { bytesMax?: number | undefined }): Writer<T>
   /** Reads without a group, so the position is not recorded. */
   read(options?: ReadOptions): StreamReader<T>
@@ -166,7 +169,7 @@ export class StreamHandle<T> implements Stream<T> {
   readonly #form: EventForm<T>
   readonly #pusher: EventPusher<T>
   readonly #create: false | StreamPolicy
-  readonly #createsForReaders: boolean
+  readonly #isAskedToCreate: boolean
   /** Handles share a sink only if they would create the stream in the same way. */
   readonly #sinkName: string
   readonly #onGap = (gap: Gap): void =>
@@ -189,7 +192,7 @@ export class StreamHandle<T> implements Stream<T> {
     }
     this.#pusher = new EventPusher(this.#form, context.keyHashes, () => context.host.random.ratio())
     this.#create = options.create ?? {}
-    this.#createsForReaders = typeof options.create === 'object'
+    this.#isAskedToCreate = typeof options.create === 'object'
     this.#sinkName = `${this.name} ${JSON.stringify(this.#create)}`
   }
 
@@ -291,7 +294,7 @@ export class StreamHandle<T> implements Stream<T> {
       const { parts, signal } = options
       if (parts !== undefined && (!Number.isInteger(parts) || parts < 1 || parts > PARTS_MAX))
         throw invalidArgument(`parts must be a whole number from 1 to ${PARTS_MAX}, not ${parts}`)
-      const from = await this.#orCreateToRead(() => this.#cutOf(options.from ?? 'head', { signal }))
+      const from = await this.#orCreateIfAsked(() => this.#cutOf(options.from ?? 'head', { signal }))
       const until = await this.#cutOf(options.until ?? 'tail', { signal, breaks: new Map() })
       const connections = this.#connections()
       try {
@@ -323,7 +326,7 @@ export class StreamHandle<T> implements Stream<T> {
       from,
       keeps,
       cutOf: (...call) => this.#cutOf(...call),
-      orCreate: (call) => this.#orCreateToRead(call),
+      orCreate: (call) => this.#orCreateIfAsked(call),
     })
   }
 
@@ -341,14 +344,15 @@ export class StreamHandle<T> implements Stream<T> {
 
   cut(at: Place, options: Wait = {}): Promise<StreamCut> {
     return this.#call(async () => {
-      const cut = await this.#orCreateToRead(() => this.#cutOf(at, options))
+      const cut = await this.#orCreateIfAsked(() => this.#cutOf(at, options))
       return showCut(this.#metadata.info, cut)
     })
   }
 
   scale(to: ScaleTo, options: Wait = {}): Promise<Topology> {
     const { host, controller } = this.#context
-    return this.#call(() => scaleStream({ host, controller, metadata: this.#metadata }, to, options))
+    const parts = { host, controller, metadata: this.#metadata }
+    return this.#call(() => this.#orCreateIfAsked(() => scaleStream(parts, to, options)))
   }
 
   watch(options: Wait = {}): AsyncIterable<Topology> {
@@ -366,7 +370,7 @@ export class StreamHandle<T> implements Stream<T> {
   update(policy: StreamPolicy): Promise<void> {
     return this.#call(async () => {
       checkPolicy(policy)
-      await this.#context.updates.run(this.name, () => this.#update(policy))
+      await this.#context.updates.run(this.name, () => this.#orCreateIfAsked(() => this.#update(policy)))
     })
   }
 
@@ -483,7 +487,7 @@ export class StreamHandle<T> implements Stream<T> {
     options: ReadOptions,
     { signal, askedMs }: { signal: AbortSignal; askedMs: number },
   ): Promise<StreamSource> {
-    const from = await this.#orCreateToRead(() =>
+    const from = await this.#orCreateIfAsked(() =>
       this.#cutOf(options.from ?? 'head', { signal }, { askedMs }),
     )
     const until =
@@ -541,8 +545,8 @@ export class StreamHandle<T> implements Stream<T> {
     return cut
   }
 
-  #orCreateToRead<R>(call: () => Promise<R>): Promise<R> {
-    return this.#createsForReaders ? this.#orCreate(call) : call()
+  #orCreateIfAsked<R>(call: () => Promise<R>): Promise<R> {
+    return this.#isAskedToCreate ? this.#orCreate(call) : call()
   }
 
   /** If the call finds no stream, creates it and calls again, unless the options forbid that. */

@@ -202,7 +202,7 @@ export class GroupHandle<T> implements Group<T> {
     const { until, whole } = options
     const group = await orAborted(this.#caughtUp({ create: true }), signal)
     // The last reader could not if it was killed, or ended with its store. If all run only briefly, no checkpoint does.
-    await orAborted(publishRest(this.#identity, group), signal)
+    void publishRest(this.#identity, group)
     while (!(await this.#restartIfDone(group, signal)));
     const breaks = whole?.breaks ?? new Map<bigint, number>()
     const cut = until === undefined ? undefined : await this.#parts.cutOf(until, { signal, breaks })

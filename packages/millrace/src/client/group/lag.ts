@@ -18,7 +18,7 @@ import { shownReader } from './reader/reader-id.ts'
 export interface Lag {
   /** From the readers' recorded positions to the end of the stream, including the headers of events. */
   readonly bytes: number
-  /** Close to it if the group stands amid events that were written together. */
+  /** Estimated from their bytes if the group stands amid events that were written together. */
   readonly events: number
   /** How long ago the first unread event arrived; 0 if there is none. NaN if the server does not know, as Pravega's own. */
   readonly ms: number

@@ -16,7 +16,7 @@ export interface StreamInfo {
   readonly tail: StreamCut
   /** Between head and tail, headers of events included. */
   readonly bytes: number
-  /** Close to it after a truncation amid events that were written together. */
+  /** Estimated from their bytes after a truncation amid events that were written together. */
   readonly events: number
   /** When the first event arrived that is still there; undefined without events, or if the server does not know, as Pravega's own. */
   readonly oldest: Date | undefined

@@ -311,7 +311,8 @@ test('where no container is damaged, a commit asks nothing about the segments in
     2,
     openController(fake, connection, { mayHaveDamage: () => mayHaveDamage }),
   )
-  const questions = (): number => connection.calls.filter(({ name }) => name === 'segmentState').length
+  const questions = (): number =>
+    connection.calls.filter(({ name, segment }) => name === 'attribute' && segment.startsWith('shop/')).length
   await commit(fixture, await begin(fixture))
   strictEqual(questions(), 0)
   mayHaveDamage = true
@@ -407,7 +408,7 @@ test('a transaction takes segments and calls only for those segments of the stre
     await commit(fixture, done)
     strictEqual(await ended(fixture, done), 'COMMITTED')
   })
-  deepStrictEqual(committed, ['segmentState', 'segmentState', 'mergeAll', 'mergeAll'])
+  deepStrictEqual(committed, ['attribute', 'attribute', 'mergeAll', 'mergeAll'])
   const aborted = await calls(async () => {
     await abort(fixture, given)
     strictEqual(await ended(fixture, given), 'ABORTED')
