@@ -7,9 +7,10 @@ import { type Disk, DiskError, type File, type Host, LOCK_NAME } from '../../bas
 import { type HeldFile, type HeldFiles, LogError } from '../log/durable-log.ts'
 import { isDamagedSince, isWhole } from '../log/checkpoints/checkpoint-file.ts'
 import { createAnew, removeIfThere, withFile } from '../log/files/files.ts'
-import { PAGE_BYTES } from '../log/format/frame.ts'
-import { parseNames, unfinishedName } from '../log/format/names.ts'
-import { hasFrame, hasSameFrames } from '../log/recovery/same-frames.ts'
+import { type FrameHeader, PAGE_BYTES } from '../log/format/frame.ts'
+import { logName, parseNames, unfinishedName } from '../log/format/names.ts'
+import { FrameScanner } from '../log/recovery/frame-scanner.ts'
+import { type FileCopy, hasFrame, hasSameFrames } from '../log/recovery/same-frames.ts'
 import { readDamaged } from '../read-damaged.ts'
 import { Copier, type CopyProgress } from './copier.ts'
 import {
@@ -143,19 +144,45 @@ class Backup {
     const { held, from, onDamage } = this.#options
     const copies = new Set(await this.#disk.list(this.#directory))
     const present = new Set(held.files.map(({ name }) => name))
-    const missing = this.#last.files.filter(
-      ({ name }) =>
-        held.missing.includes(name) ||
-        (!present.has(name) && (numberOf(name) ?? Infinity) <= held.shutThrough),
-    )
-    for (const { name, copy } of missing) {
+    const kept: CopiedFile[] = []
+    for (const file of this.#last.files) {
+      const { name, copy } = file
+      const isNeeded = held.missing.includes(name)
+      if (present.has(name) || !(isNeeded || (numberOf(name) ?? Infinity) <= held.shutThrough)) continue
       const path = `${from}/${name}`
-      const message = copies.has(copy)
-        ? `${path} is missing. The backup keeps what it has of it, and a store that is restored has that again`
-        : `${path} is missing, and so is its copy in the backup`
-      onDamage?.(new LogError('damaged', message, { path }))
+      const problem = `${path} is ${isNeeded ? 'missing' : 'missing, or was freed before a container was shut'}`
+      const report = (message: string): void => onDamage?.(new LogError('damaged', message, { path }))
+      if (!copies.has(copy)) report(`${problem}, and so is its copy in the backup`)
+      else if (await this.#fitsBefore(file)) {
+        report(`${problem}. The backup keeps what it has of it, and a store that is restored has that again`)
+        kept.push(file)
+      } else if (isNeeded)
+        report(`${problem}, and its copy is from before the store went back to an older state`)
     }
-    return missing.filter(({ copy }) => copies.has(copy))
+    return kept
+  }
+
+  /** False for the copy of a log file that would come after the store's next one: a start would cut the frames of that. */
+  async #fitsBefore({ name, copy }: CopiedFile): Promise<boolean> {
+    const { held, from } = this.#options
+    const fileNumber = numberOf(name)
+    if (fileNumber === undefined) return true
+    const own = await this.#firstHeader(`${this.#directory}/${copy}`, fileNumber)
+    if (own === undefined) return true
+    const later = held.files.flatMap((file) => numberOf(file.name) ?? []).filter((one) => one > fileNumber)
+    for (const number of later.toSorted((one, other) => one - other)) {
+      const next = await this.#firstHeader(`${from}/log/${logName(number)}`, number)
+      if (next !== undefined)
+        return own.epoch < next.epoch || (own.epoch === next.epoch && own.sequence <= next.sequence)
+    }
+    return true
+  }
+
+  #firstHeader(path: string, fileNumber: number): Promise<FrameHeader | undefined> {
+    const storeId = Buffer.from(this.#options.held.storeId, 'hex')
+    return withFile(this.#disk, path, 'read', async (file) =>
+      new FrameScanner({ file, storeId, fileNumber, bytes: await file.size() }).next(),
+    )
   }
 
   /** Without its checkpoint a container has nothing, also not what an earlier backup had of it. */
@@ -211,7 +238,7 @@ class Backup {
    * Whether a copy is how the file begins. The name alone does not tell: somebody may have gone back to an older state of the store, and gone on
    * from there.
    */
-  async #isCopied(file: HeldFile, { copy, bytes }: CopiedFile): Promise<boolean> {
+  async #isCopied(file: HeldFile, { copy, bytes, gaps = [] }: CopiedFile): Promise<boolean> {
     const isLog = file.grows !== undefined
     // A full log file that is shorter than its copy was damaged.
     if (file.grows === true && bytes > file.bytes) return false
@@ -219,16 +246,18 @@ class Backup {
     try {
       return await this.#withSource(file, (source) =>
         withFile(this.#disk, path, 'read', async (copied) => {
-          if (!isLog && bytes !== file.bytes) return this.#isDamaged(file, copied, bytes)
+          const isDamaged = (): Promise<boolean> => this.#isDamaged(file, { file: copied, bytes, gaps })
+          if (!isLog && bytes !== file.bytes) return isDamaged()
           const fileNumber = numberOf(file.name)
           const storeId = Buffer.from(this.#options.held.storeId, 'hex')
           // From the end, where a log file may have much that was never used, to its last frame. Then its start.
           for (let end = bytes; end > 0; ) {
             const at = Math.floor((end - 1) / COMPARED_BYTES) * COMPARED_BYTES
             const [one, other] = [Buffer.alloc(end - at), Buffer.alloc(end - at)]
-            await source.read(one, at)
+            await readDamaged(source, one, at)
+            for (const gap of gaps) if (gap >= at) one.subarray(gap - at, gap - at + PAGE_BYTES).fill(0)
             if ((await copied.read(other, at)) < other.length) return false
-            if (!one.equals(other)) return await this.#isDamaged(file, copied, bytes)
+            if (!one.equals(other)) return await isDamaged()
             const isFound =
               fileNumber !== undefined &&
               hasFrame(one, { storeId, fileNumber, position: at, fileBytes: bytes })
@@ -239,27 +268,23 @@ class Backup {
       )
     } catch (error) {
       if (!(error instanceof DiskError) || error.code === 'full') throw error
-      // If it is the store that cannot be read, the copy is the better one.
+      // If it is the file of the store that cannot be opened, the copy is the better one.
       return error.path !== path
     }
   }
 
   /** Whether a file differs from its copy only where it was damaged since. Then the copy is the better one, too. */
-  async #isDamaged(
-    { name, content, bytes: ownBytes }: HeldFile,
-    copy: File,
-    bytes: number,
-  ): Promise<boolean> {
+  async #isDamaged({ name, content }: HeldFile, copy: FileCopy): Promise<boolean> {
     // It comes from memory.
     if (content !== undefined) return false
     const { from, held, onDamage } = this.#options
     const path = `${from}/${name}`
     const fileNumber = numberOf(name)
     const storeId = Buffer.from(held.storeId, 'hex')
-    const isSame = await withFile(this.#disk, path, 'read', (file) =>
+    const isSame = await withFile(this.#disk, path, 'read', async (file) =>
       fileNumber === undefined
-        ? isDamagedSince(file, copy, bytes)
-        : hasSameFrames({ file, storeId, fileNumber, bytes: ownBytes }, { file: copy, bytes }),
+        ? isDamagedSince(file, copy.file, copy.bytes)
+        : hasSameFrames({ file, storeId, fileNumber, bytes: await file.size() }, copy),
     )
     const message = `${path} is damaged. The backup keeps what it has of it, and a store that is restored has that again`
     if (isSame) onDamage?.(new LogError('damaged', message, { path }))

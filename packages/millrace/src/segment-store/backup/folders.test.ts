@@ -121,23 +121,96 @@ test('a store that was put back to an older state, and went on from there, is co
   })
 })
 
-test('a store that went back is copied again also if its first other frame reaches beyond the copy', async () => {
-  await simulate('longer frame', async (world) => {
-    const { host } = world.node('server')
-    const first = await open(host)
-    await write(first, 0, 1)
-    await first.close()
-    await copyFolder(host, 'data', 'older')
-    const newer = await open(host)
-    appendTo(newer.containers[0]!, NAME, { eventNumber: 2, data: Buffer.alloc(100) })
-    await allDurable(newer.containers[0]!)
-    await backUp(newer)
-    await newer.close()
-    const older = await open(host, 'older')
-    await write(older, 1, 2)
-    await backUp(older)
+/** Backs up what follows a first event. Resolves with the store as it was before that. */
+async function goneBack(
+  host: Host,
+  abandoned: (store: SegmentStore) => Promise<void>,
+): Promise<SegmentStore> {
+  const first = await open(host)
+  await write(first, 0, 1)
+  await first.close()
+  await copyFolder(host, 'data', 'older')
+  const newer = await open(host)
+  await abandoned(newer)
+  await backUp(newer)
+  await newer.close()
+  return open(host, 'older')
+}
+
+async function append(store: SegmentStore, eventNumber: number, data: Buffer): Promise<void> {
+  appendTo(store.containers[0]!, NAME, { eventNumber, data })
+  await allDurable(store.containers[0]!)
+}
+
+for (const [where, bytes] of [
+  ['reaches beyond the copy', EVENT_BYTES],
+  ['lies in the next file', 8 * EVENT_BYTES],
+] as const)
+  test(`a store that went back is copied again also if its first other frame ${where}`, async () => {
+    await simulate('other frame', async (world) => {
+      const { host, disk } = world.node('server')
+      const store = await goneBack(host, (newer) => append(newer, 2, Buffer.alloc(100)))
+      // So that the start's file stays one that is needed.
+      disk.inject({ action: 'open', path: (path) => path.includes('checkpoint'), code: 'full' })
+      await append(store, 2, Buffer.alloc(bytes, 1))
+      const damage: LogError[] = []
+      await backUp(store, { onDamage: (error) => damage.push(error) })
+      deepStrictEqual(damage, [])
+      await restoreStore({ host, from: 'backup', to: 'restored' })
+      const restored = await open(host, 'restored')
+      ok((await readAll(store.containers[0]!, NAME)).equals(await readAll(restored.containers[0]!, NAME)))
+    })
+  })
+
+test('a bad sector does not hide that a store went back', async () => {
+  await simulate('back and bad', async (world) => {
+    const { host, disk } = world.node('server')
+    const store = await goneBack(host, async (newer) => {
+      for (let event = 2; event <= 60; event++) await append(newer, event, Buffer.alloc(EVENT_BYTES, 200))
+    })
+    await write(store, 1, 60)
+    const held = await store.holdFiles()
+    await held.release()
+    const { name, bytes } = held.files.findLast((file) => file.grows === false && file.bytes > 200_000)!
+    const recover = disk.losePage(`older/${name}`, bytes - 1)
+    await backUp(store)
+    recover()
+    const { copy } = (await readManifest(host.disk, 'backup'))!.files.find((file) => file.name === name)!
+    match(copy, /\.2$/)
+  })
+})
+
+test('beside a shut container, a store that went back does not get files of the starts that were abandoned', async () => {
+  await simulate('back and shut', async (world) => {
+    const { host, disk } = world.node('server')
+    const start = (directory: string): Promise<SegmentStore> =>
+      openSegmentStore({ host, directory, containers: 2, log: LOG })
+    for (let run = 0; run < 5; run++) {
+      const store = await start('data')
+      await write(store, 8 * run, 8 * run + 8)
+      if (run === 4) await backUp(store)
+      await store.close()
+      if (run === 0) await copyFolder(host, 'data', 'older')
+    }
+    const older = await start('older')
+    await write(older, 8, 220)
+    older.containers[0]!.submit({ kind: 'truncate', name: NAME, offset: 200 * EVENT_BYTES })
+    await world.sleep(10_000)
+    older.containers[1]!.submit({ kind: 'create', name: 'to be damaged', type: 'stream', attributes: [] })
+    await write(older, 220, 223)
     await older.close()
-    strictEqual(await restoredEvents(host, 'restored'), 2)
+    for (const name of await host.disk.list('older/log'))
+      disk.damage(`older/log/${name}`, (bytes) => {
+        const at = bytes.indexOf('to be damaged')
+        if (at >= 0) bytes.fill(0, at, at + 1)
+      })
+    const shutOf = ({ containers }: SegmentStore): boolean[] =>
+      containers.map(({ failure }) => failure !== undefined)
+    const damaged = await start('older')
+    deepStrictEqual(shutOf(damaged), [false, true])
+    await backUp(damaged)
+    await restoreStore({ host, from: 'backup', to: 'restored' })
+    deepStrictEqual(shutOf(await start('restored')), [false, true])
   })
 })
 
@@ -334,34 +407,35 @@ test('what the disk of a store cannot read is told, and does not hinder a backup
   })
 })
 
-test('what the disk of a store could not read is told by each backup, and is in the next one after the disk can read it', async () => {
-  await simulate('sectors that come back', async (world) => {
-    const { host, disk } = world.node('server')
-    const store = await open(host)
-    await write(store, 0, 80)
-    const held = await store.holdFiles()
-    await held.release()
-    const log = held.files.find(({ grows, bytes }) => grows === false && bytes > 200_000)!
-    // Neither at the start of the file nor at its end, which tell whether it was copied before.
-    const [first, second] = [100 * 1024, 120 * 1024]
-    const damagedAt = async (): Promise<(number | undefined)[]> => {
-      const damage: LogError[] = []
-      await backUp(store, { onDamage: (error) => damage.push(error) })
-      return damage.map(({ position }) => position)
-    }
-    const recover = disk.losePage(`data/${log.name}`, first)
-    deepStrictEqual(await damagedAt(), [first])
-    deepStrictEqual(await damagedAt(), [first])
-    recover()
-    // The last backup still has these.
-    disk.losePage(`data/${log.name}`, second)
-    for (const position of [70_000, 75_000]) disk.flipBit(`data/${log.name}`, position, 3)
-    deepStrictEqual(await damagedAt(), [])
-    strictEqual(await restoredEvents(host, 'restored'), 80)
-    strictEqual((await backUp(store)).copiedBytes, 0)
-    await store.close()
+// The start of a file tells whether it was copied before.
+for (const first of [20 * 1024, 100 * 1024])
+  test(`what the disk of a store could not read at ${first} is told by each backup, and is in the next one after the disk can read it`, async () => {
+    await simulate('sectors that come back', async (world) => {
+      const { host, disk } = world.node('server')
+      const store = await open(host)
+      await write(store, 0, 80)
+      const held = await store.holdFiles()
+      await held.release()
+      const log = held.files.find(({ grows, bytes }) => grows === false && bytes > 200_000)!
+      const second = 120 * 1024
+      const damagedAt = async (): Promise<(number | undefined)[]> => {
+        const damage: LogError[] = []
+        await backUp(store, { onDamage: (error) => damage.push(error) })
+        return damage.map(({ position }) => position)
+      }
+      const recover = disk.losePage(`data/${log.name}`, first)
+      deepStrictEqual(await damagedAt(), [first])
+      deepStrictEqual(await damagedAt(), [first])
+      recover()
+      // The last backup still has these.
+      disk.losePage(`data/${log.name}`, second)
+      for (const position of [70_000, 75_000]) disk.flipBit(`data/${log.name}`, position, 3)
+      deepStrictEqual(await damagedAt(), [])
+      strictEqual(await restoredEvents(host, 'restored'), 80)
+      strictEqual((await backUp(store)).copiedBytes, 0)
+      await store.close()
+    })
   })
-})
 
 for (const isShut of [false, true])
   test(`a log file that ${isShut ? 'shuts a container' : 'has only events'} and is missing stays in the backup, and is there again after a restore`, async () => {

@@ -1,24 +1,33 @@
+/** Tells the copy of a log file that was damaged since from that of another file with the same name. */
 import { readDamaged } from '../../read-damaged.ts'
-import { type FrameHeader, HEADER_BYTES, PAGE_BYTES, readHeader } from '../format/frame.ts'
+import { endOf, type FrameHeader, HEADER_BYTES, PAGE_BYTES, readHeader } from '../format/frame.ts'
 import { FrameScanner, type ScannedFile } from './frame-scanner.ts'
 import { isIntact } from './tail.ts'
 
+export interface FileCopy extends Pick<ScannedFile, 'file' | 'bytes'> {
+  /** Positions of pages that it lacks. */
+  readonly gaps: readonly number[]
+}
+
 /**
- * Whether a copy has all frames of a log file that are intact, as far as it goes. Where else they differ, the file was damaged since it was copied: perhaps
- * nothing of it is left. False if the copy has no intact frame.
+ * Whether a copy has all frames of a log file that are intact, as far as it goes, and none where the file has ended. Where else they differ, the file was
+ * damaged since it was copied: perhaps nothing of it is left. False if the copy has no intact frame.
  */
-export async function hasSameFrames(
-  of: ScannedFile,
-  copy: Pick<ScannedFile, 'file' | 'bytes'>,
-): Promise<boolean> {
+export async function hasSameFrames(of: ScannedFile, copy: FileCopy): Promise<boolean> {
   for await (const { header, bytes } of intactFrames(of)) {
-    if (header.position >= copy.bytes) break
-    const copied = Buffer.alloc(Math.min(bytes.length, copy.bytes - header.position))
-    await copy.file.read(copied, header.position)
-    if (!bytes.subarray(0, copied.length).equals(copied)) return false
+    const { position } = header
+    if (position >= copy.bytes) break
+    if (copy.gaps.some((gap) => gap >= position && gap < endOf(header))) continue
+    const copied = Buffer.alloc(Math.min(bytes.length, copy.bytes - position))
+    await copy.file.read(copied, position)
+    const isSame =
+      header.kind === 'frame'
+        ? bytes.subarray(0, copied.length).equals(copied)
+        : !hasFrame(copied, { ...of, position, fileBytes: copy.bytes })
+    if (!isSame) return false
   }
-  const first = await intactFrames({ ...of, ...copy }).next()
-  return first.done !== true
+  for await (const { header } of intactFrames({ ...of, ...copy })) if (header.kind === 'frame') return true
+  return false
 }
 
 /** Whether a frame begins in these pages of a log file. Its header has a checksum of all that is in it. */
@@ -33,12 +42,12 @@ export function hasFrame(pages: Buffer, first: Parameters<typeof readHeader>[1])
   return false
 }
 
+/** With the marks. */
 async function* intactFrames(of: ScannedFile): AsyncGenerator<{ header: FrameHeader; bytes: Buffer }, void> {
   const scanner = new FrameScanner(of)
   for (let header = await scanner.next(); header !== undefined; header = await scanner.next()) {
-    if (header.kind !== 'frame') continue
     const bytes = Buffer.alloc(header.totalBytes)
     await readDamaged(of.file, bytes, header.position)
-    if (isIntact(header, bytes)) yield { header, bytes }
+    if (header.kind !== 'frame' || isIntact(header, bytes)) yield { header, bytes }
   }
 }
