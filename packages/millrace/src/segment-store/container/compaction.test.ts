@@ -396,3 +396,21 @@ test('what a container keeps that an error has stopped does not fill the volume 
     await store.close()
   })
 })
+
+test('a volume that does not tell its room is not compacted as if it were nearly full', async () => {
+  await simulate('unknown room', async (world) => {
+    const { host, disk } = world.node('server')
+    disk.inject({ action: 'free-bytes', code: 'io' })
+    const log = { fileBytesFirst: 1024 * 1024, fileBytesMax: 1024 * 1024 }
+    const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
+    const container = store.containerOf(BUSY)
+    container.submit({ kind: 'create', name: BUSY, type: 'stream', attributes: [] })
+    for (let event = 1; event <= 100; event++) await append(store, BUSY, event, Buffer.alloc(100_000))
+    await world.sleep(5000)
+    const { frameBytes } = store.stats().log
+    container.submit({ kind: 'truncate', name: BUSY, offset: 600_000 })
+    await world.sleep(5000)
+    ok(store.stats().log.frameBytes - frameBytes < 100_000)
+    await store.close()
+  })
+})

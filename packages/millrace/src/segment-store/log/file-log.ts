@@ -225,8 +225,8 @@ class FileLog implements DurableLog {
 
   async room(): Promise<number> {
     const { reserve } = this.#run
-    // A quota may leave less than the file system tells.
-    return (reserve.isShort ? 0 : ((await freeBytesOf(this.#run)) ?? 0)) + reserve.usableBytes
+    // A quota may leave less than the file system tells. If that tells nothing, only the reserve shows what is left, too.
+    return (reserve.isShort ? 0 : ((await freeBytesOf(this.#run)) ?? Infinity)) + reserve.usableBytes
   }
 
   get failure(): LogError | undefined {

@@ -100,7 +100,7 @@ export async function sizeOf(disk: Disk, path: string): Promise<number | undefin
   }
 }
 
-/** Undefined if the volume does not tell. Nobody may count on such room, and nothing is refused for want of it. */
+/** Undefined if the volume does not tell. Then nothing is refused for want of room before a write has found none. */
 export async function freeBytesOf({ disk, directory }: DiskDirectory): Promise<number | undefined> {
   const space = await disk.space(directory).catch(() => undefined)
   return space?.totalBytes === 0 ? undefined : space?.freeBytes
