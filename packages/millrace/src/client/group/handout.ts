@@ -6,7 +6,7 @@ import { asMillraceError, invalidArgument } from '../errors.ts'
 import type { EventBatch } from '../read/events.ts'
 import type { SegmentPart } from '../read/reader.ts'
 import type { Closeable } from '../store-context.ts'
-import { type KnownState, knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
+import type { KnownState, Wait } from '../wire/segment-calls.ts'
 import type { GroupIdentity } from './state/access.ts'
 import { Holding } from './reader/holding.ts'
 import { ackedTooLate, type GroupSource } from './reader/source.ts'
@@ -167,7 +167,7 @@ export class HandedSegment implements GroupSegment {
   }
 
   #state(wait: Wait): Promise<KnownState | undefined> {
-    const { segments } = this.#parts.identity.context
-    return unlessMissing(knownState(segments, this.#holding.segment, wait))
+    const { context, metadata } = this.#parts.identity
+    return metadata.stateOf(context.segments, this.#holding.id, wait)
   }
 }

@@ -8,7 +8,7 @@ import { ASSUMED_LAG_MS, type GroupState } from '../../protocol/reader-group/gro
 import { type ErrorCode, isMillraceError } from '../errors.ts'
 import { type Counted, countEvents } from '../metadata/counts.ts'
 import { allSuccessors, SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
-import { knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
+import type { Wait } from '../wire/segment-calls.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
 import type { StoreContext } from '../store-context.ts'
 import { isReplaced } from './state/finished.ts'
@@ -68,7 +68,7 @@ export async function unreadOf(
   }
   const found = await mapInParallel([...positions], SEGMENTS_AT_ONCE, ([segment, offset]) => {
     const end = endSegments.get(segment) ?? Number.POSITIVE_INFINITY
-    return unreadPart(context, { segment, offset, end }, wait)
+    return unreadPart({ context, metadata }, { segment, offset, end }, wait)
   })
   const nowMs = context.host.clock.now()
   return {
@@ -115,12 +115,12 @@ function lastSeenOf({ distanceToTail }: GroupState, reader: string, nowMs: numbe
 }
 
 async function unreadPart(
-  { segments }: LagParts['context'],
+  { context: { segments }, metadata }: LagParts,
   { segment, offset, end }: { segment: string; offset: number; end: number },
   wait: Wait,
 ): Promise<Counted & { segment: string; bytes: number; isDamaged: boolean }> {
   // Without a state, the segment was truncated away.
-  const found = offset < 0 ? undefined : await unlessMissing(knownState(segments, segment, wait))
+  const found = offset < 0 ? undefined : await metadata.stateOf(segments, segmentIdOfName(segment), wait)
   const from = Math.max(offset, found?.startOffset ?? 0)
   const to = Math.max(from, Math.min(found?.writeOffset ?? 0, end))
   const isDamaged = found?.isDamaged === true && end > found.writeOffset

@@ -45,7 +45,10 @@ export async function describeStream(
     topologyOf(metadata, current, wait),
   ])
   const found = await Promise.all(
-    [...between].map(async (id) => ({ id, ...(await contentOf(segments, metadata.nameOf(id), wait)) })),
+    [...between].map(async (id) => ({
+      id,
+      ...(await contentOf(segments, { segment: metadata.nameOf(id), head: head.get(id) ?? 0 }, wait)),
+    })),
   )
   const oldestMs = leastOf(found.map(({ sinceMs }) => sinceMs ?? Infinity))
   return {
@@ -67,9 +70,15 @@ interface Content extends Counted {
   readonly isDamaged: boolean
 }
 
-async function contentOf(segments: SegmentCalls, segment: string, wait: Wait): Promise<Content> {
+async function contentOf(
+  segments: SegmentCalls,
+  { segment, head }: { segment: string; head: number },
+  wait: Wait,
+): Promise<Content> {
   // The segment may have been truncated away after the segments were listed.
   const state = await unlessMissing(knownState(segments, segment, wait))
-  const { startOffset: from = 0, writeOffset: to = 0, isDamaged = false } = state ?? {}
+  const { startOffset = 0, writeOffset: to = 0, isDamaged = false } = state ?? {}
+  // A damaged container is truncated only when it is whole again.
+  const from = Math.min(Math.max(startOffset, head), to)
   return { bytes: to - from, isDamaged, ...(await countEvents(segments, { segment, from, to }, wait)) }
 }

@@ -14,7 +14,13 @@ import {
 import { byKey, type KeyRange } from '../../protocol/key-range.ts'
 import { scopedName, segmentNameOfId, splitSegmentId, type StreamName } from '../../protocol/names.ts'
 import { invalidArgument, isMillraceError, streamNotFound, streamSealed } from '../errors.ts'
-import type { Wait } from '../wire/segment-calls.ts'
+import {
+  type KnownState,
+  knownState,
+  type SegmentCalls,
+  unlessMissing,
+  type Wait,
+} from '../wire/segment-calls.ts'
 
 export interface Segment extends KeyRange {
   readonly id: bigint
@@ -218,6 +224,12 @@ export class StreamMetadata {
     } catch {
       return false
     }
+  }
+
+  /** Undefined if the stream no longer has the segment, whatever a damaged container has left of it. */
+  async stateOf(segments: SegmentCalls, id: bigint, wait: Wait): Promise<KnownState | undefined> {
+    const state = await unlessMissing(knownState(segments, this.nameOf(id), wait))
+    return state?.isDamaged === true && (await this.isGone(id, wait)) ? undefined : state
   }
 
   /** The segments between two cuts; an empty `to` is the tail. Rejects `invalid-argument` for cuts of another stream. */

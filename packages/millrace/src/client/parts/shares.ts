@@ -4,7 +4,7 @@ import { invalidArgument, type MillraceError, segmentNotRetained } from '../erro
 import type { StreamMetadata } from '../metadata/metadata.ts'
 import { parseSegmentId } from '../metadata/topology.ts'
 import { checkOptions } from '../options.ts'
-import { knownState, type SegmentCalls, unlessMissing, type Wait } from '../wire/segment-calls.ts'
+import type { SegmentCalls, Wait } from '../wire/segment-calls.ts'
 import type { SegmentPart } from '../read/reader.ts'
 import { lineageOf, type SegmentInfo } from './segments.ts'
 import type { Share } from './shares-source.ts'
@@ -57,9 +57,7 @@ export async function findShares(
 ): Promise<readonly Share[]> {
   const ids = [...new Set(asked.map(({ id }) => id))]
   const lineage = await lineageOf(metadata, ids, wait)
-  const states = await Promise.all(
-    ids.map((id) => unlessMissing(knownState(segments, metadata.nameOf(id), wait))),
-  )
+  const states = await Promise.all(ids.map((id) => metadata.stateOf(segments, id, wait)))
   const stateOf = new Map(ids.map((id, index) => [id, states[index]]))
   const find = async ({ id, from, until }: Asked): Promise<Share | undefined> => {
     const state = stateOf.get(id)

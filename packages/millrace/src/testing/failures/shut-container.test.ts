@@ -472,7 +472,7 @@ test('readers that stood in a damaged segment go on at the head once it is trunc
     const orders = pairOf(world.node('client').host, missed)
     const { server } = await damageOrders(world, orders)
     const from = await orders.cut('head')
-    await orders.group('billing').create()
+    for (const group of ['billing', 'jobs']) await orders.group(group).create()
     await orders.scale(4)
     await rejects(valuesOf(orders.read({ from, until: 'tail' })), { code: 'data-loss' })
     await orders.truncate('tail')
@@ -489,6 +489,15 @@ test('readers that stood in a damaged segment go on at the head once it is trunc
         [24],
       )
     }
+    const jobs = orders.group('jobs')
+    const { bytes, damaged } = await jobs.lag()
+    deepStrictEqual([bytes, damaged], [12, []])
+    const handed: string[] = []
+    for await (const segment of jobs.segments({ until: 'tail' })) {
+      handed.push(...(await valuesOf(orders.read({ segments: [segment] }))))
+      await segment.ack()
+    }
+    deepStrictEqual(handed, ['a4'])
     await server.close()
   })
 })
@@ -579,5 +588,16 @@ test('readers pass the events that were in a log file which is given up', async 
     })
     strictEqual((await valuesOf(orders.read({ until: 'tail', onDamage: 'skip' }))).at(-1), '1')
     await server.close()
+  })
+})
+
+test('info() does not count what is truncated of a sealed segment whose container is shut', async () => {
+  await besideRunningWriter(async ({ server, orders }) => {
+    const cut = await orders.cut('tail')
+    await orders.write('1')
+    await orders.scale(2)
+    shutOrders(server)
+    await orders.truncate(cut)
+    strictEqual((await orders.info()).events, 1)
   })
 })
