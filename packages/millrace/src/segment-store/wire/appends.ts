@@ -100,7 +100,9 @@ export class Appends {
     const found = container.find(name)
     const last = found === undefined ? container.lastInDeleted(name, writerId) : attributeOf(found, writerId)
     const segment = found ?? (last === undefined ? undefined : deletedSegment(name))
-    const shortage = last === undefined ? this.#connection.memoryShortage(name) : undefined
+    // A plain attribute of that id takes less memory than the writer that an append would make of it.
+    const isKnown = found === undefined ? last !== undefined : found.writers.get(writerId) !== undefined
+    const shortage = isKnown ? undefined : this.#connection.memoryShortage(name)
     if (shortage !== undefined) return this.#connection.reply(memoryFullReply(requestId, name, shortage))
     if (segment === undefined && mayCreate && isTransactionSegment(name))
       return isFullFor(this.#connection.store.admission(0), weightIn(name, 0))

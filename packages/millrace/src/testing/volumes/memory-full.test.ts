@@ -8,7 +8,7 @@ import { createSegmentCalls } from '../../client/wire/segment-client.ts'
 import { type Server, startServer } from '../../server/server.ts'
 import { UpdateType } from '../../segment-store/state/attributes.ts'
 import { GroupRetention, ScaleType, type StreamConfig } from '../../protocol/controller/messages.ts'
-import type { AnyMessage } from '../../protocol/wire/commands.ts'
+import { type AnyMessage, LONG_MIN } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { groupConfig } from '../scenes/controller.ts'
 import { WireClient } from '../scenes/wire-client.ts'
@@ -127,6 +127,35 @@ test('merges that set thousands of attributes are refused when memory is short, 
     ok(message.includes('scope greedy has 1.'), message)
     await client.call(merge(4, 1), 'segments-merged')
     client.connection.destroy()
+    await server.close()
+  })
+})
+
+test('an attribute does not become a writer when memory is short', async () => {
+  await simulate('attribute as a writer', async (world) => {
+    const server = await serve(world.node('server'))
+    const { host } = world.node('client')
+    const store = connect(host)
+    const client = await WireClient.connect(host.network, SEGMENT_STORE)
+    const head = { requestId: requestIdOf(1), delegationToken: '', segment: 'greedy/orders/0.#epoch.0' }
+    const id = '1'.padStart(16)
+    await store.stream('greedy/orders', { key: null }).create()
+    await client.call(
+      { kind: 'update-segment-attribute', ...head, attributeId: id, newValue: 0, expectedValue: LONG_MIN },
+      'segment-attribute-updated',
+    )
+    const segments = createSegmentCalls({ host, locate: async () => SEGMENT_STORE })
+    await segments.createTable('greedy/table')
+    const put = (number: number): Promise<unknown> =>
+      segments.updateTable('greedy/table', [
+        { key: Buffer.from(`${number}`), value: Buffer.alloc(50_000), condition: 'any' },
+      ])
+    ok(isFull(await failureOf(put)))
+    const { message } = await client.call({ kind: 'setup-append', ...head, writerId: id }, 'error-message')
+    ok(isFull(message), message)
+    client.connection.destroy()
+    await segments.close()
+    await store.close()
     await server.close()
   })
 })
