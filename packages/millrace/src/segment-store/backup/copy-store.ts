@@ -124,9 +124,10 @@ class Backup {
     const steps = await this.#plan()
     const copiedBytes = steps.reduce((total, { copy, end }) => total + end - copy.bytes, 0)
     let files: readonly CopiedFile[]
+    let lost: readonly string[]
     try {
       files = [...(await this.#copyAll(steps, copiedBytes)), ...(await this.#keepMissing())]
-      await this.#checkCheckpoints(files)
+      lost = await this.#lostCheckpoints(files)
       // Only now it is sure that the files were held all the time.
       await held.release()
     } catch (error) {
@@ -134,7 +135,13 @@ class Backup {
       await this.#removeOthers(this.#last.files)
       throw error
     }
-    await writeManifest(this.#disk, to, { number: number + 1, atMs, storeId, files })
+    await writeManifest(this.#disk, to, {
+      number: number + 1,
+      atMs,
+      storeId,
+      files,
+      ...(lost.length > 0 ? { lost } : {}),
+    })
     await this.#removeOthers(files)
     return { files: files.length, bytes: files.reduce((total, { bytes }) => total + bytes, 0), copiedBytes }
   }
@@ -185,25 +192,30 @@ class Backup {
     )
   }
 
-  /** Without its checkpoint a container has nothing, also not what an earlier backup had of it. */
-  async #checkCheckpoints(files: readonly CopiedFile[]): Promise<void> {
+  /**
+   * Without its checkpoint a container has nothing, also not what the last backup has of it, in an older checkpoint or only in log files. So
+   * this rejects unless that backup depends on the same checkpoint.
+   */
+  async #lostCheckpoints(files: readonly CopiedFile[]): Promise<readonly string[]> {
     const { held, from, to, onDamage } = this.#options
-    const earlier = this.#last.files
+    const last = this.#last
+    const lost: string[] = []
     const names = [...held.files.map(({ name }) => name), ...held.missing]
     for (const name of new Set(names.flatMap((one) => CHECKPOINT.exec(one)?.[0] ?? []))) {
       const isOfIt = (file: CopiedFile): boolean => CHECKPOINT.exec(file.name)?.[0] === name
       if (await this.#isAnyWhole(files.filter(isOfIt))) continue
       const path = `${from}/${name}`
       const problem = `${path} is lost or damaged, and so is its copy`
-      const ofContainer = name.slice(0, name.lastIndexOf('-') + 1)
-      if (earlier.some((file) => file.name.startsWith(ofContainer) && !isOfIt(file))) {
+      if (last.number > 0 && !last.files.some(isOfIt) && last.lost?.includes(name) !== true) {
         const message = `${problem}. The backup in ${to} stays as it is, since it has more of that container. Back up into another folder`
         throw new LogError('damaged', message, { path })
       }
       onDamage?.(
         new LogError('damaged', `${problem}. A store that is restored lacks that container`, { path }),
       )
+      lost.push(name)
     }
+    return lost
   }
 
   async #isAnyWhole(checkpoints: readonly CopiedFile[]): Promise<boolean> {

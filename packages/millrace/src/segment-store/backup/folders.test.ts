@@ -182,7 +182,8 @@ test('a bad sector does not hide that a store went back', async () => {
 
 test('beside a shut container, a store that went back does not get files of the starts that were abandoned', async () => {
   await simulate('back and shut', async (world) => {
-    const { host, disk } = world.node('server')
+    const node = world.node('server')
+    let { host } = node
     const start = (directory: string): Promise<SegmentStore> =>
       openSegmentStore({ host, directory, containers: 2, log: LOG })
     for (let run = 0; run < 5; run++) {
@@ -198,9 +199,11 @@ test('beside a shut container, a store that went back does not get files of the 
     await world.sleep(10_000)
     older.containers[1]!.submit({ kind: 'create', name: 'to be damaged', type: 'stream', attributes: [] })
     await write(older, 220, 223)
-    await older.close()
+    // Only the log is to be damaged. A close would write the name into a checkpoint, too.
+    node.crash()
+    host = node.restart()
     for (const name of await host.disk.list('older/log'))
-      disk.damage(`older/log/${name}`, (bytes) => {
+      node.disk.damage(`older/log/${name}`, (bytes) => {
         const at = bytes.indexOf('to be damaged')
         if (at >= 0) bytes.fill(0, at, at + 1)
       })
@@ -663,4 +666,21 @@ test('a backup is not replaced by one that lacks a newer checkpoint, and another
         match(said.join(), /is lost or damaged/)
       }
     })
+})
+
+test('a backup that has a container only in log files is not replaced by one that lacks its first checkpoint', async () => {
+  await simulate('first checkpoint', async (world) => {
+    const node = world.node('store')
+    const store = await openSegmentStore({ host: node.host, directory: 'data', containers: 1 })
+    store.containers[0]!.submit({ kind: 'create', name: 'events', type: 'stream', attributes: [] })
+    await write(store, 0, 40)
+    await backUp(store)
+    deepStrictEqual(await pathsIn(node, /^checkpoint/), [])
+    store.containers[0]!.checkpointDue()
+    await world.sleep(1000)
+    for (const path of await pathsIn(node, /^checkpoint/)) node.disk.flipBit(path, 100, 3)
+    await rejects(backUp(store), refusal('damaged', /checkpoint-0-\d+ is lost or damaged.*another folder/))
+    strictEqual(await restoredEvents(node.host, 'restored'), 40)
+    await store.close()
+  })
 })

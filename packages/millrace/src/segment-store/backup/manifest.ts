@@ -40,6 +40,8 @@ export interface Manifest {
   readonly atMs: number
   readonly storeId: string
   readonly files: readonly CopiedFile[]
+  /** Checkpoints that the anchor names, and of which there is no intact copy. */
+  readonly lost?: readonly string[]
 }
 
 export function writeManifest(disk: Disk, directory: string, manifest: Manifest): Promise<void> {
