@@ -44,7 +44,7 @@ interface KeyHandle {
  * Disconnects a client that asks for new keys again and again, by another handshake or as TLS 1.3 does. Such requests take time, also if they are
  * refused, and no other limit sees them: nothing of them arrives here.
  */
-function limitNewKeys(socket: tls.TLSSocket): void {
+export function limitNewKeys(socket: tls.TLSSocket): void {
   const { _handle: handle } = socket as unknown as { readonly _handle?: KeyHandle | null }
   if (handle?.enableKeylogCallback === undefined) return
   const carrier = carrierOf(socket)

@@ -87,7 +87,7 @@ async function createWebServer(
   listener: RequestListener,
 ): Promise<WebServer> {
   if (tls === undefined) return createServer(LIMITS, listener)
-  const [https, { renewCertificate, tlsServerOptions }] = await Promise.all([
+  const [https, { limitNewKeys, renewCertificate, tlsServerOptions }] = await Promise.all([
     import('node:https'),
     import('../../base/node/tls.ts'),
   ])
@@ -96,6 +96,7 @@ async function createWebServer(
     listener,
   )
   renewCertificate(server, tls)
+  server.on('secureConnection', limitNewKeys)
   return server
 }
 
