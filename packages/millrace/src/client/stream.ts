@@ -352,7 +352,10 @@ export class StreamHandle<T> implements Stream<T> {
   scale(to: ScaleTo, options: Wait = {}): Promise<Topology> {
     const { host, controller } = this.#context
     const parts = { host, controller, metadata: this.#metadata }
-    return this.#call(() => this.#orCreateIfAsked(() => scaleStream(parts, to, options)))
+    return this.#call(async () => {
+      await this.#createIfAsked(options)
+      return scaleStream(parts, to, options)
+    })
   }
 
   watch(options: Wait = {}): AsyncIterable<Topology> {
@@ -370,7 +373,10 @@ export class StreamHandle<T> implements Stream<T> {
   update(policy: StreamPolicy): Promise<void> {
     return this.#call(async () => {
       checkPolicy(policy)
-      await this.#context.updates.run(this.name, () => this.#orCreateIfAsked(() => this.#update(policy)))
+      await this.#context.updates.run(this.name, async () => {
+        await this.#createIfAsked({})
+        await this.#update(policy)
+      })
     })
   }
 
@@ -543,6 +549,11 @@ export class StreamHandle<T> implements Stream<T> {
     const cut = parseCut(this.#metadata.info, time)
     if (!mayBeBeyond) await checkReached(this.#metadata, segments, { cut, wait: options })
     return cut
+  }
+
+  /** Before a change, and not around it: a stream that somebody deletes while it changes must not come back. */
+  async #createIfAsked(wait: Wait): Promise<void> {
+    if (this.#isAskedToCreate) await this.#orCreate(() => this.#metadata.config(wait))
   }
 
   #orCreateIfAsked<R>(call: () => Promise<R>): Promise<R> {

@@ -80,8 +80,8 @@ test(
 
 test(
   'a scale is refused for a missing or sealed stream, and below the minimum of its policy',
-  withClient(async ({ orders, store }) => {
-    await rejects(orders.scale(2), failsWith('stream-not-found'))
+  withClient(async ({ store }) => {
+    await rejects(store.stream('shop/none', { key: null }).scale(2), failsWith('stream-not-found'))
     const wide = store.stream('shop/wide', { key: null, create: { scaling: { segments: 4 } } })
     await wide.create()
     await rejects(
