@@ -24,9 +24,12 @@ const MS_PER_NEW_KEY = 1000
 /** The shorter key is as good, and takes a tenth less of the processor. */
 const CIPHERS = `TLS_AES_128_GCM_SHA256:${tls.DEFAULT_CIPHERS}`
 
-/** Its certificate is the one in force when a client connects. */
 export function createTlsServer(current: () => ServerTls, options: tls.TlsOptions): tls.Server {
-  const server = tls.createServer({ ...tlsServerOptions(current()), ...options })
+  return guarded(tls.createServer({ ...tlsServerOptions(current()), ...options }), current)
+}
+
+/** For every server that speaks TLS: its certificate is the one in force when a client connects, and no client keeps it busy with handshakes. */
+export function guarded<S extends tls.Server>(server: S, current: () => ServerTls): S {
   renewCertificate(server, current)
   server.on('secureConnection', limitNewKeys)
   // Node closes the socket after most errors, but not when the time is up.
@@ -44,7 +47,7 @@ interface KeyHandle {
  * Disconnects a client that asks for new keys again and again, by another handshake or as TLS 1.3 does. Such requests take time, also if they are
  * refused, and no other limit sees them: nothing of them arrives here.
  */
-export function limitNewKeys(socket: tls.TLSSocket): void {
+function limitNewKeys(socket: tls.TLSSocket): void {
   const { _handle: handle } = socket as unknown as { readonly _handle?: KeyHandle | null }
   if (handle?.enableKeylogCallback === undefined) return
   const carrier = carrierOf(socket)
@@ -82,7 +85,7 @@ const LOOK_MS = 1000
  * Gives new connections the certificate that is in force by then. One that cannot be used is passed over. With another authority for clients, those that
  * the earlier one has let in are disconnected: its certificates may have been stolen. Goes on until the server closes.
  */
-export function renewCertificate(server: tls.Server, current: () => ServerTls): void {
+function renewCertificate(server: tls.Server, current: () => ServerTls): void {
   let known = current()
   const sockets = new Set<net.Socket>()
   const renew = (): void => {

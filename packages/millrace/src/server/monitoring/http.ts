@@ -87,17 +87,12 @@ async function createWebServer(
   listener: RequestListener,
 ): Promise<WebServer> {
   if (tls === undefined) return createServer(LIMITS, listener)
-  const [https, { limitNewKeys, renewCertificate, tlsServerOptions }] = await Promise.all([
+  const [https, { guarded, tlsServerOptions }] = await Promise.all([
     import('node:https'),
     import('../../base/node/tls.ts'),
   ])
-  const server = https.createServer(
-    { ...LIMITS, ...tlsServerOptions(tls()), rejectUnauthorized: false },
-    listener,
-  )
-  renewCertificate(server, tls)
-  server.on('secureConnection', limitNewKeys)
-  return server
+  const options = { ...LIMITS, ...tlsServerOptions(tls()), rejectUnauthorized: false }
+  return guarded(https.createServer(options, listener), tls)
 }
 
 /** Says whether the process can go on without a restart. Whether it can serve clients now is for `/readyz` to say. */
