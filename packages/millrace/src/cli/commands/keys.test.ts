@@ -46,6 +46,11 @@ test('the explanation says why a JSON pointer finds no key', () => {
   strictEqual(at(['constructor'], '{}'), undefined)
 })
 
+test('a number that is too large for JavaScript keeps its digits as a key', () => {
+  strictEqual(at(['id'], '{"id":9007199254740993}'), '9007199254740993')
+  strictEqual(at(['a', '0'], '{"a":[-18446744073709551615]}'), '-18446744073709551615')
+})
+
 test('only one of the two key options is allowed, and wrong arguments are refused', () => {
   const parse = (...args: string[]): KeyOptions =>
     addKeyOptions(new Command())

@@ -86,10 +86,22 @@ function isBlank(byte: number | undefined): boolean {
   return byte === 32 || (byte !== undefined && byte >= 9 && byte <= 13)
 }
 
-function valueAt(event: Uint8Array, tokens: readonly string[]): { text: string } | { problem: string } {
+type Reviver = (key: string, value: unknown, context?: { readonly source?: string }) => unknown
+
+const isRounded = (value: unknown): boolean =>
+  typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER
+
+/** Ids of 64 bits keep their digits. A reviver makes parsing several times slower, so it is only for events that need it. */
+const keepDigits: Reviver = (_key, value, context) => (isRounded(value) ? context!.source : value)
+
+function valueAt(
+  event: Uint8Array,
+  tokens: readonly string[],
+  reviver?: Reviver,
+): { text: string } | { problem: string } {
   let value: unknown
   try {
-    value = JSON.parse(textOf(event))
+    value = JSON.parse(textOf(event), reviver)
   } catch (error) {
     return { problem: `is not JSON: ${(error as Error).message}` }
   }
@@ -99,6 +111,7 @@ function valueAt(event: Uint8Array, tokens: readonly string[]): { text: string }
       return { problem: `has nothing at ${showPointer(tokens)}` }
     value = (value as Readonly<Record<string, unknown>>)[token]
   }
+  if (isRounded(value)) return valueAt(event, tokens, keepDigits)
   if (typeof value === 'string') return { text: value }
   if (typeof value === 'number' || typeof value === 'boolean') return { text: String(value) }
   return { problem: `has no string, number or boolean at ${showPointer(tokens)}` }
