@@ -4,6 +4,7 @@
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { nodeHost } from '../base/node/host.ts'
 import { SegmentError } from '../client/wire/segment-calls.ts'
 import { GroupRetention } from '../protocol/controller/messages.ts'
@@ -405,6 +406,18 @@ for (const scenario of SCENARIOS) {
     }
   })
 
+  test(`${scenario.name} is finished after a crash even if nobody asks for it`, async () => {
+    for (const { fake, what, transactions } of await cutOffs(scenario)) {
+      const controller = openController(fake)
+      await controller.start()
+      for (const transaction of transactions) await ended(controller, transaction)
+      while (controller.stats().calls > 0) await setImmediate()
+      await controller.close()
+      // The copy of a last change is made up for when its entry is read.
+      checkAll(fake, undefined, what, { twinsMayLag: true })
+    }
+  })
+
   test(`${scenario.name} succeeds even if the answer to any of its writes is lost`, async () => {
     for (let n = 1, isOver = false; !isOver; n++)
       for (const carriedOut of [true, false]) {
@@ -467,14 +480,19 @@ async function cutOffs(scenario: Scenario): Promise<(Scene & { what: string })[]
 }
 
 /** Asserts that tables and segments agree, and that no work remains. */
-function checkAll(fake: FakeSegments, segments: readonly string[] | undefined, what: string): void {
+function checkAll(
+  fake: FakeSegments,
+  segments: readonly string[] | undefined,
+  what: string,
+  { twinsMayLag = false } = {},
+): void {
   const expected = new Map<string, { sealed: boolean }>()
   const subscribed = new Set<string>()
   const subscriptions = new Set<string>()
   const tables = new Set<string>()
   const addTwins = (table: string): void => {
     const twin = twinOf(table, CONTAINERS)
-    deepStrictEqual(fake.dump(twin), fake.dump(table), `${what}: ${twin}`)
+    if (!twinsMayLag) deepStrictEqual(fake.dump(twin), fake.dump(table), `${what}: ${twin}`)
     tables.add(table).add(twin)
   }
   addTwins('_system/_tables/scopes')

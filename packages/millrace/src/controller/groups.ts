@@ -116,6 +116,14 @@ export class Groups {
     })
   }
 
+  /** Finishes the changes that an earlier controller began in the scope. */
+  finishAll(scope: ScopeTable, signal: AbortSignal): Promise<void> {
+    return this.#workflow.finishAll(this.#records.list(scope.table, GROUP_PREFIX), {
+      keyOf: (key) => keyOf(scope, key.slice(GROUP_PREFIX.length)),
+      signal,
+    })
+  }
+
   /** Names of all groups in the scope, in no order. */
   async *list(scope: ScopeTable): AsyncGenerator<string> {
     for await (const page of this.#records.list(scope.table, GROUP_PREFIX))

@@ -96,13 +96,19 @@ export class Scopes {
     await this.create(SYSTEM_SCOPE)
   }
 
-  /** Finishes what was interrupted. A scope may have many streams, and nobody may ask for its deletion again. */
+  /**
+   * Finishes what was interrupted. Nobody may ask for it again: what is being deleted is in no listing, yet keeps its room, and half a group holds
+   * back retention.
+   */
   async resume(): Promise<void> {
     for await (const page of this.#records.list(SCOPES_TABLE, ''))
       for (const { key, record } of page)
         if (record.state.kind !== 'active') await this.#workflow.read(keyOf(key))
         // The first use gives its twin what that lacks.
         else await unlessDamaged(unlessMissing(this.#segments.readTable(tableOf(key, record.id), [])))
+    for await (const open of this.everyScope())
+      for (const members of [this.#streams, this.#groups])
+        await unlessDamaged(members.finishAll(open, this.#closing))
   }
 
   /** Undefined if there is no such scope, or it is being deleted with its content. */

@@ -57,6 +57,18 @@ export class Workflow<T, K extends RecordKey> {
     }
   }
 
+  /** Finishes the work that listed records have left. What fails stays for the next call, and does not keep the others waiting. */
+  async finishAll(
+    pages: AsyncIterable<readonly { readonly key: string; readonly record: T }[]>,
+    { keyOf, signal }: { readonly keyOf: (key: string) => K; readonly signal: AbortSignal },
+  ): Promise<void> {
+    for await (const page of pages)
+      for (const { key, record } of page) {
+        signal.throwIfAborted()
+        if (this.#rules.hasWork(record)) await this.read(keyOf(key)).catch(() => undefined)
+      }
+  }
+
   /** The record as it is, even if its work is not finished. */
   async peek(key: K): Promise<T | undefined> {
     return (await this.#records.get(key))?.record

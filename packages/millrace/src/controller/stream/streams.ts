@@ -529,6 +529,14 @@ export class Streams {
     )
   }
 
+  /** Finishes the changes that an earlier controller began in the scope. */
+  finishAll(scope: ScopeTable, signal: AbortSignal): Promise<void> {
+    return this.#workflow.finishAll(this.#records.list(scope.table, STREAM_PREFIX), {
+      keyOf: (key) => keyOf(scope, key.slice(STREAM_PREFIX.length)),
+      signal,
+    })
+  }
+
   /** Names of all streams in the scope, in no order, including streams that are being deleted. */
   async *everyName(scope: ScopeTable): AsyncGenerator<string> {
     for await (const page of this.#records.list(scope.table, STREAM_PREFIX))
