@@ -150,7 +150,7 @@ export interface Stream<T = Json> {
    */
   update(policy: StreamPolicy): Promise<void>
   info(options?: Wait): Promise<StreamInfo>
-  /** Deletes all events before the place. Has no effect if they are gone already. */
+  /** Deletes all events before the place. Has no effect if they are gone already. Rejects `invalid-argument` if the head has passed it for only some keys. */
   truncate(before: Place): Promise<void>
   /** Ends the stream: it takes no more events, and those in it can still be read. */
   seal(): Promise<void>

@@ -16,7 +16,7 @@ import {
   type ReadOptions,
   skipsDamage,
 } from '../read/reader.ts'
-import { type Cut, StreamMetadata } from '../metadata/metadata.ts'
+import { againIfReplaced, type Cut, StreamMetadata } from '../metadata/metadata.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
 import {
@@ -205,9 +205,11 @@ export class GroupHandle<T> implements Group<T> {
     void publishRest(this.#identity, group)
     while (!(await this.#restartIfDone(group, signal)));
     const breaks = whole?.breaks ?? new Map<bigint, number>()
-    const cut = until === undefined ? undefined : await this.#parts.cutOf(until, { signal, breaks })
-    const bounds =
-      cut === undefined ? undefined : await boundsAt(cut, { metadata, state: group.state }, { signal })
+    const bounds = await againIfReplaced(async () => {
+      if (until === undefined) return undefined
+      const cut = await this.#parts.cutOf(until, { signal, breaks })
+      return boundsAt(cut, { metadata, state: group.state }, { signal })
+    })
     // The reader decides on the latest state whether there is anything to read.
     await orAborted(group.fetch(), signal)
     const run = this.#identity.context.host.processes.begin()

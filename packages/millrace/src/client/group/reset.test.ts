@@ -1,4 +1,4 @@
-import { deepStrictEqual, rejects } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { testStore } from '../../testing/index.ts'
 import {
@@ -12,6 +12,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { connectLocalController } from '../wire/local-controller.ts'
 import { createSegmentCalls } from '../wire/segment-client.ts'
+import type { Stream } from '../stream.ts'
 import type { Group } from './group.ts'
 
 const BILLING = { scope: 'shop', readerGroup: 'billing', readerGroupId: '', generation: 0n }
@@ -162,6 +163,39 @@ test('a release that a reset overtakes says so', async () => {
     })
     await rejects(worker.release('tail'), { code: 'group-mismatch', message: /was reset meanwhile/ })
   })
+})
+
+test('a group is not refused because its stream is deleted and created again between two questions', async () => {
+  const calls: Record<string, (group: Group<number>) => Promise<unknown>> = {
+    reset: (group) => group.reset('head'),
+    reader: valuesOf,
+  }
+  for (const [name, call] of Object.entries(calls))
+    await simulate(name, async (world) => {
+      await new CrashingServer(world).start()
+      const ordersOn = (machine: string, planted: Planted = {}): Stream<number> =>
+        connect(world.node(machine).host, planted).stream<number>('shop/orders', { key: String })
+      const orders = ordersOn('operator')
+      const policy = { scaling: { segments: 2 } }
+      await orders.create(policy)
+      await orders.group('billing').create()
+      let isReplaced = false
+      const late = ordersOn('worker', {
+        controller: (controller) => ({
+          ...controller,
+          async getSegments(request, context) {
+            const head = await controller.getSegments(request, context)
+            if (isReplaced) return head
+            isReplaced = true
+            await orders.delete()
+            await orders.create(policy)
+            return head
+          },
+        }),
+      })
+      await call(late.group('billing'))
+      ok(isReplaced)
+    })
 })
 
 async function valuesOf(group: Group<number>): Promise<number[]> {

@@ -58,6 +58,19 @@ const MAY_MEAN_SEALED: readonly ControllerErrorCode[] = [
   'internal',
 ]
 
+/**
+ * For what takes several questions to find out. If the stream is deleted and created again between two of them, the segments of one answer are
+ * refused in the next question, although the program has made no mistake.
+ */
+export async function againIfReplaced<T>(ask: () => Promise<T>): Promise<T> {
+  try {
+    return await ask()
+  } catch (error) {
+    if (!isMillraceError(error) || error.code !== 'invalid-argument') throw error
+    return ask()
+  }
+}
+
 export class StreamMetadata {
   /** `scope/stream` */
   readonly stream: string

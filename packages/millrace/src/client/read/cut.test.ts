@@ -1,7 +1,9 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { connect, CrashingServer } from '../../testing/product/crashing-server.ts'
 import { failsWith } from '../../testing/scenes/client.ts'
 import { groupScene, idsOf, numbered, type Order, run } from '../../testing/scenes/group.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
 
 test(
   'a program that keeps the cut of its reader goes on behind the last event, whatever the stream does meanwhile',
@@ -177,3 +179,25 @@ test(
     deepStrictEqual(outcomes, new Set([false, true]))
   }),
 )
+
+test('a stream that is scaled and truncated while its tail is looked for does not seem deleted', async () => {
+  await simulate('late segments', async (world) => {
+    await new CrashingServer(world).start()
+    const orders = connect(world.node('operator').host).stream<number>('shop/orders', { key: String })
+    await orders.write(1)
+    let segments = 1
+    const late = connect(world.node('worker').host, {
+      controller: (controller) => ({
+        ...controller,
+        async getCurrentSegments(request, context) {
+          const current = await controller.getCurrentSegments(request, context)
+          if (segments < 4) await orders.scale(++segments).then(() => orders.truncate('tail'))
+          return current
+        },
+      }),
+    }).stream<number>('shop/orders', { key: String })
+    strictEqual(await late.cut('tail'), await orders.cut('tail'))
+    await orders.delete()
+    await rejects(late.cut('tail'), failsWith('stream-not-found'))
+  })
+})

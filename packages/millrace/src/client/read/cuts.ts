@@ -5,6 +5,7 @@ import { looksLikeStreamCut, parseStreamCut, showStreamCut } from '../../protoco
 import { invalidArgument } from '../errors.ts'
 import {
   isSegmentError,
+  type KnownState,
   knownState,
   type SegmentCalls,
   type SegmentState,
@@ -82,16 +83,34 @@ export async function tailOf(
   segments: SegmentCalls,
   { breaks, ...wait }: CutOptions,
 ): Promise<Cut> {
-  const current = await metadata.current(wait)
-  const ids = current.length > 0 ? current.map(({ id }) => id) : await lastSegments(metadata, wait)
-  const states = await Promise.all(ids.map((id) => knownState(segments, metadata.nameOf(id), wait)))
   const tail = new Map<bigint, number>()
-  for (const [index, { writeOffset, isDamaged }] of states.entries()) {
+  for (const [id, { writeOffset, isDamaged }] of await lastStates(metadata, segments, wait)) {
     const isBroken = isDamaged && breaks !== undefined
-    if (isBroken) breaks.set(ids[index]!, writeOffset)
-    tail.set(ids[index]!, isBroken ? writeOffset + 1 : writeOffset)
+    if (isBroken) breaks.set(id, writeOffset)
+    tail.set(id, isBroken ? writeOffset + 1 : writeOffset)
   }
   return tail
+}
+
+async function lastStates(
+  metadata: StreamMetadata,
+  segments: SegmentCalls,
+  wait: Wait,
+): Promise<readonly (readonly [bigint, KnownState])[]> {
+  const stateOf = async (id: bigint): Promise<[bigint, KnownState]> => [
+    id,
+    await knownState(segments, metadata.nameOf(id), wait),
+  ]
+  for (let ids = await lastSegments(metadata, wait); ; )
+    try {
+      return await Promise.all(ids.map(stateOf))
+    } catch (error) {
+      if (!isSegmentError(error, 'no-such-segment')) throw error
+      // The stream is still there if it was only scaled and truncated meanwhile.
+      const asked = ids
+      ids = await lastSegments(metadata, wait)
+      if (ids.join() === asked.join()) throw error
+    }
 }
 
 /** Whether everything before the cut has been truncated. False if the stream has no such cut. */
@@ -106,7 +125,8 @@ export async function isTruncatedTo(metadata: StreamMetadata, cut: Cut): Promise
 }
 
 async function lastSegments(metadata: StreamMetadata, wait: Wait): Promise<readonly bigint[]> {
-  const last: bigint[] = []
+  const last = (await metadata.current(wait)).map(({ id }) => id)
+  if (last.length > 0) return last
   for (const id of await metadata.between(await metadata.head(wait), new Map(), wait))
     if ((await metadata.successors(id, wait)).length === 0) last.push(id)
   return last

@@ -21,7 +21,7 @@ import { parseUuid, showUuid } from '../../../protocol/uuid.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
 import { invalidArgument } from '../../errors.ts'
 import { omittedPredecessors, type Passed, passedBy, readersCut } from '../../read/segment-order.ts'
-import type { Cut, StreamMetadata } from '../../metadata/metadata.ts'
+import { againIfReplaced, type Cut, type StreamMetadata } from '../../metadata/metadata.ts'
 import type { Wait } from '../../wire/segment-calls.ts'
 
 /** Java's defaults. Java's readers release segments only after a checkpoint, so groups take one automatically. */
@@ -114,7 +114,11 @@ export async function checkStart(config: GroupConfig, metadata: StreamMetadata):
 }
 
 /** The first state of a group that reads one stream. */
-export async function startOf(config: GroupConfig, metadata: StreamMetadata, wait: Wait): Promise<GroupInit> {
+export function startOf(config: GroupConfig, metadata: StreamMetadata, wait: Wait): Promise<GroupInit> {
+  return againIfReplaced(() => findStart(config, metadata, wait))
+}
+
+async function findStart(config: GroupConfig, metadata: StreamMetadata, wait: Wait): Promise<GroupInit> {
   const cut = config.startingStreamCuts.get(metadata.stream)?.positions
   const whole = cut === undefined ? await metadata.head(wait) : await withMissing(metadata, cut, wait)
   const start = await readersCut(metadata, whole, wait)
