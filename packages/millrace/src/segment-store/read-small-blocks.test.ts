@@ -4,6 +4,11 @@ import type { Host } from '../base/host.ts'
 import { wrapDisk, wrapFile } from '../testing/disks/wrapped-disk.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
+import { allDurable, appendTo } from '../testing/stores/segments.ts'
+import type { ReadRequest, ReadResult } from './container/reader.ts'
+import { PAGE_BYTES } from './log/format/frame.ts'
+import { openSegmentStore } from './open-store.ts'
+import type { SegmentStore } from './segment-store.ts'
 
 const STREAMS = 20
 const ROUNDS = 20
@@ -32,6 +37,88 @@ test('readers whose small events are far apart in the log read little more than 
     strictEqual(events, STREAMS * ROUNDS)
     ok(read.bytes < events * 6000, `${read.bytes / events} bytes for an event`)
     await again.close()
+  })
+})
+
+const TINY = 'shop/tiny/0.#epoch.0'
+const TINY_EVENTS = 1000
+
+/** A container without anything in memory, whose segment has a block of 20 bytes in each frame. */
+async function withTinyBlocks(host: Host, read: { bytes: number }): Promise<SegmentStore> {
+  const options = { host: counting(host, read), directory: 'data', containers: 1 }
+  const first = await openSegmentStore(options)
+  const container = first.containerOf(TINY)
+  container.submit({ kind: 'create', name: TINY, type: 'stream', attributes: [] })
+  for (let eventNumber = 1; eventNumber <= TINY_EVENTS; eventNumber++) {
+    appendTo(container, TINY, { eventNumber, data: Buffer.alloc(20) })
+    await allDurable(container)
+  }
+  await first.close()
+  return openSegmentStore(options)
+}
+
+function readOnce(
+  store: SegmentStore,
+  name: string,
+  request: Pick<ReadRequest, 'offset' | 'room' | 'isCancelled'>,
+): Promise<ReadResult> {
+  const container = store.containerOf(name)
+  const answer = container.read({
+    ...request,
+    segment: container.find(name)!,
+    roomGrown: async () => undefined,
+  })
+  return answer as Promise<ReadResult>
+}
+
+test('a read of one byte, or one that was given up, does not go through thousands of tiny blocks', async () => {
+  const requests = {
+    'one byte': () => ({ room: () => 1 }),
+    'given up': (read: { bytes: number }) => ({ room: () => 1e6, isCancelled: () => read.bytes > 0 }),
+  }
+  for (const [name, requestOf] of Object.entries(requests))
+    await simulate(name, async (world) => {
+      const read = { bytes: 0 }
+      const store = await withTinyBlocks(world.node('a').host, read)
+      read.bytes = 0
+      ;(await readOnce(store, TINY, { offset: 0, ...requestOf(read) })).release()
+      ok(read.bytes < (TINY_EVENTS * PAGE_BYTES) / 5, `${name}: ${read.bytes} bytes were read`)
+      await store.close()
+    })
+})
+
+test('tiny blocks before those in memory are kept, too, and not read again and again', async () => {
+  await simulate('overlap', async (world) => {
+    const store = await withTinyBlocks(world.node('a').host, { bytes: 0 })
+    const readByte = async (offset: number): Promise<number> => {
+      ;(await readOnce(store, TINY, { offset, room: () => 1 })).release()
+      return store.stats().cacheBytes
+    }
+    const before = await readByte(20)
+    strictEqual(await readByte(0), before + 20)
+    await store.close()
+  })
+})
+
+test('a reply of many small transactions pins little more than its bytes', async () => {
+  await simulate('pins', async (world) => {
+    const options = { host: world.node('a').host, directory: 'data', containers: 1 }
+    const sources = Array.from({ length: 50 }, (_, n) => `${TINY}#transaction.${n}`)
+    const first = await openSegmentStore(options)
+    for (const name of [TINY, ...sources])
+      first.containerOf(name).submit({ kind: 'create', name, type: 'stream', attributes: [] })
+    for (const name of sources)
+      appendTo(first.containerOf(name), name, { eventNumber: 1, data: Buffer.alloc(5000) })
+    await first.close()
+    const store = await openSegmentStore(options)
+    const container = store.containerOf(TINY)
+    for (const source of sources) container.submit({ kind: 'merge', target: TINY, source, updates: [] })
+    await allDurable(container)
+    const reply = await readOnce(store, TINY, { offset: 0, room: () => 1e6 })
+    strictEqual(reply.length, 250_000)
+    ok(store.stats().pinnedBytes <= 2 * reply.length, `${store.stats().pinnedBytes} bytes are pinned`)
+    reply.release()
+    await store.close()
   })
 })
 

@@ -79,8 +79,7 @@ export class BlockCache {
   insert(extent: Extent, offset: number, bytes: Buffer): CacheBlock {
     const { blocks } = extent
     const index = indexAfter(blocks, offset)
-    const buffer = this.#ownBuffers.has(bytes.buffer) ? Buffer.from(bytes.buffer) : withOwnMemory(bytes)
-    const block = new CacheBlock(extent, { offset, buffer })
+    const block = new CacheBlock(extent, { offset, buffer: this.#bufferWith(bytes) })
     block.length = bytes.length
     const isKnown = (blocks[index - 1]?.end ?? 0) > offset || (blocks[index]?.offset ?? Infinity) < block.end
     if (isKnown || !isNeeded(extent, block)) return block
@@ -154,8 +153,21 @@ export class BlockCache {
 
   #recycle(block: CacheBlock): void {
     this.#bytesUsed -= block.buffer.length
-    if (this.#ownBuffers.has(block.buffer.buffer) && this.#spare.length < SPARE_BUFFERS_MAX)
-      this.#spare.push(block.buffer)
+    if (this.#ownBuffers.has(block.buffer.buffer)) this.#keepSpare(block.buffer)
+  }
+
+  #keepSpare(buffer: Buffer): void {
+    if (this.#spare.length < SPARE_BUFFERS_MAX) this.#spare.push(buffer)
+  }
+
+  /** A reply pins whole buffers, but counts only its bytes. So none is much larger than they are. */
+  #bufferWith(bytes: Buffer): Buffer {
+    if (!this.#ownBuffers.has(bytes.buffer)) return withOwnMemory(bytes)
+    const whole = Buffer.from(bytes.buffer)
+    if (bytes.length > BLOCK_BYTES_MAX / 2) return whole
+    const own = withOwnMemory(bytes)
+    this.#keepSpare(whole)
+    return own
   }
 
   #allocate(capacity: number): Buffer {

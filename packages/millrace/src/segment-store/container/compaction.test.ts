@@ -29,6 +29,36 @@ async function textOf(store: SegmentStore, name: string): Promise<string> {
   return (await readAll(store.containerOf(name), name)).toString('latin1')
 }
 
+test('what is written and truncated during a slow checkpoint goes, although nothing follows', async () => {
+  await simulate('slow checkpoint', async (world) => {
+    const { host } = world.node('server')
+    let delayMs = 0
+    const disk = wrapDisk(host.disk, {
+      async rename(from, to) {
+        if (to.includes('checkpoint')) await world.sleep(delayMs)
+        return host.disk.rename(from, to)
+      },
+    })
+    const store = await openSegmentStore({
+      host: { ...host, disk },
+      directory: 'data',
+      containers: 1,
+      log: LOG,
+    })
+    const container = store.containerOf(BUSY)
+    container.submit({ kind: 'create', name: BUSY, type: 'stream', attributes: [] })
+    delayMs = 5000
+    for (let number = 1; number <= 200; number++) await append(store, BUSY, number, Buffer.alloc(8000))
+    // So the state does not shrink.
+    container.submit({ kind: 'create', name: QUIET, type: 'stream', attributes: [] })
+    container.submit({ kind: 'truncate', name: BUSY, offset: 200 * 8000 - 1 })
+    await world.sleep(600_000)
+    const { files } = store.stats().log
+    ok(files < 10, `${files} log files are left`)
+    await store.close()
+  })
+})
+
 test('a quiet stream does not keep the files of a busy one that is truncated, and loses no bytes', async () => {
   for (let seed = 0; seed < 12; seed++) {
     await simulate(`compaction ${seed}`, async (world) => {

@@ -380,15 +380,16 @@ export class Container implements FrameSource {
   ): Promise<void> {
     try {
       await checkpoint.save(state)
-      // It may be outdated already, and nothing else may happen for long.
-      if (this.stateBytes < bytesBefore) this.#onReleased()
-      this.#onCheckpoint()
     } catch (error) {
       // A failed log tells its containers itself. On a full volume the log asks again when it begins its next file.
-      if (!(error instanceof LogError)) throw error
+      if (error instanceof LogError) return
+      throw error
     } finally {
       this.#checkpointing = false
     }
+    // It may be outdated already, and nothing else may happen for long.
+    if (this.stateBytes < bytesBefore) this.#onReleased()
+    this.#onCheckpoint()
   }
 
   /** Restores the container from its checkpoint and frames. */
@@ -577,7 +578,7 @@ export class Container implements FrameSource {
     const to = Math.min(range.to, stretch.to)
     const blocks: Block[] = []
     for (let offset = range.from; offset < to; ) {
-      const stored = await this.#reader.readStored(extent, offset, to - offset)
+      const stored = await this.#reader.readStored(extent, offset, (next) => next < to)
       const bytes = stored.bytes.subarray(offset - stored.offset, to - stored.offset)
       blocks.push({ extent: stretch.extent, offset, bytes })
       offset += bytes.length

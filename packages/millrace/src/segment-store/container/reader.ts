@@ -34,6 +34,14 @@ export interface ReadResult {
 
 export type ReadAnswer = ReadResult | { readonly refused: Refusal }
 
+/** Which bytes of an extent a read has use for. */
+interface Wish {
+  /** So many from its offset on are in the segment. */
+  readonly left: number
+  /** Whether the client waits for the byte at this offset. */
+  readonly isWanted: (offset: number) => boolean
+}
+
 interface ReaderParts {
   readonly container: number
   readonly cache: BlockCache
@@ -80,7 +88,7 @@ export class ContainerReader {
       const isCancelled = request.isCancelled?.() === true
       if (offset < segment.durableLength && !isCancelled) {
         const bytesMax = request.room()
-        if (bytesMax > 0) return this.#collect(segment, offset, bytesMax)
+        if (bytesMax > 0) return this.#collect(request, bytesMax)
         await request.roomGrown()
         continue
       }
@@ -122,7 +130,9 @@ export class ContainerReader {
   }
 
   /** Sends what is in memory at once, and reads from the disk only for an answer that would be short. */
-  async #collect(segment: Segment, offset: number, bytesMax: number): Promise<ReadAnswer> {
+  async #collect(request: ReadRequest, bytesMax: number): Promise<ReadAnswer> {
+    const { segment, offset } = request
+    const isCancelled = (): boolean => request.isCancelled?.() === true
     const slices: Buffer[] = []
     const pinned: CacheBlock[] = []
     const release = (): void => {
@@ -136,10 +146,11 @@ export class ContainerReader {
         const available = Math.min(at.length, segment.durableLength - offset - length, bytesMax - length)
         let block = extent === undefined ? undefined : this.#cache.find(extent, at.offset)
         if (block !== undefined) this.#cache.pin(block)
-        else if (length >= READ_BYTES_FILLED) break
+        else if (length >= READ_BYTES_FILLED || (length > 0 && isCancelled())) break
         else {
           const left = Math.min(at.length, segment.durableLength - offset - length)
-          const loading = this.#load(extent, at.offset, left)
+          const isWanted = (next: number): boolean => next < at.offset + available && !isCancelled()
+          const loading = this.#load(extent, at.offset, { left, isWanted })
           this.#loadAhead(extent, at.offset, left)
           block = await loading
         }
@@ -177,7 +188,7 @@ export class ContainerReader {
   }
 
   /** Reads the block with the byte at `offset` into the cache, and pins it. Reads of the same byte at the same time share the disk's answer. */
-  async #load(extent: Extent | undefined, offset: number, left: number): Promise<CacheBlock> {
+  async #load(extent: Extent | undefined, offset: number, wish: Wish): Promise<CacheBlock> {
     const key = `${extent?.id} ${offset}`
     const running = this.#diskReads.get(key)
     if (running !== undefined) {
@@ -188,7 +199,7 @@ export class ContainerReader {
         return loaded
       }
     }
-    const load = this.readStored(extent, offset, left)
+    const load = this.#readForCache(extent, offset, wish)
     this.#diskReads.set(key, load)
     try {
       const stored = await load
@@ -212,7 +223,7 @@ export class ContainerReader {
       const key = `${extent.id} ${next}`
       if (this.#diskReads.has(key) || this.#cache.find(extent, next) !== undefined) continue
       this.#cache.readsAhead++
-      const load = this.readStored(extent, next, left - bytes)
+      const load = this.#readForCache(extent, next, { left: left - bytes, isWanted: () => true })
       this.#diskReads.set(key, load)
       load
         .then((stored) => void this.#cache.insert(extent, stored.offset, stored.bytes))
@@ -225,17 +236,31 @@ export class ContainerReader {
     }
   }
 
+  /** Stops at bytes that are in memory, since the cache takes nothing that overlaps them. */
+  #readForCache(extent: Extent | undefined, offset: number, { left, isWanted }: Wish): Promise<Block> {
+    let joined = 0
+    const joins = (next: number): boolean =>
+      next < offset + left &&
+      (++joined < JOINED_UNASKED_MAX || isWanted(next)) &&
+      this.#cache.find(extent!, next) === undefined
+    return this.readStored(extent, offset, joins)
+  }
+
   /**
-   * Reads the block with the byte at `offset`, of which `left` bytes are wanted. Small blocks, as events written one at a time
-   * leave them, are put together with those that follow: in memory each of them would cost more than its bytes.
+   * Reads the block with the byte at `offset`. Small blocks, as events written one at a time leave them, are put together with those that follow,
+   * as long as `joins` agrees to the offset of the next: in memory each of them would cost more than its bytes.
    */
-  async readStored(extent: Extent | undefined, offset: number, left: number): Promise<Block> {
+  async readStored(
+    extent: Extent | undefined,
+    offset: number,
+    joins: (next: number) => boolean,
+  ): Promise<Block> {
     const first = await this.#readBlock(extent, offset)
     if (first.bytes.length >= SMALL_BLOCK_BYTES) return first
     const pieces = [first.bytes]
     let size = first.bytes.length
     let end = first.offset + size
-    while (end < offset + left) {
+    while (joins(end)) {
       const next = await this.#readBlock(extent, end).catch(unlessLog)
       // A read that begins at the damaged block names it; the bytes before it are served.
       if (next === undefined) break
@@ -290,6 +315,8 @@ const READS_AHEAD_MAX = 3
 
 /** Smaller blocks are put together when they are read back. */
 const SMALL_BLOCK_BYTES = 16 * 1024
+/** Each may take a read of the disk, and thousands fit into a block. Whoever asks for one byte must not cause that many. */
+const JOINED_UNASKED_MAX = 32
 
 const NO_BYTES = { slices: [], length: 0, release: (): void => undefined } as const
 
