@@ -13,6 +13,9 @@ const STRANGER_READS_PER_MS = 4
 const MS_PER_REFUSAL = 5
 /** So many refusals at once cost no wait. Checks that were under way together cost at most as long again: others wait for that, too. */
 const BURST_MS = 100 * MS_PER_REFUSAL
+/** Large requests get a fifth of the time: their rights are known only when they have been decoded, which may take 100 ms. */
+const PAUSE_PER_DECODING = 4
+const DECODING_PAUSE_MS = { free: 50, max: 1000 }
 
 export class CallPace {
   readonly #clock: Clock
@@ -21,6 +24,9 @@ export class CallPace {
   readonly #checks = new Turns(1)
   /** When the refusals so far would have been made at the allowed pace. */
   #paidAtMs = Number.NEGATIVE_INFINITY
+  readonly #decodings = new Turns(1)
+  /** When the pauses that large requests owe will be over. */
+  #restedAtMs = Number.NEGATIVE_INFINITY
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -43,6 +49,29 @@ export class CallPace {
   noteRefusedStranger(): void {
     const nowMs = this.#clock.monotonicMs()
     this.#paidAtMs = Math.min(Math.max(this.#paidAtMs, nowMs) + MS_PER_REFUSAL, nowMs + 2 * BURST_MS)
+  }
+
+  /** For a large request: at most one in each turn of the event loop. */
+  turnToDecode(whose: unknown, signal: AbortSignal): Promise<void> {
+    const rest = async (): Promise<void> => {
+      // The one before is decoded meanwhile.
+      await this.#pause(0)
+      const owedMs = this.#restedAtMs - this.#clock.monotonicMs() - DECODING_PAUSE_MS.free
+      if (owedMs > 0) await this.#pause(owedMs)
+    }
+    return this.#decodings.run(whose, rest, signal)
+  }
+
+  /** Does the work, and has the next large requests wait for the time that it blocks. */
+  decode<T>(work: () => T): T {
+    const beganMs = this.#clock.monotonicMs()
+    try {
+      return work()
+    } finally {
+      const nowMs = this.#clock.monotonicMs()
+      const restedAtMs = Math.max(this.#restedAtMs, nowMs) + (nowMs - beganMs) * PAUSE_PER_DECODING
+      this.#restedAtMs = Math.min(restedAtMs, nowMs + DECODING_PAUSE_MS.max)
+    }
   }
 
   /** Resolves when the turn begins. */

@@ -20,6 +20,7 @@ import {
   type Identify,
 } from '../../protocol/controller/service.ts'
 import type { AbandonedWork } from './abandoned-work.ts'
+import type { CallPace } from './call-pace.ts'
 
 export interface CallOptions {
   readonly service: ControllerService
@@ -71,8 +72,7 @@ export interface CallConnection {
     readonly options: CallOptions
     /** Reads of lists and large requests, counted until they are done. */
     readonly turns: Turns
-    /** Large requests, one in each turn of the event loop. */
-    readonly largeRequests: Turns
+    readonly pace: CallPace
     /** Streams whose last transaction had a short answer. */
     readonly shortStreams: Set<string>
     readonly abandoned: AbandonedWork
@@ -197,7 +197,11 @@ export class GrpcCall {
   }
 
   get #isLarge(): boolean {
-    return this.#length > SMALL_REQUEST_BYTES || this.#pieces[0]?.[0] === 1
+    return this.#length > SMALL_REQUEST_BYTES || this.#isCompressed
+  }
+
+  get #isCompressed(): boolean {
+    return this.#pieces.find(({ length }) => length > 0)?.[0] !== 0
   }
 
   #readsList(method: GrpcMethod): boolean {
@@ -207,13 +211,13 @@ export class GrpcCall {
 
   async #inTurn({ identity }: CallContext, call: () => Promise<void>): Promise<void> {
     const { lists } = this.#connection
-    const { turns, largeRequests } = this.#connection.all
+    const { turns, pace } = this.#connection.all
     const { signal } = this.#closed
     const whose = accountOf(identity) ?? this.#connection
     await lists.acquire(1, { signal })
     try {
       const work = async (): Promise<void> => {
-        if (this.#isLarge) await largeRequests.run(whose, nextLoop, signal)
+        if (this.#isLarge) await pace.turnToDecode(whose, signal)
         await call()
         // Whoever has called meanwhile gets a turn, too.
         await nextLoop()
@@ -227,18 +231,20 @@ export class GrpcCall {
 
   async #call(method: GrpcMethod): Promise<void> {
     if (!this.#isOpen) return
-    const { options, shortStreams, abandoned } = this.#connection.all
+    const { options, shortStreams, abandoned, pace } = this.#connection.all
     // The request may have taken its time, and its turn as well. Who has lost their rights meanwhile must not use them any more.
     const { context } = await this.#admit()
     const whose = accountOf(context.identity) ?? this.#connection
     abandoned.check(whose)
-    const { request, bytes } = this.#takeRequest(method)
-    const onAbandoned = (work: Promise<unknown>): void =>
-      abandoned.add(whose, { bytes, headerBytes: this.#headerBytes }, work)
-    const length = this.#answer(
-      method,
-      await callByName(options.service, { rpc: method.rpc, request, context: { ...context, onAbandoned } }),
-    )
+    const begin = (): { request: object; response: Promise<object> } => {
+      const { request, bytes } = this.#takeRequest(method)
+      const onAbandoned = (work: Promise<unknown>): void =>
+        abandoned.add(whose, { bytes, headerBytes: this.#headerBytes }, work)
+      const call = { rpc: method.rpc, request, context: { ...context, onAbandoned } }
+      return { request, response: callByName(options.service, call) }
+    }
+    const { request, response } = this.#isLarge ? pace.decode(begin) : begin()
+    const length = this.#answer(method, await response)
     if (method.rpc !== 'createTransaction' || length === undefined) return
     if (length > SHORT_BYTES) shortStreams.delete(streamOf(request))
     else shortStreams.add(streamOf(request))
@@ -259,7 +265,7 @@ export class GrpcCall {
     if (body.length < 5 || body.readUInt32BE(1) !== body.length - 5)
       throw new ControllerError('invalid-argument', 'A call has exactly one message')
     const message = body.subarray(5)
-    return body[0] === 0 ? message : decompress(message, this.#headers['grpc-encoding'])
+    return this.#isCompressed ? decompress(message, this.#headers['grpc-encoding']) : message
   }
 
   async #context(): Promise<CallContext> {

@@ -77,7 +77,6 @@ export class GrpcConnections {
   })
   readonly pace: CallPace = new CallPace(nodeClock)
   readonly turns: Turns = new Turns(ALL_LISTS_AT_ONCE)
-  readonly largeRequests: Turns = new Turns(1)
   readonly shortStreams: Set<string> = new Set()
   readonly abandoned: AbandonedWork = new AbandonedWork()
 

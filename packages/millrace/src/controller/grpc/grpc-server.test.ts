@@ -230,17 +230,32 @@ test('of large and compressed requests four of a connection are read at a time, 
   const { encodeRequest } = GRPC_METHODS.find(({ rpc }) => rpc === 'createScope')!
   const large = framed(encodeRequest({ scope: 'a'.repeat(2000) }))
   const compressed = framed(gzipSync(encodeRequest({ scope: 'a' })), { compressed: true })
-  for (const message of [large, compressed]) {
+  const oddlyFlagged = Buffer.from(compressed).fill(2, 0, 1)
+  for (const message of [large, compressed, oddlyFlagged]) {
     const session = await connectRude(t, server)
     for (let call = 0; call < 20; call++)
       begin(session, 'createScope', { 'grpc-encoding': 'gzip' })
         .on('error', () => undefined)
         .end(message)
+    for (const before = turns.length; turns.length < before + 4; ) await seen(session)
     for (let round = 0; round < 10; round++) await seen(session)
   }
-  strictEqual(turns.length, 8)
-  strictEqual(new Set(turns).size, 8)
+  strictEqual(turns.length, 12)
+  strictEqual(new Set(turns).size, 12)
   deepStrictEqual(await client.checkScopeExists({ scope: 'a' }), { exists: true })
+})
+
+test('large requests that block the event loop leave most of its time to others, even if they are refused', async (t) => {
+  const BLOCK_MS = 50
+  const beganMs: number[] = []
+  const { client } = await serveWith(t, async () => {
+    beganMs.push(performance.now())
+    while (performance.now() < beganMs.at(-1)! + BLOCK_MS);
+    throw new ControllerError('permission-denied', 'Not yours')
+  })
+  const call = (): Promise<void> => rejects(client.createScope({ scope: 'a'.repeat(2000) }), /Not yours/)
+  await Promise.all([call(), call(), call(), call()])
+  ok(beganMs[3]! - beganMs[0]! > 3 * 3 * BLOCK_MS, beganMs.join())
 })
 
 test('a client begins four transactions at a time on a wide stream, and as many as it likes on others', async (t) => {
