@@ -125,9 +125,9 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       containers,
       memoryBytesMax,
     })
+    await noteBegun({ disk: host.disk, directory })
     // Programs that end before the log begins its next file would otherwise leave more and more files.
     store.freeFiles()
-    await noteBegun({ disk: host.disk, directory })
     return store
   } catch (error) {
     await lock.release()

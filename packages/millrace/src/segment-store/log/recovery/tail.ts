@@ -242,6 +242,8 @@ function sparseLastFile(
   if (first === undefined || found.some(({ file }) => file !== first.file)) return undefined
   const { position, sequence } = first.header
   if (position !== FIRST_FRAME_POSITION || sequence > durableThrough + 1) return undefined
+  // Each has a page at least, and there may be tens of thousands.
+  if ((durableThrough - sequence) * PAGE_BYTES > fileBytesFirst / 2) return undefined
   if (anchor.entries.some(({ shutAt }) => shutAt !== undefined && shutAt.sequence > sequence))
     return undefined
   const tail = tailAfter(sequence - 1, found, durableThrough)
