@@ -1,8 +1,10 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControllerError } from '../protocol/controller/service.ts'
-import { failsWith, order, withClient } from '../testing/scenes/client.ts'
+import { failsWith, type Order, order, withClient } from '../testing/scenes/client.ts'
 import { idRange } from '../testing/scenes/group.ts'
+import type { StreamPolicy } from './metadata/policy.ts'
+import type { Stream } from './stream.ts'
 
 test(
   'a deletion whose answer is lost succeeds',
@@ -306,5 +308,20 @@ test(
     ok(sentBytes - bytesBefore < 50e6, `${sentBytes - bytesBefore} bytes`)
     await Promise.all([picture, noted])
     await writer.close()
+  }),
+)
+
+test(
+  'handles that would create a stream in different ways keep one order, and the first that may creates it',
+  withClient(async ({ store, stored }) => {
+    const handleOf = (create: false | StreamPolicy): Stream<Order> =>
+      store.stream<Order>('shop/orders', { key: ({ customer }) => customer, create })
+    const [strict, wide, plain] = [handleOf(false), handleOf({ scaling: { segments: 3 } }), handleOf({})]
+    await rejects(strict.write(order(0)), failsWith('stream-not-found'))
+    await Promise.all([strict, wide, plain, strict, wide, plain].map((one, id) => one.write(order(id))))
+    deepStrictEqual(stored('ada'), [0, 1, 2, 3, 4, 5])
+    strictEqual((await plain.info()).topology.segments.length, 3)
+    await plain.delete()
+    await rejects(strict.write(order(6)), failsWith('stream-not-found'))
   }),
 )

@@ -162,6 +162,12 @@ const BYTES_MAX = 16 * 1024 * 1024
 /** After this many, another program that changes the same part of the policy has the last word. */
 const UPDATE_TRIES_MAX = 5
 
+/**
+ * All handles of a stream write through one sink, or their events would lose their order. If the stream is missing, the first one that may create it,
+ * of those whose events wait, says how.
+ */
+const creations = new WeakMap<EventSink, false | StreamPolicy>()
+
 export class StreamHandle<T> implements Stream<T> {
   readonly name: string
   readonly #context: StoreContext
@@ -170,8 +176,6 @@ export class StreamHandle<T> implements Stream<T> {
   readonly #pusher: EventPusher<T>
   readonly #create: false | StreamPolicy
   readonly #isAskedToCreate: boolean
-  /** Handles share a sink only if they would create the stream in the same way. */
-  readonly #sinkName: string
   readonly #onGap = (gap: Gap): void =>
     this.#context.report({ kind: 'events-missed', stream: this.name, ...gap })
 
@@ -193,7 +197,6 @@ export class StreamHandle<T> implements Stream<T> {
     this.#pusher = new EventPusher(this.#form, context.keyHashes, () => context.host.random.ratio())
     this.#create = options.create ?? {}
     this.#isAskedToCreate = typeof options.create === 'object'
-    this.#sinkName = `${this.name} ${JSON.stringify(this.#create)}`
   }
 
   write(value: T, options: Wait & WriteOptions = {}): Promise<void> {
@@ -471,7 +474,9 @@ export class StreamHandle<T> implements Stream<T> {
 
   #sharedSink(): EventSink {
     this.#context.closing.throwIfAborted()
-    return this.#context.sharedSinks.get(this.#sinkName, (source) => this.#newSink(BYTES_MAX, source))
+    const sink = this.#context.sharedSinks.get(this.name, (source) => this.#newSink(BYTES_MAX, source))
+    if (sink.idle || creations.get(sink) === false) creations.set(sink, this.#create)
+    return sink
   }
 
   #newSink(bytesMax: number, source: Source): EventSink {
@@ -481,7 +486,7 @@ export class StreamHandle<T> implements Stream<T> {
       this.#metadata,
       {
         bytesMax,
-        orCreate: (call) => this.#orCreate(call),
+        orCreate: (call) => this.#orCreate(call, sink),
         onClosed: () => this.#context.sinks.delete(sink),
       },
     )
@@ -561,13 +566,14 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   /** If the call finds no stream, creates it and calls again, unless the options forbid that. */
-  async #orCreate<R>(call: () => Promise<R>): Promise<R> {
+  async #orCreate<R>(call: () => Promise<R>, sink?: EventSink): Promise<R> {
     try {
       return await call()
     } catch (error) {
       const isMissing = error instanceof MillraceError && error.code === 'stream-not-found'
-      if (!isMissing || this.#create === false) throw error
-      await this.#make(this.#create)
+      const create = (sink && creations.get(sink)) ?? this.#create
+      if (!isMissing || create === false) throw error
+      await this.#make(create)
       return call()
     }
   }
