@@ -517,6 +517,18 @@ test('a transaction is aborted when its lease ends, and pings extend the lease',
   })
 })
 
+test('a ping with a short lease does not take away the longer one of another program', async () => {
+  await simulate('two leases', async (world) => {
+    const fixture = await openOrders(1, openWith(new FakeSegments(), { host: world.node('a').host }))
+    const shared = await begin(fixture, { leaseMs: 100_000 })
+    strictEqual(await ping(fixture, shared, 10_000), 'OK')
+    await world.sleep(90_000)
+    strictEqual(await stateOf(fixture, shared), 'OPEN')
+    await world.sleep(20_000)
+    strictEqual(await stateOf(fixture, shared), 'ABORTED')
+  })
+})
+
 test('leases that ended while the server stood still last until clients have been heard again', async () => {
   await simulate('standstill', async (world) => {
     const node = world.node('a')

@@ -488,7 +488,8 @@ export class Transactions {
   #grant(transaction: Transaction, leaseMs: number): void {
     // Calls that are under way may end after the leases.
     if (this.#isClosed) return
-    const endMs = this.#with.clock.monotonicMs() + leaseMs
+    // Several programs may have the transaction open, and each relies on its own lease.
+    const endMs = Math.max(this.#with.clock.monotonicMs() + leaseMs, transaction.dueMs)
     this.#deadlines.set(transaction, Math.min(endMs, transaction.executionEndMs))
   }
 
