@@ -5,6 +5,7 @@ import { wrapDisk, wrapFile } from '../testing/disks/wrapped-disk.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { allDurable, appendTo } from '../testing/stores/segments.ts'
+import { BLOCK_BYTES_MIN } from './container/block-cache.ts'
 import type { ReadRequest, ReadResult } from './container/reader.ts'
 import { PAGE_BYTES } from './log/format/frame.ts'
 import { openSegmentStore } from './open-store.ts'
@@ -43,18 +44,21 @@ test('readers whose small events are far apart in the log read little more than 
 const TINY = 'shop/tiny/0.#epoch.0'
 const TINY_EVENTS = 1000
 
-/** A container without anything in memory, whose segment has a block of 20 bytes in each frame. */
-async function withTinyBlocks(host: Host, read: { bytes: number }): Promise<SegmentStore> {
+/** A container without anything in memory, whose segment has a block of one event in each frame. */
+async function withTinyBlocks(host: Host, read: { bytes: number }, eventBytes = 20): Promise<SegmentStore> {
   const options = { host: counting(host, read), directory: 'data', containers: 1 }
   const first = await openSegmentStore(options)
   const container = first.containerOf(TINY)
   container.submit({ kind: 'create', name: TINY, type: 'stream', attributes: [] })
   for (let eventNumber = 1; eventNumber <= TINY_EVENTS; eventNumber++) {
-    appendTo(container, TINY, { eventNumber, data: Buffer.alloc(20) })
+    appendTo(container, TINY, { eventNumber, data: Buffer.alloc(eventBytes) })
     await allDurable(container)
   }
   await first.close()
-  return openSegmentStore(options)
+  const store = await openSegmentStore(options)
+  // Compaction would put the blocks together.
+  await store.holdFiles()
+  return store
 }
 
 function readOnce(
@@ -79,9 +83,11 @@ test('a read of one byte, or one that was given up, does not go through thousand
   for (const [name, requestOf] of Object.entries(requests))
     await simulate(name, async (world) => {
       const read = { bytes: 0 }
-      const store = await withTinyBlocks(world.node('a').host, read)
+      // So long that there is something to read ahead.
+      const store = await withTinyBlocks(world.node('a').host, read, 300)
       read.bytes = 0
       ;(await readOnce(store, TINY, { offset: 0, ...requestOf(read) })).release()
+      await world.sleep(1000)
       ok(read.bytes < (TINY_EVENTS * PAGE_BYTES) / 5, `${name}: ${read.bytes} bytes were read`)
       await store.close()
     })
@@ -95,7 +101,21 @@ test('tiny blocks before those in memory are kept, too, and not read again and a
       return store.stats().cacheBytes
     }
     const before = await readByte(20)
-    strictEqual(await readByte(0), before + 20)
+    strictEqual(await readByte(0), before + BLOCK_BYTES_MIN)
+    await store.close()
+  })
+})
+
+test('tiny blocks that were read backwards count as more than their bytes, and a reply does not pin them', async () => {
+  await simulate('backwards', async (world) => {
+    const store = await withTinyBlocks(world.node('a').host, { bytes: 0 })
+    for (let event = TINY_EVENTS - 1; event >= 0; event--)
+      (await readOnce(store, TINY, { offset: event * 20, room: () => 1 })).release()
+    ok(store.stats().cacheBytes > TINY_EVENTS * 300)
+    const reply = await readOnce(store, TINY, { offset: 0, room: () => 1e6 })
+    strictEqual(Buffer.concat(reply.slices).length, TINY_EVENTS * 20)
+    strictEqual(store.stats().pinnedBytes, 0)
+    reply.release()
     await store.close()
   })
 })

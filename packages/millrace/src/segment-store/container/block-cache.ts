@@ -11,7 +11,7 @@ import { firstIndexWhere } from '../../base/binary-search.ts'
 import { CacheBlock, type Extent } from './extent.ts'
 import { BLOCK_BYTES_MAX } from '../log/durable-log.ts'
 
-const BLOCK_BYTES_MIN = 1024
+export const BLOCK_BYTES_MIN = 1024
 /** Buffers of `BLOCK_BYTES_MAX` that are kept for new blocks. */
 const SPARE_BUFFERS_MAX = 128
 /** Pinned blocks that are passed to make room for a new one: there may be a hundred thousand. */
@@ -41,7 +41,7 @@ export class BlockCache {
   get bytesPinned(): number {
     let bytes = this.#bytesUsed
     for (let block = this.#oldest; block !== undefined; block = block.newer)
-      if (block.pins === 0) bytes -= block.buffer.length
+      if (block.pins === 0) bytes -= costOf(block)
     return bytes
   }
 
@@ -79,7 +79,8 @@ export class BlockCache {
   insert(extent: Extent, offset: number, bytes: Buffer): CacheBlock {
     const { blocks } = extent
     const index = indexAfter(blocks, offset)
-    const block = new CacheBlock(extent, { offset, buffer: this.#bufferWith(bytes) })
+    const buffer = this.#ownBuffers.has(bytes.buffer) ? Buffer.from(bytes.buffer) : withOwnMemory(bytes)
+    const block = new CacheBlock(extent, { offset, buffer })
     block.length = bytes.length
     const isKnown = (blocks[index - 1]?.end ?? 0) > offset || (blocks[index]?.offset ?? Infinity) < block.end
     if (isKnown || !isNeeded(extent, block)) return block
@@ -131,7 +132,7 @@ export class BlockCache {
   }
 
   #add(block: CacheBlock): void {
-    this.#bytesUsed += block.buffer.length
+    this.#bytesUsed += costOf(block)
     // The new block is linked later, so that it is not evicted: it is not pinned yet.
     if (this.#bytesUsed > this.bytesMax) this.#shrink()
     this.#link(block)
@@ -152,22 +153,9 @@ export class BlockCache {
   }
 
   #recycle(block: CacheBlock): void {
-    this.#bytesUsed -= block.buffer.length
-    if (this.#ownBuffers.has(block.buffer.buffer)) this.#keepSpare(block.buffer)
-  }
-
-  #keepSpare(buffer: Buffer): void {
-    if (this.#spare.length < SPARE_BUFFERS_MAX) this.#spare.push(buffer)
-  }
-
-  /** A reply pins whole buffers, but counts only its bytes. So none is much larger than they are. */
-  #bufferWith(bytes: Buffer): Buffer {
-    if (!this.#ownBuffers.has(bytes.buffer)) return withOwnMemory(bytes)
-    const whole = Buffer.from(bytes.buffer)
-    if (bytes.length > BLOCK_BYTES_MAX / 2) return whole
-    const own = withOwnMemory(bytes)
-    this.#keepSpare(whole)
-    return own
+    this.#bytesUsed -= costOf(block)
+    if (this.#ownBuffers.has(block.buffer.buffer) && this.#spare.length < SPARE_BUFFERS_MAX)
+      this.#spare.push(block.buffer)
   }
 
   #allocate(capacity: number): Buffer {
@@ -198,6 +186,11 @@ export class BlockCache {
     block.older = undefined
     block.newer = undefined
   }
+}
+
+/** Each block takes some 300 bytes of the heap, and one that was read back may have a single event. */
+function costOf({ buffer }: CacheBlock): number {
+  return Math.max(buffer.length, BLOCK_BYTES_MIN)
 }
 
 /** A view would keep all that it is cut from, such as Node's pool of small buffers, and the cache would not count that. */

@@ -163,7 +163,7 @@ test('a block that was read back keeps no more memory than the cache counts', ()
   const extents = new Extents(() => undefined)
   extents.add({ extent: 1, from: 0, to: 5 }, 1)
   const { buffer } = cache.insert(extents.get(1)!, 0, Buffer.from('small'))
-  deepStrictEqual([buffer.toString(), buffer.buffer.byteLength], ['small', cache.bytesUsed])
+  deepStrictEqual([buffer.toString(), buffer.buffer.byteLength, cache.bytesUsed], ['small', 5, 1024])
 })
 
 test('appends between merges are given up together, also when their segment was merged itself', async () => {

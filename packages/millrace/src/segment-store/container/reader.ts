@@ -2,7 +2,7 @@
  * Reads the bytes of a container's segments: from memory what is there, the rest from the log, block by block, each of them
  * checked. A read at the end of a segment waits for its next bytes.
  */
-import type { BlockCache } from './block-cache.ts'
+import { BLOCK_BYTES_MIN, type BlockCache } from './block-cache.ts'
 import type { Refusal } from '../state/requests.ts'
 import type { Segment } from '../state/segment.ts'
 import { locate } from '../state/merged-runs.ts'
@@ -62,6 +62,8 @@ export class ContainerReader {
   readonly #farReads = new Map<Segment, number>()
   /** Reads from the log that are under way, by extent and offset. */
   readonly #diskReads = new Map<string, Promise<Block>>()
+  /** Extents whose block that was read last was not small. */
+  readonly #withLargeBlocks = new WeakSet<Extent>()
 
   constructor(parts: ReaderParts) {
     this.#parts = parts
@@ -136,7 +138,7 @@ export class ContainerReader {
     const slices: Buffer[] = []
     const pinned: CacheBlock[] = []
     const release = (): void => {
-      for (const block of pinned) this.#cache.unpin(block)
+      for (const block of pinned.splice(0)) this.#cache.unpin(block)
     }
     let length = 0
     try {
@@ -177,6 +179,11 @@ export class ContainerReader {
         throw new LogError('damaged', message, { cause: error })
       }
     }
+    // A reply counts only its bytes, and thousands of tiny blocks take far more.
+    if (slices.length > SLICES_FREE + length / BLOCK_BYTES_MIN) {
+      slices.push(Buffer.concat(slices.splice(0), length))
+      release()
+    }
     const end = offset + length
     return {
       slices,
@@ -213,17 +220,17 @@ export class ContainerReader {
 
   /**
    * Whoever reads a backlog wants the next blocks next. While one is read, a few more are on their way: few enough that writers find the disk
-   * and the threads for it free.
+   * and the threads for it free. Not if blocks are small: so far ahead they lie in other files, whose indexes would push each other out of memory.
    */
   #loadAhead(extent: Extent | undefined, offset: number, left: number): void {
-    if (extent === undefined) return
+    if (extent === undefined || !this.#withLargeBlocks.has(extent)) return
     for (let bytes = BLOCK_BYTES_MAX; bytes < left && bytes <= AHEAD_BYTES; bytes += BLOCK_BYTES_MAX) {
       if (this.#cache.readsAhead >= READS_AHEAD_MAX) return
       const next = offset + bytes
       const key = `${extent.id} ${next}`
       if (this.#diskReads.has(key) || this.#cache.find(extent, next) !== undefined) continue
       this.#cache.readsAhead++
-      const load = this.#readForCache(extent, next, { left: left - bytes, isWanted: () => true })
+      const load = this.#readForCache(extent, next, { left: left - bytes, isWanted: () => false })
       this.#diskReads.set(key, load)
       load
         .then((stored) => void this.#cache.insert(extent, stored.offset, stored.bytes))
@@ -237,13 +244,16 @@ export class ContainerReader {
   }
 
   /** Stops at bytes that are in memory, since the cache takes nothing that overlaps them. */
-  #readForCache(extent: Extent | undefined, offset: number, { left, isWanted }: Wish): Promise<Block> {
+  async #readForCache(extent: Extent | undefined, offset: number, { left, isWanted }: Wish): Promise<Block> {
     let joined = 0
     const joins = (next: number): boolean =>
       next < offset + left &&
       (++joined < JOINED_UNASKED_MAX || isWanted(next)) &&
       this.#cache.find(extent!, next) === undefined
-    return this.readStored(extent, offset, joins)
+    const block = await this.readStored(extent, offset, joins)
+    if (joined === 0 && block.bytes.length >= SMALL_BLOCK_BYTES) this.#withLargeBlocks.add(extent!)
+    else this.#withLargeBlocks.delete(extent!)
+    return block
   }
 
   /**
@@ -317,6 +327,9 @@ const READS_AHEAD_MAX = 3
 const SMALL_BLOCK_BYTES = 16 * 1024
 /** Each may take a read of the disk, and thousands fit into a block. Whoever asks for one byte must not cause that many. */
 const JOINED_UNASKED_MAX = 32
+
+/** So many blocks a reply may pin, however small they are. */
+const SLICES_FREE = 4
 
 const NO_BYTES = { slices: [], length: 0, release: (): void => undefined } as const
 

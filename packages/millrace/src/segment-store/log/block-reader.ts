@@ -8,7 +8,7 @@ import { readDamaged } from '../read-damaged.ts'
 import { blockCrc } from './format/block-crc.ts'
 import { type BlockKey, INDEX_BYTES_MAX, type IndexEntry, StoredIndex } from './format/block-index.ts'
 import { asLogError, isFull } from './files/disk-failure.ts'
-import { type Block, LogError } from './durable-log.ts'
+import { type Block, BLOCK_BYTES_MAX, LogError } from './durable-log.ts'
 import { scanIndex } from './recovery/scan-index.ts'
 import type { LogFile } from './files/log-file.ts'
 import { indexName } from './format/names.ts'
@@ -99,7 +99,11 @@ export class BlockReader {
     const wanted = this.#ahead.bytesFor(file, key, entry)
     await this.#reading.acquire(wanted, { signal: this.#closing.signal })
     const isAlone = wanted === length
-    const bytes = isAlone ? this.#options.blockBuffer().subarray(0, wanted) : Buffer.allocUnsafeSlow(wanted)
+    // Whoever holds the bytes keeps the whole buffer, and counts only them.
+    const fillsBuffer = isAlone && length > BLOCK_BYTES_MAX / 2
+    const bytes = fillsBuffer
+      ? this.#options.blockBuffer().subarray(0, wanted)
+      : Buffer.allocUnsafeSlow(wanted)
     const filled = await this.#withFile(file, (opened) =>
       readDamaged(opened, bytes, position, onUnreadable),
     ).finally(() => this.#reading.release(wanted))
