@@ -106,14 +106,15 @@ test('tiny blocks before those in memory are kept, too, and not read again and a
   })
 })
 
-test('tiny blocks that were read backwards count as more than their bytes, and a reply does not pin them', async () => {
+test('tiny blocks that were read backwards count as more than their bytes, and a reply takes few and pins none', async () => {
   await simulate('backwards', async (world) => {
     const store = await withTinyBlocks(world.node('a').host, { bytes: 0 })
     for (let event = TINY_EVENTS - 1; event >= 0; event--)
       (await readOnce(store, TINY, { offset: event * 20, room: () => 1 })).release()
     ok(store.stats().cacheBytes > TINY_EVENTS * 300)
     const reply = await readOnce(store, TINY, { offset: 0, room: () => 1e6 })
-    strictEqual(Buffer.concat(reply.slices).length, TINY_EVENTS * 20)
+    strictEqual(Buffer.concat(reply.slices).length, reply.length)
+    ok(reply.length > 20 && reply.length < 100 * 20 && !reply.atTail, `${reply.length} bytes`)
     strictEqual(store.stats().pinnedBytes, 0)
     reply.release()
     await store.close()

@@ -143,6 +143,7 @@ export class ContainerReader {
     let length = 0
     try {
       while (length < bytesMax && offset + length < segment.durableLength) {
+        if (slices.length > SLICES_FREE.toCollect + length / BLOCK_BYTES_MIN) break
         const at = locate(segment, offset + length)
         const extent = this.#extents.get(at.extent)
         const available = Math.min(at.length, segment.durableLength - offset - length, bytesMax - length)
@@ -180,7 +181,7 @@ export class ContainerReader {
       }
     }
     // A reply counts only its bytes, and thousands of tiny blocks take far more.
-    if (slices.length > SLICES_FREE + length / BLOCK_BYTES_MIN) {
+    if (slices.length > SLICES_FREE.toPin + length / BLOCK_BYTES_MIN) {
       slices.push(Buffer.concat(slices.splice(0), length))
       release()
     }
@@ -328,8 +329,8 @@ const SMALL_BLOCK_BYTES = 16 * 1024
 /** Each may take a read of the disk, and thousands fit into a block. Whoever asks for one byte must not cause that many. */
 const JOINED_UNASKED_MAX = 32
 
-/** So many blocks a reply may pin, however small they are. */
-const SLICES_FREE = 4
+/** The slices that a reply may have, however small they are. Only bytes slow a client down, and each slice takes microseconds. */
+const SLICES_FREE = { toCollect: 64, toPin: 4 }
 
 const NO_BYTES = { slices: [], length: 0, release: (): void => undefined } as const
 
