@@ -1,6 +1,7 @@
 import { deepEqual, equal, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseUsers } from './users.ts'
+import { accountOf } from '../protocol/access/identity.ts'
+import { identityOfToken, parseUsers } from './users.ts'
 
 const HASH = `$scrypt$ln=1,r=1,p=1$${'s'.repeat(22)}$${'h'.repeat(43)}`
 
@@ -38,4 +39,10 @@ test('a wrong line is named, and nothing is shown that could be a hash', () => {
         return problem.test(message)
       },
     )
+})
+
+test('a token has no share of the server besides that of its owner', () => {
+  const { byName, tokens } = parseUsers(`eve:${HASH}\neve/app:$token$${'h'.repeat(43)}:prn::*,READ`, 'users')
+  const [token] = tokens.values()
+  equal(accountOf(identityOfToken(token!, byName.get('eve')!)), 'eve')
 })

@@ -121,6 +121,7 @@ export function identityOf({ name, access }: User): Identity {
 export function identityOfToken({ name, key, access }: Token, owner: User): Identity {
   return {
     name,
+    account: owner.name,
     untilMs: key.untilMs,
     permissionOn: (resource) => {
       const [own, most] = [permissionOn(access, resource), permissionOn(owner.access, resource)]

@@ -103,6 +103,20 @@ test('a target that takes nothing costs no more than some memory, and what is lo
   })
 })
 
+test('what is lost is also counted if the target goes on without an error', async () => {
+  await simulate('slow', async (world) => {
+    const lost: number[] = []
+    const log = new AuditLog({
+      clock: world.node('server').host.clock,
+      target: { write: () => world.sleep(100), close: async () => undefined },
+      onFailure: (_, count) => void lost.push(count),
+    })
+    for (let n = 0; n < 10_500; n++) log.add(sealed)
+    await log.close()
+    deepStrictEqual(lost, [500])
+  })
+})
+
 test('the log can be a stream of the store', async () => {
   await simulate('stream', async (world) => {
     const { server, store, close } = await embeddedStore(world.node('a').host)

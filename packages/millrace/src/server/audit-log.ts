@@ -5,6 +5,7 @@ import { useReservedFile } from '../base/node/file-room.ts'
 import { pause } from '../base/waiting.ts'
 import { dateOf } from '../base/date.ts'
 import type { AuditEvent } from '../access/guarded-calls.ts'
+import { ownerOf } from '../protocol/access/identity.ts'
 import type { Server } from './server.ts'
 
 export interface AuditLine {
@@ -96,7 +97,8 @@ export class AuditLog {
     return {
       time: dateOf(this.#clock.now()).toISOString(),
       ...(who === undefined ? {} : { who }),
-      ...(account === undefined ? {} : { account }),
+      // The name of a token has that of its owner already.
+      ...(account === undefined || account === ownerOf(who ?? '') ? {} : { account }),
       ...(from === undefined ? {} : { from: from.host }),
       call,
       resource,
@@ -149,10 +151,11 @@ export class AuditLog {
       this.#waiting = []
       try {
         await this.#target.write(lines)
+        if (this.#lost > 0) this.#onFailure(new Error('It has not taken its lines in time'), this.#lost)
       } catch (error) {
         this.#onFailure(error as Error, lines.length + this.#lost)
-        this.#lost = 0
       }
+      this.#lost = 0
     }
   }
 }

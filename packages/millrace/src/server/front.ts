@@ -46,6 +46,8 @@ export interface Front {
   serve(services: Services): void
   /** Cuts the connections over gRPC. */
   disconnectCallers(): void
+  /** These callers may have lost rights. Calls that wait for the start have to come again, since they were admitted before. */
+  noteChanged(names: ReadonlySet<string>): void
   /** Closes the ports and ends all calls. */
   close(): Promise<void>
 }
@@ -64,9 +66,16 @@ export async function openFront(options: FrontOptions): Promise<Front> {
   const controller = deferred<ControllerService>()
   // If the start fails before any call has come, nothing else handles the rejection.
   controller.promise.catch(() => undefined)
-  const service = serviceOf(async (rpc, request, context) =>
-    callByName(await controller.promise, { rpc, request, context }),
-  )
+  /** Counts the changes of rights until the server has started. */
+  let changes = 0
+  let isServing = false
+  const service = serviceOf(async (rpc, request, context) => {
+    const changesBefore = changes
+    const started = await controller.promise
+    if (changes !== changesBefore)
+      throw new ControllerError('unavailable', 'The users have changed while the server started: call again')
+    return callByName(started, { rpc, request, context })
+  })
   try {
     const calls = await listenForCalls(options, service)
     return {
@@ -76,11 +85,16 @@ export async function openFront(options: FrontOptions): Promise<Front> {
         return calls.callBytes ?? 0
       },
       serve(services) {
+        isServing = true
         take = services.takeConnection
         for (const connection of waiting.splice(0)) take(connection)
         controller.resolve(services.controller)
       },
       disconnectCallers: () => calls.disconnectAll?.(),
+      noteChanged(names) {
+        if (!isServing) changes++
+        calls.noteChanged?.(names)
+      },
       async close() {
         controller.reject(new ControllerError('unavailable', 'The server could not start'))
         await calls.close()
@@ -101,6 +115,7 @@ async function listenForCalls(
   readonly address: Address
   readonly callBytes?: number
   disconnectAll?(): void
+  noteChanged?(names: ReadonlySet<string>): void
   close(): Promise<void>
 }> {
   if (transport === 'local') return startLocalServer({ host, service, address, identify })

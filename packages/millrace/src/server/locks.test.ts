@@ -4,8 +4,10 @@ import type { Diagnostic } from '../client/diagnostics.ts'
 import { createStore, type Store } from '../client/store.ts'
 import type { Stream } from '../client/stream.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
+import type { Identity } from '../protocol/access/identity.ts'
 import { requestIdOf } from '../protocol/wire/request-id.ts'
 import { TRANSIENTS_MAX } from '../segment-store/limits.ts'
+import { wrapDisk } from '../testing/disks/wrapped-disk.ts'
 import { CONTROLLER, lockedServer, SEGMENT_STORE } from '../testing/scenes/locked-server.ts'
 import { WireClient } from '../testing/scenes/wire-client.ts'
 import { simulate } from '../testing/sim/simulate.ts'
@@ -220,6 +222,58 @@ test('a connection without a valid token is closed after a while, and one that h
     await world.sleep(30 * MINUTE)
     deepStrictEqual(open, ['admin'])
     await locked.close()
+  })
+})
+
+test('after a change of rights, a connection is closed unless it shows another token', async () => {
+  await simulate('removed', async (world) => {
+    const locked = await lockedServer(world, { admin: FULL, removed: FULL, changed: FULL })
+    const open = new Map<string, WireClient>()
+    const showToken = async (name: string): Promise<void> => {
+      const asked = { scope: 'shop', stream: 'orders' }
+      const { delegationToken } = await locked.controllerFor(name).getDelegationToken(asked)
+      const request = { requestId: requestIdOf(1), segment: 'shop/orders/0.#epoch.0', delegationToken }
+      await open.get(name)!.call({ kind: 'get-stream-segment-info', ...request }, 'no-such-segment')
+    }
+    for (const name of ['admin', 'removed', 'changed']) {
+      const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
+      open.set(name, client)
+      void client.closed.then(() => open.delete(name))
+      await showToken(name)
+    }
+    locked.grant('removed', undefined)
+    locked.grant('changed', SHOP)
+    await world.sleep(MINUTE / 3)
+    await showToken('changed')
+    await world.sleep(MINUTE)
+    deepStrictEqual([...open.keys()], ['admin', 'changed'])
+    await locked.close()
+  })
+})
+
+test('a call that waits for the start is not carried out with rights that its caller loses meanwhile', async () => {
+  await simulate('removed early', async (world) => {
+    const { host } = world.node('server')
+    const listen = { controller: CONTROLLER, segmentStore: SEGMENT_STORE, transport: 'local' as const }
+    await (await startServer({ host, data: 'data', containers: 2 })).close()
+    let remove = (): void => undefined
+    const logins: LoginSource = {
+      async open({ onChange }) {
+        remove = () => onChange(['eve'])
+        const identify = async (): Promise<Identity> => ({ name: 'eve', permissionOn: () => 'update' })
+        return { isLocked: true, identify, refresh: async () => undefined, close: () => undefined }
+      },
+    }
+    const disk = wrapDisk(host.disk, {
+      list: (path) => world.sleep(path === 'data/log' ? 1000 : 0).then(() => host.disk.list(path)),
+    })
+    const starting = startServer({ host: { ...host, disk }, data: 'data', listen: { ...listen, logins } })
+    await world.sleep(500)
+    const early = connectLocalController(world.node('eve').host, CONTROLLER).createScope({ scope: 'shop' })
+    await world.sleep(100)
+    remove()
+    await rejects(early, { code: 'unavailable', message: /users have changed/ })
+    await (await starting).close()
   })
 })
 

@@ -17,6 +17,7 @@ import {
   serviceOf,
 } from '../protocol/controller/service.ts'
 import type { SegmentServer } from '../segment-store/wire/segment-server.ts'
+import type { Front } from './front.ts'
 
 export interface LoginSource {
   /** Asked every second; the logins are opened only when it says so. Absent: at the start. */
@@ -35,6 +36,8 @@ export interface LocksOptions {
   readonly host: Host
   readonly logins: LoginSource
   readonly onAudit: (event: AuditEvent) => void
+  /** The ports, once they are open. */
+  readonly front: () => Front | undefined
 }
 
 /** How long a client may go on after its token has ended, and how soon a first file of users is found. */
@@ -60,7 +63,6 @@ export class Locks {
   #isShut = false
   #wasLocked = false
   #hasFailed = false
-  #disconnectCallers: (() => void) | undefined
   #closed = false
 
   static async open(options: LocksOptions): Promise<Locks> {
@@ -128,8 +130,7 @@ export class Locks {
   }
 
   /** From now on, clients of the segment server whose tokens end have to show others. */
-  watch(segmentServer: SegmentServer, disconnectCallers: () => void): void {
-    this.#disconnectCallers = disconnectCallers
+  watch(segmentServer: SegmentServer): void {
     this.#wasLocked = this.#tokens.areNeeded
     this.#segmentServer = segmentServer
     this.#check()
@@ -177,19 +178,22 @@ export class Locks {
     // Whoever has connected so far counts for no user, and could keep all the connections that there are.
     if (!this.#wasLocked && this.#tokens.areNeeded) this.#disconnectAll()
     this.#wasLocked = this.#tokens.areNeeded
-    this.#check()
+    const changed = new Set(names)
+    this.#options.front()?.noteChanged(changed)
+    this.#check(changed)
   }
 
   #disconnectAll(): void {
-    this.#disconnectCallers?.()
-    this.#segmentServer?.disconnectOutside()
+    if (this.#segmentServer === undefined) return
+    this.#options.front()?.disconnectCallers()
+    this.#segmentServer.disconnectOutside()
   }
 
-  #check(): void {
+  #check(changed?: ReadonlySet<string>): void {
     this.#timer?.cancel()
     this.#recentChanges.clear()
     if (this.#segmentServer === undefined) return
-    if (this.#tokens.areNeeded) this.#segmentServer.checkTokens()
+    if (this.#tokens.areNeeded) this.#segmentServer.checkTokens(changed)
     void this.#loadIfWanted()
     this.#timer = this.#options.host.clock.setTimer(CHECK_MS, () => this.#check(), { weak: true })
   }

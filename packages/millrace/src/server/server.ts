@@ -192,7 +192,7 @@ async function start(options: ServerOptions): Promise<Server> {
       const onAudit = (event: AuditEvent): void => onEvent({ kind: 'audit', event })
       // Loaded only where somebody may be asked who they are.
       const { Locks } = await import('./locks.ts')
-      const opened = await Locks.open({ host, logins: listen.logins, onAudit })
+      const opened = await Locks.open({ host, logins: listen.logins, onAudit, front: () => front })
       closing.push(async () => opened.close())
       locks = opened
     }
@@ -243,7 +243,7 @@ async function start(options: ServerOptions): Promise<Server> {
     // A failed store no longer answers.
     await Promise.race([controller.catchUp(), storeFailed.promise])
     door?.serve({ controller: service, takeConnection: (connection) => segmentServer.take(connection) })
-    locks?.watch(segmentServer, () => front?.disconnectCallers())
+    locks?.watch(segmentServer)
     front?.serve({
       controller: locks?.guard(service) ?? service,
       takeConnection: (connection) => (locks ?? segmentServer).take(connection),

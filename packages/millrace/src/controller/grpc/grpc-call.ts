@@ -8,7 +8,7 @@ import type { Address } from '../../base/host.ts'
 import type { Turns } from '../../base/sharing/turns.ts'
 import { GRPC_CODES, GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
 import type { CreateTxnRequest } from '../../protocol/controller/messages.ts'
-import { accountOf } from '../../protocol/access/identity.ts'
+import { accountOf, type Identity } from '../../protocol/access/identity.ts'
 import { isForAnybody } from '../../protocol/access/rights.ts'
 import {
   type Admit,
@@ -88,7 +88,7 @@ export interface CallConnection {
   /** Accounts for memory; a negative number gives it back. */
   take(bytes: number): void
   /** Its client is no stranger any more, but this user, if anybody is asked. */
-  admit(user: string | undefined): void
+  admit(identity: Identity | undefined): void
   /** Resolves when a call may be checked. Undefined if it need not wait, see `CallPace`. */
   turnToBeChecked(signal: AbortSignal): Promise<void> | undefined
   /** Called when it is known whether a call is admitted. */
@@ -178,7 +178,7 @@ export class GrpcCall {
       throw new ControllerError('unimplemented', `There is no call ${this.#headers[':path']}`)
     const context = await this.#context()
     options.admit?.(method.rpc, context)
-    if (!isForAnybody(method.rpc)) this.#connection.admit(accountOf(context.identity))
+    if (!isForAnybody(method.rpc)) this.#connection.admit(context.identity)
     return { method, context }
   }
 

@@ -8,6 +8,7 @@ import { ByteBudget } from '../../base/sharing/byte-budget.ts'
 import { ConnectionMemory } from '../../base/sharing/connection-memory.ts'
 import { regionOf } from '../../base/sharing/region.ts'
 import { Turns } from '../../base/sharing/turns.ts'
+import { accountOf, type Identity, isConcerned } from '../../protocol/access/identity.ts'
 import { CallPace } from './call-pace.ts'
 import { type CallConnection, type CallOptions, GrpcCall } from './grpc-call.ts'
 import { PacedSocket } from './paced-socket.ts'
@@ -107,6 +108,10 @@ class GrpcConnection implements CallConnection {
   readonly #session: ServerHttp2Session
   #isAdmitted = false
   #user: string | undefined
+  /** Who was admitted last. */
+  #caller: string | undefined
+  /** Since their rights have changed; undefined if they have not. */
+  #pingsInDoubt: number | undefined
   #bytes = 0
   #strangerCalls = 0
   /** Of late: half of them are forgotten with each ping. */
@@ -148,8 +153,11 @@ class GrpcConnection implements CallConnection {
     memory.add(this, bytes)
   }
 
-  admit(user: string | undefined): void {
+  admit(identity: Identity | undefined): void {
+    this.#caller = identity?.name
+    this.#pingsInDoubt = undefined
     if (this.#isAdmitted || this.#paced.destroyed) return
+    const user = accountOf(identity)
     if (!noteKnown(this.#socket, user)) return this.disconnect()
     const count = user === undefined ? 1 : this.#countConnections(user, 1)
     const bytes = this.#bytes
@@ -159,6 +167,10 @@ class GrpcConnection implements CallConnection {
     this.take(bytes)
     if (this.#session.destroyed) return
     this.#session.settings({ maxConcurrentStreams: Math.max(CALLS_MIN, Math.floor(CALLS_MAX / count)) })
+  }
+
+  noteChanged(names: ReadonlySet<string>): void {
+    if (isConcerned(this.#caller, names)) this.#pingsInDoubt ??= 0
   }
 
   turnToBeChecked(signal: AbortSignal): Promise<void> | undefined {
@@ -212,6 +224,8 @@ class GrpcConnection implements CallConnection {
     const hasExpired = nodeClock.now() > this.#untilMs
     if (this.#isSilent || hasExpired || this.#session.destroyed) return this.disconnect()
     this.#isSilent = true
+    // Somebody who was removed must not keep their share of the connections.
+    if (this.#pingsInDoubt !== undefined && ++this.#pingsInDoubt > 1) return this.close()
     // A session that is closing sends no pings, and calls back with an error.
     this.#session.ping((error) => (this.#isSilent = error !== null))
   }

@@ -410,6 +410,25 @@ test('who loses their rights while a call is held open cannot use them any more'
   strictEqual(await statuses[4], '16')
 })
 
+test('whoever is not admitted again after a change of their rights loses their connection, also that of a token', async (t) => {
+  const { server } = await serveWith(t, async () => ({ scopes: [] }), { ...locked, pingMs: 200 })
+  const connectAs = async (name: string): Promise<ClientHttp2Session> => {
+    const session = await connectRude(t, server)
+    await once(
+      begin(session, 'listScopes', { authorization: name })
+        .end(framed(Buffer.alloc(0)))
+        .resume(),
+      'close',
+    )
+    return session
+  }
+  const [ofEve, ofToken, ofBob] = [await connectAs('eve'), await connectAs('eve/app'), await connectAs('bob')]
+  server.noteChanged(new Set(['eve']))
+  await Promise.all([once(ofEve, 'close'), once(ofToken, 'close')])
+  await seen(ofBob)
+  ok(!ofBob.closed)
+})
+
 test('a connection takes no more calls after many that were refused, and clients go on with another one', async (t) => {
   const { server, client } = await serveWith(t, async () => ({ exists: true }), {
     ...locked,

@@ -20,6 +20,8 @@ export interface GrpcServer {
   readonly callBytes: number
   /** Cuts all connections. Their clients make others, and repeat their calls. */
   disconnectAll(): void
+  /** These callers may have lost rights. Their connections end, unless a call of theirs is admitted soon. */
+  noteChanged(names: ReadonlySet<string>): void
   /** Accepts no more calls, and waits up to `graceMs` for those under way. */
   close(): Promise<void>
 }
@@ -55,6 +57,9 @@ export async function startGrpcServer(options: GrpcServerOptions): Promise<GrpcS
     },
     disconnectAll() {
       for (const connection of connections.open) connection.disconnect()
+    },
+    noteChanged(names) {
+      for (const connection of connections.open) connection.noteChanged(names)
     },
     async close() {
       isClosing = true

@@ -6,7 +6,7 @@ export interface Identity {
    * The name of a user, or of a token with that of its owner: `alice/backup`. People whom the company's login knows are `oidc:alice`, which no user can be called.
    */
   readonly name: string
-  /** Whose share of connections and turns this is, where that is not the name: people may choose theirs at a company's login. */
+  /** Whose share of connections and turns this is, where that is not the name: a token has that of its owner, and people may choose their names at a company's login. */
   readonly account?: string | undefined
   /** When this has to be asked again, by the wall clock. Undefined: nobody knows. */
   readonly untilMs?: number | undefined
@@ -19,4 +19,14 @@ export interface Identity {
 /** What is only this caller's, and is the same for all their calls. */
 export function accountOf(caller: Pick<Identity, 'name' | 'account'> | undefined): string | undefined {
   return caller?.account ?? caller?.name
+}
+
+/** `alice` of `alice/billing`, and `oidc` of the people of a company's login. A change of that one's rights concerns the caller, too. */
+export function ownerOf(name: string): string {
+  // Users of Pravega's file may have a slash in their own names.
+  return name.replace(/:.*|\/[^/]*$/s, '')
+}
+
+export function isConcerned(name: string | undefined, changed: ReadonlySet<string>): boolean {
+  return name !== undefined && (changed.has(name) || changed.has(ownerOf(name)))
 }

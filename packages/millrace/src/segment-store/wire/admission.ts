@@ -4,7 +4,7 @@
  */
 import { showRight } from '../../protocol/access/access-list.ts'
 import type { AuditedRequest, Claim, TokenCheck } from '../../protocol/access/claims.ts'
-import { accountOf } from '../../protocol/access/identity.ts'
+import { accountOf, isConcerned } from '../../protocol/access/identity.ts'
 import { includes, type Right } from '../../protocol/access/resources.ts'
 import { changesStream, needsToken, rightsOfRequest, segmentsOf } from '../../protocol/access/rights.ts'
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
@@ -30,6 +30,8 @@ export class Admission {
   /** That of the request in hand. */
   #claim: Claim | undefined
   #user: string | undefined
+  /** Who has shown the last good token; undefined again when their rights have changed. */
+  #holder: string | undefined
   readonly #onAudit: ((request: AuditedRequest) => void) | undefined
   #onKnown: ((user?: string) => void) | undefined
   readonly #isOpen = (): boolean => this.#tokens?.areNeeded !== true
@@ -49,6 +51,15 @@ export class Admission {
   /** Whether the client has never shown a good token where it has to. */
   get isOfStranger(): boolean {
     return this.#user === undefined && !this.#isOpen()
+  }
+
+  /** Whether the client has shown no good token since it may have lost its rights. */
+  get isInDoubt(): boolean {
+    return this.#holder === undefined && !this.#isOpen()
+  }
+
+  noteChanged(names: ReadonlySet<string>): void {
+    if (isConcerned(this.#holder, names)) this.#holder = undefined
   }
 
   /** Whose token the client has shown first. */
@@ -123,6 +134,7 @@ export class Admission {
     const claim = this.#tokens?.check(token) ?? 'refused'
     if (typeof claim === 'string') return claim
     this.#claim = claim
+    this.#holder = claim.name
     if (this.#user === undefined) this.#onKnown?.(accountOf(claim))
     this.#user ??= accountOf(claim)
     return claim

@@ -34,8 +34,8 @@ export interface SegmentServer {
    * show one.
    */
   take(connection: Connection, tokens?: TokenCheck, onAudit?: (request: AuditedRequest) => void): void
-  /** Closes the connections of clients that rely on tokens which have ended, or have not shown any for long. */
-  checkTokens(): void
+  /** Closes the connections of clients that rely on tokens which have ended, or have not shown any for long. `changed` has those who may just have lost rights. */
+  checkTokens(changed?: ReadonlySet<string>): void
   /** Closes all connections that `take` has got. */
   disconnectOutside(): void
   /** Accepts no more connections, and closes the open ones once their replies are sent. */
@@ -108,8 +108,8 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
     },
     take: (connection, tokens, onAudit) =>
       serve(connection, new Admission(tokens, onAudit, (user) => connection.setKnown?.(user))),
-    checkTokens() {
-      for (const connection of connections) connection.checkToken()
+    checkTokens(changed = new Set()) {
+      for (const connection of connections) connection.checkToken(changed)
     },
     disconnectOutside() {
       for (const connection of connections) if (!connection.isInside) connection.close()

@@ -168,16 +168,20 @@ export class ServerConnection implements ClientConnection {
 
   /**
    * Closes the connection if a client relies on a token that has ended. It connects again, with another one. Strangers lose theirs after a while:
-   * they could take all that there are.
+   * they could take all that there are. So do those whose rights have `changed`, unless they show another token.
    */
-  checkToken(): void {
+  checkToken(changed: ReadonlySet<string>): void {
     if (this.#ending) return
     if (this.#appends.needToken || this.#reads.needToken) return this.close()
-    if (this.#admission?.isOfStranger !== true) return
+    if (this.#admission === undefined) return
+    if (!this.#admission.isInDoubt) this.#strangerSinceMs = undefined
+    this.#admission.noteChanged(changed)
+    if (!this.#admission.isInDoubt) return
     const nowMs = this.store.host.clock.monotonicMs()
     this.#strangerSinceMs ??= nowMs
-    if (nowMs - this.#strangerSinceMs >= STRANGER_MS_MAX)
-      this.fail(new Error(`No valid token within ${STRANGER_MS_MAX} ms`))
+    if (nowMs - this.#strangerSinceMs < STRANGER_MS_MAX) return
+    if (this.#admission.isOfStranger) this.fail(new Error(`No valid token within ${STRANGER_MS_MAX} ms`))
+    else this.close()
   }
 
   /** Closes the connection once all replies are sent, or when the client does not take them. */
