@@ -5,10 +5,13 @@ import type { Connection, Network } from '../base/host.ts'
 import { createStore } from '../client/store.ts'
 import { Locations } from '../client/wire/locations.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
+import { createSegmentCalls } from '../client/wire/segment-client.ts'
 import type { GroupSynchronizer } from '../client/group/state/synchronizer.ts'
 import { removalOf } from '../client/group/reader/heartbeats.ts'
 import { shownReader } from '../client/group/reader/reader-id.ts'
 import { encodeGroupChange } from '../protocol/reader-group/group-changes.ts'
+import type { GroupUpdate } from '../protocol/reader-group/group-updates.ts'
+import { parseUuid } from '../protocol/uuid.ts'
 import {
   groupScene,
   type GroupScene,
@@ -370,11 +373,8 @@ test(
         const state = await stateOf(`shop/${group}`)
         const updates = idRange(0, count).map((id) => ({ kind: 'add-reader', reader: `${id}` }) as const)
         await state.write(() => updates)
-        const payload = encodeGroupChange({ kind: 'updates', updates })
-        const header = Buffer.alloc(8)
-        header.writeInt32BE(payload.length, 4)
         const segment = `shop/_RG${group}/0.#epoch.0`
-        watch.wrote(line, { segment, events: [header, payload], isOvertaken: false })
+        watch.wrote(line, { segment, events: eventOf(updates), isOvertaken: false })
         states.push(state)
       }
       watch.closed(line, 'client')
@@ -399,12 +399,9 @@ test(
       const locations = new Locations(async () => (asked++, { host: 'server', port: 12_345 }))
       const watch = new ReaderWatch(world.node('server').host, locations)
       const updates = [{ kind: 'add-reader', reader: 'java' }] as const
-      const payload = encodeGroupChange({ kind: 'updates', updates })
-      const header = Buffer.alloc(8)
-      header.writeInt32BE(payload.length, 4)
       const write = (segment: string): { isAnswered(): Promise<boolean> } => {
         const line = { isAnswered: async () => true }
-        watch.wrote(line, { segment, events: [header, payload], isOvertaken: false })
+        watch.wrote(line, { segment, events: eventOf(updates), isOvertaken: false })
         return line
       }
       for (let nth = 0; nth < 5000; nth++) write(`greedy/_RG${nth}/0.#epoch.0`)
@@ -422,3 +419,45 @@ test(
     { watchesReaders: false },
   ),
 )
+
+test(
+  'a group whose state can never be read is not tried for ever',
+  groupScene(
+    1,
+    async ({ orders, world }) => {
+      await orders.group('billing').create()
+      const { host } = world.node('server')
+      const store = { host: 'server', port: 12_345 }
+      const segment = 'shop/_RGbilling/0.#epoch.0'
+      const segments = createSegmentCalls({ host, locate: store })
+      const attributeId = parseUuid('7df9a874-246c-c9d6-9397-cdd19ead68c5')
+      const expected = await segments.attribute(segment, attributeId)
+      await segments.updateAttribute(segment, { attributeId, value: 2 ** 40, expected })
+      await segments.close()
+      let connections = 0
+      const network: Network = {
+        ...host.network,
+        connect: (...to) => (connections++, host.network.connect(...to)),
+      }
+      const watch = new ReaderWatch({ ...host, network }, new Locations(store))
+      const line = { isAnswered: async () => true }
+      watch.wrote(line, {
+        segment,
+        events: eventOf([{ kind: 'add-reader', reader: 'java' }]),
+        isOvertaken: false,
+      })
+      watch.closed(line, 'client')
+      await world.sleep(60_000)
+      ok(connections > 0 && connections < 10, `${connections} connections`)
+      watch.close()
+    },
+    { watchesReaders: false },
+  ),
+)
+
+function eventOf(updates: readonly GroupUpdate[]): readonly Uint8Array[] {
+  const payload = encodeGroupChange({ kind: 'updates', updates })
+  const header = Buffer.alloc(8)
+  header.writeInt32BE(payload.length, 4)
+  return [header, payload]
+}

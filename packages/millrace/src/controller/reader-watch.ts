@@ -44,6 +44,8 @@ const GONE_MS = 500
 /** After this time without a heartbeat a reader gets one. Others wait for longer. */
 const BUSY_MS = 3000
 const ROUND_MS = 1000
+/** A group whose state fails so often in a row is ignored. Its clients can make that so for good. */
+const FAILURES_MAX = 5
 /** So many readers are watched for each connection. */
 const READERS_MAX = 1000
 /** So many events of one write are looked at, and so many updates. A client writes for one of its readers at a time. */
@@ -102,6 +104,8 @@ interface WatchedGroup {
   /** Since when it is watched, or ignored. Without readers it is kept for a while, or its state could be read again and again. */
   sinceMs: number
   isIgnored: boolean
+  /** To read or change its state, in a row. */
+  failures: number
   /** Memory that its readers take here. */
   bytes: number
   /** When to look for lost readers, and what cancels that. */
@@ -400,12 +404,15 @@ export class ReaderWatch {
     try {
       group.access ??= this.#open(group.segment)
       await group.access.roster.update((readers) => (this.#isWatched(group) ? decide(readers) : []))
+      group.failures = 0
       this.#count(group)
       return true
     } catch (error) {
       this.#leave(group)
       const code = isMillraceError(error) ? error.code : undefined
-      if (error instanceof ProtocolError || code === 'decode') this.#ignore(group)
+      const isHopeless =
+        code !== 'disk-full' && code !== 'group-not-found' && ++group.failures >= FAILURES_MAX
+      if (error instanceof ProtocolError || code === 'decode' || isHopeless) this.#ignore(group)
       return code === 'group-not-found'
     }
   }
@@ -435,6 +442,7 @@ function newGroup(segment: string, nowMs: number): WatchedGroup {
     access: undefined,
     sinceMs: nowMs,
     isIgnored: false,
+    failures: 0,
     bytes: 0,
     wakeMs: Number.POSITIVE_INFINITY,
     sleepOn: () => undefined,
