@@ -35,6 +35,8 @@ interface Payload {
   readonly seq: number
   /** By the monotonic clock of this process, which nobody can set. */
   readonly endsAtMs: number
+  /** See `Identity`. JSON has null for infinity. */
+  readonly untilMs: number | null | undefined
 }
 
 interface Key {
@@ -96,7 +98,17 @@ export class DelegationTokens implements TokenCheck {
     const endsAtMs = Math.min(periodMs, nowMs + untilMs - clock.now())
     const iat = Math.floor(clock.now() / 1000)
     const exp = iat + Math.floor((endsAtMs - nowMs) / 1000)
-    const payload: Payload = { sub: name, account, aud: 'segmentstore', iat, exp, right, seq, endsAtMs }
+    const payload: Payload = {
+      sub: name,
+      account,
+      aud: 'segmentstore',
+      iat,
+      exp,
+      right,
+      seq,
+      endsAtMs,
+      untilMs: options.untilMs,
+    }
     const key = this.#keyAt(nowMs)
     const signed = `${key.header}.${encode({ ...payload, [right.resource]: showPermission(right.permission) })}`
     return `${signed}.${sign(key, signed)}`
@@ -139,9 +151,13 @@ export class DelegationTokens implements TokenCheck {
       right,
       seq,
       endsAtMs,
+      untilMs,
     } = JSON.parse(Buffer.from(payload, 'base64url').toString()) as Payload
     const isGood = this.#isGoodWhile({ name, resource: right.resource, seq, endsAtMs })
-    return isGood() ? { ...right, name, ...(account === undefined ? {} : { account }), isGood } : 'ended'
+    if (!isGood()) return 'ended'
+    const login =
+      typeof untilMs === 'number' ? { hasLoginEnded: () => this.#host.clock.now() >= untilMs } : {}
+    return { ...right, name, ...(account === undefined ? {} : { account }), ...login, isGood }
   }
 
   /**

@@ -225,13 +225,13 @@ test('a connection without a valid token is closed after a while, and one that h
   })
 })
 
-test('after a change of rights, a connection is closed unless it shows another token', async () => {
+test('after a change of rights, a connection is closed unless it shows another token of the same user', async () => {
   await simulate('removed', async (world) => {
     const locked = await lockedServer(world, { admin: FULL, removed: FULL, changed: FULL })
     const open = new Map<string, WireClient>()
-    const showToken = async (name: string): Promise<void> => {
+    const showToken = async (name: string, of = name): Promise<void> => {
       const asked = { scope: 'shop', stream: 'orders' }
-      const { delegationToken } = await locked.controllerFor(name).getDelegationToken(asked)
+      const { delegationToken } = await locked.controllerFor(of).getDelegationToken(asked)
       const request = { requestId: requestIdOf(1), segment: 'shop/orders/0.#epoch.0', delegationToken }
       await open.get(name)!.call({ kind: 'get-stream-segment-info', ...request }, 'no-such-segment')
     }
@@ -241,6 +241,7 @@ test('after a change of rights, a connection is closed unless it shows another t
       void client.closed.then(() => open.delete(name))
       await showToken(name)
     }
+    await showToken('removed', 'admin')
     locked.grant('removed', undefined)
     locked.grant('changed', SHOP)
     await world.sleep(MINUTE / 3)
@@ -249,6 +250,24 @@ test('after a change of rights, a connection is closed unless it shows another t
     deepStrictEqual([...open.keys()], ['admin', 'changed'])
     await locked.close()
   })
+})
+
+test('an idle connection is closed when the login of its user has ended', async () => {
+  await simulate(
+    'ended',
+    async (world) => {
+      const locked = await lockedServer(world, { admin: FULL }, { loginMs: 60 * MINUTE })
+      const asked = { scope: 'shop', stream: 'orders' }
+      const { delegationToken } = await locked.controllerFor('admin').getDelegationToken(asked)
+      const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
+      const request = { requestId: requestIdOf(1), segment: 'shop/orders/0.#epoch.0', delegationToken }
+      await client.call({ kind: 'get-stream-segment-info', ...request }, 'no-such-segment')
+      await Promise.race([client.closed, world.sleep(120 * MINUTE)])
+      ok(world.nowMs > 60 * MINUTE && world.nowMs < 61 * MINUTE, `${world.nowMs} ms`)
+      await locked.close()
+    },
+    { limitMs: 1e8 },
+  )
 })
 
 test('a call that waits for the start is not carried out with rights that its caller loses meanwhile', async () => {

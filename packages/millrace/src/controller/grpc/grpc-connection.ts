@@ -108,9 +108,9 @@ class GrpcConnection implements CallConnection {
   readonly #session: ServerHttp2Session
   #isAdmitted = false
   #user: string | undefined
-  /** Who was admitted last. */
-  #caller: string | undefined
-  /** Since their rights have changed; undefined if they have not. */
+  /** As whom `#user` was admitted last. */
+  #caller: Identity | undefined
+  /** Since their rights have changed or ended; undefined if they have not. */
   #pingsInDoubt: number | undefined
   #bytes = 0
   #strangerCalls = 0
@@ -154,10 +154,12 @@ class GrpcConnection implements CallConnection {
   }
 
   admit(identity: Identity | undefined): void {
-    this.#caller = identity?.name
-    this.#pingsInDoubt = undefined
-    if (this.#isAdmitted || this.#paced.destroyed) return
     const user = accountOf(identity)
+    if (!this.#isAdmitted || user === this.#user) {
+      this.#caller = identity
+      this.#pingsInDoubt = undefined
+    }
+    if (this.#isAdmitted || this.#paced.destroyed) return
     if (!noteKnown(this.#socket, user)) return this.disconnect()
     const count = user === undefined ? 1 : this.#countConnections(user, 1)
     const bytes = this.#bytes
@@ -170,7 +172,7 @@ class GrpcConnection implements CallConnection {
   }
 
   noteChanged(names: ReadonlySet<string>): void {
-    if (isConcerned(this.#caller, names)) this.#pingsInDoubt ??= 0
+    if (isConcerned(this.#caller?.name, names)) this.#pingsInDoubt ??= 0
   }
 
   turnToBeChecked(signal: AbortSignal): Promise<void> | undefined {
@@ -221,9 +223,10 @@ class GrpcConnection implements CallConnection {
 
   #ping(): void {
     this.#refusedCalls = Math.floor(this.#refusedCalls / 2)
-    const hasExpired = nodeClock.now() > this.#untilMs
-    if (this.#isSilent || hasExpired || this.#session.destroyed) return this.disconnect()
+    const nowMs = nodeClock.now()
+    if (this.#isSilent || nowMs > this.#untilMs || this.#session.destroyed) return this.disconnect()
     this.#isSilent = true
+    if (nowMs > (this.#caller?.untilMs ?? nowMs)) this.#pingsInDoubt ??= 0
     // Somebody who was removed must not keep their share of the connections.
     if (this.#pingsInDoubt !== undefined && ++this.#pingsInDoubt > 1) return this.close()
     // A session that is closing sends no pings, and calls back with an error.

@@ -410,21 +410,34 @@ test('who loses their rights while a call is held open cannot use them any more'
   strictEqual(await statuses[4], '16')
 })
 
-test('whoever is not admitted again after a change of their rights loses their connection, also that of a token', async (t) => {
-  const { server } = await serveWith(t, async () => ({ scopes: [] }), { ...locked, pingMs: 200 })
-  const connectAs = async (name: string): Promise<ClientHttp2Session> => {
+test('whoever is not admitted again after their rights have changed or ended loses their connection', async (t) => {
+  const { server } = await serveWith(t, async () => ({ scopes: [] }), {
+    ...locked,
+    identify: async (name = '') => ({
+      name,
+      untilMs: name === 'ending' ? Date.now() : undefined,
+      permissionOn: () => undefined,
+    }),
+    pingMs: 200,
+  })
+  const connectAs = async (...names: readonly string[]): Promise<ClientHttp2Session> => {
     const session = await connectRude(t, server)
-    await once(
-      begin(session, 'listScopes', { authorization: name })
-        .end(framed(Buffer.alloc(0)))
-        .resume(),
-      'close',
-    )
+    for (const authorization of names)
+      await once(
+        begin(session, 'listScopes', { authorization })
+          .end(framed(Buffer.alloc(0)))
+          .resume(),
+        'close',
+      )
     return session
   }
-  const [ofEve, ofToken, ofBob] = [await connectAs('eve'), await connectAs('eve/app'), await connectAs('bob')]
+  const ofBob = await connectAs('bob')
+  const ofEve = [await connectAs('eve'), await connectAs('eve/app'), await connectAs('eve', 'bob')]
   server.noteChanged(new Set(['eve']))
-  await Promise.all([once(ofEve, 'close'), once(ofToken, 'close')])
+  await Promise.all([
+    ...ofEve.map((one) => once(one, 'close')),
+    connectAs('ending').then((one) => once(one, 'close')),
+  ])
   await seen(ofBob)
   ok(!ofBob.closed)
 })

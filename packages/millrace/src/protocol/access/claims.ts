@@ -7,6 +7,8 @@ export interface Claim extends Right {
   readonly name: string
   /** See `Identity`. */
   readonly account?: string
+  /** Whether what proved who they are has run out, which may be long after this token has. Absent if it does not run out. */
+  hasLoginEnded?(): boolean
   /** False once the token has run out, or was made worthless before. */
   isGood(): boolean
 }

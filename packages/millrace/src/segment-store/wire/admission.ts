@@ -30,8 +30,8 @@ export class Admission {
   /** That of the request in hand. */
   #claim: Claim | undefined
   #user: string | undefined
-  /** Who has shown the last good token; undefined again when their rights have changed. */
-  #holder: string | undefined
+  /** The last good token of `#user`, for whom the connection counts; undefined again when they may have lost their rights. */
+  #proof: Claim | undefined
   readonly #onAudit: ((request: AuditedRequest) => void) | undefined
   #onKnown: ((user?: string) => void) | undefined
   readonly #isOpen = (): boolean => this.#tokens?.areNeeded !== true
@@ -55,11 +55,12 @@ export class Admission {
 
   /** Whether the client has shown no good token since it may have lost its rights. */
   get isInDoubt(): boolean {
-    return this.#holder === undefined && !this.#isOpen()
+    return this.#proof === undefined && !this.#isOpen()
   }
 
   noteChanged(names: ReadonlySet<string>): void {
-    if (isConcerned(this.#holder, names)) this.#holder = undefined
+    if (isConcerned(this.#proof?.name, names) || this.#proof?.hasLoginEnded?.() === true)
+      this.#proof = undefined
   }
 
   /** Whose token the client has shown first. */
@@ -134,9 +135,9 @@ export class Admission {
     const claim = this.#tokens?.check(token) ?? 'refused'
     if (typeof claim === 'string') return claim
     this.#claim = claim
-    this.#holder = claim.name
     if (this.#user === undefined) this.#onKnown?.(accountOf(claim))
     this.#user ??= accountOf(claim)
+    if (this.#user === accountOf(claim)) this.#proof = claim
     return claim
   }
 }
