@@ -4,7 +4,7 @@ import type { Host } from '../base/host.ts'
 import { wrapDisk, wrapFile } from '../testing/disks/wrapped-disk.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import { allDurable, appendTo } from '../testing/stores/segments.ts'
+import { allDurable, appendTo, readAll } from '../testing/stores/segments.ts'
 import { BLOCK_BYTES_MIN } from './container/block-cache.ts'
 import type { ReadRequest, ReadResult } from './container/reader.ts'
 import { PAGE_BYTES } from './log/format/frame.ts'
@@ -91,6 +91,17 @@ test('a read of one byte, or one that was given up, does not go through thousand
       ok(read.bytes < (TINY_EVENTS * PAGE_BYTES) / 5, `${name}: ${read.bytes} bytes were read`)
       await store.close()
     })
+})
+
+test('a reply ends after some hundred tiny blocks from the disk, however many bytes were asked for', async () => {
+  await simulate('large read', async (world) => {
+    const store = await withTinyBlocks(world.node('a').host, { bytes: 0 })
+    const reply = await readOnce(store, TINY, { offset: 0, room: () => 1e6 })
+    ok(reply.length > 500 * 20 && reply.length < 600 * 20, `${reply.length} bytes`)
+    reply.release()
+    strictEqual((await readAll(store.containerOf(TINY), TINY)).length, TINY_EVENTS * 20)
+    await store.close()
+  })
 })
 
 test('tiny blocks before those in memory are kept, too, and not read again and again', async () => {

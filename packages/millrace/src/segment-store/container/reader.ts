@@ -141,6 +141,7 @@ export class ContainerReader {
       for (const block of pinned.splice(0)) this.#cache.unpin(block)
     }
     let length = 0
+    let joinsLeft = JOINED_ASKED_MAX
     try {
       while (length < bytesMax && offset + length < segment.durableLength) {
         if (slices.length > SLICES_FREE.toCollect + length / BLOCK_BYTES_MIN) break
@@ -149,10 +150,11 @@ export class ContainerReader {
         const available = Math.min(at.length, segment.durableLength - offset - length, bytesMax - length)
         let block = extent === undefined ? undefined : this.#cache.find(extent, at.offset)
         if (block !== undefined) this.#cache.pin(block)
-        else if (length >= READ_BYTES_FILLED || (length > 0 && isCancelled())) break
+        else if (length >= READ_BYTES_FILLED || joinsLeft <= 0 || (length > 0 && isCancelled())) break
         else {
           const left = Math.min(at.length, segment.durableLength - offset - length)
-          const isWanted = (next: number): boolean => next < at.offset + available && !isCancelled()
+          const isWanted = (next: number): boolean =>
+            next < at.offset + available && !isCancelled() && --joinsLeft > 0
           const loading = this.#load(extent, at.offset, { left, isWanted })
           this.#loadAhead(extent, at.offset, left)
           block = await loading
@@ -328,6 +330,8 @@ const READS_AHEAD_MAX = 3
 const SMALL_BLOCK_BYTES = 16 * 1024
 /** Each may take a read of the disk, and thousands fit into a block. Whoever asks for one byte must not cause that many. */
 const JOINED_UNASKED_MAX = 32
+/** For one reply. Each takes some hundred bytes of the heap until it is joined, and the reply counts only its events. */
+const JOINED_ASKED_MAX = 512
 
 /** The slices that a reply may have, however small they are. Only bytes slow a client down, and each slice takes microseconds. */
 const SLICES_FREE = { toCollect: 64, toPin: 4 }
