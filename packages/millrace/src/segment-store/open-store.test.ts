@@ -78,3 +78,24 @@ test('a store that is opened a hundred times for one event each does not leave m
     ok(Math.max(...counts) <= 6, `Files of the log after each: ${counts.join()}`)
   })
 })
+
+test('a start that fails at any call leaves no file open', async () => {
+  for (const action of ['size', 'write', 'sync', 'remove'] as const)
+    for (let nth = 0; nth < 12; nth++)
+      await simulate(`${action} ${nth}`, async (world) => {
+        const node = world.node('server')
+        const options = { host: node.host, directory: DIRECTORY, containers: 1, log: LOG }
+        for (const isNew of [true, false]) {
+          let left = nth
+          const stop = node.disk.inject({ action, code: 'io', times: 1, path: () => left-- <= 0 })
+          const failed = await openSegmentStore(options).catch(() => undefined)
+          stop()
+          await failed?.close().catch(() => undefined)
+          await world.sleep(1000)
+          deepStrictEqual(node.held, [], `${action} ${nth} of a ${isNew ? 'new' : 'used'} store`)
+          const store = await openSegmentStore(options)
+          await append(store, isNew ? 1 : 2, Buffer.from('an event'))
+          await store.close()
+        }
+      })
+})

@@ -119,6 +119,16 @@ export class LogFile {
     this.slots = []
     for (const slot of slots) await slot?.close()
   }
+
+  /** For the steps of a start that come after this file was made: if one fails, nobody else would close it. */
+  async orClose<T>(step: Promise<T>): Promise<T> {
+    try {
+      return await step
+    } catch (error) {
+      await this.closeSlots()
+      throw error
+    }
+  }
 }
 
 /** A freed file that may become the next log file. */

@@ -94,10 +94,8 @@ export class Reserve {
     this.#wanted = wanted
     const names = await this.#target.disk.list(this.#target.directory)
     if (!names.includes(RESERVE_NAME)) return
-    const file = await this.#target.disk.open(this.#path, 'read')
-    this.#bytes = await file.size()
+    this.#bytes = await withFile(this.#target.disk, this.#path, 'read', (file) => file.size())
     this.#wanted = Math.max(wanted, this.#bytes)
-    await file.close()
   }
 
   /** The start has succeeded, and the next one will need room, too. */

@@ -53,7 +53,7 @@ export async function startLog(options: StartOptions): Promise<StartedLog> {
     : recoverLog(options, { ...inventory, anchor }))
   // Not `Math.max` of all: a large store has more files than a call may have arguments.
   const largest = started.sealedFiles.reduce((most, { bytes }) => Math.max(most, bytes), started.file.bytes)
-  await reserve.restore(largest)
+  await started.file.orClose(reserve.restore(largest))
   reserve.keepForStart()
   return started
 }
@@ -91,13 +91,10 @@ async function createLog(options: StartOptions, files: readonly FoundFile[]): Pr
   const run: LogRun = { ...options, epoch: 1, epochStart: 1 }
   const file = await createLogFile(run, { fileNumber, bytes: fileBytesFirst })
   const end = { epoch: 1, fileNumber, position: FIRST_FRAME_POSITION, sequence: 1 }
-  try {
-    // The anchor comes last: a log without one never had a frame.
-    await writeTwice(run, ANCHOR_NAME, encodeAnchor({ durableThrough: 0, end, entries: [] }, storeId))
-  } catch (error) {
-    await file.closeSlots()
-    throw error
-  }
+  // The anchor comes last: a log without one never had a frame.
+  await file.orClose(
+    writeTwice(run, ANCHOR_NAME, encodeAnchor({ durableThrough: 0, end, entries: [] }, storeId)),
+  )
   return {
     run,
     file,
@@ -119,35 +116,30 @@ async function recoverLog(
   const { run, file, sequenceLast, lastContainer, files: old } = await beginEpoch(options, found)
   const { fileNumber } = file
   const added: FoundFile = { fileNumber, path: file.path, bytes: file.bytes, header: run, hasIndex: false }
-  try {
-    const end = { epoch: run.epoch, fileNumber, position: file.position, sequence: sequenceLast + 1 }
-    const replayed = await replay({ ...options, anchor, files: [...old, added], end })
-    const { containers, unknown } = replayed
-    file.index = replayed.files.get(fileNumber)?.index
-    file.blocks = file.index?.count ?? 0
-    // Earlier processes may have left holes in them.
-    const sealedFiles = old.map(({ fileNumber: number, bytes }) => {
-      const sealed = new LogFile({ fileNumber: number, directory, bytes, isSparse: true })
-      sealed.sealed = true
-      sealed.fixedBytes = bytes
-      sealed.index = replayed.files.get(number)?.index
-      // A file that seems empty may have had the frames that are lost.
-      sealed.isEmpty = unknown === undefined && replayed.files.get(number)?.isEmpty === true
-      return sealed
-    })
-    const oldestNeeded = oldestFile(anchor)
-    return {
-      run,
-      file,
-      sealedFiles,
-      oldestNeeded,
-      sequence: sequenceLast + 1,
-      lastContainer,
-      containers,
-      unknown,
-    }
-  } catch (error) {
-    await file.closeSlots()
-    throw error
+  const end = { epoch: run.epoch, fileNumber, position: file.position, sequence: sequenceLast + 1 }
+  const replayed = await file.orClose(replay({ ...options, anchor, files: [...old, added], end }))
+  const { containers, unknown } = replayed
+  file.index = replayed.files.get(fileNumber)?.index
+  file.blocks = file.index?.count ?? 0
+  // Earlier processes may have left holes in them.
+  const sealedFiles = old.map(({ fileNumber: number, bytes }) => {
+    const sealed = new LogFile({ fileNumber: number, directory, bytes, isSparse: true })
+    sealed.sealed = true
+    sealed.fixedBytes = bytes
+    sealed.index = replayed.files.get(number)?.index
+    // A file that seems empty may have had the frames that are lost.
+    sealed.isEmpty = unknown === undefined && replayed.files.get(number)?.isEmpty === true
+    return sealed
+  })
+  const oldestNeeded = oldestFile(anchor)
+  return {
+    run,
+    file,
+    sealedFiles,
+    oldestNeeded,
+    sequence: sequenceLast + 1,
+    lastContainer,
+    containers,
+    unknown,
   }
 }

@@ -115,7 +115,7 @@ export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<N
     const copied = await copy(lastFile.tail).catch(unlessImpossible)
     if (copied !== undefined) {
       // At once: a process that is killed while it reads the log, again and again, must not leave a file each time.
-      await remove(lastFile.file)
+      await copied.file.orClose(remove(lastFile.file))
       return { ...copied, files: [...left] }
     }
   }
