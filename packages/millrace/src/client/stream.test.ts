@@ -325,3 +325,25 @@ test(
     await rejects(strict.write(order(6)), failsWith('stream-not-found'))
   }),
 )
+
+test(
+  'a handle that may not create its stream does not bring it back because another one has written earlier',
+  withClient(async ({ store, orders, other, world }) => {
+    const strict = store.stream<Order>('shop/orders', { key: ({ customer }) => customer, create: false })
+    world.network.weather.latencyMs = 5
+    const first = orders.write(order(0))
+    let failure: unknown
+    // Never idle.
+    const writing = (async () => {
+      for (let id = 1; failure === undefined && id < 2000; id++) {
+        strict.write(order(id)).catch((error: unknown) => (failure ??= error))
+        await world.sleep(0.5)
+      }
+    })()
+    await first
+    await world.sleep(50)
+    await other('operator').delete()
+    await writing
+    await rejects(strict.info(), failsWith('stream-not-found'))
+  }),
+)

@@ -163,10 +163,10 @@ const BYTES_MAX = 16 * 1024 * 1024
 const UPDATE_TRIES_MAX = 5
 
 /**
- * All handles of a stream write through one sink, or their events would lose their order. If the stream is missing, the first one that may create it,
- * of those whose events wait, says how.
+ * All handles of a stream write through one sink, or their events would lose their order. If the stream is missing, the first write that may create it
+ * says how. When that is settled, the next write takes its place.
  */
-const creations = new WeakMap<EventSink, false | StreamPolicy>()
+const creations = new WeakMap<EventSink, { create: false | StreamPolicy; completion: Completion }>()
 
 export class StreamHandle<T> implements Stream<T> {
   readonly name: string
@@ -204,7 +204,7 @@ export class StreamHandle<T> implements Stream<T> {
       if (options.key === undefined) checkOptions('write()', options, { key: true, signal: true })
       options.signal?.throwIfAborted()
       const completion = new Completion()
-      const turn = this.#pusher.pushInTurn(this.#sharedSink(), value, options, completion)
+      const turn = this.#pusher.pushInTurn(this.#sharedSink(completion), value, options, completion)
       if (turn !== undefined) await turn
       await orAborted(completion.done(), options.signal)
     })
@@ -218,7 +218,7 @@ export class StreamHandle<T> implements Stream<T> {
       const completion = new Completion()
       try {
         if (isCollection(values))
-          await this.#pusher.pushAllInTurn(this.#sharedSink(), values, { signal }, completion)
+          await this.#pusher.pushAllInTurn(this.#sharedSink(completion), values, { signal }, completion)
         else await this.#pushOneByOne(values, { signal }, completion)
         await orAborted(completion.done(), signal)
       } catch (error) {
@@ -234,10 +234,10 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   async #pushOneByOne(values: Iterable<T>, { signal }: Wait, completion: Completion): Promise<void> {
-    let sink = this.#sharedSink()
+    let sink = this.#sharedSink(completion)
     for (const value of values) {
       // The pool may have closed the sink while it was idle.
-      if (sink.closed) sink = this.#sharedSink()
+      if (sink.closed) sink = this.#sharedSink(completion)
       const turn = this.#pusher.pushInTurn(sink, value, { signal, awaitsRoom: true }, completion)
       if (turn !== undefined) await turn
       if (completion.error !== undefined) break
@@ -472,10 +472,12 @@ export class StreamHandle<T> implements Stream<T> {
     throw new MillraceError('internal', `The controller failed to change ${this.name}`, { stream: this.name })
   }
 
-  #sharedSink(): EventSink {
+  #sharedSink(completion: Completion): EventSink {
     this.#context.closing.throwIfAborted()
     const sink = this.#context.sharedSinks.get(this.name, (source) => this.#newSink(BYTES_MAX, source))
-    if (sink.idle || creations.get(sink) === false) creations.set(sink, this.#create)
+    const first = creations.get(sink)
+    if (first === undefined || first.create === false || first.completion.settled)
+      creations.set(sink, { create: this.#create, completion })
     return sink
   }
 
@@ -571,7 +573,7 @@ export class StreamHandle<T> implements Stream<T> {
       return await call()
     } catch (error) {
       const isMissing = error instanceof MillraceError && error.code === 'stream-not-found'
-      const create = (sink && creations.get(sink)) ?? this.#create
+      const create = (sink && creations.get(sink)?.create) ?? this.#create
       if (!isMissing || create === false) throw error
       await this.#make(create)
       return call()
