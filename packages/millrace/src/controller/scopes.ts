@@ -1,7 +1,7 @@
 /** Creates, lists and deletes scopes. Each scope has a table for its streams and reader groups. */
 import { unreachable } from '../base/assert.ts'
 import type { Random } from '../base/host.ts'
-import { isSegmentError, type SegmentCalls, unlessMissing } from '../client/wire/segment-calls.ts'
+import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
 import { type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
 import { Directory, type ListedName } from './records/directory.ts'
 import type { Groups, ScopeTables } from './groups.ts'
@@ -9,7 +9,6 @@ import { inParallel, type KeyedQueue } from '../base/sharing/queues.ts'
 import { LISTED_NAMES_MAX } from './limits.ts'
 import { plainCodec, type RecordCodec } from './records/codec.ts'
 import type { RecordKey, Records } from './records/records.ts'
-import { unlessDamaged } from './records/spare-tables.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 import type { Subscriber } from './stream/subscribers.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'
@@ -101,14 +100,21 @@ export class Scopes {
    * back retention.
    */
   async resume(): Promise<void> {
+    // The first use of a table gives its twin what that lacks.
     for await (const page of this.#records.list(SCOPES_TABLE, ''))
       for (const { key, record } of page)
-        if (record.state.kind !== 'active') await this.#workflow.read(keyOf(key))
-        // The first use gives its twin what that lacks.
-        else await unlessDamaged(unlessMissing(this.#segments.readTable(tableOf(key, record.id), [])))
+        if (record.state.kind === 'active')
+          await this.#attempt(this.#segments.readTable(tableOf(key, record.id), []))
+        else await this.#attempt(this.#workflow.read(keyOf(key)))
     for await (const open of this.everyScope())
       for (const members of [this.#streams, this.#groups])
-        await unlessDamaged(members.finishAll(open, this.#closing))
+        await this.#attempt(members.finishAll(open, this.#closing))
+  }
+
+  /** What fails in one scope stays for its next call, and does not keep the others waiting. */
+  async #attempt(work: Promise<unknown>): Promise<void> {
+    await work.catch(() => undefined)
+    this.#closing.throwIfAborted()
   }
 
   /** Undefined if there is no such scope, or it is being deleted with its content. */
