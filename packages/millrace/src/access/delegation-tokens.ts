@@ -7,7 +7,7 @@
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import type { Host } from '../base/host.ts'
-import { ownerOf } from '../protocol/access/identity.ts'
+import { parentOf } from '../protocol/access/identity.ts'
 import type { Claim, TokenCheck } from '../protocol/access/claims.ts'
 import { showPermission } from '../protocol/access/access-list.ts'
 import type { Right } from '../protocol/access/resources.ts'
@@ -211,7 +211,7 @@ export class DelegationTokens implements TokenCheck {
   #isEnded({ name, resource, seq }: { name: string; resource: string; seq: number }): boolean {
     if (seq <= this.#endedUpTo) return true
     const scope = resource.slice(0, resource.lastIndexOf('/'))
-    const all = [resource, scope, `of ${name}`, `of ${ownerOf(name)}`]
+    const all = [resource, scope, `of ${name}`, `of ${parentOf(name)}`]
     return all.some((whose) => seq <= (this.#ended.get(whose)?.upTo ?? 0))
   }
 }

@@ -104,7 +104,7 @@ interface WatchedGroup {
   /** Since when it is watched, or ignored. Without readers it is kept for a while, or its state could be read again and again. */
   sinceMs: number
   isIgnored: boolean
-  /** To read or change its state, in a row. */
+  /** Since its state was last read well. */
   failures: number
   /** Memory that its readers take here. */
   bytes: number

@@ -126,7 +126,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       memoryBytesMax,
     })
     await noteBegun({ disk: host.disk, directory })
-    // Programs that end before the log begins its next file would otherwise leave more and more files.
+    // Programs that end before the log begins its next file would otherwise leave more and more files. Last, or the start would wait for the checkpoints.
     store.freeFiles()
     return store
   } catch (error) {

@@ -5,7 +5,7 @@ import { useReservedFile } from '../base/node/file-room.ts'
 import { pause } from '../base/waiting.ts'
 import { dateOf } from '../base/date.ts'
 import type { AuditEvent } from '../access/guarded-calls.ts'
-import { ownerOf } from '../protocol/access/identity.ts'
+import { parentOf } from '../protocol/access/identity.ts'
 import type { Server } from './server.ts'
 
 export interface AuditLine {
@@ -98,7 +98,7 @@ export class AuditLog {
       time: dateOf(this.#clock.now()).toISOString(),
       ...(who === undefined ? {} : { who }),
       // The name of a token has that of its owner already.
-      ...(account === undefined || account === ownerOf(who ?? '') ? {} : { account }),
+      ...(account === undefined || account === parentOf(who ?? '') ? {} : { account }),
       ...(from === undefined ? {} : { from: from.host }),
       call,
       resource,

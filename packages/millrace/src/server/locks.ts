@@ -37,7 +37,7 @@ export interface LocksOptions {
   readonly logins: LoginSource
   readonly onAudit: (event: AuditEvent) => void
   /** The ports, once they are open. */
-  readonly front: () => Front | undefined
+  readonly front: () => Pick<Front, 'disconnectCallers' | 'noteChanged'> | undefined
 }
 
 /** How long a client may go on after its token has ended, and how soon a first file of users is found. */
@@ -184,6 +184,7 @@ export class Locks {
   }
 
   #disconnectAll(): void {
+    // Until the server has started, all clients wait.
     if (this.#segmentServer === undefined) return
     this.#options.front()?.disconnectCallers()
     this.#segmentServer.disconnectOutside()

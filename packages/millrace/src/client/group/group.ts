@@ -16,7 +16,7 @@ import {
   type ReadOptions,
   skipsDamage,
 } from '../read/reader.ts'
-import { againIfReplaced, type Cut, StreamMetadata } from '../metadata/metadata.ts'
+import { againIfRefused, type Cut, StreamMetadata } from '../metadata/metadata.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
 import {
@@ -205,7 +205,7 @@ export class GroupHandle<T> implements Group<T> {
     void publishRest(this.#identity, group)
     while (!(await this.#restartIfDone(group, signal)));
     const breaks = whole?.breaks ?? new Map<bigint, number>()
-    const bounds = await againIfReplaced(async () => {
+    const bounds = await againIfRefused(async () => {
       if (until === undefined) return undefined
       const cut = await this.#parts.cutOf(until, { signal, breaks })
       return boundsAt(cut, { metadata, state: group.state }, { signal })

@@ -62,7 +62,7 @@ const MAY_MEAN_SEALED: readonly ControllerErrorCode[] = [
  * For what takes several questions to find out. If the stream is deleted and created again between two of them, the segments of one answer are
  * refused in the next question, although the program has made no mistake.
  */
-export async function againIfReplaced<T>(ask: () => Promise<T>): Promise<T> {
+export async function againIfRefused<T>(ask: () => Promise<T>): Promise<T> {
   try {
     return await ask()
   } catch (error) {

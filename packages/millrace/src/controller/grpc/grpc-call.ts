@@ -201,7 +201,7 @@ export class GrpcCall {
   }
 
   get #isCompressed(): boolean {
-    return this.#pieces.find(({ length }) => length > 0)?.[0] !== 0
+    return (this.#pieces.find(({ length }) => length > 0)?.[0] ?? 0) !== 0
   }
 
   #readsList(method: GrpcMethod): boolean {

@@ -57,7 +57,7 @@ export class Workflow<T, K extends RecordKey> {
     }
   }
 
-  /** Finishes the work that listed records have left. What fails stays for the next call, and does not keep the others waiting. */
+  /** Finishes the work that listed records have left, as far as `read` does. What fails stays for the next call, and does not keep the others waiting. */
   async finishAll(
     pages: AsyncIterable<readonly { readonly key: string; readonly record: T }[]>,
     { keyOf, signal }: { readonly keyOf: (key: string) => K; readonly signal: AbortSignal },

@@ -22,11 +22,11 @@ export function accountOf(caller: Pick<Identity, 'name' | 'account'> | undefined
 }
 
 /** `alice` of `alice/billing`, and `oidc` of the people of a company's login. A change of that one's rights concerns the caller, too. */
-export function ownerOf(name: string): string {
+export function parentOf(name: string): string {
   // Users of Pravega's file may have a slash in their own names.
   return name.replace(/:.*|\/[^/]*$/s, '')
 }
 
 export function isConcerned(name: string | undefined, changed: ReadonlySet<string>): boolean {
-  return name !== undefined && (changed.has(name) || changed.has(ownerOf(name)))
+  return name !== undefined && (changed.has(name) || changed.has(parentOf(name)))
 }

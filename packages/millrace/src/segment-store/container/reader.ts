@@ -38,8 +38,8 @@ export type ReadAnswer = ReadResult | { readonly refused: Refusal }
 interface Wish {
   /** So many from its offset on are in the segment. */
   readonly left: number
-  /** Whether the client waits for the byte at this offset. */
-  readonly isWanted: (offset: number) => boolean
+  /** Asked once for each block beyond `JOINED_UNASKED_MAX`: whether the client waits for it, and its reply may join one more. */
+  readonly takesBlockAt: (offset: number) => boolean
 }
 
 interface ReaderParts {
@@ -62,7 +62,7 @@ export class ContainerReader {
   readonly #farReads = new Map<Segment, number>()
   /** Reads from the log that are under way, by extent and offset. */
   readonly #diskReads = new Map<string, Promise<Block>>()
-  /** Extents whose block that was read last was not small. */
+  /** Only these are read ahead. The block that was read last stands for those that follow. */
   readonly #withLargeBlocks = new WeakSet<Extent>()
 
   constructor(parts: ReaderParts) {
@@ -153,9 +153,9 @@ export class ContainerReader {
         else if (length >= READ_BYTES_FILLED || joinsLeft <= 0 || (length > 0 && isCancelled())) break
         else {
           const left = Math.min(at.length, segment.durableLength - offset - length)
-          const isWanted = (next: number): boolean =>
+          const takesBlockAt = (next: number): boolean =>
             next < at.offset + available && !isCancelled() && --joinsLeft > 0
-          const loading = this.#load(extent, at.offset, { left, isWanted })
+          const loading = this.#load(extent, at.offset, { left, takesBlockAt })
           this.#loadAhead(extent, at.offset, left)
           block = await loading
         }
@@ -233,7 +233,7 @@ export class ContainerReader {
       const key = `${extent.id} ${next}`
       if (this.#diskReads.has(key) || this.#cache.find(extent, next) !== undefined) continue
       this.#cache.readsAhead++
-      const load = this.#readForCache(extent, next, { left: left - bytes, isWanted: () => false })
+      const load = this.#readForCache(extent, next, { left: left - bytes, takesBlockAt: () => false })
       this.#diskReads.set(key, load)
       load
         .then((stored) => void this.#cache.insert(extent, stored.offset, stored.bytes))
@@ -247,11 +247,15 @@ export class ContainerReader {
   }
 
   /** Stops at bytes that are in memory, since the cache takes nothing that overlaps them. */
-  async #readForCache(extent: Extent | undefined, offset: number, { left, isWanted }: Wish): Promise<Block> {
+  async #readForCache(
+    extent: Extent | undefined,
+    offset: number,
+    { left, takesBlockAt }: Wish,
+  ): Promise<Block> {
     let joined = 0
     const joins = (next: number): boolean =>
       next < offset + left &&
-      (++joined < JOINED_UNASKED_MAX || isWanted(next)) &&
+      (++joined < JOINED_UNASKED_MAX || takesBlockAt(next)) &&
       this.#cache.find(extent!, next) === undefined
     const block = await this.readStored(extent, offset, joins)
     if (joined === 0 && block.bytes.length >= SMALL_BLOCK_BYTES) this.#withLargeBlocks.add(extent!)
@@ -330,10 +334,10 @@ const READS_AHEAD_MAX = 3
 const SMALL_BLOCK_BYTES = 16 * 1024
 /** Each may take a read of the disk, and thousands fit into a block. Whoever asks for one byte must not cause that many. */
 const JOINED_UNASKED_MAX = 32
-/** For one reply. Each takes some hundred bytes of the heap until it is joined, and the reply counts only its events. */
+/** What one reply may join beyond those. Each takes some hundred bytes of the heap until it is joined, and the reply counts only its events. */
 const JOINED_ASKED_MAX = 512
 
-/** The slices that a reply may have, however small they are. Only bytes slow a client down, and each slice takes microseconds. */
+/** The slices that a reply may collect, and keep without copying, however small they are. Only bytes slow a client down, and each slice takes microseconds. */
 const SLICES_FREE = { toCollect: 64, toPin: 4 }
 
 const NO_BYTES = { slices: [], length: 0, release: (): void => undefined } as const

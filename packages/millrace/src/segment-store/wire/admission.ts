@@ -58,7 +58,8 @@ export class Admission {
     return this.#proof === undefined && !this.#isOpen()
   }
 
-  noteChanged(names: ReadonlySet<string>): void {
+  /** To be called every second, also if no rights have changed: a login may have ended. */
+  review(names: ReadonlySet<string>): void {
     if (isConcerned(this.#proof?.name, names) || this.#proof?.hasLoginEnded?.() === true)
       this.#proof = undefined
   }

@@ -120,7 +120,7 @@ export class ServerConnection implements ClientConnection {
   #ending = false
   #reason: Error | undefined
   /** Since when it is known that the client has shown no token where it has to. */
-  #strangerSinceMs: number | undefined
+  #inDoubtSinceMs: number | undefined
   /** Closes the connection unless the client says hello, or takes its last replies, in time. */
   #deadline: Timer | undefined
 
@@ -174,12 +174,12 @@ export class ServerConnection implements ClientConnection {
     if (this.#ending) return
     if (this.#appends.needToken || this.#reads.needToken) return this.close()
     if (this.#admission === undefined) return
-    if (!this.#admission.isInDoubt) this.#strangerSinceMs = undefined
-    this.#admission.noteChanged(changed)
+    if (!this.#admission.isInDoubt) this.#inDoubtSinceMs = undefined
+    this.#admission.review(changed)
     if (!this.#admission.isInDoubt) return
     const nowMs = this.store.host.clock.monotonicMs()
-    this.#strangerSinceMs ??= nowMs
-    if (nowMs - this.#strangerSinceMs < STRANGER_MS_MAX) return
+    this.#inDoubtSinceMs ??= nowMs
+    if (nowMs - this.#inDoubtSinceMs < STRANGER_MS_MAX) return
     if (this.#admission.isOfStranger) this.fail(new Error(`No valid token within ${STRANGER_MS_MAX} ms`))
     else this.close()
   }
