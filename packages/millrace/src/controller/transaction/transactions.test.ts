@@ -607,6 +607,20 @@ test('a restart grants the longest requested lease again, but no more execution 
   })
 })
 
+test('a transaction whose execution time ended while no controller ran is aborted at once by the next', async () => {
+  await simulate('brief lives', async (world) => {
+    const options = { host: world.node('a').host, transactions: { executionMsMax: 60_000 } }
+    const first = await openOrders(1, openWith(new FakeSegments(), options))
+    const left = await begin(first, { leaseMs: 10_000 })
+    await first.close()
+    await world.sleep(100_000)
+    const second = openWith(first.fake, options)
+    await second.start()
+    await world.sleep(100)
+    strictEqual(await stateOf(second, left), 'ABORTED')
+  })
+})
+
 test('a ping needs no call to the store', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()

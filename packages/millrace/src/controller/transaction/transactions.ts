@@ -437,12 +437,14 @@ export class Transactions {
   /** Aborts transactions whose lease has ended. */
   async #expire(due: readonly Transaction[]): Promise<void> {
     const now = this.#with.clock.monotonicMs()
-    if (now - due[0]!.dueMs >= HELD_UP_MS_MIN) this.#hearsUntilMs = now + HEARING_MS
-    if (now < this.#hearsUntilMs) {
-      for (const transaction of due) this.#deadlines.set(transaction, this.#hearsUntilMs)
-      return
-    }
-    await inParallel(due, CALLS_AT_ONCE, async (transaction) => {
+    // No ping saves the others, and a store that is opened only for moments would never abort them.
+    const renewable = new Set(due.filter(({ executionEndMs }) => executionEndMs > now))
+    const [first] = renewable
+    if (first !== undefined && now - first.dueMs >= HELD_UP_MS_MIN) this.#hearsUntilMs = now + HEARING_MS
+    if (now >= this.#hearsUntilMs) renewable.clear()
+    for (const transaction of renewable) this.#deadlines.set(transaction, this.#hearsUntilMs)
+    const ended = due.filter((transaction) => !renewable.has(transaction))
+    await inParallel(ended, CALLS_AT_ONCE, async (transaction) => {
       try {
         await this.abort(nameOf(transaction))
       } catch (error) {
