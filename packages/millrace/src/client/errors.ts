@@ -226,6 +226,15 @@ export function eventsInDoubt(stream: string, segment: string): MillraceError {
   return new MillraceError('unknown-outcome', problem, { stream })
 }
 
+/** For events that may be stored although the writer has failed. An error that invites a retry, or has no code, would lead to doubles. */
+export function unlessStored(error: unknown, stream: string): unknown {
+  const cause = asMillraceError(error, stream)
+  if (isMillraceError(cause) && !cause.retryable) return cause
+  const why = cause instanceof Error ? cause.message : String(cause)
+  const problem = `It is not known whether the events were stored: the connection broke, and the writer could not ask again (${why})`
+  return new MillraceError('unknown-outcome', problem, { stream, cause })
+}
+
 export function resetPending(group: string, cause: unknown): MillraceError {
   const problem = `The reset of the reader group ${group} is recorded, but the store has no room to carry it out. It takes effect once there is some`
   return new MillraceError('unknown-outcome', problem, { group, cause })

@@ -347,3 +347,50 @@ test(
     await rejects(strict.info(), failsWith('stream-not-found'))
   }),
 )
+
+test(
+  'a writer that cannot ask after a lost answer does not say that its event was not stored',
+  withClient(async ({ orders, segments, controller, stored }) => {
+    await orders.write(order(1))
+    const cause = new TypeError('fetch failed')
+    segments.intercept = (message, peer) => {
+      if (message.kind !== 'append-block-end') return false
+      controller.before = () => Promise.reject(cause)
+      peer.connection.destroy()
+      peer.handle(message)
+      return true
+    }
+    await rejects(orders.write(order(2)), { code: 'unknown-outcome', cause })
+    deepStrictEqual(stored('ada'), [1, 2])
+    // This one was never sent.
+    await rejects(orders.write(order(3)), cause)
+  }),
+)
+
+test(
+  'a signal ends the waiting for a stream that is being created, and for the status after a refused commit',
+  withClient(async ({ orders, controller, world }) => {
+    const abortedAt = async (
+      silent: string,
+      call: (signal: AbortSignal) => Promise<unknown>,
+    ): Promise<void> => {
+      const stop = new AbortController()
+      controller.before = async (rpc) => {
+        if (rpc === 'commitTransaction') throw new ControllerError('resource-exhausted', 'The disk is full')
+        if (rpc !== silent) return
+        stop.abort(new Error('enough'))
+        await world.sleep(10_000)
+      }
+      const beganMs = world.nowMs
+      await rejects(call(stop.signal), /enough/)
+      ok(world.nowMs - beganMs < 10_000, silent)
+    }
+    await abortedAt('createStream', (signal) => orders.transaction({ signal }))
+    controller.before = undefined
+    await world.sleep(10_000)
+    const transaction = await orders.transaction()
+    await abortedAt('checkTransactionState', (signal) => transaction.commit({ signal }))
+    controller.before = undefined
+    await transaction.abort()
+  }),
+)

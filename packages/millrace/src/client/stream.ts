@@ -297,7 +297,9 @@ export class StreamHandle<T> implements Stream<T> {
       const { parts, signal } = options
       if (parts !== undefined && (!Number.isInteger(parts) || parts < 1 || parts > PARTS_MAX))
         throw invalidArgument(`parts must be a whole number from 1 to ${PARTS_MAX}, not ${parts}`)
-      const from = await this.#orCreateIfAsked(() => this.#cutOf(options.from ?? 'head', { signal }))
+      const from = await this.#orCreateIfAsked(() => this.#cutOf(options.from ?? 'head', { signal }), {
+        signal,
+      })
       const until = await this.#cutOf(options.until ?? 'tail', { signal, breaks: new Map() })
       const connections = this.#connections()
       try {
@@ -334,7 +336,7 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   transaction(options: TransactionOptions = {}): Promise<Transaction<T>> {
-    return this.#call(() => this.#orCreate(() => newTransaction(this.#transactions, options)))
+    return this.#call(() => this.#orCreate(() => newTransaction(this.#transactions, options), options))
   }
 
   openTransaction(id: string, options: TransactionOptions = {}): Promise<Transaction<T>> {
@@ -347,7 +349,7 @@ export class StreamHandle<T> implements Stream<T> {
 
   cut(at: Place, options: Wait = {}): Promise<StreamCut> {
     return this.#call(async () => {
-      const cut = await this.#orCreateIfAsked(() => this.#cutOf(at, options))
+      const cut = await this.#orCreateIfAsked(() => this.#cutOf(at, options), options)
       return showCut(this.#metadata.info, cut)
     })
   }
@@ -488,7 +490,7 @@ export class StreamHandle<T> implements Stream<T> {
       this.#metadata,
       {
         bytesMax,
-        orCreate: (call) => this.#orCreate(call, sink),
+        orCreate: (call) => this.#orCreate(call, {}, sink),
         onClosed: () => this.#context.sinks.delete(sink),
       },
     )
@@ -500,8 +502,9 @@ export class StreamHandle<T> implements Stream<T> {
     options: ReadOptions,
     { signal, askedMs }: { signal: AbortSignal; askedMs: number },
   ): Promise<StreamSource> {
-    const from = await this.#orCreateIfAsked(() =>
-      this.#cutOf(options.from ?? 'head', { signal }, { askedMs }),
+    const from = await this.#orCreateIfAsked(
+      () => this.#cutOf(options.from ?? 'head', { signal }, { askedMs }),
+      { signal },
     )
     const until =
       options.until === undefined
@@ -560,22 +563,22 @@ export class StreamHandle<T> implements Stream<T> {
 
   /** Before a change, and not around it: a stream that somebody deletes while it changes must not come back. */
   async #createIfAsked(wait: Wait): Promise<void> {
-    if (this.#isAskedToCreate) await this.#orCreate(() => this.#metadata.config(wait))
+    if (this.#isAskedToCreate) await this.#orCreate(() => this.#metadata.config(wait), wait)
   }
 
-  #orCreateIfAsked<R>(call: () => Promise<R>): Promise<R> {
-    return this.#isAskedToCreate ? this.#orCreate(call) : call()
+  #orCreateIfAsked<R>(call: () => Promise<R>, wait: Wait = {}): Promise<R> {
+    return this.#isAskedToCreate ? this.#orCreate(call, wait) : call()
   }
 
   /** If the call finds no stream, creates it and calls again, unless the options forbid that. */
-  async #orCreate<R>(call: () => Promise<R>, sink?: EventSink): Promise<R> {
+  async #orCreate<R>(call: () => Promise<R>, wait: Wait, sink?: EventSink): Promise<R> {
     try {
       return await call()
     } catch (error) {
       const isMissing = error instanceof MillraceError && error.code === 'stream-not-found'
       const create = (sink && creations.get(sink)?.create) ?? this.#create
       if (!isMissing || create === false) throw error
-      await this.#make(create)
+      await orAborted(this.#make(create), wait.signal)
       return call()
     }
   }

@@ -157,7 +157,8 @@ export class TransactionCalls {
     } catch (error) {
       if (error instanceof MillraceError && error.code === 'txn-aborted') throw error
       this.#mayBeCommitted ||= error instanceof RepeatError
-      const isOpen = !this.#mayBeCommitted && (isRefusal(error) || (await this.#isOpenAfter(error)))
+      const isOpen =
+        !this.#mayBeCommitted && (isRefusal(error) || (await this.#isOpenAfter(error, { signal })))
       this.#mayBeCommitted ||= !isOpen
       signal?.throwIfAborted()
       throw isOpen ? error : txnOutcomeUnknown(this.name, error)
@@ -165,9 +166,9 @@ export class TransactionCalls {
   }
 
   /** A full disk keeps the controller from recording the commit, or only from what follows: the status tells. */
-  async #isOpenAfter(error: unknown): Promise<boolean> {
+  async #isOpenAfter(error: unknown, wait: Wait): Promise<boolean> {
     if (!(error instanceof ControllerError) || error.code !== 'resource-exhausted') return false
-    return this.status().then(
+    return this.status(wait).then(
       (status) => status === 'open',
       () => false,
     )

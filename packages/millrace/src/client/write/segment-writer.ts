@@ -57,8 +57,8 @@ export interface SegmentWriterOwner {
    * knows whether it had some of them.
    */
   onEnded(writer: SegmentWriter, outcome: { readonly isInDoubt: boolean }): void
-  /** The events in the queue were not appended and will not be. The owner fails them. */
-  onFailed(writer: SegmentWriter, error: Error): void
+  /** The events in the queue will not be sent any more. The owner fails them. `isInDoubt`: an earlier session has sent some, and got no answer. */
+  onFailed(writer: SegmentWriter, error: Error, outcome: { readonly isInDoubt: boolean }): void
 }
 
 /** Why a session ended. After `moved` another store may have the segment, or a new setup tells which event comes next. */
@@ -77,6 +77,8 @@ export class SegmentWriter {
   /** The queue will be looked at when this turn of the event loop ends. */
   #awake = false
   #session: Session | undefined
+  /** Whether the store has said, in this attempt, which events it has. */
+  #isSetUp = false
 
   constructor(parts: SegmentWriterParts, segment: string, owner: SegmentWriterOwner) {
     this.segment = segment
@@ -128,7 +130,7 @@ export class SegmentWriter {
         if (end === 'ended' || end === 'in-doubt') {
           this.#end()
           this.#owner.onEnded(this, { isInDoubt: end === 'in-doubt' })
-        } else if (end instanceof Error) this.#owner.onFailed(this, end)
+        } else if (end instanceof Error) this.#fail(end)
         else {
           this.#parts.locations.forget(this.segment)
           // After a broken connection the pool itself pauses before it connects again.
@@ -137,13 +139,18 @@ export class SegmentWriter {
       }
     } catch (error) {
       if (!this.#parts.pool.closing.aborted) throw error
-      this.#owner.onFailed(this, error as Error)
+      this.#fail(error as Error)
     } finally {
       this.#running = false
     }
   }
 
+  #fail(error: Error): void {
+    this.#owner.onFailed(this, error, { isInDoubt: !this.#isSetUp && this.queue.batchesInFlight > 0 })
+  }
+
   async #attempt(): Promise<SessionEnd> {
+    this.#isSetUp = false
     try {
       const connection = await connectTo(this.#parts, this.segment)
       // `close` ends the session that it finds, so none may begin after it.
@@ -154,6 +161,7 @@ export class SegmentWriter {
           segment: this.segment,
           writerId: this.#writerId,
           queue: this.queue,
+          onSetUp: () => (this.#isSetUp = true),
           onDurable: (bytes) => {
             this.#backoff.reset()
             this.#owner.onDurable(bytes)
@@ -177,6 +185,7 @@ interface SessionParts {
   readonly segment: string
   readonly writerId: string
   readonly queue: EventQueue
+  onSetUp(): void
   /** Events have become durable and left the queue. */
   onDurable(bytes: number): void
   /** Called once, as the last thing that the session does. */
@@ -277,6 +286,7 @@ class Session {
     queue.join()
     queue.rewind()
     this.#state = 'open'
+    this.#parts.onSetUp()
     this.sendOn()
   }
 

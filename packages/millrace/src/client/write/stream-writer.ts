@@ -10,7 +10,14 @@ import { firstIndexWhere } from '../../base/binary-search.ts'
 import { SharedRuns } from '../../base/sharing/queues.ts'
 import { Backoff } from '../../base/waiting.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
-import { asMillraceError, eventsInDoubt, isMillraceError, MillraceError, storeClosed } from '../errors.ts'
+import {
+  asMillraceError,
+  eventsInDoubt,
+  isMillraceError,
+  MillraceError,
+  storeClosed,
+  unlessStored,
+} from '../errors.ts'
 import { EventQueue } from './event-queue.ts'
 import { EventSink } from './event-sink.ts'
 import { routeOf } from '../wire/routes.ts'
@@ -116,8 +123,8 @@ export class StreamWriter {
           if (isInDoubt) this.#failQueue(ended.queue, eventsInDoubt(this.#metadata.stream, segment.name))
           void this.#replace(ended, segment)
         },
-        onFailed: (failed, error) => {
-          this.#failQueue(failed.queue, error)
+        onFailed: (failed, error, { isInDoubt }) => {
+          this.#failQueue(failed.queue, isInDoubt ? unlessStored(error, this.#metadata.stream) : error)
           if (isSegmentError(error, 'data-loss')) void this.#leaveDamaged(failed, segment)
         },
       })
