@@ -33,8 +33,9 @@ export const PART_BYTES = 100
  */
 export const LINKED_PER_CHECKPOINT = 1_000_000
 
-/** Stretches of bytes that a container gives up at once: they take a few milliseconds. */
+/** Stretches of bytes that a container gives up at once: they take a few milliseconds. So many of their ranges count as one more. */
 export const RELEASED_PER_STEP = 1000
+export const RANGES_AS_STRETCH = 10
 
 /** Compaction waits for a sync after so many bytes, so that it does not crowd out what clients write. */
 export const MOVE_BYTES_TARGET: number = 512 * 1024

@@ -183,6 +183,23 @@ test('appends between merges are given up together, also when their segment was 
   deepStrictEqual([container.liveBytes(1), work.length], [3, 0])
 })
 
+test('the bytes of a segment that lies in thousands of files are given up in steps', async () => {
+  const work: Iterator<unknown>[] = []
+  const log = new MemoryLog()
+  const container = openContainer(log, { background: (one) => void work.push(one) })
+  create(container, 'old')
+  for (; log.file <= 25_000; log.file++) {
+    append(container, 'old', Buffer.from('x'), log.file)
+    await allDurable(container)
+  }
+  container.submit({ kind: 'delete', name: 'old', type: 'stream', mustBeEmpty: false })
+  await allDurable(container)
+  const left = [log.pinsOf(CONTAINER).size]
+  for (let isDone = false; !isDone; left.push(log.pinsOf(CONTAINER).size))
+    isDone = work[0]?.next().done !== false
+  deepStrictEqual(left, [15_000, 5000, 0])
+})
+
 test('the bytes of a segment with thousands of merges are given up in steps', async () => {
   const work: Iterator<unknown>[] = []
   const background = (one: Iterator<unknown>): void => void work.push(one)

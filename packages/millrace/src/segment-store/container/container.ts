@@ -27,6 +27,7 @@ import {
   MERGE_COPY_BYTES_MAX,
   MOVE_READS_AT_ONCE,
   OPERATION_BYTES,
+  RANGES_AS_STRETCH,
   RELEASED_PER_STEP,
 } from '../limits.ts'
 import {
@@ -519,12 +520,22 @@ export class Container implements FrameSource {
     if (this.#linked > Math.max(LINKED_PER_CHECKPOINT, stateBytes)) this.checkpointDue()
   }
 
-  /** A segment may have hundreds of thousands of stretches. */
+  /** A segment may have hundreds of thousands of stretches, and a stretch has a range in each file that it was written to. */
   *#releaseAll(released: readonly Stretch[]): Generator<void> {
-    for (const [index, stretch] of released.entries()) {
-      if (index > 0 && index % RELEASED_PER_STEP === 0) yield
-      if (this.#failure !== undefined) return
-      this.#release(stretch)
+    let left = RELEASED_PER_STEP
+    for (const stretch of released) {
+      let { from } = stretch
+      do {
+        if (left <= 0) {
+          yield
+          left = RELEASED_PER_STEP
+        }
+        if (this.#failure !== undefined) return
+        const { to, ranges } = this.#extents.firstPart({ ...stretch, from }, left * RANGES_AS_STRETCH)
+        this.#release({ extent: stretch.extent, from, to })
+        left -= 1 + Math.floor(ranges / RANGES_AS_STRETCH)
+        from = to
+      } while (from < stretch.to)
     }
     if (released.length > 0) this.#onReleased()
   }

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'
-import { Extents } from './extents.ts'
+import { Extents, SEARCHED_PER_STEP } from './extents.ts'
 
 const FILES = [1, 2, 3, 4]
 
@@ -117,4 +117,18 @@ test('where thousands of segments are written all the time, a log of many files 
   const perRange = (usedHeap() - before) / segments / files
   ok(perRange < 50, `${perRange} bytes for each file of a segment`)
   strictEqual(extents.liveBytes(files - 1), segments * bytes)
+})
+
+test('the search for the bytes of a file pauses in a large store, and ends at once where there are none', () => {
+  const extents = new Extents(() => undefined)
+  const files = SEARCHED_PER_STEP / 10
+  for (let extent = 1; extent <= 11; extent++)
+    for (let file = 1; file <= files; file++) extents.add({ extent, from: file - 1, to: file }, file)
+  deepStrictEqual(
+    [...extents.toMove(7, () => 1e6)].map(({ length }) => length),
+    [0, 11],
+  )
+  deepStrictEqual([...extents.toMove(files + 1, () => 1e6)], [])
+  extents.release({ extent: 1, from: 0, to: 10 })
+  deepStrictEqual(extents.rangeCount, 11 * files - 10)
 })

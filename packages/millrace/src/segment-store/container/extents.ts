@@ -13,12 +13,15 @@ const FRAME_BYTES = 4096
 const RANGE_BYTES = 64
 /** What frames of half a megabyte and the files that hold them leave unused: most on a full volume, where the files are small. */
 const PADDING = 1 / 16
+/** So many ranges are searched in about two milliseconds. */
+export const SEARCHED_PER_STEP = 500_000
 
 export class Extents {
   readonly #extents = new Map<number, Extent>()
   /** What lies in each file. */
   readonly #held = new Map<FileNumber, { ranges: number; bytes: number }>()
   readonly #onFree: (file: FileNumber) => void
+  #rangeCount = 0
 
   /** Calls `onFree` when the last bytes in a file are given up. */
   constructor(onFree: (file: FileNumber) => void) {
@@ -36,9 +39,7 @@ export class Extents {
 
   /** Of all extents. */
   get rangeCount(): number {
-    let count = 0
-    for (const { ranges } of this.#held.values()) count += ranges
-    return count
+    return this.#rangeCount
   }
 
   values(): Iterable<Extent> {
@@ -92,6 +93,15 @@ export class Extents {
     if (found.ranges.length === 0 && found.blocks.length === 0) this.#extents.delete(extent)
   }
 
+  /** Where a stretch has to end to have at most so many ranges, and how many it has then. */
+  firstPart({ extent, from, to }: Stretch, rangesMax: number): { to: number; ranges: number } {
+    const ranges = this.#extents.get(extent)?.ranges
+    if (ranges === undefined) return { to, ranges: 0 }
+    const first = ranges.indexAt(from)
+    const end = Math.min(to, ranges.at(first + rangesMax)?.from ?? to)
+    return { to: end, ranges: ranges.indexAt(end) - first }
+  }
+
   /** Gives up all bytes but these, which come in ascending order for each extent. */
   keepOnly(needed: Iterable<Stretch>): void {
     const ends = new Map<number, number>()
@@ -124,11 +134,21 @@ export class Extents {
     return this.#held.get(file)?.ranges ?? 0
   }
 
-  /** The bytes in a file, gathered for frames: each takes a page at least, however small it is. Those of a frame are looked up when it is asked for. */
+  /**
+   * The bytes in a file, gathered for frames: each takes a page at least, however small it is. Those of a frame are looked up when it is asked for.
+   * A large store has millions of ranges to search: then some lists are empty, so that others get a turn.
+   */
   *toMove(file: FileNumber, partBytes: () => number): Generator<readonly Stretch[]> {
+    if (!this.holds(file)) return
     let gathered: Stretch[] = []
     let bytes = 0
-    for (const extent of this.#extents.values())
+    let searched = 0
+    for (const extent of this.#extents.values()) {
+      if (searched >= SEARCHED_PER_STEP) {
+        yield []
+        searched = 0
+      }
+      searched += extent.ranges.length
       for (let range = rangeIn(extent, file, 0); range !== undefined; ) {
         const to = Math.min(range.to, range.from + partBytes())
         gathered.push({ extent: extent.id, from: range.from, to })
@@ -140,6 +160,7 @@ export class Extents {
         }
         range = rangeIn(extent, file, to)
       }
+    }
     if (gathered.length > 0) yield gathered
   }
 
@@ -180,6 +201,7 @@ export class Extents {
 
   #count({ from, to, file }: Range, sign: 1 | -1): void {
     const held = this.#held.get(file) ?? { ranges: 0, bytes: 0 }
+    this.#rangeCount += sign
     held.ranges += sign
     held.bytes += sign * (to - from)
     this.#held.set(file, held)
