@@ -1,11 +1,11 @@
 /**
  * Measures the streams of a scope as if they were one, so that the oldest events of the scope can be found, whatever stream has them. A
- * segment is known by its own identifier, with the number of its stream in the bits above.
+ * segment is known by its own identifier, with the number of its stream in the bits below: V8 hashes only the lowest 64, and most streams have a segment 0.
  */
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutKeeping, type Extent, type MeasuredStream } from './size-cut.ts'
 
-const ID_BITS = 64
+const INDEX_BITS = 32
 
 export interface ShrunkScope {
   /** Where each stream is to begin, in their order. */
@@ -32,9 +32,9 @@ function together(streams: readonly MeasuredStream[]): MeasuredStream {
       ask: (name, question, wait) => streams[0]!.segments.ask(name, question, wait),
       segmentState: (name, wait) => streams[0]!.segments.segmentState(name, wait),
     },
-    nameOf: (id) => streamOf(id).nameOf(BigInt.asUintN(ID_BITS, id)),
+    nameOf: (id) => streamOf(id).nameOf(ownIdOf(id)),
     async successors(id, wait) {
-      const found = await streamOf(id).successors(BigInt.asUintN(ID_BITS, id), wait)
+      const found = await streamOf(id).successors(ownIdOf(id), wait)
       return found.map((successor) => ({
         id: idIn(indexOf(id), successor.id),
         predecessors: successor.predecessors.map((one) => idIn(indexOf(id), one)),
@@ -54,14 +54,18 @@ function together(streams: readonly MeasuredStream[]): MeasuredStream {
 /** The part of the cut that belongs to each stream. */
 function parted(cut: Cut, streams: number): readonly Cut[] {
   const cuts = Array.from({ length: streams }, () => new Map<bigint, number>())
-  for (const [id, offset] of cut) cuts[indexOf(id)]!.set(BigInt.asUintN(ID_BITS, id), offset)
+  for (const [id, offset] of cut) cuts[indexOf(id)]!.set(ownIdOf(id), offset)
   return cuts
 }
 
 function idIn(index: number, id: bigint): bigint {
-  return (BigInt(index) << BigInt(ID_BITS)) | id
+  return (id << BigInt(INDEX_BITS)) | BigInt(index)
 }
 
 function indexOf(id: bigint): number {
-  return Number(id >> BigInt(ID_BITS))
+  return Number(BigInt.asUintN(INDEX_BITS, id))
+}
+
+function ownIdOf(id: bigint): bigint {
+  return id >> BigInt(INDEX_BITS)
 }
