@@ -229,7 +229,8 @@ export function eventsInDoubt(stream: string, segment: string): MillraceError {
 /** For events that may be stored although the writer has failed. An error that invites a retry, or has no code, would lead to doubles. */
 export function unlessStored(error: unknown, stream: string): unknown {
   const cause = asMillraceError(error, stream)
-  if (isMillraceError(cause) && !cause.retryable) return cause
+  // A store that has failed says so, and that leaves open what it has stored.
+  if (isMillraceError(cause) && (!cause.retryable || cause.code === 'unavailable')) return cause
   const why = cause instanceof Error ? cause.message : String(cause)
   const problem = `It is not known whether the events were stored: the connection broke, and the writer could not ask again (${why})`
   return new MillraceError('unknown-outcome', problem, { stream, cause })
