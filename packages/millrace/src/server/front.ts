@@ -66,9 +66,7 @@ export async function openFront(options: FrontOptions): Promise<Front> {
   const controller = deferred<ControllerService>()
   // If the start fails before any call has come, nothing else handles the rejection.
   controller.promise.catch(() => undefined)
-  /** Counts the changes of rights until the server has started. */
   let changes = 0
-  let isServing = false
   const service = serviceOf(async (rpc, request, context) => {
     const changesBefore = changes
     const started = await controller.promise
@@ -85,14 +83,13 @@ export async function openFront(options: FrontOptions): Promise<Front> {
         return calls.callBytes ?? 0
       },
       serve(services) {
-        isServing = true
         take = services.takeConnection
         for (const connection of waiting.splice(0)) take(connection)
         controller.resolve(services.controller)
       },
       disconnectCallers: () => calls.disconnectAll?.(),
       noteChanged(names) {
-        if (!isServing) changes++
+        changes++
         calls.noteChanged?.(names)
       },
       async close() {

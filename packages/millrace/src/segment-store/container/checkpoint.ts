@@ -9,7 +9,14 @@ import type { Segment } from '../state/segment.ts'
 import type { SegmentCut } from '../state/segment-cut.ts'
 import type { MergedRun } from '../state/merged-runs.ts'
 import type { Extents } from './extents.ts'
-import { countOf, readType, repeated, writeAttributes, writeType } from '../state/operation.ts'
+import {
+  countOf,
+  readAttributes,
+  readType,
+  repeated,
+  writeAttributes,
+  writeType,
+} from '../state/operation.ts'
 import { eventsIn } from '../state/attributes.ts'
 import { Marks } from '../state/marks.ts'
 import { Table } from '../state/table.ts'
@@ -286,7 +293,7 @@ function readWriters(from: Reader): Writers {
 
 function readValues(from: Reader): Map<string, Long> {
   const values = new Map<string, Long>()
-  for (let left = countOf(from, 24); left > 0; left--) values.set(from.uuid(), from.long())
+  for (const { id, value } of readAttributes(from)) values.set(id, value)
   return values
 }
 
