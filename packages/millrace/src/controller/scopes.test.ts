@@ -1,5 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { SegmentError } from '../client/wire/segment-calls.ts'
 import {
   CreateReaderGroupResponse,
@@ -254,4 +255,34 @@ test('a controller that is interrupted leaves the rest of a scope to the next on
   await first.close()
   await openController(fake).service.deleteScopeRecursive({ scope: 'shop' })
   strictEqual(fake.segments.size, 0)
+})
+
+test('a scope that fails at a start does not keep the interrupted deletion in another from being finished', async () => {
+  const fake = new FakeSegments()
+  const failing = (
+    isMeant: (call: { name: string; segment: string }) => boolean,
+  ): ReturnType<FakeSegments['connect']> =>
+    fake.connect((call) =>
+      isMeant(call)
+        ? { carriedOut: false, error: new SegmentError('internal', call.segment, 'it fails') }
+        : undefined,
+    )
+  const first = openController(
+    fake,
+    failing(({ name }) => name === 'deleteSegment'),
+  )
+  for (const scope of ['broken', 'shop']) await first.service.createScope({ scope })
+  await first.service.createStream(streamConfig('shop/orders'))
+  await first.service.sealStream(streamInfo('shop/orders'))
+  await rejects(first.service.deleteStream(streamInfo('shop/orders')))
+  await first.close()
+  ok(fake.segments.has('shop/orders/0.#epoch.0'))
+  const second = openController(
+    fake,
+    failing(({ segment }) => segment.includes('/broken/')),
+  )
+  await second.start()
+  while (second.stats().calls > 0) await setImmediate()
+  await second.close()
+  deepStrictEqual([...fake.segments.keys()], [])
 })

@@ -117,6 +117,23 @@ test('what is lost is also counted if the target goes on without an error', asyn
   })
 })
 
+test('a line names the account only where the name of the caller does not tell it', async () => {
+  await simulate('accounts', async (world) => {
+    const accounts: unknown[] = []
+    const write = async (lines: readonly AuditLine[]): Promise<void> =>
+      void accounts.push(...lines.map(({ account }) => account))
+    const log = new AuditLog({
+      clock: world.node('server').host.clock,
+      target: { write, close: async () => undefined },
+      onFailure: () => undefined,
+    })
+    log.add({ ...sealed, who: 'alice/backup', account: 'alice' })
+    log.add({ ...sealed, who: 'oidc:alice', account: 'oidc:17' })
+    await log.close()
+    deepStrictEqual(accounts, [undefined, 'oidc:17'])
+  })
+})
+
 test('the log can be a stream of the store', async () => {
   await simulate('stream', async (world) => {
     const { server, store, close } = await embeddedStore(world.node('a').host)
