@@ -5,6 +5,7 @@ import { NetworkError, TlsError } from '../base/host.ts'
 import { ControllerError, type ControllerErrorCode } from '../protocol/controller/service.ts'
 import { failsWith, withClient } from '../testing/scenes/client.ts'
 import {
+  afterLostAnswer,
   asMillraceError,
   decodeFailed,
   encodeFailed,
@@ -184,4 +185,19 @@ test('an error from another copy of the package is recognised', () => {
   ok(isMillraceError(foreign))
   ok(!isMillraceError(new Error('x')))
   ok(!isMillraceError('MillraceError'))
+})
+
+test('after a lost answer, only errors that would invite a second write become unknown-outcome', () => {
+  const codeAfter = (code: SegmentError['code']): unknown =>
+    (
+      afterLostAnswer(new SegmentError(code, 'shop/orders/0.#epoch.0', 'refused'), 'shop/orders') as {
+        code?: string
+      }
+    ).code
+  deepStrictEqual((['memory-full', 'disk-full', 'data-loss', 'unauthorized'] as const).map(codeAfter), [
+    'unknown-outcome',
+    'unknown-outcome',
+    'data-loss',
+    'unauthorized',
+  ])
 })

@@ -227,7 +227,7 @@ export function eventsInDoubt(stream: string, segment: string): MillraceError {
 }
 
 /** For events that may be stored although the writer has failed. An error that invites a retry, or has no code, would lead to doubles. */
-export function unlessStored(error: unknown, stream: string): unknown {
+export function afterLostAnswer(error: unknown, stream: string): unknown {
   const cause = asMillraceError(error, stream)
   // A store that has failed says so, and that leaves open what it has stored.
   if (isMillraceError(cause) && (!cause.retryable || cause.code === 'unavailable')) return cause

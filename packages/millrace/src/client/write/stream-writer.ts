@@ -11,12 +11,12 @@ import { SharedRuns } from '../../base/sharing/queues.ts'
 import { Backoff } from '../../base/waiting.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import {
+  afterLostAnswer,
   asMillraceError,
   eventsInDoubt,
   isMillraceError,
   MillraceError,
   storeClosed,
-  unlessStored,
 } from '../errors.ts'
 import { EventQueue } from './event-queue.ts'
 import { EventSink } from './event-sink.ts'
@@ -124,7 +124,7 @@ export class StreamWriter {
           void this.#replace(ended, segment)
         },
         onFailed: (failed, error, { isInDoubt }) => {
-          this.#failQueue(failed.queue, isInDoubt ? unlessStored(error, this.#metadata.stream) : error)
+          this.#failQueue(failed.queue, isInDoubt ? afterLostAnswer(error, this.#metadata.stream) : error)
           if (isSegmentError(error, 'data-loss')) void this.#leaveDamaged(failed, segment)
         },
       })
