@@ -262,6 +262,38 @@ test('a start goes on where a full volume does not even take back what it has gi
   })
 })
 
+test('under a quota a log tries ever more rarely to give a checkpoint its copy, and does so unasked once there is room', async () => {
+  await simulate('no room for the copy', async (world) => {
+    const { host, disk } = world.node('a')
+    disk.hasQuota = true
+    const store = new LogStore(1)
+    await store.open(host)
+    const container = store.container(0)
+    await putDurably(container)
+    let checkpoints = 0
+    let saving: Promise<void> | undefined
+    const save = async (): Promise<void> => {
+      checkpoints++
+      await container.log.beginCheckpoint().save([Buffer.alloc(30_000)])
+      saving = undefined
+    }
+    container.onCheckpointDue = () => void (saving ??= save())
+    const isCopy = (name: string): boolean => /checkpoint.*\.copy/.test(name)
+    const makeRoom = disk.inject({ action: 'write', path: isCopy, code: 'full' })
+    container.onCheckpointDue()
+    // As a store does on a full volume.
+    for (let seconds = 0; seconds < 600; seconds++) {
+      await world.sleep(1000)
+      store.log.requestCheckpoints()
+    }
+    ok(checkpoints < 15, `It has written ${checkpoints} checkpoints`)
+    await world.sleep(1000)
+    makeRoom()
+    await world.sleep(600_000)
+    ok((await host.disk.list(LOG_DIRECTORY)).some(isCopy))
+  })
+})
+
 /** Fills the volume, and takes away the reserve, as a full volume has used it up. */
 function leaveRoom(disk: SimDisk, bytes: number): void {
   disk.tree.remove(`${LOG_DIRECTORY}/reserve`)

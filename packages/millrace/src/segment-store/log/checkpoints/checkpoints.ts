@@ -33,6 +33,8 @@ const GROWTH_PER_FREE = 1 / 4
 const FULL_BYTES_PER_MS = 10_000
 const SHRUNK_BYTES_MIN = 64 * 1024
 const RETRY_MS = 500
+/** A quota may have no room for a copy although the volume tells of some. The pauses between attempts double up to this. */
+const COPY_PAUSE_MS_MAX = 600_000
 
 export interface CheckpointsOptions {
   readonly run: LogRun
@@ -68,6 +70,8 @@ interface Entry {
   /** After a checkpoint that found no room. */
   pausedUntilMs: number
   retryTimer: Timer | undefined
+  /** After a checkpoint whose copy found no room: until when none is made for the sake of the copy. */
+  copyPause: { readonly durationMs: number; readonly untilMs: number } | undefined
   /** Where a start begins to read the container's frames. */
   replay: LogPoint
   /** Starting point of the checkpoint that was begun last and is not saved yet. */
@@ -238,8 +242,9 @@ export class Checkpoints {
     const entry = this.#entries.get(container)!
     if (this.#isPaused(entry)) return false
     const lacksCopy = entry.checkpoint > 0 && !this.#copies.has({ container, number: entry.checkpoint })
+    const isTime = this.#options.clock.monotonicMs() >= (entry.copyPause?.untilMs ?? 0)
     // Without room for both files, the attempt would take the reserve, and appends would be refused meanwhile.
-    if (lacksCopy && !this.keepsRoom && this.#room.freeBytes > 2 * entry.bytes) return true
+    if (lacksCopy && isTime && !this.keepsRoom && this.#room.freeBytes > 2 * entry.bytes) return true
     return entry.bytes - entry.nextBytes > Math.max(entry.nextBytes, SHRUNK_BYTES_MIN)
   }
 
@@ -343,10 +348,11 @@ export class Checkpoints {
       entry.bytes = lengthOf(state)
       entry.nextBytes = entry.bytes
       if (point.sequence > entry.replay.sequence) entry.replay = point
+      if (this.#copies.has(next)) entry.copyPause = undefined
       // With each file of the log most containers make a checkpoint. Where there is room for all of them, they share an anchor.
       if (this.#copies.has(next) && this.hasPlentyOfRoom) return { named: this.#nameLater(entry) }
       await this.#lendToAnchor()
-      if (!this.#copies.has(next)) await this.#writeCopy(next, state)
+      if (!this.#copies.has(next)) await this.#writeCopy(next, state, entry)
       return {}
     } catch (error) {
       if (isFull(error)) {
@@ -375,13 +381,17 @@ export class Checkpoints {
     })
   }
 
-  /** Whoever frees room meanwhile may be the last for a long time to ask for checkpoints. */
   #pause(entry: Entry, durationMs: number): void {
+    entry.pausedUntilMs = this.#options.clock.monotonicMs() + durationMs
+    this.#retryAfter(entry, durationMs)
+  }
+
+  /** Whoever frees room meanwhile may be the last for a long time to ask for checkpoints. */
+  #retryAfter(entry: Entry, durationMs: number): void {
     const { clock, refusal, onRetry } = this.#options
     const retry = (): void => {
       if (refusal() === undefined) onRetry()
     }
-    entry.pausedUntilMs = clock.monotonicMs() + durationMs
     entry.retryTimer?.cancel()
     entry.retryTimer = clock.setTimer(durationMs + RETRY_MS, retry, { weak: true })
   }
@@ -440,12 +450,17 @@ export class Checkpoints {
   }
 
   /** Without it, a damaged byte would shut the container. But the volume may still be full. */
-  async #writeCopy(id: CheckpointId, state: readonly Buffer[]): Promise<void> {
+  async #writeCopy(id: CheckpointId, state: readonly Buffer[], entry: Entry): Promise<void> {
+    const { run, clock } = this.#options
     try {
-      await writeCheckpoint(this.#options.run, id, state, [1])
+      await writeCheckpoint(run, id, state, [1])
       this.#copies.add(id, lengthOf(state))
+      entry.copyPause = undefined
     } catch (error) {
       if (!isFull(error)) throw error
+      const durationMs = Math.min(2 * (entry.copyPause?.durationMs ?? RETRY_MS), COPY_PAUSE_MS_MAX)
+      entry.copyPause = { durationMs, untilMs: clock.monotonicMs() + durationMs }
+      this.#retryAfter(entry, durationMs)
     }
   }
 
@@ -537,6 +552,7 @@ function newEntry(
     nextBytes: checkpointBytes,
     pausedUntilMs: Number.NEGATIVE_INFINITY,
     retryTimer: undefined,
+    copyPause: undefined,
     replay,
     begun: undefined,
     oldest: checkpoint,
