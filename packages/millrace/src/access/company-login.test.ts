@@ -125,6 +125,15 @@ test('people have their own account whatever they call themselves, also in the s
   await rejects(identify(tokenOf({ exp: { valueOf: 1, toString: 1 } })), { code: 'unauthenticated' })
 })
 
+test('a token for which the issuer has a key that is too weak is refused like any wrong one', async (t) => {
+  const { issuer, identify, tokenOf, events, time } = await scene(t)
+  issuer.keys = [issuerKey('weak', 1024)]
+  const refused = rejects(identify(tokenOf()), { code: 'unauthenticated' })
+  await time.advance(5000)
+  await refused
+  match(JSON.stringify(events), /"reason":"wrong".*2048 bits/)
+})
+
 test('groups are found where the issuer writes them, and nothing else is taken for one', async (t) => {
   const plain = await scene(t)
   for (const groups of [

@@ -123,6 +123,9 @@ export class CompanyLogin implements Directory {
       }
     } catch (error) {
       if (error instanceof errors.JWKSNoMatchingKey) return undefined
+      // So the library refuses a key that is too weak or malformed.
+      if (error instanceof TypeError || error instanceof DOMException)
+        return { reason: 'wrong', detail: `the key of the token cannot be used: ${error.message}` }
       return distrustBy(error)
     }
   }

@@ -1,4 +1,4 @@
-import { ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import * as net from 'node:net'
@@ -10,7 +10,7 @@ import { makeAuthority } from '../../cli/commands/access/certificates.ts'
 import { networkSuite } from '../../testing/acceptance/network-suite.ts'
 import { AUTHORITY, clientCertificate, days, serverCertificate } from '../../testing/scenes/certificates.ts'
 import { deferred } from '../deferred.ts'
-import type { ClientTls, Connection, Listener, ServerTls } from '../host.ts'
+import type { Certificate, ClientTls, Connection, Listener, ServerTls } from '../host.ts'
 import { nodeHost } from './host.ts'
 import { nodeNetwork } from './network.ts'
 import { acceptTls, tlsServerOptions } from './tls.ts'
@@ -63,17 +63,33 @@ test('a server with an authority for clients knows their names, and takes no oth
 
 test('clients with a certificate of an earlier authority are disconnected once there is another one', async (t) => {
   let clientCa = AUTHORITY.cert
-  const listener = await nodeNetwork.listen(
-    { host: '127.0.0.1', port: 0 },
-    (connection) => connection.start({ data: () => undefined, closed: () => undefined }),
-    { tls: () => ({ ...SERVER, clientCa }) },
-  )
-  t.after(() => listener.close())
-  const near = await nodeNetwork.connect(listener.address, {
-    tls: { ...CLIENT, ...clientCertificate('reports') },
-  })
+  const { connect } = await serve(t, () => ({ ...SERVER, clientCa }))
+  const near = await connect(clientCertificate('reports'))
   clientCa = makeAuthority('Others', days(-1, 1)).cert
   await closed(near)
+})
+
+test('a server that gets its first authority for clients while it runs takes only their certificates from then on', async (t) => {
+  let current: ServerTls = SERVER
+  const { connect, peers } = await serve(t, () => current)
+  const early = await connect()
+  while (peers.length < 1) await setImmediate()
+  current = { ...SERVER, clientCa: AUTHORITY.cert }
+  await closed(early)
+  await closed(await connect())
+  const late = await connect(clientCertificate('reports'))
+  while (peers.length < 2) await setImmediate()
+  late.destroy()
+  deepStrictEqual(peers, [undefined, 'reports'])
+})
+
+test('a client is disconnected when its certificate expires, and not before', async (t) => {
+  const { connect, peers } = await serve(t, () => ({ ...SERVER, clientCa: AUTHORITY.cert }))
+  // Certificates count in whole seconds.
+  const toMs = Math.ceil(Date.now() / 1000) * 1000 + 2000
+  await closed(await connect(clientCertificate('reports', AUTHORITY, { ...days(-1, 0), toMs })))
+  ok(Date.now() > toMs)
+  deepStrictEqual(peers, ['reports'])
 })
 
 test('whoever connects again has to show a certificate again', async (t) => {
@@ -254,6 +270,21 @@ async function listen(
   )
   t.after(() => listener.close())
   return { listener, accepted: accepted.promise }
+}
+
+/** A server that keeps all connections, and notes who has made them. */
+async function serve(t: TestContext, tls: () => ServerTls) {
+  const peers: (string | undefined)[] = []
+  const accept = (connection: Connection): void => {
+    peers.push(connection.peer)
+    t.after(() => connection.destroy())
+    connection.start({ data: () => undefined, closed: () => undefined })
+  }
+  const listener = await nodeNetwork.listen({ host: '127.0.0.1', port: 0 }, accept, { tls })
+  t.after(() => listener.close())
+  const connect = (certificate?: Certificate): Promise<Connection> =>
+    nodeNetwork.connect(listener.address, { tls: { ...CLIENT, ...certificate } })
+  return { connect, peers }
 }
 
 /** Resolves when the other side has closed the connection. */

@@ -31,6 +31,7 @@ export function createTlsServer(current: () => ServerTls, options: tls.TlsOption
 /** For every server that speaks TLS: its certificate is the one in force when a client connects, and no client keeps it busy with handshakes. */
 export function guarded<S extends tls.Server>(server: S, current: () => ServerTls): S {
   renewCertificate(server, current)
+  watchExpiry(server)
   server.on('secureConnection', limitNewKeys)
   // Node closes the socket after most errors, but not when the time is up.
   return server.on('tlsClientError', (_error, socket) => socket.destroy())
@@ -78,7 +79,7 @@ export function tlsServerOptions({ cert, key, clientCa }: ServerTls): tls.TlsOpt
   }
 }
 
-/** How often to look whether there is another authority for clients. */
+/** How often to look whether there is another authority for clients, and whether their certificates have expired. */
 const LOOK_MS = 1000
 
 /**
@@ -95,6 +96,8 @@ function renewCertificate(server: tls.Server, current: () => ServerTls): void {
     known = next
     if (problemOf({ ...next, ca: next.clientCa }) !== undefined) return
     server.setSecureContext(tlsServerOptions(next))
+    // It is no part of the context. Node reads it for each connection.
+    Object.assign(server, { requestCert: next.clientCa !== undefined })
     if (isOtherAuthority) for (const socket of sockets) socket.destroy()
   }
   server.prependListener('connection', (socket: net.Socket) => {
@@ -102,8 +105,26 @@ function renewCertificate(server: tls.Server, current: () => ServerTls): void {
     sockets.add(socket)
     socket.once('close', () => sockets.delete(socket))
   })
-  if (known.clientCa === undefined) return
-  const timer = setInterval(renew, LOOK_MS).unref()
+  keepLooking(server, renew)
+}
+
+/** TLS itself looks at the certificate of a client only in the handshake. */
+function watchExpiry(server: tls.Server): void {
+  const ends = new Map<net.Socket, number>()
+  server.on('secureConnection', (socket) => {
+    const carrier = carrierOf(socket)
+    if (!socket.authorized || carrier.destroyed) return
+    ends.set(carrier, Date.parse(socket.getPeerCertificate().valid_to))
+    carrier.once('close', () => ends.delete(carrier))
+  })
+  keepLooking(server, () => {
+    const nowMs = nodeClock.now()
+    for (const [carrier, endMs] of ends) if (nowMs > endMs) carrier.destroy()
+  })
+}
+
+function keepLooking(server: tls.Server, look: () => void): void {
+  const timer = setInterval(look, LOOK_MS).unref()
   server.once('close', () => clearInterval(timer))
 }
 

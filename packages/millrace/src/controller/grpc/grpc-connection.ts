@@ -21,10 +21,7 @@ export interface ConnectionOptions extends CallOptions {
 }
 
 /** What the handshake of TLS has shown of a client. */
-export interface Certified extends Pick<CallConnection, 'peer' | 'lacksCertificate'> {
-  /** When its certificate expires. */
-  readonly untilMs: number
-}
+export type Certified = Pick<CallConnection, 'peer' | 'lacksCertificate'>
 
 /**
  * Calls that a connection may have under way. Clients keep further ones to themselves until others are answered. The second connection of a user
@@ -102,7 +99,6 @@ class GrpcConnection implements CallConnection {
   readonly remoteAddress: Address | undefined
   readonly region: string
   readonly lists: ByteBudget = new ByteBudget({ bytesMax: LISTS_AT_ONCE })
-  readonly #untilMs: number
   readonly #socket: Socket
   readonly #paced: PacedSocket
   readonly #session: ServerHttp2Session
@@ -118,11 +114,10 @@ class GrpcConnection implements CallConnection {
   #refusedCalls = 0
   #isSilent = false
 
-  constructor(all: GrpcConnections, socket: Socket, { peer, lacksCertificate, untilMs }: Certified) {
+  constructor(all: GrpcConnections, socket: Socket, { peer, lacksCertificate }: Certified) {
     this.all = all
     this.peer = peer
     this.lacksCertificate = lacksCertificate
-    this.#untilMs = untilMs
     this.localAddress = addressOf(socket.localAddress, socket.localPort)
     this.remoteAddress = addressOf(socket.remoteAddress, socket.remotePort)
     this.region = regionOf(this.remoteAddress)
@@ -223,9 +218,9 @@ class GrpcConnection implements CallConnection {
 
   #ping(): void {
     this.#refusedCalls = Math.floor(this.#refusedCalls / 2)
-    const nowMs = nodeClock.now()
-    if (this.#isSilent || nowMs > this.#untilMs || this.#session.destroyed) return this.disconnect()
+    if (this.#isSilent || this.#session.destroyed) return this.disconnect()
     this.#isSilent = true
+    const nowMs = nodeClock.now()
     if (nowMs > (this.#caller?.untilMs ?? nowMs)) this.#pingsInDoubt ??= 0
     // Somebody who was removed must not keep their share of the connections.
     if (this.#pingsInDoubt !== undefined && ++this.#pingsInDoubt > 1) return this.close()

@@ -671,21 +671,17 @@ test('a client that answers no ping loses its connection, also after it has said
   }
 })
 
-test('a client loses its connection when its certificate expires, and not before', async (t) => {
+test('a client loses its connection when its certificate expires', async (t) => {
   const tls = { ...serverCertificate(), clientCa: AUTHORITY.cert }
   const { server } = await serveWith(t, async () => ({}), { pingMs: 200, tls: () => tls })
   const certificate = clientCertificate('ann', AUTHORITY, days(-1, 1))
   const session = connect(`https://127.0.0.1:${server.address.port}`, { ...certificate, ca: AUTHORITY.cert })
   t.after(() => session.destroy())
   session.on('error', () => undefined)
-  const next = (): Promise<string> =>
-    new Promise((resolve) =>
-      session.once('ping', () => resolve('ping')).once('close', () => resolve('close')),
-    )
-  strictEqual(await next(), 'ping')
+  await once(session, 'ping')
   const { toMs } = days(0, 2)
   t.mock.method(nodeClock, 'now', () => toMs)
-  strictEqual(await next(), 'close')
+  await new Promise((resolve) => session.once('close', resolve))
 })
 
 test('the names of headers count as memory of a call', async (t) => {

@@ -81,7 +81,7 @@ async function createSocketServer(
 ): Promise<Server> {
   if (tls === undefined)
     return createServer({ noDelay: true }, (socket) =>
-      accept(socket, { peer: undefined, lacksCertificate: false, untilMs: Number.POSITIVE_INFINITY }),
+      accept(socket, { peer: undefined, lacksCertificate: false }),
     )
   const { createTlsServer, peerOf } = await import('../../base/node/tls.ts')
   // Clients without a certificate are told so by their calls. If the connection was closed, they would try again for ever.
@@ -89,9 +89,6 @@ async function createSocketServer(
   return server.on('secureConnection', (socket) => {
     accept(socket, {
       peer: peerOf(socket),
-      untilMs: socket.authorized
-        ? Date.parse(socket.getPeerCertificate().valid_to)
-        : Number.POSITIVE_INFINITY,
       lacksCertificate: tls().clientCa !== undefined && !socket.authorized,
     })
   })

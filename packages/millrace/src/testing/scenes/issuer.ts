@@ -10,8 +10,8 @@ export interface IssuerKey {
   readonly privateKey: KeyObject
 }
 
-export function issuerKey(kid: string): IssuerKey {
-  return { kid, ...generateKeyPairSync('rsa', { modulusLength: 2048 }) }
+export function issuerKey(kid: string, bits = 2048): IssuerKey {
+  return { kid, ...generateKeyPairSync('rsa', { modulusLength: bits }) }
 }
 
 export interface Signing {

@@ -311,7 +311,7 @@ function logRetention(log: ServerLog, event: RetentionEvent): void {
       const what = 'an earlier version stored retention policies without obeying them. From'
       return log.write(
         'warn',
-        { streams, from },
+        { streams, obeyedFrom: from },
         `${what} ${from} on they delete events of ${streams.join(', ')}`,
       )
     }

@@ -13,3 +13,13 @@ test('a person at a terminal gets sentences', () => {
   quiet.write('info', {}, 'not wanted')
   strictEqual(lines.length, 2)
 })
+
+test('a sentence about a refusal says who wanted what', () => {
+  const lines: string[] = []
+  const log = new ServerLog('info', { note: (text) => lines.push(text) })
+  const refused = { who: undefined, from: '10.0.0.7:4711', call: 'createScope', resource: '', times: 3 }
+  log.write('warn', refused, 'refused')
+  match(lines[0] ?? '', / refused \(from 10.0.0.7:4711, call createScope, times 3\)$/)
+  log.write('warn', { who: 'x\n12:00:00 stopping' }, 'refused')
+  match(lines[1] ?? '', /^[^\n]+$/)
+})

@@ -40,10 +40,23 @@ function sentenceOf(fields: object, message: string): string {
   const subject = 'stream' in fields ? `${String(fields.stream)}: ` : ''
   const more = Object.entries(fields).flatMap(([name, value]) => {
     if (value instanceof Error) return [value.message]
-    return SHOWN.has(name) ? [`${name} ${String(value)}`] : []
+    if (!SHOWN.has(name)) return []
+    // Strangers choose some of these texts, and must not make up lines of their own.
+    const text = String(value ?? '').replaceAll('\n', '\\n')
+    return text === '' ? [] : [`${name} ${text}`]
   })
   return `${time} ${subject}${message}${more.length === 0 ? '' : ` (${more.join(', ')})`}`
 }
 
 /** What a sentence needs besides its message. */
-const SHOWN: ReadonlySet<string> = new Set(['remote', 'reason', 'rpc', 'container'])
+const SHOWN: ReadonlySet<string> = new Set([
+  'remote',
+  'reason',
+  'rpc',
+  'container',
+  'who',
+  'from',
+  'call',
+  'resource',
+  'times',
+])
