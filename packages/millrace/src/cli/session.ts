@@ -89,17 +89,21 @@ function isSecure(server: string): boolean {
   }
 }
 
-/** Throws unless there is a store in the folder. */
-export function checkStore(data: string): void {
+export function hasStore(data: string): boolean {
   try {
     statSync(join(data, 'store'))
-    return
+    return true
   } catch (error) {
-    if (codeOf(error) !== 'ENOENT' && codeOf(error) !== 'ENOTDIR')
-      throw new CommandError(Exit.failed, `Cannot look into ${data}: ${(error as Error).message}`, {
-        cause: error,
-      })
+    if (codeOf(error) === 'ENOENT' || codeOf(error) === 'ENOTDIR') return false
+    throw new CommandError(Exit.failed, `Cannot look into ${data}: ${(error as Error).message}`, {
+      cause: error,
+    })
   }
+}
+
+/** Throws unless there is a store in the folder. */
+export function checkStore(data: string): void {
+  if (hasStore(data)) return
   throw new CommandError(
     Exit.notFound,
     `There is no store in ${data}. A program that opens it, or millrace serve --data ${data}, makes one; millrace restore makes one from a backup.`,

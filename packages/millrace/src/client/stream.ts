@@ -287,7 +287,11 @@ export class StreamHandle<T> implements Stream<T> {
     }
     return new StreamEventReader({ context: this.#context, form: this.#form, options, open }, () => {
       const place = source?.place
-      return place === undefined ? from : showCut(this.#metadata.info, place)
+      if (place !== undefined) return showCut(this.#metadata.info, place)
+      if (from !== 'tail') return from
+      throw invalidArgument(
+        `This reader has not found the tail of ${this.name} yet. To know where it begins, give it from: await stream.cut('tail')`,
+      )
     })
   }
 

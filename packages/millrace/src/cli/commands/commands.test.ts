@@ -281,7 +281,7 @@ test(
     const group = ['read', 'demo/shared', '--group', 'billing']
     await run(['write', 'demo/shared'], { input: '1\n2\n3\n4\n5\n' })
     strictEqual((await run([...group, '--max', '2'])).stdout, '1\n2\n')
-    strictEqual((await run([...group, '--max', '1'])).stdout, '3\n')
+    strictEqual((await run(['read', 'demo/shared', '--group', 'demo/billing', '--max', '1'])).stdout, '3\n')
     strictEqual((await run(group)).stdout, '4\n5\n')
     strictEqual((await run(group)).stdout, '')
     await run(['write', 'demo/shared'], { input: '6\n' })

@@ -99,7 +99,10 @@ function openReader(
   const until = options.follow === true ? {} : { until: 'tail' as const }
   const start = from === undefined ? {} : { from }
   if (group === undefined) return stream.read({ ...start, ...until, signal })
-  return stream.group(group, start).reader({ ...until, signal })
+  // Other commands and messages name a group together with its scope.
+  const scope = `${parseName(name).scope}/`
+  const ownName = group.startsWith(scope) ? group.slice(scope.length) : group
+  return stream.group(ownName, start).reader({ ...until, signal })
 }
 
 const NEWLINE = 10

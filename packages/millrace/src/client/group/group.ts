@@ -40,7 +40,10 @@ import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
 
 export interface GroupOptions {
-  /** Where a new group starts; the head by default. An existing group continues where it stopped. */
+  /**
+   * Where a new group starts; the head by default. An existing group continues where it stopped. The `tail` is looked up when the group is
+   * made: to get all that is written from now on, `await group.create()` first.
+   */
   readonly from?: Place | undefined
   /**
    * Whether the retention of the stream waits for a new group: with `unread` it keeps what the group had not read at its last checkpoint, which

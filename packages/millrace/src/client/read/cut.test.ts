@@ -1,4 +1,4 @@
-import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect, CrashingServer } from '../../testing/product/crashing-server.ts'
 import { failsWith } from '../../testing/scenes/client.ts'
@@ -201,3 +201,15 @@ test('a stream that is scaled and truncated while its tail is looked for does no
     await rejects(late.cut('tail'), failsWith('stream-not-found'))
   })
 })
+
+test(
+  'a reader has no cut until it has found the tail at which it begins: the word would stand for a later place',
+  groupScene(1, async ({ orders }) => {
+    await orders.write({ id: 1, customer: 'ada' })
+    await orders.seal()
+    const reader = orders.read({ from: 'tail' })
+    throws(() => reader.cut(), { code: 'invalid-argument', message: /await stream\.cut\('tail'\)/ })
+    deepStrictEqual(await idsOf(reader), [])
+    deepStrictEqual(await idsOf(orders.read({ from: reader.cut() })), [])
+  }),
+)

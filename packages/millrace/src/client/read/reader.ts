@@ -23,7 +23,8 @@ export interface Reader<T> extends AsyncIterable<Event<T>>, Closeable {
 export interface StreamReader<T> extends Reader<T> {
   /**
    * The place behind the last event that was delivered; before the first one, what `from` says, an age by the clock of this machine. Keep it
-   * in a database of your own, together with what the program made of the events, and go on there with `from`. A reader of single `segments` has no such place.
+   * in a database of your own, together with what the program made of the events, and go on there with `from`. A reader of single `segments` has no such place,
+   * nor has one from the `tail` until it has found that.
    */
   cut(): StreamCut
 }
@@ -47,7 +48,10 @@ export interface SegmentPart {
 }
 
 export interface ReadOptions extends Wait {
-  /** Where reading starts; `head` by default. */
+  /**
+   * Where reading starts; `head` by default. The `tail` is looked up a moment after the loop has begun: to get all that is written from now
+   * on, pass `await stream.cut('tail')`.
+   */
   readonly from?: Place | undefined
   /** Where reading ends; `tail` is the tail at the time when reading starts. Without it, the reader waits for new events. */
   readonly until?: Place | undefined

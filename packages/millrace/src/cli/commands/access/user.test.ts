@@ -44,7 +44,10 @@ test(
     match((await run('user list')).stderr, /no file .*users, so whoever reaches the server may do everything/)
     const added = await run('user add alice --password-stdin', { input: 'a:b c\n' })
     deepEqual([added.status, added.stdout], [0, 'Added alice\n'])
-    match(added.stderr, /now asks everybody who they are[^]*alice may do nothing yet/)
+    match(
+      added.stderr,
+      /now asks everybody who they are[^]*no store in .* still open[^]*alice may do nothing yet/,
+    )
     equal((await stat(file)).mode & 0o777, 0o600)
     const alice = basic('alice', 'a:b c')
     equal(await whoIs(file, alice), 'alice undefined')

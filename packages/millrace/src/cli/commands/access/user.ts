@@ -8,6 +8,7 @@ import { type AccessList, parseAccessList, showAccessList } from '../../../proto
 import { ProtocolError } from '../../../protocol/protocol-error.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { readSecret } from '../../secrets.ts'
+import { hasStore } from '../../session.ts'
 import { showCount, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 import { addUsersVerb, changeUsers, entryOf, pathOf, readUsers, type UsersOptions } from './users-file.ts'
@@ -96,6 +97,10 @@ async function add(terminal: Terminal, name: string, options: PasswordOptions): 
 
 function tellLocked(terminal: Terminal, options: UsersOptions): void {
   terminal.note(`A server that uses ${pathOf(options)} now asks everybody who they are.`)
+  if (options.users === undefined && !hasStore(options.data))
+    terminal.note(
+      `But there is no store in ${options.data} yet. If yours is elsewhere, it is still open to all: name it with --data.`,
+    )
 }
 
 function isThere(name: string): CommandError {
