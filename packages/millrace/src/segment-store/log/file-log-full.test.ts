@@ -291,6 +291,10 @@ test('under a quota a log tries ever more rarely to give a checkpoint its copy, 
     makeRoom()
     await world.sleep(600_000)
     ok((await host.disk.list(LOG_DIRECTORY)).some(isCopy))
+    disk.inject({ action: 'write', path: isCopy, code: 'full' })
+    await save()
+    await store.log.close()
+    deepStrictEqual(world.node('a').held, [], 'A closed log still plans an attempt')
   })
 })
 

@@ -436,7 +436,7 @@ class FileLog implements DurableLog {
     this.#files.stop()
     // The files are closed whatever the disk says.
     await this.#preparer.stop().catch((error: unknown) => (failure ??= error))
-    await this.#checkpoints.settle()
+    await this.#checkpoints.stop()
     await this.#reader.close(reason)
     await this.#files.close()
     if (failure !== undefined) throw asLogError(failure)

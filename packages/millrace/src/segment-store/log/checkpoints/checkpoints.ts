@@ -323,8 +323,8 @@ export class Checkpoints {
     })
   }
 
-  /** Resolves when nothing is being written. */
-  async settle(): Promise<void> {
+  /** For a log that is closed. Resolves when nothing is being written, and nothing is planned. */
+  async stop(): Promise<void> {
     // A step may leave another for later, as checkpoints do with their anchor.
     let last: unknown
     while (last !== this.#saving) {
@@ -333,6 +333,7 @@ export class Checkpoints {
     }
     await this.#noting
     await this.#anchor.settle()
+    for (const { retryTimer } of this.#entries.values()) retryTimer?.cancel()
   }
 
   /** `named` is there if the checkpoint does not count yet. */
