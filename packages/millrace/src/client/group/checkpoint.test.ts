@@ -25,6 +25,7 @@ import type { Event } from '../read/events.ts'
 import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import { connectLocalController } from '../wire/local-controller.ts'
 import { createStore, type Store } from '../store.ts'
+import type { Stream } from '../stream.ts'
 
 /** How many bytes lie before the cut. */
 function sizeOf(cut: string): number {
@@ -557,5 +558,54 @@ test(
     const billing = store.stream<Order>('shop/orders', { key: null }).group('billing', { keeps: 'unread' })
     await rejects(billing.create(), failsWith('stream-not-found'))
     await store.close()
+  }),
+)
+
+/** Leaves the group `billing` amid a merge: it has read one segment to its end, but not the other. `cut` is such a place, too, and earlier. */
+async function amidMerge(orders: Stream<Order>, world: World) {
+  await orders.create()
+  await orders.scale(2)
+  await orders.writeAll(Array.from({ length: 8 }, (_, id) => ({ id, customer: `${id}` })))
+  const last = (await orders.segments()).findLast(({ bytes }) => bytes > 0)!
+  let customer = ''
+  for await (const { value } of orders.read({ segments: [last] })) customer = value.customer
+  const note = 'x'.repeat(10_000)
+  for (let round = 0; round < 12; round++)
+    await orders.writeAll(Array.from({ length: 100 }, (_, id) => ({ id, customer, note })))
+  await orders.scale(1)
+  const reader = orders.read({ until: 'tail' })
+  let left = 300
+  for await (const _ of reader) if (--left === 0) break
+  const group = orders.group('billing')
+  const checkpointAfter = async (events: number): Promise<string> => {
+    for await (const event of group.reader({ until: 'tail' })) {
+      event.ack()
+      await world.sleep(2)
+      if (--events === 0) break
+    }
+    return (await group.checkpoint()).cuts[orders.name]!
+  }
+  return { cut: reader.cut(), checkpointAfter }
+}
+
+test(
+  'amid a merge, a checkpoint does not go back to the start of a segment that was truncated away',
+  groupScene(1, async ({ orders, world }) => {
+    const { cut, checkpointAfter } = await amidMerge(orders, world)
+    await checkpointAfter(400)
+    await orders.truncate(cut)
+    const offsets = [...parseStreamCut(await checkpointAfter(600)).positions.values()]
+    ok(offsets.includes(-1) && !offsets.includes(0), `The checkpoint has the offsets ${offsets.join()}`)
+  }),
+)
+
+test(
+  'amid a merge, a stream is truncated at a cut that has the length of a segment which is gone by then',
+  groupScene(1, async ({ orders, world }) => {
+    const { cut, checkpointAfter } = await amidMerge(orders, world)
+    const later = await checkpointAfter(400)
+    await orders.truncate(cut)
+    await orders.truncate(later)
+    strictEqual((await idsOf(orders.read({ until: 'tail' }))).length, 1208 - 400)
   }),
 )

@@ -175,10 +175,8 @@ async function completeCut(
     ? await omittedBesideForgotten(metadata, { cut, ranges }, wait)
     : await omittedPredecessors(metadata, cut, wait)
   for (const id of [...ended, ...missing]) {
-    const end = await endOf(identity, metadata.nameOf(id), wait)
-    if (end !== undefined) cut.set(id, end)
-    // The segment was truncated away. Reading from 0 skips it, and the merged segment can follow.
-    else if (missing.has(id)) cut.set(id, 0)
+    // Of a segment that was truncated away the length is not known any more.
+    cut.set(id, (await endOf(identity, metadata.nameOf(id), wait)) ?? -1)
   }
   return cut
 }

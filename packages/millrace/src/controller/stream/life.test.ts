@@ -158,10 +158,10 @@ test('truncation keeps segments that the cut has not reached', () => {
   const change = changeStream(record, truncation(cutOf({ 1: 9, '1.2': -1 })))
   if ('refused' in change) throw new Error(change.refused.reason)
   deepStrictEqual(works(change.record), [['truncate-segment 1.0 9'], ['delete-segment 0.0']])
-  strictEqual(
-    outcome({ ...record, truncatedAt: cutOf({ 1: 9, '1.2': -1 }) }, truncation(cutOf({ 0: 9, 1: 9 }))),
-    'backwards-cut',
-  )
+  const truncated = { ...record, truncatedAt: cutOf({ 1: 9, '1.2': -1 }) }
+  strictEqual(outcome(truncated, truncation(cutOf({ 0: 9, 1: 8 }))), 'backwards-cut')
+  // Nobody knows any more where the first segment has ended.
+  strictEqual(outcome(truncated, truncation(cutOf({ 0: 9, 1: 9 }))), 'same')
 })
 
 test('truncation deletes a segment that the cut has at its end, but never one that still takes events', () => {

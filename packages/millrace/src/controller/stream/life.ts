@@ -348,6 +348,12 @@ export function headOf(record: StreamRecord): Frontier {
   return head
 }
 
+/** A cut may have the length of a segment where the head has -1, and since the segment is gone nobody can tell that both mean its end. */
+export function withEndsOfHead(record: StreamRecord, cut: CutMap): CutMap {
+  const head = cutOf(headOf(record))
+  return new Map([...cut].map(([id, offset]) => [id, offset >= 0 && head.get(id) === -1 ? -1 : offset]))
+}
+
 function each(
   kind: 'create-segment' | 'seal-segment' | 'delete-segment',
   segments: readonly StreamSegment[],
@@ -394,7 +400,7 @@ function truncate(
   { cut, inUseSince, pagesKept }: StreamEvent & { kind: 'truncate' },
 ): StreamChange {
   if (record.state.kind === 'sealed') return refuse('sealed', 'A sealed stream cannot be truncated')
-  const to = frontierOf(record, cut)
+  const to = frontierOf(record, withEndsOfHead(record, cut))
   if ('refused' in to) return to
   const open = to.find(({ id, offset }) => offset === END && findSegment(record, id)?.sealedIn === undefined)
   if (open !== undefined)

@@ -23,6 +23,7 @@ import {
   isReadable,
   hasWork,
   headOf,
+  withEndsOfHead,
   haveSameRetention,
   type Meant,
   type Merge,
@@ -306,7 +307,9 @@ export class Streams {
       // Only now: a scale that was waiting may have created the segments that the cut names.
       if (record.state.kind === 'sealed' || 'refused' in frontierOf(record, event.cut)) return undefined
       const head = cutOf(headOf(record))
-      const moved = new Map([...event.cut].filter(([id, offset]) => head.get(id) !== offset))
+      const moved = new Map(
+        [...withEndsOfHead(record, event.cut)].filter(([id, offset]) => head.get(id) !== offset),
+      )
       const beyond = await this.#segments.checkOffsets({ scope: scope.scope, stream }, moved)
       if (beyond !== undefined) return beyond
       const subscribers = this.#subscribers.of(keyOf(scope, stream), record)
