@@ -14,7 +14,8 @@
  *   gets none, and neither does one whose machine does not answer: the connection of a machine without power stays open for long. Only
  *   Linux tells whether one answers. A proxy answers for the machines behind it.
  * - The group is large: this writes for all of its readers every second, so that their own writes are few. They would be in each other's way,
- *   above all if the readers are far away.
+ *   above all if the readers are far away. No client pays for these writes, so a round has only so many bytes, of which a scope gets a share.
+ *   Groups that need more take turns.
  * - The group has more readers than any real one, or something else in its state, or takes the most memory when there is too little: this
  *   ignores it for 5 minutes. Its readers depend on each other then, as with Pravega's server. So do those of further groups in a scope that
  *   has thousands in use.
@@ -60,6 +61,8 @@ const ACCESS_BYTES = 16 * 1024
 /** For changes of all groups that have been read and not been applied yet. */
 const CHANGE_BYTES_MAX = 16 * 1024 * 1024
 const EVENT_HEADER_BYTES = 8
+/** For the heartbeats of one round: some 2,000 readers. The work on a write, and on each reader in it, counts as so many bytes. */
+const ROUND_BYTES = { max: 256 * 1024, write: 2048, reader: 64 }
 
 /** A connection of a client. */
 type Line = Pick<Connection, 'isAnswered'>
@@ -77,6 +80,8 @@ interface GroupWrite {
 interface Present {
   readonly group: WatchedGroup
   readonly reader: string
+  /** What a heartbeat for it takes of a round. */
+  readonly beatBytes: number
   /** The connection through which it has written; undefined once that is closed. */
   line: Line | undefined
   /** When it last wrote, or tried to. */
@@ -97,6 +102,8 @@ interface WatchedGroup {
   sharedMs: number | undefined
   /** Heartbeats are being written. On a disk that hangs they would pile up. */
   isHelped: boolean
+  /** When it last had its turn for heartbeats. */
+  helpedMs: number
   /** When the last checkpoint began, for which others wait for each reader, also one that is alone. */
   checkpointMs: number
   /** Set while the readers in the state of the group are known here. */
@@ -340,12 +347,14 @@ export class ReaderWatch {
     this.#isWaiting = true
     const look = (): void => {
       this.#isWaiting = false
-      for (const group of this.#groups.values()) this.#look(group)
+      const round = new Shares<string>(ROUND_BYTES.max)
+      const groups = [...this.#groups.values()].sort((one, other) => one.helpedMs - other.helpedMs)
+      for (const group of groups) this.#look(group, round)
     }
     this.#after(ROUND_MS, look)
   }
 
-  #look(group: WatchedGroup): void {
+  #look(group: WatchedGroup, round: Shares<string>): void {
     const ours = [...group.readers.values()].filter(({ reader }) => isMarked(reader))
     const nowMs = this.#host.clock.monotonicMs()
     // Nobody waits for the heartbeats of a reader that is alone, unless there is a checkpoint.
@@ -360,6 +369,10 @@ export class ReaderWatch {
       return line !== undefined && isUnheard && nowMs - Math.max(spokeMs, sharedMs) < MUTE_MS_MAX
     })
     if (silent.length === 0 || group.isHelped) return
+    const bytes = silent.reduce((sum, { beatBytes }) => sum + beatBytes, ROUND_BYTES.write)
+    round.take(group.scope, bytes)
+    if (!round.mayTakeMore(group.scope)) return round.take(group.scope, -bytes)
+    group.helpedMs = nowMs
     group.isHelped = true
     void this.#speakFor(group, silent).finally(() => (group.isHelped = false))
   }
@@ -428,7 +441,8 @@ export class ReaderWatch {
 }
 
 function newPresent(group: WatchedGroup, reader: string): Present {
-  return { group, reader, line: undefined, spokeMs: 0, heardMs: 0, helpedMs: 0, lostMs: 0 }
+  const beatBytes = ROUND_BYTES.reader + Buffer.byteLength(reader)
+  return { group, reader, beatBytes, line: undefined, spokeMs: 0, heardMs: 0, helpedMs: 0, lostMs: 0 }
 }
 
 function newGroup(segment: string, nowMs: number): WatchedGroup {
@@ -438,6 +452,7 @@ function newGroup(segment: string, nowMs: number): WatchedGroup {
     readers: new Map(),
     sharedMs: undefined,
     isHelped: false,
+    helpedMs: 0,
     checkpointMs: 0,
     access: undefined,
     sinceMs: nowMs,
