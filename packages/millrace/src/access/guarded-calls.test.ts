@@ -199,6 +199,12 @@ test('whoever is refused hears what is missing, and every refusal and change is 
   ])
 })
 
+test('the creation of a stream is reported with its name, although it takes a right on the scope', async () => {
+  const audit: AuditEvent[] = []
+  await guarded({ status: 0 }, audit).createStream(REQUEST as never, { identity: PEOPLE['owner'] })
+  equal(audit[0]?.resource, 'prn::/scope:shop/stream:orders')
+})
+
 test('a change whose caller did not wait for it is not recorded as one that failed', async () => {
   const outcomes: string[] = []
   const guarded = guardCalls({

@@ -12,7 +12,7 @@ import {
   subscriberResource,
   tableResource,
 } from '../protocol/access/resources.ts'
-import { CALL_RIGHTS, isForAnybody, isTable } from '../protocol/access/rights.ts'
+import { CALL_RIGHTS, isForAnybody, isTable, subjectOf } from '../protocol/access/rights.ts'
 import { AccessOperation, type KeyValueTableInfo, type StreamInfo } from '../protocol/controller/messages.ts'
 import {
   type Admit,
@@ -65,15 +65,13 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
     const { remoteAddress } = context
     const needed = (CALL_RIGHTS[rpc] as (request: object) => readonly Right[])(request)
     const missing = identity && needed.find((right) => !may(identity, right))
-    const subject = missing ?? needed[0]
-    const resource = subject?.or ?? subject?.resource ?? ''
     const audit = (outcome: AuditEvent['outcome']): void =>
       onAudit({
         who: identity?.name,
         ...(identity?.account === undefined ? {} : { account: identity.account }),
         from: remoteAddress,
         call: rpc,
-        resource,
+        resource: missing?.or ?? missing?.resource ?? subjectOf(rpc, request),
         outcome,
       })
     if (identity !== undefined && missing !== undefined) {

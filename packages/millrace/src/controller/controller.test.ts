@@ -94,6 +94,14 @@ test('a late repetition creates no deleted stream again, however many transactio
   deepStrictEqual(await service.checkStreamExists(orders), { exists: false })
 })
 
+test('a call with the id of an earlier one about another stream is carried out', async () => {
+  const { service } = openController()
+  await service.createScope({ scope: 'shop' })
+  for (const name of ['shop/carts', 'shop/orders'])
+    await service.createStream(streamConfig(name), { metadata: { [CALL_ID]: 'same' } })
+  deepStrictEqual(await service.checkStreamExists(orders), { exists: true })
+})
+
 test('calls that only read are carried out each time, even with the id of an earlier one', async () => {
   const { service } = openController()
   const withId: CallContext = { metadata: { [CALL_ID]: 'list' } }

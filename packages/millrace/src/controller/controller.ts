@@ -9,6 +9,7 @@ import type { Clock, Host } from '../base/host.ts'
 import { orAborted, pause } from '../base/waiting.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
 import { accountOf } from '../protocol/access/identity.ts'
+import { subjectOf } from '../protocol/access/rights.ts'
 import {
   CALL_ID,
   type CallContext,
@@ -260,8 +261,8 @@ export function createController(options: ControllerOptions): Controller {
       const answers = rpc === 'commitTransaction' ? knownCommits : known
       // A list is read page by page: with the same id for all pages, the first one would come for ever.
       const id = ONLY_ONCE.has(rpc) ? context.metadata?.[CALL_ID] : undefined
-      // Nobody gets the answer to another kind of call.
-      const call = id === undefined ? undefined : [rpc, id].join(' ')
+      // Nobody gets the answer to another kind of call, or to one about something else.
+      const call = id === undefined ? undefined : [rpc, subjectOf(rpc, request), id].join(' ')
       const answer = answers.answer(
         call,
         () => untilDone(serve(rpc, request, context)),

@@ -139,6 +139,13 @@ export const CALL_RIGHTS: CallRights = {
   listStreamsInScopeForTag: listIn,
 }
 
+/** The resource that a call is about; empty if there is none. Not for calls that anybody may make. */
+export function subjectOf(rpc: RpcName, request: object): string {
+  const rightsOf = rpc === 'createStream' ? stream('update') : CALL_RIGHTS[rpc]
+  const [first] = (rightsOf as (request: object) => readonly Right[])(request)
+  return first?.or ?? first?.resource ?? ''
+}
+
 /** What a request does with each segment that it names. Clients create streams by the controller: nobody could delete a segment that it does not know. */
 type Use = 'read' | 'write' | 'write-large' | 'truncate' | 'change' | 'create-table' | 'create'
 
