@@ -7,7 +7,7 @@ import { type Disk, DiskError, type File } from '../../base/host.ts'
 import { readDamaged } from '../read-damaged.ts'
 import { blockCrc } from './format/block-crc.ts'
 import { type BlockKey, INDEX_BYTES_MAX, type IndexEntry, StoredIndex } from './format/block-index.ts'
-import { asLogError, isFull } from './files/disk-failure.ts'
+import { asLogError, isFull, noBytesIfUnreadable } from './files/disk-failure.ts'
 import { type Block, BLOCK_BYTES_MAX, LogError } from './durable-log.ts'
 import { scanIndex } from './recovery/scan-index.ts'
 import type { LogFile } from './files/log-file.ts'
@@ -194,7 +194,7 @@ export class BlockReader {
     const { fileNumber } = file
     const name = indexName(fileNumber)
     const path = `${directory}/${name}`
-    const bytes = await readWholeFile(disk, path, INDEX_BYTES_MAX)
+    const bytes = await readWholeFile(disk, path, INDEX_BYTES_MAX).catch(noBytesIfUnreadable)
     const index = bytes === undefined ? undefined : StoredIndex.parse(bytes, { storeId, fileNumber })
     if (index?.find(key) !== undefined) return index
     const damage = new LogError(

@@ -368,6 +368,17 @@ test('a damaged or missing index is rebuilt; a block that is not in it counts as
   }
 })
 
+test('an index, or one of the two files of a checkpoint, that cannot even be opened stops nothing', async () => {
+  for (const name of [/\.index$/, /checkpoint-0-\d+$/, /checkpoint-0-\d+\.copy$/])
+    await simulate(11, async (world) => {
+      const { node, host, store } = await indexed(world)
+      node.disk.inject({ action: 'open', code: 'io', path: (path) => name.test(path) })
+      await store.open(host)
+      deepStrictEqual(store.damaged, [])
+      for (const container of store.containers) await container.verify()
+    })
+})
+
 test('a damaged index is rebuilt once, although other indexes fill the memory meanwhile', async () => {
   await simulate('one load', async (world) => {
     const node = world.node('a')

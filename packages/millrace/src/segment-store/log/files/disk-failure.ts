@@ -17,3 +17,9 @@ export function asLogError(error: unknown): LogError {
 export function isFull(error: unknown): boolean {
   return error instanceof DiskError && error.code === 'full'
 }
+
+/** For a file that another one can stand in for: one that the disk cannot even open counts as damaged, and has no bytes. */
+export function noBytesIfUnreadable(error: unknown): Buffer {
+  if (error instanceof DiskError && error.code === 'io') return Buffer.alloc(0)
+  throw error
+}

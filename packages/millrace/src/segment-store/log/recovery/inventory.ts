@@ -17,6 +17,7 @@ import {
   parseNames,
 } from '../format/names.ts'
 import { type FileKind, FORMAT_VERSION, PREFACE_BYTES, readPreface } from '../format/preface.ts'
+import { noBytesIfUnreadable } from '../files/disk-failure.ts'
 import { readStart, withFile } from '../files/files.ts'
 import { readEither } from '../files/two-copies.ts'
 
@@ -79,7 +80,9 @@ async function checkVersion(
   { kind, name }: { kind: FileKind; name: string },
 ): Promise<void> {
   const path = `${directory}/${name}`
-  const version = readPreface(await readStart(disk, path, PREFACE_BYTES), kind)
+  const start = readStart(disk, path, PREFACE_BYTES)
+  const isRedundant = kind === 'index' || kind === 'checkpoint'
+  const version = readPreface(await (isRedundant ? start.catch(noBytesIfUnreadable) : start), kind)
   // Damage is reported when the file is needed.
   if (version === undefined || version === FORMAT_VERSION) return
   throw new LogError(
