@@ -298,6 +298,30 @@ test('under a quota a log tries ever more rarely to give a checkpoint its copy, 
   })
 })
 
+test('a checkpoint without a copy gets one when a full volume has room again, although nothing else happens', async () => {
+  await simulate('room comes later', async (world) => {
+    const { host, disk } = world.node('a')
+    const store = new LogStore(1)
+    await store.open(host)
+    const container = store.container(0)
+    await putDurably(container)
+    await container.checkpoint()
+    await store.log.close()
+    const copies = async (): Promise<string[]> =>
+      (await host.disk.list(LOG_DIRECTORY)).filter((name) => /checkpoint.*\.copy/.test(name))
+    for (const name of await copies()) await host.disk.remove(`${LOG_DIRECTORY}/${name}`)
+    await store.open(host)
+    await world.sleep(1000)
+    disk.capacityBytes = disk.usedBytes
+    container.onCheckpointDue = () => void container.checkpoint()
+    await world.sleep(600_000)
+    deepStrictEqual(await copies(), [])
+    disk.capacityBytes = Number.POSITIVE_INFINITY
+    await world.sleep(61_000)
+    strictEqual((await copies()).length, 1)
+  })
+})
+
 /** Fills the volume, and takes away the reserve, as a full volume has used it up. */
 function leaveRoom(disk: SimDisk, bytes: number): void {
   disk.tree.remove(`${LOG_DIRECTORY}/reserve`)

@@ -35,6 +35,8 @@ const SHRUNK_BYTES_MIN = 64 * 1024
 const RETRY_MS = 500
 /** A quota may have no room for a copy although the volume tells of some. The pauses between attempts double up to this. */
 const COPY_PAUSE_MS_MAX = 600_000
+/** How often to look whether there is room for a copy that is missing. */
+const COPY_LOOK_MS = 60_000
 
 export interface CheckpointsOptions {
   readonly run: LogRun
@@ -101,6 +103,7 @@ export class Checkpoints {
   readonly #outgrown = new Set<Entry>()
   readonly #room: CheckpointRoom
   #looksAgain = false
+  #copyTimer: Timer | undefined
   /** Those of backups that are being made. */
   readonly #held = new Set<Anchor>()
   /** Checkpoints that are there only for these backups. */
@@ -171,6 +174,7 @@ export class Checkpoints {
     const hasChanged = await this.#room.look()
     if (refusal() !== undefined) return
     if (hasChanged) onRoom()
+    this.#watchCopies()
     if (!this.keepsRoom || this.#looksAgain) return
     this.#looksAgain = true
     const again = (): void => {
@@ -180,6 +184,23 @@ export class Checkpoints {
       void this.lookAtRoom()
     }
     clock.setTimer(RETRY_MS, again, { weak: true })
+  }
+
+  /** A quiet store has no other reason for a checkpoint, and one damaged byte would shut a container that has no copy. */
+  #watchCopies(): void {
+    if (this.#copyTimer !== undefined || ![...this.#entries.keys()].some((id) => this.#lacksCopy(id))) return
+    const { clock, refusal, onRetry } = this.#options
+    const again = async (): Promise<void> => {
+      this.#copyTimer = undefined
+      await this.lookAtRoom()
+      if (refusal() === undefined) onRetry()
+    }
+    this.#copyTimer = clock.setTimer(COPY_LOOK_MS, () => void again(), { weak: true })
+  }
+
+  #lacksCopy(container: number): boolean {
+    const { checkpoint: number, shutAt } = this.#entries.get(container)!
+    return number > 0 && shutAt === undefined && !this.#copies.has({ container, number })
   }
 
   /** The most that a log file should take of a full volume. A checkpoint that is being written has its room first. */
@@ -241,10 +262,10 @@ export class Checkpoints {
   isOutdated(container: number): boolean {
     const entry = this.#entries.get(container)!
     if (this.#isPaused(entry)) return false
-    const lacksCopy = entry.checkpoint > 0 && !this.#copies.has({ container, number: entry.checkpoint })
-    const isTime = this.#options.clock.monotonicMs() >= (entry.copyPause?.untilMs ?? 0)
+    const wantsCopy =
+      this.#lacksCopy(container) && this.#options.clock.monotonicMs() >= (entry.copyPause?.untilMs ?? 0)
     // Without room for both files, the attempt would take the reserve, and appends would be refused meanwhile.
-    if (lacksCopy && isTime && !this.keepsRoom && this.#room.freeBytes > 2 * entry.bytes) return true
+    if (wantsCopy && !this.keepsRoom && this.#room.freeBytes > 2 * entry.bytes) return true
     return entry.bytes - entry.nextBytes > Math.max(entry.nextBytes, SHRUNK_BYTES_MIN)
   }
 
@@ -333,6 +354,7 @@ export class Checkpoints {
     }
     await this.#noting
     await this.#anchor.settle()
+    this.#copyTimer?.cancel()
     for (const { retryTimer } of this.#entries.values()) retryTimer?.cancel()
   }
 
@@ -382,17 +404,13 @@ export class Checkpoints {
     })
   }
 
-  #pause(entry: Entry, durationMs: number): void {
-    entry.pausedUntilMs = this.#options.clock.monotonicMs() + durationMs
-    this.#retryAfter(entry, durationMs)
-  }
-
   /** Whoever frees room meanwhile may be the last for a long time to ask for checkpoints. */
-  #retryAfter(entry: Entry, durationMs: number): void {
+  #pause(entry: Entry, durationMs: number): void {
     const { clock, refusal, onRetry } = this.#options
     const retry = (): void => {
       if (refusal() === undefined) onRetry()
     }
+    entry.pausedUntilMs = clock.monotonicMs() + durationMs
     entry.retryTimer?.cancel()
     entry.retryTimer = clock.setTimer(durationMs + RETRY_MS, retry, { weak: true })
   }
@@ -461,7 +479,6 @@ export class Checkpoints {
       if (!isFull(error)) throw error
       const durationMs = Math.min(2 * (entry.copyPause?.durationMs ?? RETRY_MS), COPY_PAUSE_MS_MAX)
       entry.copyPause = { durationMs, untilMs: clock.monotonicMs() + durationMs }
-      this.#retryAfter(entry, durationMs)
     }
   }
 
