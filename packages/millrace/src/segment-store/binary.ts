@@ -23,7 +23,8 @@ export class BinaryWriter {
 
   /** Returns the bytes, and goes on with a new buffer. */
   take(): Buffer {
-    const bytes = this.finish()
+    // Pieces are kept for a while, and up to half of a buffer that has grown is unused.
+    const bytes = this.#buffer.length > this.#capacity ? Buffer.from(this.finish()) : this.finish()
     this.#buffer = Buffer.allocUnsafe(this.#capacity)
     this.#length = 0
     return bytes

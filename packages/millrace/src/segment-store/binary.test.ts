@@ -1,0 +1,13 @@
+import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { BinaryWriter } from './binary.ts'
+
+test('a piece that has outgrown its buffer keeps no more memory than it needs', () => {
+  const to = new BinaryWriter(10_000)
+  const value = Buffer.alloc(6000, 7)
+  to.bytes(value)
+  to.bytes(value)
+  const piece = to.take()
+  strictEqual(piece.buffer.byteLength, piece.length)
+  deepStrictEqual(piece.subarray(-value.length), value)
+})
