@@ -421,23 +421,24 @@ test(
 )
 
 test(
-  'the groups of a scope with thousands of invented readers take turns for their heartbeats, and those of other scopes do not',
+  'thousands of readers that one user has invented take turns for their heartbeats, in whatever scopes, and those of others do not',
   groupScene(
     1,
     async ({ client, stateOf, world }) => {
       const { store } = client('app')
       const locations = new Locations(async () => ({ host: 'server', port: 12_345 }))
       const watch = new ReaderWatch(world.node('server').host, locations)
-      const invent = async (scope: string, group: string, count: number) => {
+      const invent = async (user: string, name: string, count: number) => {
+        const [scope, group] = name.split('/') as [string, string]
         await store.stream(`${scope}/events`, { key: null, create: {} }).group(group).create()
-        const state = await stateOf(`${scope}/${group}`)
+        const state = await stateOf(name)
         const updates = idRange(0, count).map(
           (id) => ({ kind: 'add-reader', reader: `${id}@millrace` }) as const,
         )
         await state.write(() => updates)
         const segment = `${scope}/_RG${group}/0.#epoch.0`
         watch.wrote(
-          { isAnswered: async () => true },
+          { user, isAnswered: async () => true },
           { segment, events: eventOf(updates), isOvertaken: false },
         )
         return async (): Promise<number> => {
@@ -449,12 +450,12 @@ test(
         }
       }
       const greedy = []
-      for (const nth of idRange(0, 6)) greedy.push(await invent('greedy', `g${nth}`, 1000))
-      const modest = await invent('modest', 'billing', 100)
+      for (const nth of idRange(0, 8)) greedy.push(await invent('greedy', `s${nth % 4}/g${nth}`, 1000))
+      const modest = await invent('modest', 's0/billing', 700)
       await world.sleep(12_500)
       watch.close()
       for (const writes of await Promise.all(greedy.map((count) => count())))
-        ok(writes >= 3 && writes <= 5, `${writes} writes`)
+        ok(writes >= 3 && writes <= 9, `${writes} writes`)
       ok((await modest()) >= 12)
       // Whoever listens reads on by itself, and that has to end before the server does.
       await world.sleep(1000)

@@ -14,8 +14,7 @@
  *   gets none, and neither does one whose machine does not answer: the connection of a machine without power stays open for long. Only
  *   Linux tells whether one answers. A proxy answers for the machines behind it.
  * - The group is large: this writes for all of its readers every second, so that their own writes are few. They would be in each other's way,
- *   above all if the readers are far away. No client pays for these writes, so a round has only so many bytes, of which a scope gets a share.
- *   Groups that need more take turns.
+ *   above all if the readers are far away. There is a limit to these writes (heartbeat-round.ts).
  * - The group has more readers than any real one, or something else in its state, or takes the most memory when there is too little: this
  *   ignores it for 5 minutes. Its readers depend on each other then, as with Pravega's server. So do those of further groups in a scope that
  *   has thousands in use.
@@ -38,6 +37,7 @@ import { ProtocolError } from '../protocol/protocol-error.ts'
 import { openGroupChange } from '../protocol/reader-group/group-changes.ts'
 import { type GroupReaders, readerOf } from '../protocol/reader-group/group-readers.ts'
 import type { GroupUpdate, OpenUpdate } from '../protocol/reader-group/group-updates.ts'
+import { helpedInRound } from './heartbeat-round.ts'
 import { Roster } from './roster.ts'
 
 /** By then a process that has lost its connection because it died is seen to be gone. */
@@ -61,11 +61,9 @@ const ACCESS_BYTES = 16 * 1024
 /** For changes of all groups that have been read and not been applied yet. */
 const CHANGE_BYTES_MAX = 16 * 1024 * 1024
 const EVENT_HEADER_BYTES = 8
-/** For the heartbeats of one round: some 2,000 readers. The work on a write, and on each reader in it, counts as so many bytes. */
-const ROUND_BYTES = { max: 256 * 1024, write: 2048, reader: 64 }
 
 /** A connection of a client. */
-type Line = Pick<Connection, 'isAnswered'>
+type Line = Pick<Connection, 'isAnswered'> & { readonly user?: string | undefined }
 /** The system of a client that has died ends its connections, as the client would. */
 type ClosedBy = 'client' | 'network' | 'server'
 
@@ -80,8 +78,6 @@ interface GroupWrite {
 interface Present {
   readonly group: WatchedGroup
   readonly reader: string
-  /** What a heartbeat for it takes of a round. */
-  readonly beatBytes: number
   /** The connection through which it has written; undefined once that is closed. */
   line: Line | undefined
   /** When it last wrote, or tried to. */
@@ -102,8 +98,6 @@ interface WatchedGroup {
   sharedMs: number | undefined
   /** Heartbeats are being written. On a disk that hangs they would pile up. */
   isHelped: boolean
-  /** When it last had its turn for heartbeats. */
-  helpedMs: number
   /** When the last checkpoint began, for which others wait for each reader, also one that is alone. */
   checkpointMs: number
   /** Set while the readers in the state of the group are known here. */
@@ -347,34 +341,31 @@ export class ReaderWatch {
     this.#isWaiting = true
     const look = (): void => {
       this.#isWaiting = false
-      const round = new Shares<string>(ROUND_BYTES.max)
-      const groups = [...this.#groups.values()].sort((one, other) => one.helpedMs - other.helpedMs)
-      for (const group of groups) this.#look(group, round)
+      const silent = [...this.#groups.values()].flatMap((group) => this.#silentIn(group))
+      for (const [group, helped] of Map.groupBy(helpedInRound(silent), (present) => present.group)) {
+        group.isHelped = true
+        void this.#speakFor(group, helped).finally(() => (group.isHelped = false))
+      }
     }
     this.#after(ROUND_MS, look)
   }
 
-  #look(group: WatchedGroup, round: Shares<string>): void {
+  /** Those that need a heartbeat now. */
+  #silentIn(group: WatchedGroup): readonly Present[] {
     const ours = [...group.readers.values()].filter(({ reader }) => isMarked(reader))
     const nowMs = this.#host.clock.monotonicMs()
     // Nobody waits for the heartbeats of a reader that is alone, unless there is a checkpoint.
     const isAwaited = ours.length > 1 || ours.some(({ spokeMs }) => spokeMs < group.checkpointMs)
     group.sharedMs = isAwaited ? (group.sharedMs ?? nowMs) : undefined
-    if (group.sharedMs === undefined) return
+    if (group.sharedMs === undefined) return []
     this.#lookSoon()
+    if (group.isHelped) return []
     const sharedMs = group.sharedMs
     const isLarge = ours.length > SMALL_GROUP
-    const silent = ours.filter(({ line, spokeMs, heardMs, helpedMs }) => {
+    return ours.filter(({ line, spokeMs, heardMs, helpedMs }) => {
       const isUnheard = isLarge || nowMs - Math.max(heardMs, helpedMs) >= BUSY_MS
       return line !== undefined && isUnheard && nowMs - Math.max(spokeMs, sharedMs) < MUTE_MS_MAX
     })
-    if (silent.length === 0 || group.isHelped) return
-    const bytes = silent.reduce((sum, { beatBytes }) => sum + beatBytes, ROUND_BYTES.write)
-    round.take(group.scope, bytes)
-    if (!round.mayTakeMore(group.scope)) return round.take(group.scope, -bytes)
-    group.helpedMs = nowMs
-    group.isHelped = true
-    void this.#speakFor(group, silent).finally(() => (group.isHelped = false))
   }
 
   /** For all of them at once: each write is in the way of those who want to write themselves. */
@@ -441,8 +432,7 @@ export class ReaderWatch {
 }
 
 function newPresent(group: WatchedGroup, reader: string): Present {
-  const beatBytes = ROUND_BYTES.reader + Buffer.byteLength(reader)
-  return { group, reader, beatBytes, line: undefined, spokeMs: 0, heardMs: 0, helpedMs: 0, lostMs: 0 }
+  return { group, reader, line: undefined, spokeMs: 0, heardMs: 0, helpedMs: 0, lostMs: 0 }
 }
 
 function newGroup(segment: string, nowMs: number): WatchedGroup {
@@ -452,7 +442,6 @@ function newGroup(segment: string, nowMs: number): WatchedGroup {
     readers: new Map(),
     sharedMs: undefined,
     isHelped: false,
-    helpedMs: 0,
     checkpointMs: 0,
     access: undefined,
     sinceMs: nowMs,

@@ -86,7 +86,7 @@ export interface GroupWrite {
   readonly isOvertaken: boolean
 }
 
-export type WriterConnection = Pick<Connection, 'isAnswered'>
+export type WriterConnection = Pick<Connection, 'isAnswered'> & { readonly user: string | undefined }
 
 /** The system of a client that has died ends its connections, as the client would. */
 export type ClosedBy = 'client' | 'network' | 'server'
