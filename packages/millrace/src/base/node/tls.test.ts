@@ -69,6 +69,17 @@ test('clients with a certificate of an earlier authority are disconnected once t
   await closed(near)
 })
 
+test('so they are if the new authority comes together with a certificate whose key is still missing', async (t) => {
+  let current: ServerTls = { ...SERVER, clientCa: AUTHORITY.cert }
+  const { connect } = await serve(t, () => current)
+  const near = await connect(clientCertificate('reports'))
+  const next = { ...serverCertificate(), clientCa: makeAuthority('Others', days(-1, 1)).cert }
+  current = { ...next, key: SERVER.key }
+  await closed(await connect())
+  current = next
+  await closed(near)
+})
+
 test('a server that gets its first authority for clients while it runs takes only their certificates from then on', async (t) => {
   let current: ServerTls = SERVER
   const { connect, peers } = await serve(t, () => current)

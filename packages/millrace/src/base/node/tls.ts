@@ -88,17 +88,18 @@ const LOOK_MS = 1000
  */
 function renewCertificate(server: tls.Server, current: () => ServerTls): void {
   let known = current()
+  let authorityInForce = known.clientCa
   const sockets = new Set<net.Socket>()
   const renew = (): void => {
     const next = current()
     if (next.cert === known.cert && next.key === known.key && next.clientCa === known.clientCa) return
-    const isOtherAuthority = next.clientCa !== known.clientCa
     known = next
     if (problemOf({ ...next, ca: next.clientCa }) !== undefined) return
     server.setSecureContext(tlsServerOptions(next))
     // It is no part of the context. Node reads it for each connection.
     Object.assign(server, { requestCert: next.clientCa !== undefined })
-    if (isOtherAuthority) for (const socket of sockets) socket.destroy()
+    if (next.clientCa !== authorityInForce) for (const socket of sockets) socket.destroy()
+    authorityInForce = next.clientCa
   }
   server.prependListener('connection', (socket: net.Socket) => {
     renew()
