@@ -199,10 +199,14 @@ test('whoever is refused hears what is missing, and every refusal and change is 
   ])
 })
 
-test('the creation of a stream is reported with its name, although it takes a right on the scope', async () => {
+test('what is created or deleted is reported with its name, although that takes a right on something larger', async () => {
   const audit: AuditEvent[] = []
   await guarded({ status: 0 }, audit).createStream(REQUEST as never, { identity: PEOPLE['owner'] })
-  equal(audit[0]?.resource, 'prn::/scope:shop/stream:orders')
+  await guarded({ status: 0 }, audit).deleteScopeRecursive({ scope: 'shop' }, { identity: PEOPLE['admin'] })
+  deepEqual(
+    audit.map(({ resource }) => resource),
+    ['prn::/scope:shop/stream:orders', 'prn::/scope:shop'],
+  )
 })
 
 test('a change whose caller did not wait for it is not recorded as one that failed', async () => {

@@ -139,9 +139,12 @@ export const CALL_RIGHTS: CallRights = {
   listStreamsInScopeForTag: listIn,
 }
 
+/** Calls that take a right on more than they are about. */
+const NARROWER: Partial<CallRights> = { createStream: stream('update'), deleteScopeRecursive: emptyScope }
+
 /** The resource that a call is about; empty if there is none. Not for calls that anybody may make. */
 export function subjectOf(rpc: RpcName, request: object): string {
-  const rightsOf = rpc === 'createStream' ? stream('update') : CALL_RIGHTS[rpc]
+  const rightsOf = NARROWER[rpc] ?? CALL_RIGHTS[rpc]
   const [first] = (rightsOf as (request: object) => readonly Right[])(request)
   return first?.or ?? first?.resource ?? ''
 }

@@ -122,6 +122,13 @@ test('each request needs a token for what it does with the stream', () => {
   }
 })
 
+test('an attempt on the system scope is reported like any refusal', () => {
+  const outcomes: string[] = []
+  const admission = new Admission(tokens, ({ call, outcome }) => outcomes.push(`${call} ${outcome}`))
+  admission.refusalOf(request('delete-segment', { segment: TABLE }))
+  deepStrictEqual(outcomes, ['delete-segment refused'])
+})
+
 test('a writer or a waiting read goes on until its token ends, and only until there are users if it has none', () => {
   let isGood = true
   const state = { areNeeded: false }
