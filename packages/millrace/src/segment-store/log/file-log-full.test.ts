@@ -298,6 +298,26 @@ test('under a quota a log tries ever more rarely to give a checkpoint its copy, 
   })
 })
 
+test('under a quota that has no room for a checkpoint, none is tried again and again for the sake of a copy', async () => {
+  await simulate('no room for either file', async (world) => {
+    const { host, disk } = world.node('a')
+    const store = new LogStore(1)
+    await store.open(host)
+    const container = store.container(0)
+    await putDurably(container)
+    disk.inject({ action: 'write', path: (name) => /checkpoint.*\.copy/.test(name), code: 'full' })
+    await container.checkpoint()
+    disk.inject({ action: 'write', path: (name) => name.includes('checkpoint'), code: 'full' })
+    let attempts = 0
+    container.onCheckpointDue = () => {
+      attempts++
+      container.checkpoint().catch(() => undefined)
+    }
+    await world.sleep(600_000)
+    ok(attempts > 0 && attempts < 15, `It has tried ${attempts} times`)
+  })
+})
+
 test('a checkpoint without a copy gets one when a full volume has room again, although nothing else happens', async () => {
   await simulate('room comes later', async (world) => {
     const { host, disk } = world.node('a')

@@ -72,7 +72,7 @@ interface Entry {
   /** After a checkpoint that found no room. */
   pausedUntilMs: number
   retryTimer: Timer | undefined
-  /** After a checkpoint whose copy found no room: until when none is made for the sake of the copy. */
+  /** After a checkpoint or its copy found no room: until when none is made for the sake of the copy. */
   copyPause: { readonly durationMs: number; readonly untilMs: number } | undefined
   /** Where a start begins to read the container's frames. */
   replay: LogPoint
@@ -382,6 +382,7 @@ export class Checkpoints {
         const bytes = lengthOf(state)
         if (bytes > Math.max(entry.bytes, this.#options.run.reserve.wantedBytes)) this.#outgrown.add(entry)
         this.#pause(entry, bytes / FULL_BYTES_PER_MS)
+        this.#pauseForCopy(entry)
       }
       throw this.#onFailed(error)
     } finally {
@@ -470,16 +471,19 @@ export class Checkpoints {
 
   /** Without it, a damaged byte would shut the container. But the volume may still be full. */
   async #writeCopy(id: CheckpointId, state: readonly Buffer[], entry: Entry): Promise<void> {
-    const { run, clock } = this.#options
     try {
-      await writeCheckpoint(run, id, state, [1])
+      await writeCheckpoint(this.#options.run, id, state, [1])
       this.#copies.add(id, lengthOf(state))
       entry.copyPause = undefined
     } catch (error) {
       if (!isFull(error)) throw error
-      const durationMs = Math.min(2 * (entry.copyPause?.durationMs ?? RETRY_MS), COPY_PAUSE_MS_MAX)
-      entry.copyPause = { durationMs, untilMs: clock.monotonicMs() + durationMs }
+      this.#pauseForCopy(entry)
     }
+  }
+
+  #pauseForCopy(entry: Entry): void {
+    const durationMs = Math.min(2 * (entry.copyPause?.durationMs ?? RETRY_MS), COPY_PAUSE_MS_MAX)
+    entry.copyPause = { durationMs, untilMs: this.#options.clock.monotonicMs() + durationMs }
   }
 
   /** A full volume ends nothing: the last checkpoint and anchor still count. */
