@@ -16,8 +16,8 @@ export interface SilentReader {
   readonly group: object
   readonly reader: string
   readonly line: { readonly user?: string | undefined } | undefined
-  /** When a heartbeat was last written for it. */
-  readonly helpedMs: number
+  /** When it was last chosen. */
+  readonly turnMs: number
 }
 
 export function helpedInRound<R extends SilentReader>(silent: readonly R[]): R[] {
@@ -29,7 +29,7 @@ export function helpedInRound<R extends SilentReader>(silent: readonly R[]): R[]
   for (const [nth, readers] of ofUsers.entries()) {
     let leftBytes = Math.max(freeBytes / (ofUsers.length - nth), USER_BYTES_MIN)
     const groups = new Set<object>()
-    for (const one of readers.sort((first, second) => first.helpedMs - second.helpedMs)) {
+    for (const one of readers.sort((first, second) => first.turnMs - second.turnMs)) {
       const bytes = READER_BYTES + Buffer.byteLength(one.reader) + (groups.has(one.group) ? 0 : WRITE_BYTES)
       if (bytes > leftBytes) break
       leftBytes -= bytes

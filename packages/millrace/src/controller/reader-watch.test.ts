@@ -465,6 +465,32 @@ test(
 )
 
 test(
+  'readers on a machine that does not answer keep no others from their turn for heartbeats',
+  groupScene(
+    1,
+    async ({ world }) => {
+      const locations = new Locations(async () => ({ host: 'server', port: 12_345 }))
+      const watch = new ReaderWatch(world.node('server').host, locations)
+      const asked = new Set<string>()
+      for (const nth of idRange(0, 4)) {
+        const isAnswered = async (): Promise<boolean> => !asked.add(`g${nth}`)
+        const updates = idRange(0, 1000).map(
+          (id) => ({ kind: 'add-reader', reader: `${id}@millrace`.padEnd(100) }) as const,
+        )
+        watch.wrote(
+          { isAnswered },
+          { segment: `shop/_RGg${nth}/0.#epoch.0`, events: eventOf(updates), isOvertaken: false },
+        )
+      }
+      await world.sleep(4500)
+      watch.close()
+      strictEqual(asked.size, 4)
+    },
+    { watchesReaders: false },
+  ),
+)
+
+test(
   'a group whose state can never be read is not tried for ever',
   groupScene(
     1,

@@ -86,6 +86,8 @@ interface Present {
   heardMs: number
   /** When this last wrote for it. */
   helpedMs: number
+  /** When it last had its turn for that, also if it has given no sign of life. */
+  turnMs: number
   /** When it is taken for dead, if it has no connection until then. */
   lostMs: number
 }
@@ -371,6 +373,7 @@ export class ReaderWatch {
   /** For all of them at once: each write is in the way of those who want to write themselves. */
   async #speakFor(group: WatchedGroup, silent: readonly Present[]): Promise<void> {
     const nowMs = this.#host.clock.monotonicMs()
+    for (const present of silent) present.turnMs = nowMs
     const alive = await Promise.all(silent.map((present) => this.#mayCompute(present)))
     const helped = silent.filter((_, index) => alive[index])
     if (helped.length === 0) return
@@ -432,7 +435,7 @@ export class ReaderWatch {
 }
 
 function newPresent(group: WatchedGroup, reader: string): Present {
-  return { group, reader, line: undefined, spokeMs: 0, heardMs: 0, helpedMs: 0, lostMs: 0 }
+  return { group, reader, line: undefined, spokeMs: 0, heardMs: 0, helpedMs: 0, turnMs: 0, lostMs: 0 }
 }
 
 function newGroup(segment: string, nowMs: number): WatchedGroup {
