@@ -609,3 +609,35 @@ test(
     strictEqual((await idsOf(orders.read({ until: 'tail' }))).length, 1208 - 400)
   }),
 )
+
+test(
+  'amid a merge, a checkpoint releases events although the release before it has marked a segment as ended',
+  groupScene(1, async ({ orders, world }) => {
+    const { cut, checkpointAfter } = await amidMerge(orders, world)
+    const group = orders.group('billing', { keeps: 'unreleased' })
+    await group.create()
+    const later = await checkpointAfter(1000)
+    await group.release(cut)
+    await group.release(later)
+    await orders.update({ retention: { bytes: 1 } })
+    await world.sleep(120_000)
+    const { length } = await idsOf(orders.read({ until: 'tail' }))
+    ok(length >= 1208 - 1000 && length < 220, `${length} events are kept`)
+  }),
+)
+
+test(
+  'a group that has not read the small events at the end of a batch has a lag',
+  groupScene(1, async ({ orders, world }) => {
+    const large = { id: 0, customer: 'ada', note: 'x'.repeat(90_000) }
+    await orders.writeAll([large, ...numbered(1, 5)])
+    const group = orders.group('billing')
+    for await (const event of group.reader()) {
+      event.ack()
+      break
+    }
+    await world.sleep(60_000)
+    const { events, ms } = await group.lag()
+    ok(events > 0 && ms > 50_000, `${events} events, ${ms} ms`)
+  }),
+)

@@ -21,7 +21,10 @@ const NONE: Counted = { events: 0, sinceMs: undefined }
 /** Nothing if the segment is gone, or its container is damaged and answers no such questions. */
 export async function countEvents(segments: SegmentCalls, part: Part, wait: Wait): Promise<Counted> {
   try {
-    return part.from < part.to ? await count(segments, part, wait) : NONE
+    if (part.from >= part.to) return NONE
+    const { events, sinceMs } = await count(segments, part, wait)
+    // An estimate must not say that bytes which are there hold nothing.
+    return { events: Math.max(events, 1), sinceMs }
   } catch (error) {
     if (isSegmentError(error, 'no-such-segment') || isSegmentError(error, 'data-loss')) return NONE
     throw error

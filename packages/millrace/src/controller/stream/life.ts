@@ -37,6 +37,7 @@ import {
   overtakenBy,
   segmentsBefore,
   segmentsBetween,
+  withEndsOf,
 } from './cut.ts'
 import {
   currentEpoch,
@@ -348,12 +349,6 @@ export function headOf(record: StreamRecord): Frontier {
   return head
 }
 
-/** A cut may have the length of a segment where the head has -1, and since the segment is gone nobody can tell that both mean its end. */
-export function withEndsOfHead(record: StreamRecord, cut: CutMap): CutMap {
-  const head = cutOf(headOf(record))
-  return new Map([...cut].map(([id, offset]) => [id, offset >= 0 && head.get(id) === -1 ? -1 : offset]))
-}
-
 function each(
   kind: 'create-segment' | 'seal-segment' | 'delete-segment',
   segments: readonly StreamSegment[],
@@ -400,7 +395,8 @@ function truncate(
   { cut, inUseSince, pagesKept }: StreamEvent & { kind: 'truncate' },
 ): StreamChange {
   if (record.state.kind === 'sealed') return refuse('sealed', 'A sealed stream cannot be truncated')
-  const to = frontierOf(record, withEndsOfHead(record, cut))
+  const from = headOf(record)
+  const to = frontierOf(record, withEndsOf(cutOf(from), cut))
   if ('refused' in to) return to
   const open = to.find(({ id, offset }) => offset === END && findSegment(record, id)?.sealedIn === undefined)
   if (open !== undefined)
@@ -408,7 +404,6 @@ function truncate(
       'invalid-cut',
       `Segment ${showSegmentId(open.id)} still takes events, so that its end is not known`,
     )
-  const from = headOf(record)
   if (isBefore(to, from)) return refuse('backwards-cut', 'The stream begins after this cut')
   if (!isBefore(from, to)) return { record }
   const head = cutOf(to)

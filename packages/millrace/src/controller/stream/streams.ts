@@ -23,7 +23,6 @@ import {
   isReadable,
   hasWork,
   headOf,
-  withEndsOfHead,
   haveSameRetention,
   type Meant,
   type Merge,
@@ -42,7 +41,7 @@ import {
 } from './life.ts'
 import type { PostponedWork } from './postponed-work.ts'
 import type { StreamRecords } from './records.ts'
-import { cutOf, frontierOf } from './cut.ts'
+import { cutOf, frontierOf, withEndsOf } from './cut.ts'
 import { currentEpoch, currentSegments, sameSegmentsNow, segmentsOfEpoch } from './history.ts'
 import { refuse, type Refused } from './refusal.ts'
 import type { StreamSegment } from './segment.ts'
@@ -308,7 +307,7 @@ export class Streams {
       if (record.state.kind === 'sealed' || 'refused' in frontierOf(record, event.cut)) return undefined
       const head = cutOf(headOf(record))
       const moved = new Map(
-        [...withEndsOfHead(record, event.cut)].filter(([id, offset]) => head.get(id) !== offset),
+        [...withEndsOf(head, event.cut)].filter(([id, offset]) => head.get(id) !== offset),
       )
       const beyond = await this.#segments.checkOffsets({ scope: scope.scope, stream }, moved)
       if (beyond !== undefined) return beyond

@@ -11,7 +11,7 @@ import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import type { DoubtfulTables } from '../records/doubtful-tables.ts'
 import { type RecordKey, RecordCache, Records } from '../records/records.ts'
 import { unlessDamaged } from '../records/spare-tables.ts'
-import { cutOf, earlierOf, type Frontier, frontierOf, isBefore } from './cut.ts'
+import { cutOf, earlierOf, type Frontier, frontierOf, isBefore, withEndsOf } from './cut.ts'
 import { firstNumber, type History } from './history.ts'
 import { refuse, type Refused } from './refusal.ts'
 
@@ -319,7 +319,7 @@ function withCut(stream: History, known: Subscriber | undefined, noted: NotedCut
     return refuse('no-such-subscriber', `${name} does not subscribe to the stream`)
   if (known.generation !== generation)
     return refuse('other-generation', `${name} has generation ${known.generation}, not ${generation}`)
-  const now = frontierOf(stream, cut)
+  const now = frontierOf(stream, withEndsOf(known.cut, cut))
   if ('refused' in now) return now
   const before = known.cut === undefined ? undefined : frontierOf(stream, known.cut)
   if (before !== undefined && 'refused' in before) return before
