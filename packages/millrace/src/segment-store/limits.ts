@@ -107,6 +107,11 @@ export const WRITER_BYTES = 110
 export const ATTRIBUTE_BYTES = 100
 export const MERGED_RUN_BYTES = 600
 
+/** What a name takes beyond a usual one, which those figures include. One character outside of Latin-1 makes each take two bytes. */
+export function longNameBytes(name: string): number {
+  return 2 * Math.max(0, name.length - 80)
+}
+
 /** Writers that a segment remembers, some 100 bytes each: this many at least if there were more, and at most twice as many. */
 export const WRITERS_PER_GENERATION_MAX = 500_000
 

@@ -2,7 +2,7 @@
  * What sealed segments that were deleted knew of their writers. A writer that has lost an answer would otherwise not know which of its events
  * the segment had. When there are too many, the scope with the most loses its oldest segment.
  */
-import { DELETED_WRITERS_MAX, WRITER_BYTES } from '../limits.ts'
+import { DELETED_WRITERS_MAX, longNameBytes, WRITER_BYTES } from '../limits.ts'
 import { scopeOf, type StateMemory } from './state-memory.ts'
 import type { Writers } from './writers.ts'
 
@@ -18,7 +18,7 @@ interface OfScope {
 export class DeletedWriters {
   readonly #memory: StateMemory
   readonly #byName = new Map<string, Writers>()
-  /** The oldest first. They count for nothing, so that deleting a large, empty stream frees all its memory. */
+  /** The oldest first. They count for nothing but long names, so that deleting a large, empty stream frees all its memory. */
   readonly #unwritten = new Set<string>()
   readonly #scopes = new Map<string, OfScope>()
   /** See `DELETED_WRITERS_MAX`. */
@@ -79,6 +79,7 @@ export class DeletedWriters {
     const names = writers.size === 0 ? this.#unwritten : scope.names
     if (sign > 0) names.add(name)
     else names.delete(name)
+    this.#memory.add(name, sign * longNameBytes(name))
     if (writers.size === 0) return
     const change = sign * (3 + writers.size)
     this.#size += change

@@ -3,6 +3,7 @@ import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import {
   ATTRIBUTE_BYTES,
+  longNameBytes,
   MERGED_RUN_BYTES,
   SEGMENT_BYTES,
   TABLE_ENTRY_BYTES,
@@ -97,9 +98,10 @@ export function deletedSegment(name: string): Segment {
 }
 
 /** About what a segment takes besides its events, with what the controller knows of it. */
-export function memoryOf({ table, writers, attributes, runs }: Segment): number {
+export function memoryOf({ name, table, writers, attributes, runs }: Segment): number {
   return (
     SEGMENT_BYTES +
+    longNameBytes(name) +
     WRITER_BYTES * writers.size +
     ATTRIBUTE_BYTES * attributes.size +
     MERGED_RUN_BYTES * runs.length +

@@ -474,3 +474,16 @@ test('the outcomes of all transactions are not memory of a scope that is named l
   strictEqual(store.submit({ kind: 'table-put', name, tableOffset: -1, entries }), 'ok')
   strictEqual(store.memory.shortage('ends/orders'), undefined)
 })
+
+test('a long name counts as memory, also while its segment is only remembered', () => {
+  for (const isWritten of [true, false]) {
+    const store = new Store()
+    const name = 'shop/€'.padEnd(1000, 'x')
+    store.create(name)
+    ok(store.memory.bytes > SEGMENT_BYTES + 1800)
+    if (isWritten) store.append(name, 1, 1)
+    store.submit({ kind: 'seal', name })
+    strictEqual(store.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false }), 'ok')
+    ok(store.memory.bytes > 1800 && store.memory.bytes < 2500, `${store.memory.bytes} bytes`)
+  }
+})
