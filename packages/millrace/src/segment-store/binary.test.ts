@@ -3,8 +3,8 @@ import { test } from 'node:test'
 import { BinaryWriter } from './binary.ts'
 
 test('a piece that has outgrown its buffer keeps no more memory than it needs', () => {
-  const to = new BinaryWriter(10_000)
-  const value = Buffer.alloc(6000, 7)
+  const to = new BinaryWriter(100_000)
+  const value = Buffer.alloc(60_000, 7)
   to.bytes(value)
   to.bytes(value)
   const piece = to.take()

@@ -482,7 +482,9 @@ export class Checkpoints {
   }
 
   #pauseForCopy(entry: Entry): void {
-    const durationMs = Math.min(2 * (entry.copyPause?.durationMs ?? RETRY_MS), COPY_PAUSE_MS_MAX)
+    const { copyPause: last } = entry
+    // The first one is over by the next attempt of `#pause`.
+    const durationMs = last === undefined ? RETRY_MS : Math.min(2 * last.durationMs, COPY_PAUSE_MS_MAX)
     entry.copyPause = { durationMs, untilMs: this.#options.clock.monotonicMs() + durationMs }
   }
 
