@@ -261,7 +261,7 @@ export function createController(options: ControllerOptions): Controller {
       const answers = rpc === 'commitTransaction' ? knownCommits : known
       // A list is read page by page: with the same id for all pages, the first one would come for ever.
       const id = ONLY_ONCE.has(rpc) ? context.metadata?.[CALL_ID] : undefined
-      // Nobody gets the answer to another kind of call, or to one about something else.
+      // Nobody gets the answer to another kind of call, or to one about another stream, group or scope.
       const call = id === undefined ? undefined : [rpc, subjectOf(rpc, request), id].join(' ')
       const answer = answers.answer(
         call,

@@ -1,6 +1,6 @@
 /**
  * Chooses the readers for which the server writes heartbeats in one round. No client pays for these writes, and anybody who may read in a
- * group can invent readers. So a round has only so many bytes, which users share equally; the readers of one who needs more take turns.
+ * group can invent readers. So users share the bytes of a round equally, down to a minimum; the readers of one who needs more take turns.
  */
 
 /** For some 2,000 readers. */
@@ -9,7 +9,7 @@ const ROUND_BYTES = 256 * 1024
 const USER_BYTES_MIN = 4096
 /** The work on a write, and on each reader in it, counts as so many bytes. */
 const WRITE_BYTES = 2048
-const READER_BYTES = 64
+const BEAT_BYTES = 64
 
 export interface SilentReader {
   /** The heartbeats of one group are written together. */
@@ -20,23 +20,23 @@ export interface SilentReader {
   readonly turnMs: number
 }
 
-export function helpedInRound<R extends SilentReader>(silent: readonly R[]): R[] {
+export function chosenInRound<R extends SilentReader>(silent: readonly R[]): R[] {
   const ofUsers = [...Map.groupBy(silent, ({ line }) => line?.user).values()]
   // What the modest leave goes to those after them.
   ofUsers.sort((one, other) => one.length - other.length)
-  const helped: R[] = []
+  const chosen: R[] = []
   let freeBytes = ROUND_BYTES
   for (const [nth, readers] of ofUsers.entries()) {
     let leftBytes = Math.max(freeBytes / (ofUsers.length - nth), USER_BYTES_MIN)
     const groups = new Set<object>()
     for (const one of readers.sort((first, second) => first.turnMs - second.turnMs)) {
-      const bytes = READER_BYTES + Buffer.byteLength(one.reader) + (groups.has(one.group) ? 0 : WRITE_BYTES)
+      const bytes = BEAT_BYTES + Buffer.byteLength(one.reader) + (groups.has(one.group) ? 0 : WRITE_BYTES)
       if (bytes > leftBytes) break
       leftBytes -= bytes
       freeBytes -= bytes
       groups.add(one.group)
-      helped.push(one)
+      chosen.push(one)
     }
   }
-  return helped
+  return chosen
 }

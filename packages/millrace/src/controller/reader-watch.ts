@@ -37,7 +37,7 @@ import { ProtocolError } from '../protocol/protocol-error.ts'
 import { openGroupChange } from '../protocol/reader-group/group-changes.ts'
 import { type GroupReaders, readerOf } from '../protocol/reader-group/group-readers.ts'
 import type { GroupUpdate, OpenUpdate } from '../protocol/reader-group/group-updates.ts'
-import { helpedInRound } from './heartbeat-round.ts'
+import { chosenInRound } from './heartbeat-round.ts'
 import { Roster } from './roster.ts'
 
 /** By then a process that has lost its connection because it died is seen to be gone. */
@@ -344,7 +344,7 @@ export class ReaderWatch {
     const look = (): void => {
       this.#isWaiting = false
       const silent = [...this.#groups.values()].flatMap((group) => this.#silentIn(group))
-      for (const [group, helped] of Map.groupBy(helpedInRound(silent), (present) => present.group)) {
+      for (const [group, helped] of Map.groupBy(chosenInRound(silent), (present) => present.group)) {
         group.isHelped = true
         void this.#speakFor(group, helped).finally(() => (group.isHelped = false))
       }
@@ -352,7 +352,7 @@ export class ReaderWatch {
     this.#after(ROUND_MS, look)
   }
 
-  /** Those that need a heartbeat now. */
+  /** Those that need a heartbeat now. Asks for another round as long as somebody waits for heartbeats in the group. */
   #silentIn(group: WatchedGroup): readonly Present[] {
     const ours = [...group.readers.values()].filter(({ reader }) => isMarked(reader))
     const nowMs = this.#host.clock.monotonicMs()

@@ -96,7 +96,7 @@ export function cutOf(frontier: Frontier): CutMap {
   return new Map(frontier.map(({ id, offset }) => [id, offset === END ? -1 : offset]))
 }
 
-/** For comparing a cut with an earlier one. Where that has -1, this may have the length of the segment, which the history does not know. */
+/** For comparing a cut with an earlier one from `cutOf`, where -1 means a segment's end. There this may have the length of the segment, which the history does not know. */
 export function withEndsOf(earlier: CutMap | undefined, cut: CutMap): CutMap {
   return new Map([...cut].map(([id, offset]) => [id, offset >= 0 && earlier?.get(id) === -1 ? -1 : offset]))
 }

@@ -139,13 +139,18 @@ export const CALL_RIGHTS: CallRights = {
   listStreamsInScopeForTag: listIn,
 }
 
-/** Calls that take a right on more than they are about. */
-const NARROWER: Partial<CallRights> = { createStream: stream('update'), deleteScopeRecursive: emptyScope }
+/** For calls that take a right on more than they are about. */
+const SUBJECTS: { readonly [N in RpcName]?: (request: RequestOf<N>) => string | undefined } = {
+  createStream: ({ streamInfo }) => streamResource(streamInfo.scope, streamInfo.stream),
+  createKeyValueTable: ({ scope, kvtName }) => tableResource(scope, kvtName),
+  deleteScopeRecursive: ({ scope }) => scopeResource(scope),
+}
 
 /** The resource that a call is about; empty if there is none. Not for calls that anybody may make. */
 export function subjectOf(rpc: RpcName, request: object): string {
-  const rightsOf = NARROWER[rpc] ?? CALL_RIGHTS[rpc]
-  const [first] = (rightsOf as (request: object) => readonly Right[])(request)
+  const subject = (SUBJECTS[rpc] as ((request: object) => string | undefined) | undefined)?.(request)
+  if (subject !== undefined) return subject
+  const [first] = (CALL_RIGHTS[rpc] as (request: object) => readonly Right[])(request)
   return first?.or ?? first?.resource ?? ''
 }
 

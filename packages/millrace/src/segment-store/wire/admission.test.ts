@@ -124,9 +124,11 @@ test('each request needs a token for what it does with the stream', () => {
 
 test('an attempt on the system scope is reported like any refusal', () => {
   const outcomes: string[] = []
-  const admission = new Admission(tokens, ({ call, outcome }) => outcomes.push(`${call} ${outcome}`))
+  const admission = new Admission(tokens, ({ call, resource, outcome }) =>
+    outcomes.push(`${call} ${resource} ${outcome}`),
+  )
   admission.refusalOf(request('delete-segment', { segment: TABLE }))
-  deepStrictEqual(outcomes, ['delete-segment refused'])
+  deepStrictEqual(outcomes, ['delete-segment prn::/scope:_system refused'])
 })
 
 test('a writer or a waiting read goes on until its token ends, and only until there are users if it has none', () => {

@@ -5,7 +5,7 @@
 import { showRight } from '../../protocol/access/access-list.ts'
 import type { AuditedRequest, Claim, TokenCheck } from '../../protocol/access/claims.ts'
 import { accountOf, isConcerned } from '../../protocol/access/identity.ts'
-import { includes, type Right, scopeResource } from '../../protocol/access/resources.ts'
+import { EVERYTHING, includes, type Right } from '../../protocol/access/resources.ts'
 import { changesStream, needsToken, rightsOfRequest, segmentsOf } from '../../protocol/access/rights.ts'
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
@@ -92,7 +92,7 @@ export class Admission {
       errorCode,
     })
     if (segmentsOf(message).some(isOfSystem)) {
-      const resource = scopeResource(SYSTEM_SCOPE) ?? ''
+      const resource = `${EVERYTHING}scope:${SYSTEM_SCOPE}`
       onAudit?.({ ...callerOf(this.#proof), call: message.kind, resource, outcome: 'refused' })
       return refusal(REFUSED, 'The system scope belongs to the server')
     }

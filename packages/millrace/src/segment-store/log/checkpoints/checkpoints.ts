@@ -52,7 +52,7 @@ export interface CheckpointsOptions {
   /** Why nothing may be written any more. */
   readonly refusal: () => LogError | undefined
   readonly onAnchored: () => void
-  /** Called some time after a checkpoint found no room. */
+  /** Called some time after a checkpoint found no room, and every minute while one lacks its copy. */
   readonly onRetry: () => void
   /** Called when `keepsRoom` may have changed, and again and again while it holds. */
   readonly onRoom: () => void
