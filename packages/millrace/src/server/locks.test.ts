@@ -252,6 +252,51 @@ test('after a change of rights, a connection is closed unless it shows another t
   })
 })
 
+test('a removed user does not keep a connection by taking no replies', async () => {
+  await simulate('deaf', async (world) => {
+    const locked = await lockedServer(world, { admin: FULL, eve: FULL })
+    const store = locked.connect('eve')
+    await store.stream('shop/orders', { key: null }).write('x'.repeat(1_000_000))
+    await store.close()
+    const asked = { scope: 'shop', stream: 'orders' }
+    const { delegationToken } = await locked.controllerFor('eve').getDelegationToken(asked)
+    const { connections } = locked.server.stats()
+    const connection = await world.node('eve').host.network.connect(SEGMENT_STORE)
+    const client = new WireClient(connection)
+    await client.call({ kind: 'hello', highVersion: 16, lowVersion: 5 }, 'hello')
+    const request = { requestId: requestIdOf(1), segment: 'shop/orders/0.#epoch.0', delegationToken }
+    await client.call({ kind: 'setup-append', ...request, writerId: 'w'.repeat(16) }, 'append-setup')
+    connection.pause()
+    for (let nth = 0; nth < 12; nth++)
+      client.send({ kind: 'read-segment', ...request, offset: 0, suggestedLength: 1_000_000 })
+    await world.sleep(1000)
+    locked.grant('eve', undefined)
+    await world.sleep(MINUTE / 2)
+    deepStrictEqual(
+      [locked.server.stats().connections <= connections, locked.server.store.stats().replyBytes],
+      [true, 0],
+    )
+    connection.destroy()
+    await locked.close()
+  })
+})
+
+test('a reply that a stranger sends as if it were a request tells nothing of the segment that it names', async (t) => {
+  await simulate('reply', async (world) => {
+    const locked = await lockedServer(world, { admin: FULL })
+    const client = await WireClient.connect(world.node('stranger').host.network, SEGMENT_STORE)
+    const segment = 'shop/orders/0.#epoch.0'
+    // One that is shut would answer with the offsets of the segment.
+    const { mock } = t.mock.method(locked.server.store, 'containerOf')
+    await client.call(
+      { kind: 'segment-created', requestId: requestIdOf(1), segment },
+      'operation-unsupported',
+    )
+    ok(mock.calls.every(({ arguments: [name] }) => name !== segment))
+    await locked.close()
+  })
+})
+
 test('an idle connection is closed when the login of its user has ended', async () => {
   await simulate(
     'ended',

@@ -9,7 +9,7 @@ import type { ConnectionMemory } from '../../base/sharing/connection-memory.ts'
 import type { Connection, Timer } from '../../base/host.ts'
 import { regionOf } from '../../base/sharing/region.ts'
 import { totalLength } from '../../base/received-bytes.ts'
-import { segmentsOf } from '../../protocol/access/rights.ts'
+import { needsToken, segmentsOf } from '../../protocol/access/rights.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { type Append, decodeAppend, withOwnData } from '../../protocol/wire/append.ts'
 import { decodeHead, decodeMessage, type WireFrame } from '../../protocol/wire/codec.ts'
@@ -186,11 +186,13 @@ export class ServerConnection implements ClientConnection {
 
   /** Closes the connection once all replies are sent, or when the client does not take them. */
   close(): void {
+    if (this.#closed) return
     this.#ending = true
-    if (this.#outbox.isEmpty) return this.#connection.end()
+    // Also if nothing waits here: the socket may hold megabytes.
     const destroy = (): void => this.#connection.destroy(this.#reason)
     this.#deadline?.cancel()
     this.#deadline = this.store.host.clock.setTimer(LAST_REPLIES_MS_MAX, destroy, { weak: true })
+    if (this.#outbox.isEmpty) this.#connection.end()
   }
 
   // What sessions, requests and reads need.
@@ -517,7 +519,8 @@ export class ServerConnection implements ClientConnection {
   #request(message: AnyMessage): void {
     if (!('requestId' in message)) return this.fail(new Error(`${message.kind} is no request`))
     const { requestId } = message
-    const [segment] = segmentsOf(message)
+    // Replies name segments, too, and nobody has looked at the rights for them.
+    const [segment] = needsToken(message) ? segmentsOf(message) : []
     if (segment !== undefined) {
       const container = this.store.containerOf(segment)
       const final = finalAnswer(container, message)
