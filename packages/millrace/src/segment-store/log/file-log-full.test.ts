@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { deferred } from '../../base/deferred.ts'
 import { type Disk, DiskError } from '../../base/host.ts'
 import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
-import { LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
+import { failsWith, LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
 import type { DiskAction, SimDisk } from '../../testing/sim/sim-disk.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { SimNode, World } from '../../testing/sim/world.ts'
@@ -315,6 +315,30 @@ test('under a quota that has no room for a checkpoint, none is tried again and a
     }
     await world.sleep(600_000)
     ok(attempts > 0 && attempts < 15, `It has tried ${attempts} times`)
+  })
+})
+
+test('the copy of an attempt that has failed never stands beside a later checkpoint of the same number', async () => {
+  await simulate('stale copy', async (world) => {
+    const { host, disk } = world.node('a')
+    const store = new LogStore(1)
+    await store.open(host)
+    const container = store.container(0)
+    await putDurably(container)
+    await world.sleep(1000)
+    const isCopy = (name: string): boolean => name.endsWith('checkpoint-0-1.copy')
+    const allowSync = disk.inject({ action: 'sync-directory', code: 'full' })
+    const allowRemoval = disk.inject({ action: 'remove', path: isCopy, code: 'full' })
+    await failsWith(container.checkpoint(), 'full')
+    allowSync()
+    disk.inject({ action: 'write', path: (name) => name.includes('.copy'), code: 'full' })
+    await putDurably(container)
+    ok((await host.disk.list(LOG_DIRECTORY)).some(isCopy))
+    // One damaged byte in its first file would bring back the earlier state.
+    await failsWith(container.checkpoint(), 'full')
+    allowRemoval()
+    await container.checkpoint()
+    deepStrictEqual((await host.disk.list(LOG_DIRECTORY)).filter(isCopy), [])
   })
 })
 

@@ -38,6 +38,8 @@ export async function writeCheckpoint(
   copies: Copies = BOTH,
 ): Promise<void> {
   try {
+    // An attempt that has failed may have left a copy with an earlier state, which would pass for this one.
+    if (!copies.includes(1)) await removeCheckpoint(target, id, [1])
     for (const copy of copies)
       await placeFile(target, checkpointNames(id)[copy], encode(id, target.storeId, state))
     await target.disk.syncDirectory(target.directory)
