@@ -112,7 +112,7 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
       for (const connection of connections) connection.checkToken(changed)
     },
     disconnectOutside() {
-      for (const connection of connections) if (!connection.isInside) connection.close()
+      for (const connection of connections) if (!connection.isInside) connection.dismiss()
     },
     close: async () => {
       await listener.close()

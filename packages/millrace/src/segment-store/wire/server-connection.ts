@@ -172,7 +172,7 @@ export class ServerConnection implements ClientConnection {
    */
   checkToken(changed: ReadonlySet<string>): void {
     if (this.#ending) return
-    if (this.#appends.needToken || this.#reads.needToken) return this.close()
+    if (this.#appends.needToken || this.#reads.needToken) return this.dismiss()
     if (this.#admission === undefined) return
     if (!this.#admission.isInDoubt) this.#inDoubtSinceMs = undefined
     this.#admission.review(changed)
@@ -181,18 +181,27 @@ export class ServerConnection implements ClientConnection {
     this.#inDoubtSinceMs ??= nowMs
     if (nowMs - this.#inDoubtSinceMs < STRANGER_MS_MAX) return
     if (this.#admission.isOfStranger) this.fail(new Error(`No valid token within ${STRANGER_MS_MAX} ms`))
-    else this.close()
+    else this.dismiss()
   }
 
   /** Closes the connection once all replies are sent, or when the client does not take them. */
   close(): void {
-    if (this.#closed) return
     this.#ending = true
-    // Also if nothing waits here: the socket may hold megabytes.
+    if (this.#outbox.isEmpty) this.#connection.end()
+    else this.#destroySoon()
+  }
+
+  /** For a client that has no right to stay. It could do so by not taking what the socket holds. */
+  dismiss(): void {
+    this.close()
+    this.#destroySoon()
+  }
+
+  #destroySoon(): void {
+    if (this.#closed) return
     const destroy = (): void => this.#connection.destroy(this.#reason)
     this.#deadline?.cancel()
     this.#deadline = this.store.host.clock.setTimer(LAST_REPLIES_MS_MAX, destroy, { weak: true })
-    if (this.#outbox.isEmpty) this.#connection.end()
   }
 
   // What sessions, requests and reads need.
