@@ -219,6 +219,8 @@ export interface Connection {
    * change again. Returns false if the caller should wait for `drain` before it writes more.
    */
   write(data: Uint8Array, release?: () => void): boolean
+  /** Sends what is queued now, instead of at the end of this turn. Absent where that would gain nothing. */
+  flush?(): void
   /**
    * Whether the other machine has certainly received all that was sent to it, and answers. It does so while the process there computes or is
    * stopped. False if the system does not tell.

@@ -43,6 +43,19 @@ for (const [name, network] of Object.entries(NETWORKS)) {
       ok(chunks <= 3, `${chunks} chunks`)
     })
 
+    test('what is flushed leaves before the turn ends, and what follows it after', async (t) => {
+      const { listener, accepted } = await listen(t, network)
+      const near = await network.connect(listener.address)
+      t.after(() => near.destroy())
+      await accepted
+      near.write(Buffer.from('now'))
+      near.flush?.()
+      near.write(Buffer.from('later'))
+      strictEqual(near.sentBytes, 3)
+      await setImmediate()
+      strictEqual(near.sentBytes, 8)
+    })
+
     test('a peer that has ended its side still receives everything', async (t) => {
       const { listener, accepted } = await listen(t, network)
       const socket = net.connect({ ...listener.address, allowHalfOpen: true })

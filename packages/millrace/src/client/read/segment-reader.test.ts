@@ -8,6 +8,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { Locations } from '../wire/locations.ts'
 import { type Chunk, SegmentReader } from './segment-reader.ts'
+import { StoreConnection } from '../wire/store-connection.ts'
 import { StorePool } from '../wire/store-pool.ts'
 
 const S = 'scope/stream/0.#epoch.0'
@@ -110,6 +111,21 @@ test(
     }
   }),
 )
+
+test('behind the tail, the next read has left when the program gets the events of the last', async (t) => {
+  const { mock } = t.mock.method(StoreConnection.prototype, 'flush')
+  await inWorld(async ({ store, read }) => {
+    const segment = store.create(S)
+    for (const text of ['old', 'new']) segment.append(event(text))
+    const reading = read({ readBytes: event('old').length })
+    await reading.next()
+    strictEqual(mock.callCount(), 1)
+    // At the tail, the reads of many segments share a system call.
+    await reading.next()
+    strictEqual(mock.callCount(), 1)
+    reading.reader.close()
+  })()
+})
 
 test(
   'an event larger than a read is put together from pieces',

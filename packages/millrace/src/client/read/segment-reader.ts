@@ -387,6 +387,8 @@ export class SegmentReader {
     this.#backoff.reset()
     if (atTail) this.#room.shrinkTo(0)
     this.#readOn()
+    // The program gets these events before the turn ends, and the store would wait for it.
+    if (!atTail) this.#session?.connection.flush()
   }
 
   /** Makes a chunk of the events that are complete now. Returns an error if the bytes after them are no event. */

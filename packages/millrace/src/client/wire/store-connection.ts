@@ -255,6 +255,11 @@ export class StoreConnection {
     return this.#send(requestId, frame, listener) ? requestId : undefined
   }
 
+  /** Lets the store begin with the requests of this turn while this process is busy with something else. It costs a system call. */
+  flush(): void {
+    this.#connection.flush?.()
+  }
+
   unlisten(requestId: string): void {
     this.#listeners.delete(requestId)
   }
