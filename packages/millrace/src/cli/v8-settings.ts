@@ -24,13 +24,12 @@ export function keepYoungGenerationSmall(): () => void {
 }
 
 /**
- * Much of a server runs only once for each sync, so it stays unoptimised for long, just when clients catch up after a restart. With these flags V8's
- * quick compiler begins four times sooner, and its thorough one four times later: on the controller's many functions that one took nearly as much
- * of the processor as they did themselves. To be called when the start is over, which has nothing to gain.
+ * Much of a server runs only once for each sync, so it stays unoptimised for long, just when clients catch up after a restart. With this flag V8's
+ * quick compiler begins four times sooner. The thorough one is left alone: sooner, it slowed the creation of streams; later, it kept a busy server
+ * slower for longer. To be called when the start is over, which has nothing to gain.
  */
 export function tuneCompilers(): void {
   setFlagsFromString('--invocation-count-for-maglev=100')
-  setFlagsFromString('--invocation-count-for-turbofan=12000')
 }
 
 /**
