@@ -1,4 +1,4 @@
-import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { readSafeInt64, roundUp, shortLived, writeSafeInt64 } from './bytes.ts'
 
@@ -13,6 +13,12 @@ test('an int64 can be read as it was written, and one outside the safe range is 
     buffer.writeBigInt64BE(value)
     strictEqual(readSafeInt64(buffer, 0), undefined)
   }
+})
+
+test('an int64 that does not fit is refused', () => {
+  const buffer = Buffer.alloc(8)
+  for (const position of [-1, 1]) throws(() => writeSafeInt64(buffer, 0, position), RangeError)
+  for (const value of [2 ** 63, Number.NaN]) throws(() => writeSafeInt64(buffer, value, 0), RangeError)
 })
 
 test('rounding up keeps multiples', () => {

@@ -14,9 +14,19 @@ export function readSafeInt64(buffer: Buffer, position: number): number | undefi
 /** Writes a safe integer as a big-endian int64 and returns the position after it. */
 export function writeSafeInt64(buffer: Buffer, value: number, position: number): number {
   const high = Math.floor(value / TWO_32)
-  buffer.writeInt32BE(high, position)
-  buffer.writeUInt32BE(value - high * TWO_32, position + 4)
+  // Each append takes a dozen of these, and Buffer's own methods check far more.
+  if ((high | 0) !== high || position < 0 || position + 8 > buffer.length)
+    throw new RangeError(`${value} does not fit into 8 bytes at ${position} of ${buffer.length}`)
+  writeWord(buffer, high, position)
+  writeWord(buffer, value | 0, position + 4)
   return position + 8
+}
+
+function writeWord(buffer: Buffer, word: number, position: number): void {
+  buffer[position] = word >>> 24
+  buffer[position + 1] = word >>> 16
+  buffer[position + 2] = word >>> 8
+  buffer[position + 3] = word
 }
 
 /** Rounds `value` up to a multiple of `step`. */
