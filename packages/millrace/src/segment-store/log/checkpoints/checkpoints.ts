@@ -102,7 +102,7 @@ export class Checkpoints {
   /** Those with a large state that has grown, and whose new checkpoint has found no room. */
   readonly #outgrown = new Set<Entry>()
   readonly #room: CheckpointRoom
-  #looksAgain = false
+  #roomTimer: Timer | undefined
   #copyTimer: Timer | undefined
   /** Those of backups that are being made. */
   readonly #held = new Set<Anchor>()
@@ -175,15 +175,14 @@ export class Checkpoints {
     if (refusal() !== undefined) return
     if (hasChanged) onRoom()
     this.#watchCopies()
-    if (!this.keepsRoom || this.#looksAgain) return
-    this.#looksAgain = true
+    if (!this.keepsRoom || this.#roomTimer !== undefined) return
     const again = (): void => {
-      this.#looksAgain = false
+      this.#roomTimer = undefined
       if (refusal() !== undefined) return
       onRoom()
       void this.lookAtRoom()
     }
-    clock.setTimer(RETRY_MS, again, { weak: true })
+    this.#roomTimer = clock.setTimer(RETRY_MS, again, { weak: true })
   }
 
   /** A quiet store has no other reason for a checkpoint, and one damaged byte would shut a container that has no copy. */
@@ -354,6 +353,7 @@ export class Checkpoints {
     }
     await this.#noting
     await this.#anchor.settle()
+    this.#roomTimer?.cancel()
     this.#copyTimer?.cancel()
     for (const { retryTimer } of this.#entries.values()) retryTimer?.cancel()
   }
