@@ -19,6 +19,7 @@ import { FrameBuilder, readFrame } from './frame.ts'
 import { ContainerReader, type ReadAnswer, type ReadRequest } from './reader.ts'
 import { ContainerState } from '../state/state.ts'
 import { accept, type Outcome, type Request } from '../state/requests.ts'
+import { type Release, stretchesOfRelease } from '../state/merged-runs.ts'
 import type { Segment } from '../state/segment.ts'
 import type { Stretch } from './extent.ts'
 import { Extents, rangeIn } from './extents.ts'
@@ -521,9 +522,9 @@ export class Container implements FrameSource {
   }
 
   /** A segment may have hundreds of thousands of stretches, and a stretch has a range in each file that it was written to. */
-  *#releaseAll(released: readonly Stretch[]): Generator<void> {
+  *#releaseAll(released: readonly Release[]): Generator<void> {
     let left = RELEASED_PER_STEP
-    for (const stretch of released) {
+    for (const stretch of stretchesOfAll(released)) {
       let { from } = stretch
       do {
         if (left <= 0) {
@@ -644,6 +645,10 @@ export class Container implements FrameSource {
     }
     for (const move of moves) this.#extents.move(stretchOf(move), frame.file)
   }
+}
+
+function* stretchesOfAll(released: readonly Release[]): Generator<Stretch> {
+  for (const release of released) yield* stretchesOfRelease(release)
 }
 
 function stretchOf({ extent, offset, length }: Move): Stretch {

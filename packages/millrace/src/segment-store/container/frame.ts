@@ -3,7 +3,8 @@ import { shortLived } from '../../base/bytes.ts'
 import { BinaryReader, BinaryWriter, FormatError } from '../binary.ts'
 import type { Effects } from '../state/state.ts'
 import type { Segment } from '../state/segment.ts'
-import type { CacheBlock, Stretch } from './extent.ts'
+import type { Release } from '../state/merged-runs.ts'
+import type { CacheBlock } from './extent.ts'
 import { FRAME_BYTES_TARGET, FRAME_PIECES_MAX, OPERATION_BYTES, PART_BYTES } from '../limits.ts'
 import type { Block, Frame } from '../log/durable-log.ts'
 import { type Move, type Operation, readOperation, writeOperation } from '../state/operation.ts'
@@ -27,7 +28,7 @@ type Shown = Pick<Segment, 'length' | 'sealed'> & { readonly segment: Segment }
 
 export class FrameBuilder implements Effects {
   readonly changed: Set<Segment> = new Set()
-  readonly released: Stretch[] = []
+  readonly released: Release[] = []
   linked = 0
   readonly moves: Move[] = []
   readonly firstOperation: number
@@ -38,6 +39,8 @@ export class FrameBuilder implements Effects {
   readonly #writer = new BinaryWriter(FIRST_BYTES, shortLived(FIRST_BYTES))
   #operations = 0
   #blockBytes = 0
+  #releasesCounted = 0
+  #releasedParts = 0
 
   constructor(firstOperation: number) {
     this.firstOperation = firstOperation
@@ -52,7 +55,7 @@ export class FrameBuilder implements Effects {
 
   /** Memory that the frame takes until it is durable. */
   get cost(): number {
-    const listed = (this.linked + this.released.length) * PART_BYTES
+    const listed = (this.linked + this.#releasedParts) * PART_BYTES
     return this.#blockBytes + this.#writer.length - HEAD_BYTES + this.#operations * OPERATION_BYTES + listed
   }
 
@@ -67,9 +70,12 @@ export class FrameBuilder implements Effects {
     return this.#pieces
   }
 
+  /** For an operation that has had its effects. */
   add(operation: Operation): void {
     writeOperation(this.#writer, operation)
     this.#operations++
+    while (this.#releasesCounted < this.released.length)
+      this.#releasedParts += 1 + this.released[this.#releasesCounted++]!.runs.length
   }
 
   /** Takes the next `count` bytes of the block's buffer, which the caller has just filled. */

@@ -18,6 +18,35 @@ interface Stored {
   readonly runs: readonly MergedRun[]
 }
 
+/** Bytes that a segment has given up, between two of its offsets, with the runs that it had there. */
+export interface Release extends Stored {
+  readonly from: number
+  readonly to: number
+}
+
+/** A segment may have a million runs. Where their bytes are is only worked out when their turn has come, for so many at a time. */
+const RUNS_PER_RELEASE = 1000
+
+export function releasesOf(segment: Stored, from: number, to: number): Release[] {
+  const releases: Release[] = []
+  for (let start = from; start < to; ) {
+    const first = runsBefore(segment, start)
+    const end = Math.min(to, segment.runs[first + RUNS_PER_RELEASE]?.start ?? to)
+    const runs = segment.runs.slice(first, runsBegunBefore(segment, end))
+    releases.push({ id: segment.id, length: end, runs, from: start, to: end })
+    start = end
+  }
+  return releases
+}
+
+/** No other segment has bytes of these extents, so one stretch for each will do: giving up its parts one by one would move all later ones each time. */
+export function stretchesOfRelease(release: Release): Stretch[] {
+  const joined = new Map<number, Stretch>()
+  for (const { extent, from, to } of stretchesOf(release, release.from, release.to))
+    joined.set(extent, { extent, from: joined.get(extent)?.from ?? from, to })
+  return [...joined.values()]
+}
+
 /** The bytes of a source as runs of its target, where they begin at `at`. */
 export function runsOfMerge(source: Stored, at: number): MergedRun[] {
   let start = at
@@ -56,4 +85,8 @@ export function locate(segment: Stored, offset: number): { extent: number; offse
 /** The number of runs that end at or before the offset. */
 export function runsBefore({ runs }: Stored, offset: number): number {
   return firstIndexWhere(runs.length, (index) => runs[index]!.start + runs[index]!.length > offset)
+}
+
+function runsBegunBefore({ runs }: Stored, offset: number): number {
+  return firstIndexWhere(runs.length, (index) => runs[index]!.start >= offset)
 }

@@ -1,8 +1,9 @@
 /** What may be asked of a container, and why it is refused. A request that is accepted becomes an operation. */
 import { unreachable } from '../../base/assert.ts'
+import { isTransactionSegment } from '../../protocol/names.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
-import { ATTRIBUTES_PER_SEGMENT_MAX, TABLE_KEYS_MAX } from '../limits.ts'
+import { ATTRIBUTES_PER_SEGMENT_MAX, RUNS_OF_SOURCE_MAX, TABLE_KEYS_MAX } from '../limits.ts'
 import { type AttributeUpdate, sumOf, updated } from './attributes.ts'
 import type { AttributeValue, Operation, SegmentType } from './operation.ts'
 import { attributeOf, type Segment, writerOfMerge } from './segment.ts'
@@ -119,6 +120,11 @@ function acceptMerge(state: ContainerState, request: Request & { kind: 'merge' }
     return invalid(target, 'Tables cannot be merged')
   if (source.startOffset > 0) return invalid(source, 'A truncated segment cannot be merged')
   if (target.sealed) return refuse({ code: 'sealed', segment: target.name })
+  if (source.runs.length > RUNS_OF_SOURCE_MAX)
+    return invalid(source, `A segment with more than ${RUNS_OF_SOURCE_MAX} merged parts cannot be merged`)
+  // Its commit would be refused for ever. A source has bytes of its own before, between and after its runs.
+  if (target.runs.length + 2 * source.runs.length >= RUNS_OF_SOURCE_MAX && isTransactionSegment(target.name))
+    return invalid(target, `A segment of a transaction has at most ${RUNS_OF_SOURCE_MAX} merged parts`)
   const values: AttributeValue[] = []
   for (const update of request.updates) {
     const value = updated(attributeOf(target, update.id), update)

@@ -6,7 +6,8 @@ import { UpdateType } from './attributes.ts'
 import { ContainerState, type Effects } from './state.ts'
 import { accept, type Refusal, type Request } from './requests.ts'
 import { deletedSegment, memoryOf, type Segment } from './segment.ts'
-import { locate } from './merged-runs.ts'
+import { RUNS_OF_SOURCE_MAX } from '../limits.ts'
+import { locate, stretchesOfRelease } from './merged-runs.ts'
 import {
   ATTRIBUTES_PER_SEGMENT_MAX,
   DELETED_WRITERS_MAX,
@@ -203,14 +204,14 @@ test('the bytes of merged segments are found in the extents that they were appen
 test('each byte is released once, when it is truncated or its segment is deleted, also after merges', () => {
   const store = new Store()
   const [a, b, c] = ['a', 'b', 'c'].map((name) => store.create(name).id)
-  const { released } = store.effects
+  const released = (): unknown => store.effects.released.splice(0).flatMap(stretchesOfRelease)
   store.append('b', 20)
   store.append('c', 5)
   store.submit(merge('b', 'c'))
   store.append('b', 5)
   store.submit(merge('a', 'b'))
   store.append('a', 1)
-  deepStrictEqual(released, [])
+  deepStrictEqual(released(), [])
   const held = [
     { extent: b, from: 0, to: 20 },
     { extent: c, from: 0, to: 5 },
@@ -219,12 +220,12 @@ test('each byte is released once, when it is truncated or its segment is deleted
   ]
   deepStrictEqual([...store.state.stretches()], held)
   store.submit(truncate('a', 22))
-  deepStrictEqual(released.splice(0), [held[0], { extent: c, from: 0, to: 2 }])
+  deepStrictEqual(released(), [held[0], { extent: c, from: 0, to: 2 }])
   store.submit(truncate('a', 25))
-  deepStrictEqual(released.splice(0), [{ extent: c, from: 2, to: 5 }])
+  deepStrictEqual(released(), [{ extent: c, from: 2, to: 5 }])
   strictEqual(store.state.find('a')!.runs.length, 1)
   store.submit(remove('a'))
-  deepStrictEqual(released, held.slice(2))
+  deepStrictEqual(released(), held.slice(2))
   deepStrictEqual([...store.state.stretches()], [])
 })
 
@@ -239,16 +240,44 @@ test('a count of events that a client has set to a huge number wraps around as i
   strictEqual(a.attributes.get(EVENT_COUNT), LONG_MIN)
 })
 
-test('a segment of very many merges can be merged, truncated and deleted', () => {
+/** Has a byte of its own after each of its runs, which have two. */
+function withRuns(segment: Segment, runs: number): Segment {
+  for (let number = 0; number < runs; number++)
+    segment.runs.push({ start: 3 * number, length: 2, extent: 10 + number, extentOffset: 0 })
+  segment.length = 3 * runs
+  return segment
+}
+
+test('a segment of very many merges is given up in portions, each byte once', () => {
   const store = new Store()
-  const [all, target] = ['all', 'target'].map((name) => store.create(name))
-  for (let number = 0; number < 150_000; number++)
-    all!.runs.push({ start: number, length: 1, extent: 10 + number, extentOffset: 0 })
-  all!.length = 150_000
-  strictEqual(store.submit(merge('target', 'all')), 'ok')
-  strictEqual(store.submit(truncate('target', 149_999)), 'ok')
-  deepStrictEqual([store.effects.released.length, target!.runs.length], [149_999, 1])
-  strictEqual(store.submit(remove('target')), 'ok')
+  const { id } = withRuns(store.create('all'), 150_000)
+  strictEqual(store.submit(truncate('all', 4501)), 'ok')
+  strictEqual(store.submit(remove('all')), 'ok')
+  const portions = store.effects.released.map(stretchesOfRelease)
+  ok(portions.every(({ length }) => length <= 1001))
+  const ends = new Map<number, number>()
+  for (const { extent, from, to } of portions.flat()) {
+    // What lies between the bytes of its own extent was never there.
+    if (extent === id) ok(from >= (ends.get(id) ?? 0) && from <= (ends.get(id) ?? 0) + 2)
+    else strictEqual(from, ends.get(extent) ?? 0)
+    ends.set(extent, to)
+  }
+  deepStrictEqual([ends.size, new Set(ends.values())], [150_001, new Set([2, 450_000])])
+})
+
+test('a segment of very many merges is not merged again, and that of a transaction never gets so many', () => {
+  const store = new Store()
+  const transaction = 'scope/stream/0.#epoch.0#transaction.0123456789abcdef0123456789abcdef'
+  store.create('target')
+  withRuns(store.create('many'), RUNS_OF_SOURCE_MAX + 1)
+  strictEqual(store.submit(merge('target', 'many')), 'invalid')
+  withRuns(store.create(transaction), RUNS_OF_SOURCE_MAX - 1)
+  const outcomes = ['last', 'further'].map((name) => {
+    store.create(name)
+    store.append(name, 1)
+    return store.submit(merge(transaction, name))
+  })
+  deepStrictEqual([...outcomes, store.submit(merge('target', transaction))], ['ok', 'invalid', 'ok'])
 })
 
 test('a merge cannot give a segment more attributes than it may have', () => {

@@ -17,7 +17,7 @@ import { TABLE_ENTRY_BYTES, WRITERS_KEPT_MS } from '../limits.ts'
 import { DeletedWriters } from './deleted-writers.ts'
 import type { StoreTime } from '../store-time.ts'
 import { eventsIn, sumOf } from './attributes.ts'
-import { runsBefore, runsOfMerge, stretchesOf } from './merged-runs.ts'
+import { type Release, releasesOf, runsBefore, runsOfMerge, stretchesOf } from './merged-runs.ts'
 import type { Operation } from './operation.ts'
 import {
   encodedBytesOf,
@@ -37,7 +37,7 @@ export interface Effects {
   /** Segments that look different to readers. */
   readonly changed: Set<Segment>
   /** Bytes that no segment has any more. Each byte belongs to one segment, and a merge passes it on. */
-  readonly released: Stretch[]
+  readonly released: Release[]
   /** Parts of segments that merges have linked. The merged segment still has its own list of them. */
   linked: number
 }
@@ -287,16 +287,9 @@ export class ContainerState {
   }
 }
 
-/**
- * Gives up the bytes of a segment up to an offset. No other segment has bytes of these extents, so one stretch for each will do: giving up
- * its parts one by one would move all later ones each time.
- */
+/** Gives up the bytes of a segment up to an offset. */
 function release({ released }: Effects, segment: Segment, offset: number): void {
-  const joined = new Map<number, Stretch>()
-  for (const { extent, from, to } of stretchesOf(segment, segment.startOffset, offset))
-    joined.set(extent, { extent, from: joined.get(extent)?.from ?? from, to })
-  // There may be more of them than a call can have arguments.
-  for (const stretch of joined.values()) released.push(stretch)
+  released.push(...releasesOf(segment, segment.startOffset, offset))
 }
 
 function checkNext(segment: Segment, offset: number): void {

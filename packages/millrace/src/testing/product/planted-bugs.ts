@@ -13,7 +13,7 @@ import { Extents } from '../../segment-store/container/extents.ts'
 import type { AppendRequest } from '../../segment-store/state/requests.ts'
 import { Container } from '../../segment-store/container/container.ts'
 import { ContainerState } from '../../segment-store/state/state.ts'
-import { runsOfMerge } from '../../segment-store/state/merged-runs.ts'
+import { runsOfMerge, stretchesOfRelease } from '../../segment-store/state/merged-runs.ts'
 import { Checkpoints } from '../../segment-store/log/checkpoints/checkpoints.ts'
 import { HEADER_BYTES } from '../../segment-store/log/format/frame.ts'
 import { Appends } from '../../segment-store/wire/appends.ts'
@@ -239,7 +239,8 @@ function freeAtOnce(): () => void {
   ContainerState.prototype.apply = function (this: ContainerState, operation, effects) {
     const { length } = effects.released
     apply.call(this, operation, effects)
-    for (const stretch of effects.released.slice(length)) extentsOf.get(this)?.release(stretch)
+    for (const stretch of effects.released.slice(length).flatMap(stretchesOfRelease))
+      extentsOf.get(this)?.release(stretch)
   }
   return () => {
     Object.assign(ContainerState.prototype, { apply, stretches })
@@ -254,7 +255,7 @@ function freeOneMore(): () => void {
     apply.call(this, operation, effects)
     if (operation.kind !== 'truncate' || effects.released.length === length) return
     const last = effects.released.pop()!
-    effects.released.push({ ...last, to: last.to + 1 })
+    effects.released.push({ ...last, length: last.to + 1, to: last.to + 1 })
   }
   return () => Object.assign(ContainerState.prototype, { apply })
 }
