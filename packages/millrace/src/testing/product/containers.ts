@@ -13,7 +13,7 @@ import { openSegmentStore, type SegmentStoreOptions } from '../../segment-store/
 import type { SegmentStore } from '../../segment-store/segment-store.ts'
 import { type Change, ContainerModel, randomChange, remove } from '../models/segments.ts'
 import type { Planted } from './crashing-server.ts'
-import type { SimDisk } from '../sim/sim-disk.ts'
+import type { DiskAction, SimDisk } from '../sim/sim-disk.ts'
 import type { SimNode, World } from '../sim/world.ts'
 import { checkLiveBytes, EMPTY_FILES_MAX, type LiveBytes, liveBytes, totalsOf } from './at-rest.ts'
 
@@ -23,6 +23,14 @@ const LOG = 'data/log'
 const CHECKPOINT_BYTE = 66
 /** Requests that connections also take while the disk is full, since they may free room. */
 const FREEING: readonly Change['request']['kind'][] = ['truncate', 'seal', 'delete', 'merge', 'table-remove']
+const NEEDING_ROOM: readonly DiskAction[] = [
+  'write',
+  'sync',
+  'truncate',
+  'rename',
+  'remove',
+  'sync-directory',
+]
 /** A sector may lie in two large blocks, with small ones between them. Each of them can be read only as a whole. */
 const LOST_WITH_SECTOR_MAX = 3 * BLOCK_BYTES_MAX
 
@@ -98,7 +106,7 @@ class Lives {
     for (let processes = random.pick([2, 5, 10]); processes > 0; processes--) {
       await this.#start()
       if (random.chance(0.5)) this.#disk.capacityBytes = this.#disk.usedBytes + random.integer(200 * KB)
-      await this.#work()
+      await (random.chance(0.25) ? this.#workRefused() : this.#work())
       if (random.chance(0.3)) await this.#rest()
       else if (random.chance(0.2)) await this.#close()
       else if (random.chance(0.25)) await this.#closeWithoutRoom()
@@ -136,6 +144,7 @@ class Lives {
       this.#heldAtRest &&= totalsOf(this.#heldAtRest)
     }
     this.#store = await this.#open()
+    this.#compareCopies()
     this.#shut = new Set()
     for (const container of this.#store.containers) {
       const lacksRoom = container.failure?.message.includes('no room for its checkpoint') === true
@@ -151,6 +160,21 @@ class Lives {
       model.recover(container)
     }
     await this.#compareBytes()
+  }
+
+  /** Whichever file of a checkpoint is damaged, the other has to tell the same. */
+  #compareCopies(): void {
+    const { tree } = this.#disk
+    const { names } = tree.directory(LOG)
+    const bytesOf = (name: string): Buffer => {
+      const inode = tree.inode(`${LOG}/${name}`)
+      const bytes = Buffer.alloc(inode.length)
+      inode.read(bytes, 0)
+      return bytes
+    }
+    for (const name of names.keys())
+      if (name.startsWith('checkpoint-') && names.has(`${name}.copy`))
+        ok(bytesOf(name).equals(bytesOf(`${name}.copy`)), `${name} and its copy differ`)
   }
 
   async #open(): Promise<SegmentStore> {
@@ -223,6 +247,18 @@ class Lives {
       this.#useContainer()
       if (random.chance(0.7)) await this.#world.sleep(random.exponential(1))
     }
+  }
+
+  /** Other programs take and free room all the time, and some file systems need room for any call, even to remove a file. */
+  async #workRefused(): Promise<void> {
+    const { random } = this.#world
+    const chance = random.pick([0.05, 0.3, 0.6])
+    const path = random.pick([() => true, (name: string) => name === LOG || name.includes('checkpoint')])
+    const ends = NEEDING_ROOM.filter(() => random.chance(0.6)).map((action) =>
+      this.#disk.inject({ action, path, chance, code: 'full' }),
+    )
+    for (let rounds = 3; rounds > 0; rounds--) await this.#work()
+    for (const end of ends) end()
   }
 
   /** Leaves changes under way that a crash may undo. The bytes of deleted segments must still be there then. */
