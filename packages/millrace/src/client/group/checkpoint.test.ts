@@ -425,6 +425,28 @@ test(
   }),
 )
 
+for (const segments of [2, 3])
+  test(
+    `a checkpoint is behind those of the ${segments} last segments of a sealed stream that the group has finished`,
+    groupScene(2, async ({ orders, world }) => {
+      await orders.writeAll(numbered(0, 30))
+      if (segments !== 2) await orders.scale(segments)
+      await orders.writeAll(numbered(30, 60))
+      await orders.seal()
+      const billing = orders.group('billing')
+      const [slow, fast] = [billing.reader({ id: 'slow' }), billing.reader({ id: 'fast' })]
+      await slow[Symbol.asyncIterator]().next()
+      const reading = idsOf(fast)
+      await world.sleep(3000)
+      const cut = (await billing.checkpoint()).cuts['shop/orders']
+      await Promise.all([fast.close(), slow.close()])
+      const read = sorted(await reading)
+      ok(read.some((id) => id >= 30) && read.length < 60)
+      deepStrictEqual(sorted(await idsOf(orders.read({ until: cut }))), read)
+      deepStrictEqual(sorted([...read, ...(await idsOf(orders.read({ from: cut })))]), idRange(0, 60))
+    }),
+  )
+
 test(
   'concurrent resets all succeed, and the group can be read afterwards',
   groupScene(1, async ({ orders, ordersOf, world }) => {
@@ -639,5 +661,20 @@ test(
     await world.sleep(60_000)
     const { events, ms } = await group.lag()
     ok(events > 0 && ms > 50_000, `${events} events, ${ms} ms`)
+  }),
+)
+
+test(
+  'a cut of a deleted stream is called that, whether or not the read has an end',
+  groupScene(1, async ({ orders }) => {
+    await orders.writeAll(numbered(0, 3))
+    const from = await orders.cut('tail')
+    await orders.delete()
+    await orders.create()
+    for (const until of [undefined, 'tail'])
+      await rejects(idsOf(orders.read({ from, until })), {
+        code: 'stream-not-found',
+        message: /has its name now/,
+      })
   }),
 )

@@ -1,4 +1,5 @@
 /** Checkpoints: positions in a stream with all events that a group has acknowledged before them, and all others after them. */
+import { mapInParallel } from '../../base/sharing/queues.ts'
 import { orAborted, pause } from '../../base/waiting.ts'
 import { GroupRetention, UpdateSubscriberStatus } from '../../protocol/controller/messages.ts'
 import { type KeyRange, shareKeys } from '../../protocol/key-range.ts'
@@ -14,8 +15,13 @@ import {
   invalidArgument,
   streamNotFound,
 } from '../errors.ts'
-import { showCut, type StreamCut } from '../read/cuts.ts'
-import { omittedPredecessors, unreadOfFirstKnown } from '../read/segment-order.ts'
+import { lastSegments, showCut, type StreamCut } from '../read/cuts.ts'
+import {
+  allSuccessors,
+  omittedPredecessors,
+  SEGMENTS_AT_ONCE,
+  unreadOfFirstKnown,
+} from '../read/segment-order.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import { knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import { configOf, failed, type GroupIdentity } from './state/access.ts'
@@ -114,6 +120,8 @@ interface Reported {
   readonly positions: Offsets
   /** The keys of these segments and of those that wait for them. None if the group has gone on to other segments since. */
   readonly ranges: ReadonlyMap<bigint, KeyRange | undefined> | undefined
+  /** Whether the group ends at a cut of its own, as those of Java may. */
+  readonly hasEnd: boolean
 }
 
 function reportedIn(state: GroupState, positions: Offsets): Reported {
@@ -122,7 +130,8 @@ function reportedIn(state: GroupState, positions: Offsets): Reported {
   const ranges = [...now, ...state.future.keys()].map(
     (name) => [segmentIdOfName(name), state.rangeOf(name)] as const,
   )
-  return { positions: new Map(positions), ranges: isSame ? new Map(ranges) : undefined }
+  const hasEnd = state.endSegments.size > 0
+  return { positions: new Map(positions), ranges: isSame ? new Map(ranges) : undefined, hasEnd }
 }
 
 /** Removes dead readers: there may be no other reader to do so. */
@@ -159,11 +168,12 @@ async function waitForChange(
 
 /**
  * Turns reported positions into a cut that covers all keys. In the middle of a merge, a group forgets segments that were read to
- * their ends while the merged segment still waits for others. The cut names them, with their ends as positions.
+ * their ends while the merged segment still waits for others, and so it does with the last segments of a sealed stream. The cut names
+ * them, with their ends as positions.
  */
 async function completeCut(
   identity: GroupIdentity,
-  { positions, ranges }: Reported,
+  { positions, ranges, hasEnd }: Reported,
   wait: Wait,
 ): Promise<Cut> {
   const { metadata } = identity
@@ -174,11 +184,27 @@ async function completeCut(
   const missing = isComplete
     ? await omittedBesideForgotten(metadata, { cut, ranges }, wait)
     : await omittedPredecessors(metadata, cut, wait)
-  for (const id of [...ended, ...missing]) {
+  const last = isComplete || hasEnd ? [] : await finishedLast(metadata, [...cut.keys()], wait)
+  for (const id of [...ended, ...missing, ...last]) {
     // Of a segment that was truncated away the length is not known any more.
     cut.set(id, (await endOf(identity, metadata.nameOf(id), wait)) ?? -1)
   }
   return cut
+}
+
+/** The last segments of a sealed stream that none of the unread ones leads to. None if it is not known where one of these leads. */
+async function finishedLast(
+  metadata: StreamMetadata,
+  unread: readonly bigint[],
+  wait: Wait,
+): Promise<bigint[]> {
+  if ((await metadata.current(wait)).length > 0) return []
+  const last = await lastSegments(metadata, wait)
+  const after = await allSuccessors(metadata, unread, wait)
+  const ofUnread = await mapInParallel(unread, SEGMENTS_AT_ONCE, (id) => metadata.after(id, wait))
+  if (ofUnread.includes('forgotten') || ofUnread.includes('replaced')) return []
+  const ahead = new Set([...unread, ...after.keys()])
+  return last.filter((id) => !ahead.has(id))
 }
 
 /** To the controller, a forgotten segment stands for all keys that the cut lacks. */

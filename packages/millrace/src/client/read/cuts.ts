@@ -124,7 +124,8 @@ export async function isTruncatedTo(metadata: StreamMetadata, cut: Cut): Promise
   )
 }
 
-async function lastSegments(metadata: StreamMetadata, wait: Wait): Promise<readonly bigint[]> {
+/** The open segments or, if the stream is sealed, those that were. */
+export async function lastSegments(metadata: StreamMetadata, wait: Wait): Promise<readonly bigint[]> {
   const last = (await metadata.current(wait)).map(({ id }) => id)
   if (last.length > 0) return last
   for (const id of await metadata.between(await metadata.head(wait), new Map(), wait))

@@ -2,7 +2,7 @@
  * Reads all segments of a stream outside any group, from one cut on and, if given, up to another. Events of one key come in
  * order: a segment is read only after all its predecessors have been read to their ends.
  */
-import { streamReplaced } from '../errors.ts'
+import { isMillraceError, streamReplaced } from '../errors.ts'
 import type { Claim, EventBatch } from './events.ts'
 import type { EventSource } from './reader.ts'
 import { isSegmentError } from '../wire/segment-calls.ts'
@@ -130,7 +130,14 @@ export class StreamSource implements EventSource {
     const from = await readersCut(this.#metadata, this.#options.from, { signal })
     if (this.#options.until !== undefined) {
       const to = await readersCut(this.#metadata, this.#options.until, { signal })
-      this.#part = await partBetween(this.#metadata, { from, to }, { signal })
+      this.#part = await partBetween(this.#metadata, { from, to }, { signal }).catch(
+        async (error: unknown) => {
+          const [id] = from.keys()
+          const isRefused = id !== undefined && isMillraceError(error) && error.code === 'invalid-argument'
+          const isReplaced = isRefused && (await this.#metadata.after(id, { signal })) === 'replaced'
+          throw isReplaced ? streamReplaced(this.#metadata.stream) : error
+        },
+      )
     }
     this.#from = from
     await this.#readFrom(from, signal)
