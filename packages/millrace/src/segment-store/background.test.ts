@@ -15,11 +15,25 @@ test('work is done in order, with a turn of the event loop after each step', asy
     }
   }
   await new Promise<void>((resolve) => {
-    doInBackground(work('a'))
-    doInBackground(work('b'))
-    doInBackground(steps(() => nodeClock.defer(resolve)))
+    doInBackground(work('a'), 'checkpoint')
+    doInBackground(work('b'), 'checkpoint')
+    doInBackground(
+      steps(() => nodeClock.defer(resolve)),
+      'checkpoint',
+    )
   })
   deepStrictEqual(done, ['a1', 'other', 'a2', 'other', 'b1', 'other', 'b2', 'other'])
+})
+
+test('a checkpoint does not wait for the end of a long release', async () => {
+  const done: string[] = []
+  const doInBackground = inBackground(nodeClock)
+  const note = (step: string) => (): void => void done.push(step)
+  await new Promise<void>((resolve) => {
+    doInBackground(steps(note('r1'), note('r2'), note('r3'), resolve), 'release')
+    doInBackground(steps(note('c1'), note('c2')), 'checkpoint')
+  })
+  deepStrictEqual(done, ['r1', 'c1', 'r2', 'c2', 'r3'])
 })
 
 test('a long step is followed by a longer pause, even if it threw', async () => {
@@ -47,9 +61,12 @@ test('a long step is followed by a longer pause, even if it threw', async () => 
       nowMs += 20
       throw new RangeError('too long')
     }
-    doInBackground(steps(fail, fail))
-    doInBackground(steps(() => void (nowMs += 5)))
-    doInBackground(steps(resolve))
+    doInBackground(steps(fail, fail), 'checkpoint')
+    doInBackground(
+      steps(() => void (nowMs += 5)),
+      'checkpoint',
+    )
+    doInBackground(steps(resolve), 'checkpoint')
   })
   deepStrictEqual(pausesMs, [60, 15])
 })

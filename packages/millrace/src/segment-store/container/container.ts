@@ -11,7 +11,7 @@ import { assert } from '../../base/assert.ts'
 import { Fifo, mapInParallel } from '../../base/sharing/queues.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
-import { type Background, doAtOnce } from '../background.ts'
+import { type Background, doAtOnce, type WorkKind } from '../background.ts'
 import type { BlockCache } from './block-cache.ts'
 import { FormatError } from '../binary.ts'
 import { decodeState, encodedBytes, encodeState } from './checkpoint.ts'
@@ -345,11 +345,11 @@ export class Container implements FrameSource {
     const checkpoint = log.beginCheckpoint()
     // A start will read the frames that the log takes from now on. Where earlier ones put their bytes must be in the checkpoint, so
     // it waits for them. It is saved when the operations are durable that were accepted meanwhile and may be part of it.
-    this.#onceDurable(() => this.#doLater(this.#makeCheckpoint(checkpoint)))
+    this.#onceDurable(() => this.#doLater(this.#makeCheckpoint(checkpoint), 'checkpoint'))
   }
 
   /** An error ends the container, and nothing else. */
-  #doLater(work: Iterator<void>): void {
+  #doLater(work: Iterator<void>, kind: WorkKind): void {
     const next = (): IteratorResult<void> => {
       try {
         return work.next()
@@ -358,7 +358,7 @@ export class Container implements FrameSource {
         return { done: true, value: undefined }
       }
     }
-    this.#background({ next })
+    this.#background({ next }, kind)
   }
 
   *#makeCheckpoint(checkpoint: CheckpointInProgress): Generator<void> {
@@ -501,7 +501,7 @@ export class Container implements FrameSource {
       this.#extents.add({ extent: block.extent.id, from: block.offset + start, to: block.offset + end }, file)
     for (const move of frame.moves) this.#extents.move(stretchOf(move), file)
     const releasing = this.#releaseAll(frame.released)
-    if (releasing.next().done !== true) this.#doLater(releasing)
+    if (releasing.next().done !== true) this.#doLater(releasing, 'release')
     for (const { segment, length, sealed } of frame.shown) {
       // Tens of thousands of reads may wait, and a change of attributes is nothing to them.
       const isNews = length !== segment.durableLength || sealed || segment.deleted
