@@ -34,10 +34,10 @@ export const PART_BYTES = 100
 export const LINKED_PER_CHECKPOINT = 1_000_000
 
 /**
- * Merged segments that a segment may have in it and still be merged itself. Each such merge goes through all of them, in some ten milliseconds, and
- * can be followed by the next. Clients only do it with a transaction that has large events.
+ * Merged segments that a segment may have in it and still be merged itself. Each such merge goes through all of them, and one request may ask for many.
+ * The segments that known clients merge, those of transactions and large events, have none.
  */
-export const RUNS_OF_SOURCE_MAX = 10_000
+export const RUNS_OF_SOURCE_MAX = 100
 
 /** Stretches of bytes that a container gives up at once: they take a few milliseconds. So many of their ranges count as one more. */
 export const RELEASED_PER_STEP = 1000

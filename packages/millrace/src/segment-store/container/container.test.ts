@@ -4,7 +4,7 @@ import { nodeHost } from '../../base/node/host.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { MemoryLog } from '../../testing/stores/memory-log.ts'
 import { allDurable, appendTo, readAll, WRITER_ID } from '../../testing/stores/segments.ts'
-import { LINKED_PER_CHECKPOINT } from '../limits.ts'
+import { LINKED_PER_CHECKPOINT, RUNS_OF_SOURCE_MAX } from '../limits.ts'
 import { LogError } from '../log/durable-log.ts'
 import { StoreTime } from '../store-time.ts'
 import type { CacheBlock, Extent } from './extent.ts'
@@ -137,7 +137,7 @@ test('merges that pass on many parts lead to a checkpoint, also across restarts'
   let container = open()
   const merge = (source: string, target: string): void =>
     ok('operation' in container.submit({ kind: 'merge', target, source, updates: [] }))
-  const parts = 10_000
+  const parts = RUNS_OF_SOURCE_MAX
   create(container, '0')
   for (let number = 0; number < parts; number++) {
     create(container, 'part')
@@ -166,19 +166,18 @@ test('a block that was read back keeps no more memory than the cache counts', ()
   deepStrictEqual([buffer.toString(), buffer.buffer.byteLength, cache.bytesUsed], ['small', 5, 1024])
 })
 
-test('appends between merges are given up together, also when their segment was merged itself', async () => {
+test('appends between merges are given up together', async () => {
   const work: Iterator<unknown>[] = []
   const background = (one: Iterator<unknown>): void => void work.push(one)
   const container = openContainer(new MemoryLog(), { background, mergeCopyBytesMax: 0 })
-  for (const name of ['mixed', 'all']) create(container, name)
+  create(container, 'mixed')
   for (let number = 1; number <= 900; number++) {
     append(container, 'mixed', Buffer.from('x'), number)
     create(container, 'part')
     append(container, 'part', Buffer.from('y'), 1)
     container.submit({ kind: 'merge', target: 'mixed', source: 'part', updates: [] })
   }
-  container.submit({ kind: 'merge', target: 'all', source: 'mixed', updates: [] })
-  container.submit({ kind: 'truncate', name: 'all', offset: 1797 })
+  container.submit({ kind: 'truncate', name: 'mixed', offset: 1797 })
   await allDurable(container)
   deepStrictEqual([container.liveBytes(1), work.length], [3, 0])
 })

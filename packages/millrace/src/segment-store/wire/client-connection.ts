@@ -5,6 +5,8 @@ import type { SegmentStore } from '../segment-store.ts'
 
 export interface ClientConnection {
   readonly store: SegmentStore
+  /** Whether the client is in this process, as the controller is. */
+  readonly isInside: boolean
   /** Whether it is Pravega's client for Rust, which Python uses, too. */
   readonly isRust: boolean
   /** Whose token the client has shown first; undefined if it needs none. */

@@ -1,4 +1,4 @@
-import { ok, strictEqual } from 'node:assert/strict'
+import { match, ok, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { memoryNetwork } from '../../base/memory-network.ts'
 import { nodeHost } from '../../base/node/host.ts'
@@ -6,6 +6,7 @@ import type { TokenCheck } from '../../protocol/access/claims.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { WireClient } from '../../testing/scenes/wire-client.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
+import { RUNS_OF_SOURCE_MAX } from '../limits.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { LoopShares } from './loop-shares.ts'
 import { startSegmentServer } from './segment-server.ts'
@@ -151,6 +152,57 @@ test('the transient segments of many connections that close at once are deleted 
     most = Math.max(most, deleted - before)
   }
   ok(most < 100, `${most} segments in one turn`)
+})
+
+test('short requests that take long, on several connections, leave time to the rest of the server', async (t) => {
+  let handled = 0
+  const connect = await serve(t, { areNeeded: false, check: () => 'refused' }, (store) => {
+    const container = store.containerOf('a/b/0')
+    const submit = container.submit.bind(container)
+    t.mock.method(container, 'submit', (...how: Parameters<typeof submit>) => {
+      handled++
+      for (let count = 0; count < 50; count++) work()
+      return submit(...how)
+    })
+  })
+  const clients = await Promise.all(Array.from({ length: 10 }, connect))
+  const truncate = {
+    ...request,
+    kind: 'truncate-segment',
+    truncationOffset: 1,
+    requestId: requestIdOf(1),
+  } as const
+  for (const client of clients) client.send(...Array.from({ length: 8 }, () => truncate))
+  const perTurn: number[] = []
+  for (let before = 0; before < 80; before = handled) {
+    await nextTurn()
+    perTurn.push(handled - before)
+  }
+  // At first it is not known what they take.
+  const [first, ...later] = perTurn.toSorted((one, other) => other - one)
+  ok(first! <= 15 && later.every((count) => count <= 4), `${perTurn.join()} requests in the turns`)
+})
+
+test('one request cannot merge segments that have very many merged parts together', async (t) => {
+  const target = 'a/b/0.#epoch.0'
+  const sources = Array.from({ length: 101 }, (_, number) => `${target}#transient.${number}`)
+  const connect = await serve(t, { areNeeded: false, check: () => 'refused' }, (store) => {
+    const container = store.containerOf(target)
+    for (const name of [target, ...sources])
+      container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
+    const run = { start: 0, length: 0, extent: 0, extentOffset: 0 }
+    for (const name of sources)
+      container.find(name)!.runs = Array.from({ length: RUNS_OF_SOURCE_MAX }, () => run)
+  })
+  const client = await connect()
+  const batch = {
+    kind: 'merge-segments-batch',
+    requestId: requestIdOf(1),
+    target,
+    delegationToken: '',
+  } as const
+  match((await client.call({ ...batch, sources }, 'error-message')).message, /at most 10000 merged parts/)
+  await client.call({ ...batch, sources: sources.slice(1) }, 'segments-batch-merged')
 })
 
 test('short requests in turns of their own never use up a share, and seldom renew it', () => {

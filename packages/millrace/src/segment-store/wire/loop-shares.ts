@@ -11,6 +11,8 @@ const STRANGERS_MS: number = CONNECTION_MS
 /** So much of a share may still count in the next turns, for so many users: to renew the shares after each short request costs more than it does. */
 const CARRIED_OVER = 1 / 8
 const USERS_CARRIED_MAX = 16
+/** One cheap turn does not make up for an expensive one. */
+const EACH_KEPT = 0.9
 export const STRANGERS = ''
 /** All clients of a server that asks nobody who they are. No user has such a name. */
 export const ANYBODY = '\n'
@@ -29,6 +31,10 @@ interface WaitingConnection {
 
 interface Share {
   usedMs: number
+  /** Connections that were told to go on in this turn. */
+  resumed: number
+  /** What one is expected to take. A single request may take longer than a connection should. */
+  eachMs: number
   readonly waiting: Set<WaitingConnection>
 }
 
@@ -79,7 +85,7 @@ export class LoopShares {
   #shareOf(user: string): Share {
     let share = this.#shares.get(user)
     if (share !== undefined) return share
-    share = { usedMs: 0, waiting: new Set() }
+    share = { usedMs: 0, resumed: 0, eachMs: CONNECTION_MS, waiting: new Set() }
     this.#shares.set(user, share)
     return share
   }
@@ -94,11 +100,14 @@ export class LoopShares {
     this.#isTurnDue = false
     const next: WaitingConnection[] = []
     for (const [user, share] of this.#shares) {
+      if (share.resumed > 0)
+        share.eachMs = Math.max(CONNECTION_MS, share.usedMs / share.resumed, share.eachMs * EACH_KEPT)
       share.usedMs = 0
+      share.resumed = 0
       if (share.waiting.size === 0) this.#shares.delete(user)
-      let places = msOf(user) / CONNECTION_MS
       for (const connection of share.waiting) {
-        if (places-- === 0) break
+        if (share.resumed * share.eachMs >= msOf(user)) break
+        share.resumed++
         share.waiting.delete(connection)
         next.push(connection)
       }
@@ -143,6 +152,11 @@ export class ConnectionTurn {
     this.#isNew = false
     this.#untimed = 0
     if (isOverdue || this.#clock.monotonicMs() - sinceMs > CONNECTION_MS) this.#wait(whose)
+  }
+
+  /** For a request whose length does not tell what it takes, such as a merge. Those of strangers are all refused. */
+  noteUncertain(whose: string, sinceMs: number): void {
+    if (whose !== STRANGERS && this.#clock.monotonicMs() - sinceMs > CONNECTION_MS) this.#wait(whose)
   }
 
   /** A stranger has not had to wait for a share so far. Now that it has shown whose it is, it may have to. */

@@ -251,6 +251,14 @@ function mergeBatch(
   if (segment === undefined) return missing(target, requestId)
   const problem = sourceProblem(connection, container, target, sources)
   if (problem !== undefined) return errorMessage(requestId, target, problem)
+  // The batches of the controller are small.
+  const runs = sources.reduce((sum, source) => sum + (container.find(source)?.runs.length ?? 0), 0)
+  if (runs > ITEMS_MAX && !connection.isInside)
+    return errorMessage(
+      requestId,
+      target,
+      `The segments of one request have at most ${ITEMS_MAX} merged parts`,
+    )
   const merges: { source: string; newTargetWriteOffset: number }[] = []
   for (const source of sources) {
     if (container.find(source) !== undefined) {

@@ -411,7 +411,10 @@ export class ServerConnection implements ClientConnection {
         this.#early = undefined
         this.#handle(message)
         if (whose === STRANGERS) whose = this.#whose
-        if (whose !== undefined) this.#turn.noteHandled(whose, this.#requestBytes, startMs)
+        if (whose === undefined) continue
+        this.#turn.noteHandled(whose, this.#requestBytes, startMs)
+        if (message.kind !== 'append' && message.kind !== 'read-segment')
+          this.#turn.noteUncertain(whose, startMs)
       }
     } catch (error) {
       this.#protocolFailed(error)
