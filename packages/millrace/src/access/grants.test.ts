@@ -112,6 +112,29 @@ test('what is forbidden stays so, whatever is granted later, unless it is the sa
   equal(permissionOn(grant(list, entriesFor('shop/secret', 'read')), secret), 'update')
 })
 
+test('in lists of Pravega, what is granted or taken away changes nothing elsewhere, and lifts no ban', () => {
+  const secret = 'prn::/scope:shop/stream:secret'
+  const patterns = ['prn::*', 'prn::/scope:shop', 'prn::/scope:shop/*', ORDERS, secret]
+  const entry = fc.record({
+    pattern: fc.constantFrom(...patterns),
+    permission: fc.constantFrom('read' as const, 'update' as const, undefined),
+  })
+  const resources = ['prn::/scope:shop', ORDERS, secret, TEAM]
+  const rights = (list: AccessList): unknown => resources.map((resource) => permissionOn(list, resource))
+  const check = (list: AccessList): void => {
+    deepEqual(rights(revoke([...list, ...granted('read other/x')], 'other/x')), rights(list))
+    const isBanned = list.some((one) => one.pattern === secret) && permissionOn(list, secret) === undefined
+    if (isBanned) equal(permissionOn(grant(list, entriesFor('shop/*', 'update')), secret), undefined)
+  }
+  const lists = fc.uniqueArray(entry, { selector: ({ pattern }) => pattern })
+  fc.assert(fc.property(lists, check), { numRuns: 2000 })
+  const written = parseAccessList('prn::/scope:shop,READ;prn::/scope:shop/*,READ_UPDATE')
+  deepEqual(revoke(written, 'prn::/scope:shop/*'), written.slice(0, 1))
+  deepEqual(revoke([...written, { pattern: ORDERS, permission: 'read' }], 'shop/orders'), written)
+  const ban = parseAccessList('prn::/scope:shop,NONE')
+  deepEqual(revoke([...ban, { pattern: ORDERS, permission: 'read' }], 'shop/orders'), ban)
+})
+
 test('what is taken away is what was granted for that place', () => {
   const all = granted('read shop/orders', 'update shop/carts', 'read shop')
   const some = revoke(all, 'shop/carts')

@@ -49,19 +49,34 @@ export function grant(list: AccessList, more: AccessList): AccessList {
     const before = result.find(({ pattern }) => pattern === entry.pattern)
     if (permission !== undefined && includes(before?.permission, permission)) continue
     const others = result.filter((other) => other !== before)
-    const reads = others.findIndex((other) => other.permission === 'read')
+    // Lists of Pravega may forbid something at any place.
+    const forbids = others.findLastIndex((other) => other.permission === undefined)
+    const reads = others.findIndex((other, index) => index > forbids && other.permission === 'read')
     const at = permission === undefined ? 0 : permission === 'read' || reads < 0 ? others.length : reads
     result = others.toSpliced(at, 0, entry)
   }
   return result
 }
 
-/** Takes away what was granted for this place, but not what other places need, too. */
+/** Takes away what was granted for this place, but not what other places need, too. No entry gets a greater permission or an earlier place. */
 export function revoke(list: AccessList, place: string): AccessList {
   const entries = entriesFor(place, 'read')
-  const kept = list.filter(({ pattern }) => !entries.some((entry) => entry.pattern === pattern))
-  const needed = kept.flatMap(entriesWith).filter((entry) => includes(permissionIn(list, entry), 'read'))
-  return list.some(({ pattern }) => pattern === entries[0]?.pattern) ? grant(kept, needed) : list
+  if (!list.some(({ pattern }) => pattern === entries[0]?.pattern)) return list
+  // What is forbidden stays so, unless it is named.
+  const taken = list.filter(({ pattern, permission }) =>
+    entries.some((entry, index) => entry.pattern === pattern && (index === 0 || permission !== undefined)),
+  )
+  const others = list.filter((entry) => !taken.includes(entry))
+  // A resource of Pravega stands for itself.
+  const needed = (place.startsWith('prn::') ? [] : others.flatMap(entriesWith)).filter((entry) =>
+    includes(permissionIn(taken, entry), 'read'),
+  )
+  const stays = ({ pattern, permission = 'read' }: AccessEntry): boolean =>
+    needed.some((entry) => entry.pattern === pattern && includes(entry.permission, permission))
+  return grant(
+    list.filter((entry) => others.includes(entry) || stays(entry)),
+    needed.map(({ pattern }) => ({ pattern, permission: 'read' })),
+  )
 }
 
 /** The entries that an earlier one makes void. */
