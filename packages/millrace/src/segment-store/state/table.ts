@@ -71,7 +71,7 @@ export class Table {
   }
 
   get(key: Buffer): StoredEntry | undefined {
-    const entry = this.#entries.get(key.toString('latin1'))
+    const entry = this.#entries.get(mapKeyOf(key.toString('latin1')))
     return entry?.value === undefined ? undefined : { key, value: entry.value, version: entry.version }
   }
 
@@ -93,7 +93,7 @@ export class Table {
     own.set(value)
     this.#drop(name)
     const entry = { name, value: own, version }
-    this.#entries.set(name, entry)
+    this.#entries.set(mapKeyOf(name), entry)
     this.#byVersion.push(entry)
     this.#bytes += name.length + own.length
   }
@@ -136,7 +136,7 @@ export class Table {
   }
 
   #drop(name: string): void {
-    const entry = this.#entries.get(name)
+    const entry = this.#entries.get(mapKeyOf(name))
     if (entry?.value === undefined) return
     const { value, version } = entry
     if (this.#cut !== undefined && version < this.#cut.length)
@@ -144,7 +144,7 @@ export class Table {
     this.#bytes -= name.length + value.length
     entry.value = undefined
     entry.name = ''
-    this.#entries.delete(name)
+    this.#entries.delete(mapKeyOf(name))
     if (this.#byVersion.length > 2 * this.#entries.size + 16) this.#dropOld()
   }
 
@@ -152,6 +152,11 @@ export class Table {
   #dropOld(): void {
     this.#byVersion = this.#byVersion.filter(({ value }) => value !== undefined)
   }
+}
+
+/** Older releases of Node hash a text of up to ten digits without a secret, so that a client could choose keys that collide. No name has this letter. */
+function mapKeyOf(name: string): string {
+  return name.length <= 10 && /^\d+$/.test(name) ? `\u0100${name}` : name
 }
 
 /** Whether the entry has the version that a request requires: LONG_MIN stands for any version, -1 for no entry. */
