@@ -185,6 +185,27 @@ test(
 )
 
 test(
+  'a group that finishes while a compaction waits for its turn still knows which stream it has read',
+  inWorld(async ({ open, init }, world) => {
+    const group = open(world.node('a'))
+    await group.initialize(init)
+    const reader = 'anna'
+    await add(group, reader)
+    const segments = [...group.state.unassigned.keys()]
+    const finishing = group.write(() =>
+      segments.flatMap((segment): GroupUpdate[] => [
+        { kind: 'acquire-segment', reader, segment },
+        { kind: 'complete-segment', reader, segment, successors: new Map(), ranges: new Map() },
+      ]),
+    )
+    await Promise.all([finishing, group.compact()])
+    const later = open(world.node('b'))
+    await later.fetch()
+    strictEqual(later.state.lastCompleted, segments.at(-1))
+  }),
+)
+
+test(
   'a large state is not written again before its changes take as much',
   inWorld(async ({ open, init, store }, world) => {
     const group = open(world.node('a'), 100)

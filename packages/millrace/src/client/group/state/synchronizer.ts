@@ -172,8 +172,6 @@ export class GroupSynchronizer {
   }
 
   async compactIfNeeded(): Promise<void> {
-    // A full state does not say which stream the group has finished.
-    if (this.state.isEndOfData) return
     if (this.#end <= this.#compactsAfter) return
     if (this.#host.random.ratio() >= COMPACTION_CHANCE) return
     await this.compact().catch((error: unknown) => {
@@ -186,6 +184,8 @@ export class GroupSynchronizer {
   /** Writes the full state, so that older changes can be truncated. */
   compact(): Promise<void> {
     return this.#inTurn(async () => {
+      // A full state does not say which stream the group has finished.
+      if (this.state.isEndOfData) return
       const start = this.#end
       const end = await this.#log.append({ kind: 'init', init: this.state.compact() }, start)
       // Another process has written in the meantime. A later compaction will do.
