@@ -26,6 +26,7 @@ export interface Release extends Stored {
 
 /** A segment may have a million runs. Where their bytes are is only worked out when their turn has come, for so many at a time. */
 const RUNS_PER_RELEASE = 1000
+const MOVED_PER_DROPPED_MAX = 1000
 
 export function releasesOf(segment: Stored, from: number, to: number): Release[] {
   const releases: Release[] = []
@@ -82,8 +83,14 @@ export function locate(segment: Stored, offset: number): { extent: number; offse
   return { extent: segment.id, offset, length: end - offset }
 }
 
+/** That moves all other runs, also at each start that reads the truncation. So it waits until it is worth that. */
+export function dropRunsBefore(segment: Stored & { readonly runs: MergedRun[] }, offset: number): void {
+  const count = runsBefore(segment, offset)
+  if (count * MOVED_PER_DROPPED_MAX >= segment.runs.length) segment.runs.splice(0, count)
+}
+
 /** The number of runs that end at or before the offset. */
-export function runsBefore({ runs }: Stored, offset: number): number {
+function runsBefore({ runs }: Stored, offset: number): number {
   return firstIndexWhere(runs.length, (index) => runs[index]!.start + runs[index]!.length > offset)
 }
 

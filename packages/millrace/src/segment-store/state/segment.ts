@@ -32,7 +32,7 @@ export interface Segment {
   /** Set when the segment was deleted, or merged into another; readers and writers may still hold it. See `markDeleted`. */
   deleted: boolean
   lastModifiedMs: number
-  /** Ascending, none of them wholly below `startOffset`. */
+  /** Ascending. Of very many, a few may be wholly below `startOffset`. */
   runs: MergedRun[]
   /** Readers get the bytes below this offset; later ones are on their way to the disk. */
   durableLength: number

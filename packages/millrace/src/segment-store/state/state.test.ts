@@ -265,6 +265,22 @@ test('a segment of very many merges is given up in portions, each byte once', ()
   deepStrictEqual([ends.size, new Set(ends.values())], [150_001, new Set([2, 450_000])])
 })
 
+test('small truncations of a segment of very many merges seldom move the others', () => {
+  const store = new Store()
+  const { runs } = withRuns(store.create('all'), 100_000)
+  const lengths = new Set<number>()
+  for (let number = 1; number <= 250; number++) {
+    strictEqual(store.submit(truncate('all', 3 * number)), 'ok')
+    lengths.add(runs.length)
+  }
+  deepStrictEqual([...lengths], [100_000, 99_900, 99_800])
+  const stretches = store.effects.released.flatMap(stretchesOfRelease)
+  deepStrictEqual(
+    [stretches.length, store.state.stretches().next().value],
+    [500, { extent: 260, from: 0, to: 2 }],
+  )
+})
+
 test('a segment of very many merges is not merged again, and that of a transaction never gets so many', () => {
   const store = new Store()
   const transaction = 'scope/stream/0.#epoch.0#transaction.0123456789abcdef0123456789abcdef'

@@ -17,7 +17,7 @@ import { TABLE_ENTRY_BYTES, WRITERS_KEPT_MS } from '../limits.ts'
 import { DeletedWriters } from './deleted-writers.ts'
 import type { StoreTime } from '../store-time.ts'
 import { eventsIn, sumOf } from './attributes.ts'
-import { type Release, releasesOf, runsBefore, runsOfMerge, stretchesOf } from './merged-runs.ts'
+import { dropRunsBefore, type Release, releasesOf, runsOfMerge, stretchesOf } from './merged-runs.ts'
 import type { Operation } from './operation.ts'
 import {
   encodedBytesOf,
@@ -204,8 +204,7 @@ export class ContainerState {
         release(effects, segment, operation.offset)
         segment.startOffset = operation.offset
         segment.marks.truncate(operation.offset)
-        segment.runs.splice(0, runsBefore(segment, operation.offset))
-        return
+        return dropRunsBefore(segment, operation.offset)
       case 'delete':
         release(effects, segment, segment.length)
         // Only a sealed segment has successors to which events could be sent again.
