@@ -48,7 +48,7 @@ export const MOVE_BYTES_TARGET: number = 512 * 1024
 export const MOVE_READS_AT_ONCE = 16
 
 /**
- * Merges copy a segment of up to this size, if it is in memory, instead of linking it. A link takes some 600 bytes of memory for
+ * Merges copy a segment of up to this size, if it is in memory, instead of linking it. A link takes some 700 bytes of memory for
  * as long as the bytes are there, and thousands of small pieces are slow to read.
  */
 export const MERGE_COPY_BYTES_MAX: number = 64 * 1024
@@ -111,7 +111,7 @@ export const SEGMENT_BYTES = 2000
 export const TABLE_ENTRY_BYTES = 400
 export const WRITER_BYTES = 110
 export const ATTRIBUTE_BYTES = 100
-export const MERGED_RUN_BYTES = 600
+export const MERGED_RUN_BYTES = 680
 
 /** What a name takes beyond a usual one, which those figures include. One character outside of Latin-1 makes each take two bytes. */
 export function longNameBytes(name: string): number {

@@ -8,6 +8,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { firstIndexWhere } from '../../base/binary-search.ts'
+import type { LongList } from '../../base/long-list.ts'
 import { CacheBlock, type Extent } from './extent.ts'
 import { BLOCK_BYTES_MAX } from '../log/durable-log.ts'
 
@@ -47,7 +48,7 @@ export class BlockCache {
 
   /** A block with room for the extent's next byte, which is at `offset`. `wanted` bytes will follow. */
   tail(extent: Extent, offset: number, wanted: number): CacheBlock {
-    const last = extent.blocks.at(-1)
+    const last = lastOf(extent.blocks)
     if (last !== undefined && last.end === offset && last.length < last.buffer.length) {
       this.#use(last)
       return last
@@ -66,7 +67,7 @@ export class BlockCache {
 
   /** The block that holds this byte, if it is in memory. */
   find(extent: Extent, offset: number): CacheBlock | undefined {
-    const block = extent.blocks[indexAfter(extent.blocks, offset) - 1]
+    const block = extent.blocks.at(indexAfter(extent.blocks, offset) - 1)
     if (block === undefined || offset >= block.end) return undefined
     this.#use(block)
     return block
@@ -82,9 +83,10 @@ export class BlockCache {
     const buffer = this.#ownBuffers.has(bytes.buffer) ? Buffer.from(bytes.buffer) : withOwnMemory(bytes)
     const block = new CacheBlock(extent, { offset, buffer })
     block.length = bytes.length
-    const isKnown = (blocks[index - 1]?.end ?? 0) > offset || (blocks[index]?.offset ?? Infinity) < block.end
+    const isKnown =
+      (blocks.at(index - 1)?.end ?? 0) > offset || (blocks.at(index)?.offset ?? Infinity) < block.end
     if (isKnown || !isNeeded(extent, block)) return block
-    blocks.splice(index, 0, block)
+    blocks.splice(index, 0, [block])
     this.#add(block)
     return block
   }
@@ -102,9 +104,8 @@ export class BlockCache {
   release(extent: Extent, from: number, to: number): void {
     const { blocks } = extent
     const endedBy = (offset: number): number =>
-      firstIndexWhere(blocks.length, (index) => blocks[index]!.end > offset)
+      firstIndexWhere(blocks.length, (index) => blocks.at(index)!.end > offset)
     const first = endedBy(from)
-    // All at once: each removal moves the blocks that remain, and there may be a hundred thousand.
     for (const block of blocks.splice(first, endedBy(to) - first)) this.#forget(block)
   }
 
@@ -141,7 +142,7 @@ export class BlockCache {
   #evict(block: CacheBlock): void {
     const { blocks } = block.extent
     const index = indexAfter(blocks, block.offset) - 1
-    assert(blocks[index] === block, 'A block stands where its offset says')
+    assert(blocks.at(index) === block, 'A block stands where its offset says')
     blocks.splice(index, 1)
     this.#forget(block)
   }
@@ -208,9 +209,13 @@ function isNeeded({ ranges }: Extent, { offset, end }: CacheBlock): boolean {
 }
 
 /** The number of blocks that begin at or before the offset. */
-function indexAfter(blocks: readonly CacheBlock[], offset: number): number {
+function indexAfter(blocks: LongList<CacheBlock>, offset: number): number {
   // Most calls ask for the tail.
-  const last = blocks.at(-1)
+  const last = lastOf(blocks)
   if (last !== undefined && last.offset <= offset) return blocks.length
-  return firstIndexWhere(blocks.length, (index) => blocks[index]!.offset > offset)
+  return firstIndexWhere(blocks.length, (index) => blocks.at(index)!.offset > offset)
+}
+
+function lastOf(blocks: LongList<CacheBlock>): CacheBlock | undefined {
+  return blocks.at(blocks.length - 1)
 }

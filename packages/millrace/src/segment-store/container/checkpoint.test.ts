@@ -171,3 +171,17 @@ test('the size of the next checkpoint is known to the byte, whatever the state h
     await again.close()
   })
 })
+
+test('the ranges of one extent come in small pieces, as they were when the first of them was written', () => {
+  const extents = new Extents(() => undefined)
+  for (let from = 0; from < 40_000; from += 2) extents.add({ extent: 1, from, to: from + 1 }, 1)
+  const pieces: Buffer[] = []
+  for (const piece of encodeState({ state: new ContainerState(), extents, operations: 0 })) {
+    pieces.push(piece)
+    if (piece.length > 1000) extents.release({ extent: 1, from: 0, to: 1000 * pieces.length })
+  }
+  ok(pieces.every(({ length }) => length < 70_000))
+  const restored = new Extents(() => undefined)
+  decodeState(Buffer.concat(pieces), { state: new ContainerState(), extents: restored }, 0)
+  strictEqual(restored.rangeCount, 20_000)
+})

@@ -73,6 +73,7 @@ export function* encodeState(parts: CheckpointParts & { readonly operations: num
       to.integer(range.from)
       to.integer(range.to)
       to.integer(range.file)
+      if (to.length >= PIECE_BYTES) yield to.take()
     }
     if (to.length >= PIECE_BYTES) yield to.take()
   }
@@ -196,7 +197,7 @@ function readSegment(from: Reader, version: number): Segment {
     sealed,
     deleted: false,
     lastModifiedMs,
-    // Version 1 may have runs that were truncated already.
+    // Some runs may be truncated already.
     runs: runs.filter((run) => run.start + run.length > startOffset),
     durableLength: length,
     durablySealed: sealed,

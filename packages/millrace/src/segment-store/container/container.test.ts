@@ -7,11 +7,10 @@ import { allDurable, appendTo, readAll, WRITER_ID } from '../../testing/stores/s
 import { LINKED_PER_CHECKPOINT, RUNS_OF_SOURCE_MAX } from '../limits.ts'
 import { LogError } from '../log/durable-log.ts'
 import { StoreTime } from '../store-time.ts'
-import type { CacheBlock, Extent } from './extent.ts'
+import type { CacheBlock } from './extent.ts'
 import { BlockCache } from './block-cache.ts'
 import { Container, type ContainerOptions, type Waiting } from './container.ts'
 import { Extents } from './extents.ts'
-import { Ranges } from './ranges.ts'
 import type { Refusal } from '../state/requests.ts'
 import { StateMemory } from '../state/state-memory.ts'
 
@@ -254,8 +253,7 @@ test('segments that always have something on its way to a slow disk take no more
 
 test('making room does not look at all the blocks that are on their way to the disk', () => {
   const cache = new BlockCache({ bytesMax: 1024 * 1024 })
-  const add = (id: number): CacheBlock =>
-    cache.tail({ id, ranges: new Ranges(), blocks: [], openPiece: undefined }, 0, 1)
+  const add = (id: number): CacheBlock => cache.tail(new Extents(() => undefined).ensure(id), 0, 1)
   const pinned = Array.from({ length: 10_000 }, (_, id) => {
     const block = add(id)
     cache.pin(block)
@@ -269,13 +267,12 @@ test('making room does not look at all the blocks that are on their way to the d
 
 test('the blocks of deleted bytes leave the cache together, and one that goes on after them stays', () => {
   const cache = new BlockCache({ bytesMax: 1024 * 1024 })
-  const extent: Extent = { id: 1, ranges: new Ranges(), blocks: [], openPiece: undefined }
+  const extent = new Extents(() => undefined).ensure(1)
   for (let offset = 0; offset < 1000; offset += 10) cache.tail(extent, offset, 5).length = 5
-  const splice = mock.fn(extent.blocks.splice.bind(extent.blocks))
-  Object.assign(extent.blocks, { splice })
+  const splice = mock.method(extent.blocks, 'splice')
   cache.release(extent, 15, 982)
   deepStrictEqual(
-    extent.blocks.map(({ offset }) => offset),
+    extent.blocks.toArray().map(({ offset }) => offset),
     [0, 10, 980, 990],
   )
   deepStrictEqual([splice.mock.callCount(), cache.bytesUsed], [1, 4 * 1024])

@@ -1,4 +1,5 @@
 /** The bytes of one segment: which log files and which blocks in memory hold them. */
+import type { LongList } from '../../base/long-list.ts'
 import type { Ranges } from './ranges.ts'
 
 /**
@@ -10,7 +11,7 @@ export interface Extent {
   /** Bytes that are on the disk and still needed, ascending by offset. */
   readonly ranges: Ranges
   /** Bytes in memory, ascending by offset. */
-  readonly blocks: CacheBlock[]
+  readonly blocks: LongList<CacheBlock>
   /** The last bytes that the frame being gathered has of this extent, while the next ones can still join them. */
   openPiece: { readonly block: CacheBlock; end: number } | undefined
 }

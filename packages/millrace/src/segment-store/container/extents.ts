@@ -2,7 +2,8 @@
  * Tells which log file holds which bytes of a container. Memory grows with extents times files, never with bytes: the log itself
  * knows where in a file a byte is.
  */
-import type { Extent, Stretch } from './extent.ts'
+import { LongList } from '../../base/long-list.ts'
+import type { CacheBlock, Extent, Stretch } from './extent.ts'
 import { type Range, Ranges } from './ranges.ts'
 import { OPERATION_BYTES } from '../limits.ts'
 import type { FileNumber } from '../log/durable-log.ts'
@@ -54,7 +55,7 @@ export class Extents {
   ensure(id: number): Extent {
     let extent = this.#extents.get(id)
     if (extent === undefined) {
-      extent = { id, ranges: new Ranges(), blocks: [], openPiece: undefined }
+      extent = { id, ranges: new Ranges(), blocks: new LongList<CacheBlock>([]), openPiece: undefined }
       this.#extents.set(id, extent)
     }
     return extent

@@ -1,4 +1,5 @@
 import { firstIndexWhere } from '../../base/binary-search.ts'
+import { LongList } from '../../base/long-list.ts'
 import type { FileNumber } from '../log/durable-log.ts'
 
 /** Bytes of an extent that one log file holds. */
@@ -14,7 +15,7 @@ export interface Range {
  */
 export class Ranges implements Iterable<Range> {
   /** Three for each range: `from`, `to` and `file`. */
-  readonly #numbers: number[] = []
+  readonly #numbers = new LongList<number>([])
 
   get length(): number {
     return this.#numbers.length / 3
@@ -28,7 +29,7 @@ export class Ranges implements Iterable<Range> {
     const numbers = this.#numbers
     const at = index * 3
     if (at < 0 || at >= numbers.length) return undefined
-    return { from: numbers[at]!, to: numbers[at + 1]!, file: numbers[at + 2]! }
+    return { from: numbers.at(at)!, to: numbers.at(at + 1)!, file: numbers.at(at + 2)! }
   }
 
   slice(first: number, end: number): Range[] {
@@ -36,33 +37,39 @@ export class Ranges implements Iterable<Range> {
     return Array.from({ length }, (_, index) => this.at(first + index)!)
   }
 
-  [Symbol.iterator](): Iterator<Range> {
-    return this.slice(0, this.length).values()
+  /** Those that there are when the first is taken, whatever changes meanwhile. */
+  *[Symbol.iterator](): Iterator<Range> {
+    const numbers = this.#numbers.toArray()
+    for (let at = 0; at < numbers.length; at += 3)
+      yield { from: numbers[at]!, to: numbers[at + 1]!, file: numbers[at + 2]! }
   }
 
   /** Index of the first range that has bytes at or after the offset; `length` if there is none. */
   indexAt(offset: number): number {
-    return firstIndexWhere(this.length, (index) => this.#numbers[index * 3 + 1]! > offset)
+    return firstIndexWhere(this.length, (index) => this.#numbers.at(index * 3 + 1)! > offset)
   }
 
   /** The first range that has bytes at or after the offset, of those in one file. */
   findIn(file: FileNumber, offset: number): Range | undefined {
-    for (let at = this.indexAt(offset) * 3; at < this.#numbers.length; at += 3)
-      if (this.#numbers[at + 2] === file) return this.at(at / 3)
-    return undefined
+    let at = this.#numbers.indexOf(file, this.indexAt(offset) * 3)
+    // An offset may be the same number.
+    while (at >= 0 && at % 3 !== 2) at = this.#numbers.indexOf(file, at + 1)
+    return at < 0 ? undefined : this.at((at - 2) / 3)
   }
 
   push({ from, to, file }: Range): void {
-    this.#numbers.push(from, to, file)
+    this.#numbers.push(from)
+    this.#numbers.push(to)
+    this.#numbers.push(file)
   }
 
   /** Makes the last range longer. */
   extend(to: number): void {
-    this.#numbers[this.#numbers.length - 2] = to
+    this.#numbers.set(this.#numbers.length - 2, to)
   }
 
   replace(first: number, end: number, by: readonly Range[]): void {
     const numbers = by.flatMap(({ from, to, file }) => [from, to, file])
-    this.#numbers.splice(first * 3, (end - first) * 3, ...numbers)
+    this.#numbers.splice(first * 3, (end - first) * 3, numbers)
   }
 }
