@@ -53,6 +53,9 @@ export const MOVE_READS_AT_ONCE = 16
  */
 export const MERGE_COPY_BYTES_MAX: number = 64 * 1024
 
+/** They do not while so many frames of the container wait for the log: one request may merge thousands of segments. */
+export const MERGE_COPY_FRAMES_MAX = 16
+
 /** One answer to a read, as in Pravega. */
 export const READ_BYTES_MAX: number = 2 * 1024 * 1024
 

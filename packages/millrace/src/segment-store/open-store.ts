@@ -86,6 +86,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
           onGivenBack: () => store?.onRoom(),
           loads,
           background,
+          defer: (callback) => host.clock.defer(callback),
           mergeCopyBytesMax: options.mergeCopyBytesMax,
           onBroken: (error) => options.onBroken?.(id, error),
           onCheckpoint: () => store?.freeFiles(),

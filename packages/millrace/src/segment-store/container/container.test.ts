@@ -1,5 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { mock, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { nodeHost } from '../../base/node/host.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { MemoryLog } from '../../testing/stores/memory-log.ts'
@@ -309,6 +310,43 @@ test('a merge copies a small segment, and links one that is large or not in memo
   ok((await readAll(openContainer(log), 'all', 0)).equals(all))
 })
 
+test('of many merges at once only the first ones are copied', async () => {
+  const container = openContainer(new MemoryLog(), { cacheBytes: 100_000_000 })
+  const sources = Array.from({ length: 500 }, (_, number) => `part-${number}`)
+  for (const name of ['all', ...sources]) create(container, name)
+  for (const name of sources) append(container, name, Buffer.alloc(64 * 1024), 1)
+  await allDurable(container)
+  for (const source of sources) container.submit({ kind: 'merge', target: 'all', source, updates: [] })
+  const linked = container.find('all')!.runs.length
+  ok(linked > 200 && linked < 300, `${linked} are linked`)
+})
+
+test('very many reads at the end of one segment are answered in turns, and those of others in between', async () => {
+  const turns: (() => void)[] = []
+  const container = openContainer(new MemoryLog(), { defer: (callback) => void turns.push(callback) })
+  const answered: string[] = []
+  const read = async (name: string): Promise<void> => {
+    const answer = await container.read({
+      segment: container.find(name)!,
+      offset: 0,
+      room: () => 1,
+      roomGrown: async () => undefined,
+    })
+    if ('slices' in answer) answer.release()
+    answered.push(name)
+  }
+  for (const name of ['crowded', 'other']) create(container, name)
+  const reads = [...Array.from({ length: 1100 }, () => read('crowded')), read('other')]
+  for (const name of ['crowded', 'other']) append(container, name, Buffer.from('x'), 1)
+  await allDurable(container)
+  await reads.at(-1)
+  await setImmediate()
+  strictEqual(answered.length, 250)
+  for (const turn of turns) turn()
+  await Promise.all(reads)
+  strictEqual(turns.length, 4)
+})
+
 test('a container of which a frame is missing does not open', () => {
   const log = manualLog()
   const container = openContainer(log)
@@ -375,7 +413,7 @@ test('while a backlog is read, three more blocks at most are on their way, and d
   const read = log.read.bind(log)
   log.read = async (id, address) => {
     atOnceMax = Math.max(atOnceMax, ++atOnce)
-    await new Promise((resolve) => setImmediate(resolve))
+    await setImmediate()
     atOnce--
     if (address.offset >= 11 * 64 * 1024) throw new LogError('damaged', 'unreadable')
     return read(id, address)

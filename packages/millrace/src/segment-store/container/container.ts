@@ -17,6 +17,7 @@ import { FormatError } from '../binary.ts'
 import { decodeState, encodedBytes, encodeState } from './checkpoint.ts'
 import { FrameBuilder, readFrame } from './frame.ts'
 import { ContainerReader, type ReadAnswer, type ReadRequest } from './reader.ts'
+import { TailReads } from './tail-reads.ts'
 import { ContainerState } from '../state/state.ts'
 import { accept, type Outcome, type Request } from '../state/requests.ts'
 import { type Release, stretchesOfRelease } from '../state/merged-runs.ts'
@@ -26,6 +27,7 @@ import { Extents, rangeIn } from './extents.ts'
 import {
   LINKED_PER_CHECKPOINT,
   MERGE_COPY_BYTES_MAX,
+  MERGE_COPY_FRAMES_MAX,
   MOVE_READS_AT_ONCE,
   OPERATION_BYTES,
   RANGES_AS_STRETCH,
@@ -83,6 +85,8 @@ export interface ContainerOptions {
   readonly hasRoom?: (bytes: number) => boolean
   /** Does long work piece by piece: requests are taken in between. */
   readonly background?: Background
+  /** Calls back in the next turn of the event loop. */
+  readonly defer?: (callback: () => void) => void
 }
 
 export class Container implements FrameSource {
@@ -101,6 +105,7 @@ export class Container implements FrameSource {
   readonly #state: ContainerState
   readonly #extents: Extents
   readonly #reader: ContainerReader
+  readonly #tailReads: TailReads
   #log: ContainerLog | undefined
   #blocks: Pick<DurableLog, 'read'> | undefined
   #failure: LogError | undefined
@@ -133,10 +138,12 @@ export class Container implements FrameSource {
     this.#hasRoom = options.hasRoom ?? ((): boolean => true)
     this.#background = options.background ?? doAtOnce
     this.#extents = new Extents((file) => this.#log?.unpin(file))
+    this.#tailReads = new TailReads(options.defer ?? ((next): void => next()))
     this.#reader = new ContainerReader({
       container: this.id,
       cache: this.#cache,
       extents: this.#extents,
+      tailReads: this.#tailReads,
       readBlock: (address) => this.#blocks!.read(this.id, address),
       failure: () => this.#failure,
     })
@@ -278,7 +285,8 @@ export class Container implements FrameSource {
     this.#loads?.merged({ target: this.#state.byId(merge.target)!, source })
     // On a full volume a merge must not wait for room: the next request may be one that frees some.
     const isSmall = source.length <= this.#mergeCopyBytesMax && this.#hasRoom(source.length)
-    const blocks = isSmall ? this.#reader.blocksInMemory(source) : undefined
+    const mayCopy = isSmall && this.#frames.length < MERGE_COPY_FRAMES_MAX
+    const blocks = mayCopy ? this.#reader.blocksInMemory(source) : undefined
     if (blocks === undefined) return merge
     // The target's new blocks need room in the cache, which must not come from the blocks that are copied.
     for (const block of blocks) this.#cache.pin(block)
@@ -428,7 +436,7 @@ export class Container implements FrameSource {
     this.#failure = error
     for (const frame of this.#frames.splice(0)) this.#giveBack(frame)
     while (this.#waiting.length > 0) this.#waiting.shift()!.waiter.settle(error)
-    this.#reader.fail()
+    this.#tailReads.wake()
   }
 
   /** An error in the program ends this container and no other. Its log is sound, and the next start reads it again. */
@@ -502,13 +510,15 @@ export class Container implements FrameSource {
     for (const move of frame.moves) this.#extents.move(stretchOf(move), file)
     const releasing = this.#releaseAll(frame.released)
     if (releasing.next().done !== true) this.#doLater(releasing, 'release')
+    const changed: Segment[] = []
     for (const { segment, length, sealed } of frame.shown) {
       // Tens of thousands of reads may wait, and a change of attributes is nothing to them.
       const isNews = length !== segment.durableLength || sealed || segment.deleted
       segment.durableLength = length
       segment.durablySealed = sealed
-      if (isNews) this.#reader.wake(segment)
+      if (isNews) changed.push(segment)
     }
+    this.#tailReads.wake(changed)
     // The log pins the file for each frame with bytes, also if all of them were moved for an extent that is deleted by now.
     if (!this.#extents.holds(file)) this.#log?.unpin(file)
     const { stateBytes } = this

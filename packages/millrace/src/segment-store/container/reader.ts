@@ -8,16 +8,14 @@ import type { Segment } from '../state/segment.ts'
 import { locate } from '../state/merged-runs.ts'
 import type { CacheBlock, Extent } from './extent.ts'
 import type { Extents } from './extents.ts'
+import type { TailRead, TailReads } from './tail-reads.ts'
 import { READ_BYTES_FILLED } from '../limits.ts'
 import { type Block, type BlockAddress, BLOCK_BYTES_MAX, LogError } from '../log/durable-log.ts'
 
-export interface ReadRequest {
-  readonly segment: Segment
+export interface ReadRequest extends TailRead {
   readonly offset: number
   /** Whether the client does not want the answer any more. When that changes, the caller calls `wake`, if it is set. */
   isCancelled?(): boolean
-  /** Set while the read waits at the end of the segment. */
-  wake?: (() => void) | undefined
   /** Bytes that the client can take now. At 0 the read holds no memory, and asks again after `roomGrown`. */
   room(): number
   roomGrown(): Promise<void>
@@ -46,6 +44,7 @@ interface ReaderParts {
   readonly container: number
   readonly cache: BlockCache
   readonly extents: Extents
+  readonly tailReads: TailReads
   /** See `DurableLog.read`. */
   readBlock(address: BlockAddress): Promise<Block>
   /** Why the container takes no more requests. If it is damaged, what was durable before can still be read. */
@@ -56,9 +55,7 @@ export class ContainerReader {
   readonly #parts: ReaderParts
   readonly #cache: BlockCache
   readonly #extents: Extents
-  /** Reads that wait at the end of their segment. */
-  readonly #tailReads = new Map<Segment, Set<ReadRequest>>()
-  /** How many of them wait for bytes beyond the end. */
+  /** How many reads wait for bytes beyond the end of each segment. */
   readonly #farReads = new Map<Segment, number>()
   /** Reads from the log that are under way, by extent and offset. */
   readonly #diskReads = new Map<string, Promise<Block>>()
@@ -69,12 +66,6 @@ export class ContainerReader {
     this.#parts = parts
     this.#cache = parts.cache
     this.#extents = parts.extents
-  }
-
-  /** Ends the reads that wait, after the container has failed. */
-  fail(): void {
-    for (const reads of this.#tailReads.values()) for (const read of reads) wakeRead(read)
-    this.#tailReads.clear()
   }
 
   /**
@@ -101,34 +92,16 @@ export class ContainerReader {
       const failure = this.#parts.failure()
       if (failure !== undefined) throw failure
       if (isFar) this.#countFar(segment, 1)
-      await this.#nextChange(request)
+      await this.#parts.tailReads.nextChange(request)
       if (isFar) this.#countFar(segment, -1)
-      if (request.isCancelled?.() === true) this.#tailReads.get(segment)?.delete(request)
+      if (request.isCancelled?.() === true) this.#parts.tailReads.forget(request)
     }
-  }
-
-  /** Lets the reads that wait at the end of the segment look again. */
-  wake(segment: Segment): void {
-    const reads = this.#tailReads.get(segment)
-    if (reads === undefined) return
-    this.#tailReads.delete(segment)
-    for (const read of reads) wakeRead(read)
   }
 
   #countFar(segment: Segment, change: number): void {
     const count = (this.#farReads.get(segment) ?? 0) + change
     if (count === 0) this.#farReads.delete(segment)
     else this.#farReads.set(segment, count)
-  }
-
-  #nextChange(request: ReadRequest): Promise<void> {
-    const { segment } = request
-    let reads = this.#tailReads.get(segment)
-    if (reads === undefined) this.#tailReads.set(segment, (reads = new Set()))
-    reads.add(request)
-    return new Promise((resolve) => {
-      request.wake = resolve
-    })
   }
 
   /** Sends what is in memory at once, and reads from the disk only for an answer that would be short. */
@@ -341,12 +314,6 @@ const JOINED_ASKED_MAX = 512
 const SLICES_FREE = { toCollect: 64, toPin: 4 }
 
 const NO_BYTES = { slices: [], length: 0, release: (): void => undefined } as const
-
-function wakeRead(read: ReadRequest): void {
-  const { wake } = read
-  read.wake = undefined
-  wake?.()
-}
 
 function unlessLog(error: unknown): undefined {
   if (!(error instanceof LogError)) throw error

@@ -1,0 +1,64 @@
+/** The reads of one container that wait at the end of their segments. */
+import { Fifo } from '../../base/sharing/queues.ts'
+import type { Segment } from '../state/segment.ts'
+
+/** In one turn of the event loop: their replies take a few milliseconds, and one client may have tens of thousands waiting. */
+const WOKEN_AT_ONCE = 250
+
+export interface TailRead {
+  readonly segment: Segment
+  /** Set while the read waits at the end of the segment. */
+  wake?: (() => void) | undefined
+}
+
+export class TailReads {
+  readonly #waiting = new Map<Segment, Set<TailRead>>()
+  /** Those of each segment that has changed. The segments take turns. */
+  readonly #due = new Fifo<Iterator<TailRead, undefined>>()
+  readonly #defer: (callback: () => void) => void
+  #isTurnDue = false
+
+  constructor(defer: (callback: () => void) => void) {
+    this.#defer = defer
+  }
+
+  nextChange(read: TailRead): Promise<void> {
+    let reads = this.#waiting.get(read.segment)
+    if (reads === undefined) this.#waiting.set(read.segment, (reads = new Set()))
+    reads.add(read)
+    return new Promise((resolve) => {
+      read.wake = resolve
+    })
+  }
+
+  /** For a read that was cancelled. */
+  forget(read: TailRead): void {
+    this.#waiting.get(read.segment)?.delete(read)
+  }
+
+  /** Lets the reads of these segments look again; by default those of all. */
+  wake(segments: Iterable<Segment> = this.#waiting.keys()): void {
+    for (const segment of segments) {
+      const reads = this.#waiting.get(segment)
+      if (reads === undefined) continue
+      this.#waiting.delete(segment)
+      this.#due.push(reads.values())
+    }
+    if (!this.#isTurnDue) this.#wakeSome()
+  }
+
+  #wakeSome(): void {
+    for (let left = WOKEN_AT_ONCE; left > 0 && this.#due.length > 0; ) {
+      const reads = this.#due.shift()!
+      const read = reads.next().value
+      if (read === undefined) continue
+      this.#due.push(reads)
+      const { wake } = read
+      read.wake = undefined
+      wake?.()
+      left--
+    }
+    this.#isTurnDue = this.#due.length > 0
+    if (this.#isTurnDue) this.#defer(() => this.#wakeSome())
+  }
+}
