@@ -12,6 +12,7 @@ import type { CacheBlock } from './extent.ts'
 import { BlockCache } from './block-cache.ts'
 import { Container, type ContainerOptions, type Waiting } from './container.ts'
 import { Extents } from './extents.ts'
+import { Ranges } from './ranges.ts'
 import type { Refusal } from '../state/requests.ts'
 import { StateMemory } from '../state/state-memory.ts'
 
@@ -345,6 +346,22 @@ test('very many reads at the end of one segment are answered in turns, and those
   for (const turn of turns) turn()
   await Promise.all(reads)
   strictEqual(turns.length, 4)
+})
+
+test('bytes that are truncated while they are being moved are not searched for', async (t) => {
+  const log = new MemoryLog()
+  const container = openContainer(log)
+  create(container, 'a')
+  for (; log.file <= 2; log.file++) {
+    append(container, 'a', Buffer.alloc(10), log.file)
+    await allDurable(container)
+  }
+  t.mock.method(Extents.prototype, 'toMove', () => [[{ extent: container.find('a')!.id, from: 0, to: 10 }]])
+  container.submit({ kind: 'truncate', name: 'a', offset: 10 })
+  await allDurable(container)
+  const { mock: search } = t.mock.method(Ranges.prototype, 'findIn')
+  for await (const bytes of container.evacuate(1, () => 100)) strictEqual(bytes, 0)
+  strictEqual(search.callCount(), 0)
 })
 
 test('a container of which a frame is missing does not open', () => {

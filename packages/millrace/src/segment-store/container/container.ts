@@ -23,7 +23,7 @@ import { accept, type Outcome, type Request } from '../state/requests.ts'
 import { type Release, stretchesOfRelease } from '../state/merged-runs.ts'
 import type { Segment } from '../state/segment.ts'
 import type { Stretch } from './extent.ts'
-import { Extents, rangeIn } from './extents.ts'
+import { Extents } from './extents.ts'
 import {
   LINKED_PER_CHECKPOINT,
   MERGE_COPY_BYTES_MAX,
@@ -595,18 +595,20 @@ export class Container implements FrameSource {
   /** Reads what truncations and deletions have left of a stretch, put together in blocks that are as large as possible. */
   async #readLeft(stretch: Stretch, file: FileNumber): Promise<{ move: Move; blocks: Block[] } | undefined> {
     const extent = this.#extents.get(stretch.extent)
-    const range = extent === undefined ? undefined : rangeIn(extent, file, stretch.from)
-    if (range === undefined || range.from >= stretch.to) return undefined
+    // It was part of one range. If that is gone, a search for the file would go through all later ones.
+    const range = extent?.ranges.at(extent.ranges.indexAt(stretch.from))
+    if (range?.file !== file || range.from >= stretch.to) return undefined
+    const from = Math.max(range.from, stretch.from)
     const to = Math.min(range.to, stretch.to)
     const blocks: Block[] = []
-    for (let offset = range.from; offset < to; ) {
+    for (let offset = from; offset < to; ) {
       const stored = await this.#reader.readStored(extent, offset, (next) => next < to)
       const bytes = stored.bytes.subarray(offset - stored.offset, to - stored.offset)
       blocks.push({ extent: stretch.extent, offset, bytes })
       offset += bytes.length
     }
     return {
-      move: { kind: 'move', extent: stretch.extent, offset: range.from, length: to - range.from },
+      move: { kind: 'move', extent: stretch.extent, offset: from, length: to - from },
       blocks,
     }
   }

@@ -132,3 +132,13 @@ test('the search for the bytes of a file pauses in a large store, and ends at on
   extents.release({ extent: 1, from: 0, to: 10 })
   deepStrictEqual(extents.rangeCount, 11 * files - 10)
 })
+
+test('the search also pauses among very many small extents', () => {
+  const extents = new Extents(() => undefined)
+  for (let extent = 1; extent <= 10_000; extent++)
+    extents.add({ extent, from: 0, to: 1 }, extent === 1 ? 2 : 1)
+  deepStrictEqual(
+    [...extents.toMove(2, () => 1e6)].map(({ length }) => length),
+    [0, 0, 0, 0, 1],
+  )
+})

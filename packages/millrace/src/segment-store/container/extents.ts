@@ -16,6 +16,8 @@ const RANGE_BYTES = 64
 const PADDING = 1 / 16
 /** So many ranges are searched in about two milliseconds. */
 export const SEARCHED_PER_STEP = 500_000
+/** To look at another extent takes as long as to pass so many ranges. */
+const RANGES_AS_EXTENT = 200
 
 export class Extents {
   readonly #extents = new Map<number, Extent>()
@@ -149,7 +151,7 @@ export class Extents {
         yield []
         searched = 0
       }
-      searched += extent.ranges.length
+      searched += RANGES_AS_EXTENT + extent.ranges.length
       for (let range = rangeIn(extent, file, 0); range !== undefined; ) {
         const to = Math.min(range.to, range.from + partBytes())
         gathered.push({ extent: extent.id, from: range.from, to })
@@ -213,7 +215,7 @@ export class Extents {
 }
 
 /** The first bytes at or after `offset` that the file holds of the extent. */
-export function rangeIn(
+function rangeIn(
   { ranges }: Extent,
   file: FileNumber,
   offset: number,
