@@ -135,6 +135,15 @@ test('in lists of Pravega, what is granted or taken away changes nothing elsewhe
   deepEqual(revoke([...ban, { pattern: ORDERS, permission: 'read' }], 'shop/orders'), ban)
 })
 
+test('a ban elsewhere, or behind the entry that is raised, does not keep a grant from taking effect', () => {
+  for (const [text, place] of [
+    [`${ORDERS},READ;prn::/scope:shop,READ;prn::/scope:hr,NONE`, 'shop'],
+    ['prn::/scope:shop/*,READ;prn::/scope:hr/*,NONE', 'shop/or*'],
+    [`${ORDERS},READ;prn::/scope:shop,READ;prn::*,NONE`, 'shop/orders'],
+  ] as const)
+    equal(permissionOn(grant(parseAccessList(text), entriesFor(place, 'update')), ORDERS), 'update', text)
+})
+
 test('what is taken away is what was granted for that place', () => {
   const all = granted('read shop/orders', 'update shop/carts', 'read shop')
   const some = revoke(all, 'shop/carts')

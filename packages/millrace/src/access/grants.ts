@@ -5,6 +5,7 @@
 import {
   type AccessEntry,
   type AccessList,
+  mayOverlap,
   permissionOn,
   showPermission,
 } from '../protocol/access/access-list.ts'
@@ -49,10 +50,14 @@ export function grant(list: AccessList, more: AccessList): AccessList {
     const before = result.find(({ pattern }) => pattern === entry.pattern)
     if (permission !== undefined && includes(before?.permission, permission)) continue
     const others = result.filter((other) => other !== before)
-    // Lists of Pravega may forbid something at any place.
-    const forbids = others.findLastIndex((other) => other.permission === undefined)
-    const reads = others.findIndex((other, index) => index > forbids && other.permission === 'read')
-    const at = permission === undefined ? 0 : permission === 'read' || reads < 0 ? others.length : reads
+    // Lists of Pravega may forbid something at any place. What comes behind the entry that is raised has not mattered for it.
+    const earlier = before?.permission === undefined ? others : result.slice(0, result.indexOf(before))
+    const forbids = earlier.findLastIndex(
+      (other) => other.permission === undefined && mayOverlap(other.pattern, entry.pattern),
+    )
+    const reads = earlier.findIndex((other, index) => index > forbids && other.permission === 'read')
+    const ofUpdate = reads < 0 ? earlier.length : reads
+    const at = permission === undefined ? 0 : permission === 'read' ? others.length : ofUpdate
     result = others.toSpliced(at, 0, entry)
   }
   return result

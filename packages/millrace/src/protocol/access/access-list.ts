@@ -65,6 +65,14 @@ function fits(pattern: string, resource: string): boolean {
   return resource.length - last.length >= at && resource.endsWith(last)
 }
 
+/** False only if no resource fits both. */
+export function mayOverlap(one: string, other: string): boolean {
+  if (!one.includes('*')) return fits(other, one)
+  if (!other.includes('*')) return fits(one, other)
+  const [start = '', otherStart = ''] = [one, other].map((pattern) => pattern.split(/\.?\*/)[0])
+  return start.startsWith(otherStart) || otherStart.startsWith(start)
+}
+
 /** As `millrace user grant` takes it, and as it stands in Pravega's access lists. */
 export function showRight({ permission, resource }: Right): string {
   const place = resource === EVERYTHING ? '*' : placeOf(resource)
