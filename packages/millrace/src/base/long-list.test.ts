@@ -29,13 +29,23 @@ test('a long list has what an array would have, whatever is added and removed', 
       }
       strictEqual(list.length, array.length)
       deepStrictEqual(list.toArray(), array)
-      for (let at = -1; at <= array.length; at++) ok(list.at(at) === array[at])
+      for (let at = -1; at <= array.length; at++) ok(list.get(at) === array[at])
       const sought = array[Math.floor((array.length * 2) / 3)] ?? -1
       for (const from of [0, array.length >> 1, array.length])
         strictEqual(list.indexOf(sought, from), array.indexOf(sought, from))
     }
   })
   fc.assert(property, { numRuns: 200 })
+})
+
+test('whatever is removed at the end, a long list knows its last item', () => {
+  const list = new LongList<number>([])
+  for (let item = 0; item < 5000; item++) list.push(item)
+  for (let item = 4999; item >= 0; item--) {
+    strictEqual(list.last, item)
+    list.splice(item, 1)
+  }
+  strictEqual(list.last, undefined)
 })
 
 test('a long list is not kept in one array', () => {

@@ -16,25 +16,29 @@ interface Part<T> {
 export class LongList<T> {
   /** All items but the last ones; none of the parts is empty. */
   #parts: Part<T>[] | undefined
-  #last: T[]
-  #lastStart = 0
+  #end: T[]
+  #endStart = 0
 
   /**
-   * V8 keeps plain numbers in an array only while no code treats it like one of objects. So each caller makes its own empty array, and items
-   * are read with `at`.
+   * V8 keeps plain numbers in an array only while no code treats it like one of objects. So each caller writes a new `[]` here, and items
+   * are read with `at` instead of brackets.
    */
   constructor(empty: T[]) {
-    this.#last = empty
+    this.#end = empty
   }
 
   get length(): number {
-    return this.#lastStart + this.#last.length
+    return this.#endStart + this.#end.length
   }
 
-  /** Undefined outside of the list, also before it. */
-  at(index: number): T | undefined {
+  get last(): T | undefined {
+    return this.get(this.length - 1)
+  }
+
+  /** Undefined outside of the list. */
+  get(index: number): T | undefined {
     if (index < 0) return undefined
-    if (index >= this.#lastStart) return this.#last.at(index - this.#lastStart)
+    if (index >= this.#endStart) return this.#end.at(index - this.#endStart)
     const { start, items } = this.#parts![partWith(this.#parts!, index)]!
     return items.at(index - start)
   }
@@ -42,32 +46,32 @@ export class LongList<T> {
   /** -1 if the item does not come at or after `from`. */
   indexOf(item: T, from: number): number {
     const parts = this.#parts
-    if (parts !== undefined && from < this.#lastStart)
+    if (parts !== undefined && from < this.#endStart)
       for (let index = partWith(parts, from); index < parts.length; index++) {
         const { start, items } = parts[index]!
         const found = items.indexOf(item, Math.max(from - start, 0))
         if (found >= 0) return start + found
       }
-    const found = this.#last.indexOf(item, Math.max(from - this.#lastStart, 0))
-    return found < 0 ? -1 : this.#lastStart + found
+    const found = this.#end.indexOf(item, Math.max(from - this.#endStart, 0))
+    return found < 0 ? -1 : this.#endStart + found
   }
 
   set(index: number, item: T): void {
-    if (index >= this.#lastStart) this.#last[index - this.#lastStart] = item
+    if (index >= this.#endStart) this.#end[index - this.#endStart] = item
     else this.splice(index, 1, [item])
   }
 
   push(item: T): void {
-    if (this.#last.length < PART_ITEMS_MAX) this.#last.push(item)
+    if (this.#end.length < PART_ITEMS_MAX) this.#end.push(item)
     else this.splice(this.length, 0, [item])
   }
 
   /** Puts a few items in the place of any number of others, and returns those. */
   splice(first: number, count: number, items: readonly T[] = []): T[] {
-    if (first >= this.#lastStart && this.#last.length + items.length <= PART_ITEMS_MAX)
-      return this.#last.splice(first - this.#lastStart, count, ...items)
+    if (first >= this.#endStart && this.#end.length + items.length <= PART_ITEMS_MAX)
+      return this.#end.splice(first - this.#endStart, count, ...items)
     const parts = this.#parts ?? []
-    parts.push({ start: this.#lastStart, items: this.#last })
+    parts.push({ start: this.#endStart, items: this.#end })
     const from = partWith(parts, first)
     let to = partWith(parts, first + count) + 1
     let { start } = parts[from]!
@@ -81,15 +85,15 @@ export class LongList<T> {
       start += parts[index]!.items.length
     }
     const last = parts.pop()
-    this.#last = last?.items ?? changed
-    this.#lastStart = last?.start ?? 0
+    this.#end = last?.items ?? changed
+    this.#endStart = last?.start ?? 0
     this.#parts = parts.length === 0 ? undefined : parts
     return removed
   }
 
   /** A copy of the items. */
   toArray(): T[] {
-    return joined([...(this.#parts ?? []), { start: this.#lastStart, items: this.#last.slice() }])
+    return joined([...(this.#parts ?? []), { start: this.#endStart, items: this.#end.slice() }])
   }
 }
 

@@ -38,6 +38,8 @@ export const LINKED_PER_CHECKPOINT = 1_000_000
  * The segments that known clients merge, those of transactions and large events, have none.
  */
 export const RUNS_OF_SOURCE_MAX = 100
+/** Those of all sources in one request of a client. */
+export const RUNS_OF_BATCH_MAX = 10_000
 
 /** Stretches of bytes that a container gives up at once: they take a few milliseconds. So many of their ranges count as one more. */
 export const RELEASED_PER_STEP = 1000
@@ -53,7 +55,7 @@ export const MOVE_READS_AT_ONCE = 16
  */
 export const MERGE_COPY_BYTES_MAX: number = 64 * 1024
 
-/** They do not while so many frames of the container wait for the log: one request may merge thousands of segments. */
+/** Merges copy nothing while so many frames of the container wait for the log: one request may merge thousands of segments. */
 export const MERGE_COPY_FRAMES_MAX = 16
 
 /** One answer to a read, as in Pravega. */

@@ -48,7 +48,7 @@ export class BlockCache {
 
   /** A block with room for the extent's next byte, which is at `offset`. `wanted` bytes will follow. */
   tail(extent: Extent, offset: number, wanted: number): CacheBlock {
-    const last = lastOf(extent.blocks)
+    const { last } = extent.blocks
     if (last !== undefined && last.end === offset && last.length < last.buffer.length) {
       this.#use(last)
       return last
@@ -67,7 +67,7 @@ export class BlockCache {
 
   /** The block that holds this byte, if it is in memory. */
   find(extent: Extent, offset: number): CacheBlock | undefined {
-    const block = extent.blocks.at(indexAfter(extent.blocks, offset) - 1)
+    const block = extent.blocks.get(indexAfter(extent.blocks, offset) - 1)
     if (block === undefined || offset >= block.end) return undefined
     this.#use(block)
     return block
@@ -84,7 +84,7 @@ export class BlockCache {
     const block = new CacheBlock(extent, { offset, buffer })
     block.length = bytes.length
     const isKnown =
-      (blocks.at(index - 1)?.end ?? 0) > offset || (blocks.at(index)?.offset ?? Infinity) < block.end
+      (blocks.get(index - 1)?.end ?? 0) > offset || (blocks.get(index)?.offset ?? Infinity) < block.end
     if (isKnown || !isNeeded(extent, block)) return block
     blocks.splice(index, 0, [block])
     this.#add(block)
@@ -104,7 +104,7 @@ export class BlockCache {
   release(extent: Extent, from: number, to: number): void {
     const { blocks } = extent
     const endedBy = (offset: number): number =>
-      firstIndexWhere(blocks.length, (index) => blocks.at(index)!.end > offset)
+      firstIndexWhere(blocks.length, (index) => blocks.get(index)!.end > offset)
     const first = endedBy(from)
     for (const block of blocks.splice(first, endedBy(to) - first)) this.#forget(block)
   }
@@ -142,7 +142,7 @@ export class BlockCache {
   #evict(block: CacheBlock): void {
     const { blocks } = block.extent
     const index = indexAfter(blocks, block.offset) - 1
-    assert(blocks.at(index) === block, 'A block stands where its offset says')
+    assert(blocks.get(index) === block, 'A block stands where its offset says')
     blocks.splice(index, 1)
     this.#forget(block)
   }
@@ -211,11 +211,7 @@ function isNeeded({ ranges }: Extent, { offset, end }: CacheBlock): boolean {
 /** The number of blocks that begin at or before the offset. */
 function indexAfter(blocks: LongList<CacheBlock>, offset: number): number {
   // Most calls ask for the tail.
-  const last = lastOf(blocks)
+  const { last } = blocks
   if (last !== undefined && last.offset <= offset) return blocks.length
-  return firstIndexWhere(blocks.length, (index) => blocks.at(index)!.offset > offset)
-}
-
-function lastOf(blocks: LongList<CacheBlock>): CacheBlock | undefined {
-  return blocks.at(blocks.length - 1)
+  return firstIndexWhere(blocks.length, (index) => blocks.get(index)!.offset > offset)
 }

@@ -436,7 +436,7 @@ export class Container implements FrameSource {
     this.#failure = error
     for (const frame of this.#frames.splice(0)) this.#giveBack(frame)
     while (this.#waiting.length > 0) this.#waiting.shift()!.waiter.settle(error)
-    this.#tailReads.wake()
+    this.#tailReads.wakeAll()
   }
 
   /** An error in the program ends this container and no other. Its log is sound, and the next start reads it again. */

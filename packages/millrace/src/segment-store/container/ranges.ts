@@ -29,7 +29,7 @@ export class Ranges implements Iterable<Range> {
     const numbers = this.#numbers
     const at = index * 3
     if (at < 0 || at >= numbers.length) return undefined
-    return { from: numbers.at(at)!, to: numbers.at(at + 1)!, file: numbers.at(at + 2)! }
+    return { from: numbers.get(at)!, to: numbers.get(at + 1)!, file: numbers.get(at + 2)! }
   }
 
   slice(first: number, end: number): Range[] {
@@ -46,7 +46,7 @@ export class Ranges implements Iterable<Range> {
 
   /** Index of the first range that has bytes at or after the offset; `length` if there is none. */
   indexAt(offset: number): number {
-    return firstIndexWhere(this.length, (index) => this.#numbers.at(index * 3 + 1)! > offset)
+    return firstIndexWhere(this.length, (index) => this.#numbers.get(index * 3 + 1)! > offset)
   }
 
   /** The first range that has bytes at or after the offset, of those in one file. */

@@ -36,8 +36,12 @@ export class TailReads {
     this.#waiting.get(read.segment)?.delete(read)
   }
 
-  /** Lets the reads of these segments look again; by default those of all. */
-  wake(segments: Iterable<Segment> = this.#waiting.keys()): void {
+  wakeAll(): void {
+    this.wake(this.#waiting.keys())
+  }
+
+  /** Lets the reads of these segments look again. */
+  wake(segments: Iterable<Segment>): void {
     for (const segment of segments) {
       const reads = this.#waiting.get(segment)
       if (reads === undefined) continue

@@ -19,13 +19,14 @@ interface Stored {
 }
 
 /** Bytes that a segment has given up, between two of its offsets, with the runs that it had there. */
-export interface Release extends Stored {
+export interface Release extends Omit<Stored, 'length'> {
   readonly from: number
   readonly to: number
 }
 
 /** A segment may have a million runs. Where their bytes are is only worked out when their turn has come, for so many at a time. */
 const RUNS_PER_RELEASE = 1000
+/** See `dropRunsBefore`. */
 const MOVED_PER_DROPPED_MAX = 1000
 
 export function releasesOf(segment: Stored, from: number, to: number): Release[] {
@@ -34,7 +35,7 @@ export function releasesOf(segment: Stored, from: number, to: number): Release[]
     const first = runsBefore(segment, start)
     const end = Math.min(to, segment.runs[first + RUNS_PER_RELEASE]?.start ?? to)
     const runs = segment.runs.slice(first, runsBegunBefore(segment, end))
-    releases.push({ id: segment.id, length: end, runs, from: start, to: end })
+    releases.push({ id: segment.id, runs, from: start, to: end })
     start = end
   }
   return releases
@@ -43,7 +44,11 @@ export function releasesOf(segment: Stored, from: number, to: number): Release[]
 /** No other segment has bytes of these extents, so one stretch for each will do: giving up its parts one by one would move all later ones each time. */
 export function stretchesOfRelease(release: Release): Stretch[] {
   const joined = new Map<number, Stretch>()
-  for (const { extent, from, to } of stretchesOf(release, release.from, release.to))
+  for (const { extent, from, to } of stretchesOf(
+    { ...release, length: release.to },
+    release.from,
+    release.to,
+  ))
     joined.set(extent, { extent, from: joined.get(extent)?.from ?? from, to })
   return [...joined.values()]
 }
@@ -83,7 +88,7 @@ export function locate(segment: Stored, offset: number): { extent: number; offse
   return { extent: segment.id, offset, length: end - offset }
 }
 
-/** That moves all other runs, also at each start that reads the truncation. So it waits until it is worth that. */
+/** Dropping runs moves all others, also at each start that reads the truncation. So they stay until there are enough of them. */
 export function dropRunsBefore(segment: Stored & { readonly runs: MergedRun[] }, offset: number): void {
   const count = runsBefore(segment, offset)
   if (count * MOVED_PER_DROPPED_MAX >= segment.runs.length) segment.runs.splice(0, count)

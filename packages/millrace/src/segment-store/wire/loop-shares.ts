@@ -12,7 +12,7 @@ const STRANGERS_MS: number = CONNECTION_MS
 const CARRIED_OVER = 1 / 8
 const USERS_CARRIED_MAX = 16
 /** One cheap turn does not make up for an expensive one. */
-const EACH_KEPT = 0.9
+const EXPECTATION_KEPT = 0.9
 export const STRANGERS = ''
 /** All clients of a server that asks nobody who they are. No user has such a name. */
 export const ANYBODY = '\n'
@@ -34,7 +34,7 @@ interface Share {
   /** Connections that were told to go on in this turn. */
   resumed: number
   /** What one is expected to take. A single request may take longer than a connection should. */
-  eachMs: number
+  expectedMs: number
   readonly waiting: Set<WaitingConnection>
 }
 
@@ -85,7 +85,7 @@ export class LoopShares {
   #shareOf(user: string): Share {
     let share = this.#shares.get(user)
     if (share !== undefined) return share
-    share = { usedMs: 0, resumed: 0, eachMs: CONNECTION_MS, waiting: new Set() }
+    share = { usedMs: 0, resumed: 0, expectedMs: CONNECTION_MS, waiting: new Set() }
     this.#shares.set(user, share)
     return share
   }
@@ -101,12 +101,16 @@ export class LoopShares {
     const next: WaitingConnection[] = []
     for (const [user, share] of this.#shares) {
       if (share.resumed > 0)
-        share.eachMs = Math.max(CONNECTION_MS, share.usedMs / share.resumed, share.eachMs * EACH_KEPT)
+        share.expectedMs = Math.max(
+          CONNECTION_MS,
+          share.usedMs / share.resumed,
+          share.expectedMs * EXPECTATION_KEPT,
+        )
       share.usedMs = 0
       share.resumed = 0
       if (share.waiting.size === 0) this.#shares.delete(user)
       for (const connection of share.waiting) {
-        if (share.resumed * share.eachMs >= msOf(user)) break
+        if (share.resumed * share.expectedMs >= msOf(user)) break
         share.resumed++
         share.waiting.delete(connection)
         next.push(connection)
@@ -154,8 +158,8 @@ export class ConnectionTurn {
     if (isOverdue || this.#clock.monotonicMs() - sinceMs > CONNECTION_MS) this.#wait(whose)
   }
 
-  /** For a request whose length does not tell what it takes, such as a merge. Those of strangers are all refused. */
-  noteUncertain(whose: string, sinceMs: number): void {
+  /** After a request whose length does not tell what it takes, such as a merge. Those of strangers are all refused. */
+  waitIfOverTime(whose: string, sinceMs: number): void {
     if (whose !== STRANGERS && this.#clock.monotonicMs() - sinceMs > CONNECTION_MS) this.#wait(whose)
   }
 

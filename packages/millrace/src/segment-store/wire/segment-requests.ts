@@ -15,7 +15,7 @@ import type { Container } from '../container/container.ts'
 import { answerOfIndex, answerOfTime } from '../state/segment-index.ts'
 import { attributeOf } from '../state/segment.ts'
 import type { Request } from '../state/requests.ts'
-import { ITEMS_MAX, SEGMENT_NAME_BYTES_MAX, TRANSIENTS_MAX } from '../limits.ts'
+import { ITEMS_MAX, RUNS_OF_BATCH_MAX, SEGMENT_NAME_BYTES_MAX, TRANSIENTS_MAX } from '../limits.ts'
 import type { AttributeValue, SegmentType } from '../state/operation.ts'
 import { errorMessage, NULL_ATTRIBUTE, refusalReply, tooManyItems } from './replies.ts'
 import type { ClientConnection } from './client-connection.ts'
@@ -253,11 +253,11 @@ function mergeBatch(
   if (problem !== undefined) return errorMessage(requestId, target, problem)
   // The batches of the controller are small.
   const runs = sources.reduce((sum, source) => sum + (container.find(source)?.runs.length ?? 0), 0)
-  if (runs > ITEMS_MAX && !connection.isInside)
+  if (runs > RUNS_OF_BATCH_MAX && !connection.isInside)
     return errorMessage(
       requestId,
       target,
-      `The segments of one request have at most ${ITEMS_MAX} merged parts`,
+      `The segments of one request have at most ${RUNS_OF_BATCH_MAX} merged parts`,
     )
   const merges: { source: string; newTargetWriteOffset: number }[] = []
   for (const source of sources) {

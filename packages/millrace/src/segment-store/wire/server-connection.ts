@@ -414,7 +414,7 @@ export class ServerConnection implements ClientConnection {
         if (whose === undefined) continue
         this.#turn.noteHandled(whose, this.#requestBytes, startMs)
         if (message.kind !== 'append' && message.kind !== 'read-segment')
-          this.#turn.noteUncertain(whose, startMs)
+          this.#turn.waitIfOverTime(whose, startMs)
       }
     } catch (error) {
       this.#protocolFailed(error)

@@ -255,7 +255,7 @@ function freeOneMore(): () => void {
     apply.call(this, operation, effects)
     if (operation.kind !== 'truncate' || effects.released.length === length) return
     const last = effects.released.pop()!
-    effects.released.push({ ...last, length: last.to + 1, to: last.to + 1 })
+    effects.released.push({ ...last, to: last.to + 1 })
   }
   return () => Object.assign(ContainerState.prototype, { apply })
 }

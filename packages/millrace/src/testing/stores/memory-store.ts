@@ -24,7 +24,14 @@ export function memoryStore(
   const loads = new SegmentLoads(host.clock)
   const time = new StoreTime(host)
   const containers = Array.from({ length: count }, (_, id) => {
-    const container = new Container({ id, time, cache, inFlight, loads })
+    const container = new Container({
+      id,
+      time,
+      cache,
+      inFlight,
+      loads,
+      defer: (next) => host.clock.defer(next),
+    })
     log.recover(id, container.recovery())
     container.open(log)
     return container
