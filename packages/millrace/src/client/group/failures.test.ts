@@ -614,3 +614,53 @@ test(
     strictEqual((await orders.info()).events, 1)
   }),
 )
+
+test(
+  'a late answer about what follows a segment does not make a group read twice a stream that was created again meanwhile',
+  groupScene(2, async ({ orders, ordersOf, world, stateOf }) => {
+    await orders.create()
+    const { host } = world.node('far')
+    const controller = connectLocalController(host, CONTROLLER)
+    let delayMs = 1000
+    const getSegmentsImmediatelyFollowing: typeof controller.getSegmentsImmediatelyFollowing = async (
+      ...call
+    ) => {
+      const answer = await controller.getSegmentsImmediatelyFollowing(...call)
+      const pause = world.sleep(delayMs)
+      delayMs = 0
+      return pause.then(() => answer)
+    }
+    await using store = createStore({
+      host,
+      controller: { ...controller, getSegmentsImmediatelyFollowing },
+      report: () => undefined,
+    })
+    const far = run(store.stream<Order>('shop/orders', { key: null }).group('billing').reader({ id: 'far' }))
+    const near = ordersOf('two').group('billing').reader({ id: 'near' })
+    const seenNear: number[] = []
+    const busy = deferred<void>()
+    const reading = (async () => {
+      for await (const { value } of near) {
+        seenNear.push(value.id)
+        await busy.promise
+      }
+    })()
+    await world.sleep(20_000)
+    await orders.writeAll(numbered(0, 20))
+    await world.sleep(1000)
+    const { state } = await stateOf('shop/billing')
+    const [ofFar] = state.segmentsOf(state.readers.find((reader) => reader.startsWith('far'))!)!.keys()
+    const { id, range } = (await orders.info()).topology.segments.find((one) => ofFar!.endsWith(one.id))!
+    await orders.scale({ seal: [id], into: [range] })
+    await world.sleep(50)
+    await orders.delete()
+    await orders.create({ scaling: { segments: 1 } })
+    await orders.writeAll(numbered(100, 110))
+    await orders.scale(2)
+    await orders.writeAll(numbered(110, 120))
+    busy.resolve()
+    await world.sleep(30_000)
+    await Promise.all([far.stop(), near.close(), reading])
+    deepStrictEqual(sorted([...far.seen, ...seenNear].filter((one) => one >= 100)), idRange(100, 120))
+  }),
+)

@@ -85,6 +85,11 @@ export class GroupState {
     return this.#future
   }
 
+  /** Those of `future` that wait for the segment with this id. */
+  waitingFor(id: bigint): readonly string[] {
+    return [...(this.#followers.get(id) ?? [])]
+  }
+
   /** Offsets where the group is configured to stop reading. */
   get endSegments(): Offsets {
     return this.#endSegments

@@ -53,6 +53,23 @@ export async function followingOf(
   return { kind: 'successors', successors }
 }
 
+/**
+ * Whether another reader has got a later answer, such as that the stream was replaced: segments have begun to wait that this answer does not know.
+ * With it, the group would go on in both streams at once, and begin the new one again when the old one has ended.
+ */
+export function isOutdated(
+  following: Following,
+  waiting: { before: readonly string[]; now: readonly string[] },
+): boolean {
+  if (waiting.now.length === waiting.before.length) return false
+  const named =
+    following.kind === 'successors'
+      ? following.successors.map(({ segment }) => segment)
+      : (following.kind === 'replaced' ? following.first : following.unread).map(({ name }) => name)
+  const known = new Set([...waiting.before, ...named])
+  return waiting.now.some((segment) => !known.has(segment))
+}
+
 function idsOf(state: GroupState, stream: string): readonly bigint[] {
   return [...(state.positions().get(stream)?.keys() ?? [])].map(segmentIdOfName)
 }

@@ -8,8 +8,15 @@ export type HoldingEnd =
   | { readonly kind: 'at-cut' }
   /** The group is configured to stop at this offset. */
   | { readonly kind: 'at-group-end' }
-  /** The segment has been read to its end. `following` is undefined until the controller has answered. */
-  | { readonly kind: 'ended'; readonly following: Following | undefined }
+  /**
+   * The segment has been read to its end. `following` is undefined until the controller has answered; `waiting` are the segments that waited for
+   * this one when it was asked.
+   */
+  | {
+      readonly kind: 'ended'
+      readonly following: Following | undefined
+      readonly waiting?: readonly string[]
+    }
 
 export class Holding implements Claim {
   readonly segment: string

@@ -26,7 +26,7 @@ import type { StorePool } from '../../wire/store-pool.ts'
 import type { GroupIdentity } from '../state/access.ts'
 import { Alarm } from './alarm.ts'
 import { decide, isMember, leave, type Progress, type ReaderDecision, recordNow } from './decisions.ts'
-import { followingOf } from './following.ts'
+import { followingOf, isOutdated } from './following.ts'
 import { LEASE_MS, needsHeartbeats, WATCH_MS } from './heartbeats.ts'
 import { Holding } from './holding.ts'
 import { firstTimers, type IgnoredOffers, nextDueMs, NO_OFFERS, type Timers } from './member.ts'
@@ -361,6 +361,7 @@ export class GroupSource implements EventSource {
   #decide(state: GroupState): Proposal<ReaderDecision> {
     const { group, reader, bounds } = this.#parts
     const { clock, random } = this.#host
+    this.#askAgain(state)
     const heartbeatMs = Math.max(this.#timers.heartbeatMs, group.heartbeats.sparedUntilMs(reader))
     const proposal = decide(state, {
       reader,
@@ -526,17 +527,27 @@ export class GroupSource implements EventSource {
     this.#findFollowing(holding)
   }
 
+  #askAgain(state: GroupState): void {
+    for (const holding of this.#holdings.values()) {
+      const { end, id } = holding
+      if (end?.kind !== 'ended' || end.following === undefined) continue
+      if (isOutdated(end.following, { before: end.waiting ?? [], now: state.waitingFor(id) }))
+        this.#findFollowing(holding)
+    }
+  }
+
   #findFollowing(holding: Holding): void {
     holding.end = { kind: 'ended', following: undefined }
     const { signal } = this.#closing
     const { identity, group } = this.#parts
     const find = async (): Promise<void> => {
       if (signal.aborted || holding.lost) return
+      const waiting = group.state.waitingFor(holding.id)
       const following = await followingOf({ metadata: identity.metadata, group }, holding.segment, {
         host: this.#host,
         signal,
       })
-      holding.end = { kind: 'ended', following }
+      holding.end = { kind: 'ended', following, waiting }
       this.#alarm.ring()
     }
     this.#questions.run(this, find).catch((error: unknown) => {
