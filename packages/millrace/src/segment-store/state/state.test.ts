@@ -265,6 +265,24 @@ test('a segment of very many merges is given up in portions, each byte once', ()
   deepStrictEqual([ends.size, new Set(ends.values())], [150_001, new Set([2, 450_000])])
 })
 
+test('a start takes a merge of any number of parts, and appends between them are given up together', () => {
+  const store = new Store()
+  const source = withRuns(store.create('all'), 150_000).id
+  const target = store.create('target')
+  store.state.apply(
+    { kind: 'merge', copied: false, target: target.id, source, targetOffset: 0, nowMs: NOW, values: [] },
+    store.effects,
+  )
+  strictEqual(store.submit(truncate('target', 449_999)), 'ok')
+  const stretches = store.effects.released.flatMap(stretchesOfRelease)
+  const ofSource = stretches.filter(({ extent }) => extent === source)
+  deepStrictEqual(
+    [stretches.length - ofSource.length, ofSource.length, target.runs.length],
+    [150_000, 300, 1],
+  )
+  strictEqual(store.submit(remove('target')), 'ok')
+})
+
 test('small truncations of a segment of very many merges seldom move the others', () => {
   const store = new Store()
   const { runs } = withRuns(store.create('all'), 100_000)
