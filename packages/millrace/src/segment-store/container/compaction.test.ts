@@ -304,6 +304,29 @@ test('a copy that begins again with smaller parts does not move what is still on
   })
 })
 
+test('the search for the bytes of a file gives others a turn on a full volume, too', async () => {
+  await simulate('long search', async (world) => {
+    const log = {
+      lacksRoom: true,
+      room: async () => 10_000_000,
+      stats: { frames: 0, fileBytes: 4_000_000 },
+      filesOfBlocks: () => [{ file: 1, bytes: 4_000_000, frameBytes: 4_000_000, unusedBytes: 0 }],
+    }
+    const steps: string[] = []
+    const container = {
+      copyBytes: () => 5000,
+      rangesIn: () => 1,
+      *evacuate(): Generator<number> {
+        world.node('server').host.clock.defer(() => steps.push('others'))
+        yield 0
+        steps.push('search')
+      },
+    }
+    await compactStandIns(world, { log, container })
+    deepStrictEqual(steps, ['others', 'search'])
+  })
+})
+
 function compactStandIns(
   world: World,
   parts: { log: { lacksRoom: boolean }; container: object; durable?: () => Promise<void> },

@@ -185,6 +185,11 @@ export class Compaction {
           bytesMoved = 0
           began = clock.monotonicMs()
         }
+        // The search for the file's bytes has taken its time, and on a full volume nothing else here need wait.
+        if (bytes === 0)
+          await new Promise<void>((resolve) => {
+            clock.defer(resolve)
+          })
         // Others may have taken the room meanwhile. A copy that waits for some holds up all that comes after it, also what would free some.
         const room = await log.room()
         if (this.#isStopped) break
