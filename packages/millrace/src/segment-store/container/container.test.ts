@@ -469,3 +469,18 @@ test('a container that an error has stopped while it stored the time logs nothin
   ok('refused' in container.submit({ kind: 'seal', name: 'a' }))
   strictEqual(container.take(), undefined)
 })
+
+test('a start does not keep the extents of deleted segments until it has read the whole log', async (t) => {
+  const log = new MemoryLog()
+  const container = openContainer(log)
+  for (let round = 0; round < 50; round++) {
+    create(container, 'a')
+    append(container, 'a', Buffer.from('x'), 1)
+    await allDurable(container)
+    container.submit({ kind: 'delete', name: 'a', type: 'stream', mustBeEmpty: false })
+  }
+  await allDurable(container)
+  const { mock: end } = t.mock.method(Extents.prototype, 'keepOnly', () => undefined)
+  openContainer(log)
+  strictEqual((end.calls[0]!.this as Extents).size, 0)
+})

@@ -13,14 +13,13 @@ import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
 import { type Background, doAtOnce, type WorkKind } from '../background.ts'
 import type { BlockCache } from './block-cache.ts'
-import { FormatError } from '../binary.ts'
 import { decodeState, encodedBytes, encodeState } from './checkpoint.ts'
-import { FrameBuilder, readFrame } from './frame.ts'
+import { FrameBuilder, replayFrame, stretchOfMove } from './frame.ts'
 import { ContainerReader, type ReadAnswer, type ReadRequest } from './reader.ts'
 import { TailReads } from './tail-reads.ts'
 import { ContainerState } from '../state/state.ts'
 import { accept, type Outcome, type Request } from '../state/requests.ts'
-import { type Release, stretchesOfRelease } from '../state/merged-runs.ts'
+import { type Release, stretchesOfReleases } from '../state/merged-runs.ts'
 import type { Segment } from '../state/segment.ts'
 import type { Stretch } from './extent.ts'
 import { Extents } from './extents.ts'
@@ -410,7 +409,7 @@ export class Container implements FrameSource {
       end: () =>
         this.#attempt(() => {
           this.#showAll()
-          // The checkpoint and the frames also have bytes that later operations have deleted.
+          // The checkpoint, and the frames whose operations it has, also name bytes that these have deleted.
           this.#extents.keepOnly(this.#state.stretches())
           this.#durable = this.#accepted
           return [...this.#extents.files]
@@ -507,7 +506,7 @@ export class Container implements FrameSource {
     assert(frame.firstOperation === this.#durable + 1, 'Frames become durable in order')
     for (const { block, start, end } of frame.pieces)
       this.#extents.add({ extent: block.extent.id, from: block.offset + start, to: block.offset + end }, file)
-    for (const move of frame.moves) this.#extents.move(stretchOf(move), file)
+    for (const move of frame.moves) this.#extents.move(stretchOfMove(move), file)
     const releasing = this.#releaseAll(frame.released)
     if (releasing.next().done !== true) this.#doLater(releasing, 'release')
     const changed: Segment[] = []
@@ -534,7 +533,7 @@ export class Container implements FrameSource {
   /** A segment may have hundreds of thousands of stretches, and a stretch has a range in each file that it was written to. */
   *#releaseAll(released: readonly Release[]): Generator<void> {
     let left = RELEASED_PER_STEP
-    for (const stretch of stretchesOfAll(released)) {
+    for (const stretch of stretchesOfReleases(released)) {
       let { from } = stretch
       do {
         if (left <= 0) {
@@ -640,35 +639,14 @@ export class Container implements FrameSource {
   }
 
   #replay(frame: RecoveredFrame): void {
-    const effects = { changed: new Set<Segment>(), released: [], linked: 0 }
-    const moves: Move[] = []
-    for (const [number, operation] of readFrame(frame.metadata)) {
-      if (operation.kind === 'move') moves.push(operation)
-      if (number <= this.#accepted) continue // The checkpoint has it.
-      if (number !== this.#accepted + 1)
-        throw new FormatError(`Operation ${number} follows ${this.#accepted}: an operation is missing`)
-      this.#state.apply(operation, effects)
-      this.#accepted = number
-    }
-    this.#linked += effects.linked
-    for (const { extent, offset, length } of frame.blocks) {
-      const isMoved = moves.some((move) => move.extent === extent && isWithin(offset, move))
-      if (!isMoved) this.#extents.add({ extent, from: offset, to: offset + length }, frame.file)
-    }
-    for (const move of moves) this.#extents.move(stretchOf(move), frame.file)
+    const { last, linked } = replayFrame(
+      frame,
+      { state: this.#state, extents: this.#extents },
+      this.#accepted,
+    )
+    this.#accepted = last
+    this.#linked += linked
   }
-}
-
-function* stretchesOfAll(released: readonly Release[]): Generator<Stretch> {
-  for (const release of released) yield* stretchesOfRelease(release)
-}
-
-function stretchOf({ extent, offset, length }: Move): Stretch {
-  return { extent, from: offset, to: offset + length }
-}
-
-function isWithin(offset: number, move: Move): boolean {
-  return offset >= move.offset && offset < move.offset + move.length
 }
 
 /** The answer waits for `whenDurable`, which tells the failure instead. */

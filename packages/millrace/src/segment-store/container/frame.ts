@@ -1,12 +1,13 @@
-/** Gathers operations of a container into one frame of the log, and reads them back from one. See docs/formats/operations.md. */
+/** Gathers operations of a container into one frame of the log, and applies them again at a start. See docs/formats/operations.md. */
 import { shortLived } from '../../base/bytes.ts'
 import { BinaryReader, BinaryWriter, FormatError } from '../binary.ts'
 import type { Effects } from '../state/state.ts'
 import type { Segment } from '../state/segment.ts'
-import type { Release } from '../state/merged-runs.ts'
-import type { CacheBlock } from './extent.ts'
+import { type Release, stretchesOfReleases } from '../state/merged-runs.ts'
+import type { CheckpointParts } from './checkpoint.ts'
+import type { CacheBlock, Stretch } from './extent.ts'
 import { FRAME_BYTES_TARGET, FRAME_PIECES_MAX, OPERATION_BYTES, PART_BYTES } from '../limits.ts'
-import type { Block, Frame } from '../log/durable-log.ts'
+import type { Block, Frame, RecoveredFrame } from '../log/durable-log.ts'
 import { type Move, type Operation, readOperation, writeOperation } from '../state/operation.ts'
 
 const VERSION = 1
@@ -127,11 +128,42 @@ export class FrameBuilder implements Effects {
 }
 
 /** The operations of a frame with their numbers. Throws `FormatError`. */
-export function* readFrame(metadata: Buffer): Generator<readonly [number: number, operation: Operation]> {
+function* readFrame(metadata: Buffer): Generator<readonly [number: number, operation: Operation]> {
   const reader = new BinaryReader(metadata)
   const version = reader.byte()
   if (version !== VERSION) throw new FormatError(`Frame version ${version} is not known`)
   const first = reader.integer()
   const count = reader.uint32()
   for (let index = 0; index < count; index++) yield [first + index, readOperation(reader)]
+}
+
+/** Applies the operations after number `known`. Returns the number of the last one, and how many parts were linked. Throws `FormatError`. */
+export function replayFrame(
+  frame: RecoveredFrame,
+  { state, extents }: CheckpointParts,
+  known: number,
+): { readonly last: number; readonly linked: number } {
+  const effects: Effects = { changed: new Set(), released: [], linked: 0 }
+  const moved: Stretch[] = []
+  let last = known
+  for (const [number, operation] of readFrame(frame.metadata)) {
+    if (operation.kind === 'move') moved.push(stretchOfMove(operation))
+    if (number <= last) continue // The checkpoint has it.
+    if (number !== last + 1)
+      throw new FormatError(`Operation ${number} follows ${last}: an operation is missing`)
+    state.apply(operation, effects)
+    last = number
+  }
+  for (const { extent, offset, length } of frame.blocks) {
+    const isMoved = moved.some((one) => one.extent === extent && offset >= one.from && offset < one.to)
+    if (!isMoved) extents.add({ extent, from: offset, to: offset + length }, frame.file)
+  }
+  for (const stretch of moved) extents.move(stretch, frame.file)
+  // At once: millions of segments may have come and gone since the checkpoint, more than the heap has room for.
+  for (const stretch of stretchesOfReleases(effects.released)) extents.release(stretch)
+  return { last, linked: effects.linked }
+}
+
+export function stretchOfMove({ extent, offset, length }: Move): Stretch {
+  return { extent, from: offset, to: offset + length }
 }

@@ -53,6 +53,10 @@ export function stretchesOfRelease(release: Release): Stretch[] {
   return [...joined.values()]
 }
 
+export function* stretchesOfReleases(releases: readonly Release[]): Generator<Stretch> {
+  for (const release of releases) yield* stretchesOfRelease(release)
+}
+
 /** The bytes of a source as runs of its target, where they begin at `at`. */
 export function runsOfMerge(source: Stored, at: number): MergedRun[] {
   let start = at
