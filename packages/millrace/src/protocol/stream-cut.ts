@@ -1,12 +1,13 @@
 /** A stream cut is a position in a stream: an offset in each of a set of segments that covers all keys. */
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { ByteReader } from './byte-reader.ts'
+import { collide } from './colliding-ids.ts'
 import {
   encodeVersioned,
   readCompactLong,
   readCompactOffset,
   readCompactSignedLong,
-  readMap,
+  readList,
   readVersioned,
   writeCompactLong,
   writeCompactSignedLong,
@@ -62,11 +63,13 @@ export function parseStreamCut(text: string): StreamCut {
   const offsets = wholeNumbers(offsetList)
   if (numbers.length !== epochs.length || numbers.length !== offsets.length)
     throw malformed(`has ${numbers.length} segments, ${epochs.length} epochs and ${offsets.length} offsets`)
+  // The lists have the same length.
+  const ids = numbers.map((number, index) => idOf(number, epochs[index]!))
+  checkIds(ids)
   const positions = new Map<bigint, number>()
-  for (const [index, number] of numbers.entries()) {
-    // The lists have the same length.
-    const id = idOf(number, epochs[index]!)
-    if (positions.has(id)) throw malformed(`names the segment ${number} of epoch ${epochs[index]} twice`)
+  for (const [index, id] of ids.entries()) {
+    if (positions.has(id))
+      throw malformed(`names the segment ${numbers[index]} of epoch ${epochs[index]} twice`)
     positions.set(id, checkOffset(offsets[index]!))
   }
   return { scope, stream: name, positions }
@@ -88,8 +91,16 @@ export function decodeStreamCut(bytes: Buffer): StreamCut {
   first.part = 'positions'
   // Version 0 has no negative offsets.
   const readPosition = version === 0 ? readCompactOffset : readCompactSignedLong
-  const positions = readMap(first, readSegmentId, (fields) => checkOffset(readPosition(fields)))
-  return { scope, stream: name, positions }
+  const entries = readList(
+    first,
+    (fields) => [readSegmentId(fields), checkOffset(readPosition(fields))] as const,
+  )
+  checkIds(entries.map(([id]) => id))
+  return { scope, stream: name, positions: new Map(entries) }
+}
+
+function checkIds(ids: readonly bigint[]): void {
+  if (collide(ids)) throw malformed('names segments that no stream has')
 }
 
 function readSegmentId(reader: ByteReader): bigint {

@@ -14,7 +14,7 @@ import {
 } from '@bufbuild/protobuf'
 import { BinaryReader, WireType } from '@bufbuild/protobuf/wire'
 import { unreachable } from '../../base/assert.ts'
-import { collide } from './colliding-ids.ts'
+import { collide } from '../colliding-ids.ts'
 import { ControllerService } from './gen/Controller_pb.js'
 import { ControllerError, type ControllerErrorCode, RPC_NAMES, type RpcName } from './service.ts'
 

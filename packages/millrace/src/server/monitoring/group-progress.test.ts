@@ -2,6 +2,7 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { newGroupConfig } from '../../client/group/state/configuration.ts'
 import { progressOf } from '../../client/group/state/progress.ts'
+import { hashOf } from '../../protocol/colliding-ids.ts'
 import { encodeGroupChange } from '../../protocol/reader-group/group-changes.ts'
 import { GroupState } from '../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate, StartGroup } from '../../protocol/reader-group/group-updates.ts'
@@ -116,4 +117,31 @@ test('segments of streams that the group does not read are not kept', () => {
     progress.streams?.map(([, { positions }]) => positions.size),
     [0],
   )
+})
+
+test('a state whose segments were chosen to collide in a map counts as invented, wherever they stand', () => {
+  const chosen: number[] = []
+  for (let number = 1; chosen.length < 300; number++)
+    if (hashOf(BigInt(number)) % 256 === 0) chosen.push(number)
+  for (const numbers of [chosen, chosen.map((_, index) => index + 1)]) {
+    const from = new Map(numbers.map((number) => [BigInt(number), 0]))
+    const names = numbers.map((number) => nameOf(number))
+    const oneByOne = names.map((name): GroupUpdate => {
+      const next = [nameOf(0), name]
+      const successors = new Map(next.map((one) => [one, []]))
+      return {
+        kind: 'complete-segment',
+        reader: 'anna',
+        segment: nameOf(0),
+        successors,
+        ranges: new Map(next.map((one) => [one, range])),
+      }
+    })
+    for (const updates of [
+      [{ ...start(1), config: newGroupConfig('shop/orders', { from }, UUID_ZERO) }],
+      [{ ...start(1), endSegments: new Map(names.map((name) => [name, 0])) }],
+      [start(1), ...oneByOne],
+    ])
+      strictEqual(apply(new GroupProgress(() => []), ...updates), numbers !== chosen)
+  }
 })

@@ -4,6 +4,7 @@
  * checks nothing else: an impossible update spoils the lag of that group alone.
  */
 import type { Progress } from '../../client/group/state/progress.ts'
+import { collide } from '../../protocol/colliding-ids.ts'
 import { javaHashCode } from '../../protocol/hash.ts'
 import { SEGMENTS_MAX } from '../../protocol/limits.ts'
 import {
@@ -61,9 +62,13 @@ export class GroupProgress {
     this.#all = all
   }
 
-  /** Undefined if the state is not known. */
+  /** Undefined if the state is not known, or has segments that must not become the keys of a map. */
   get streams(): readonly (readonly [StreamName, Progress])[] | undefined {
-    return this.#streams && [...this.#streams.values()].map((stream) => [stream.name, progressIn(stream)])
+    if (this.#streams === undefined) return undefined
+    const streams = [...this.#streams.values()]
+    const lists = streams.flatMap(({ positions, ends }) => [positions, ends])
+    if (lists.some((list) => collide([...list.keys()].map(BigInt)))) return undefined
+    return streams.map((stream) => [stream.name, progressIn(stream)])
   }
 
   /** Nothing is known until the next whole state. */
