@@ -67,20 +67,17 @@ function checkedName(name: unknown): string {
   return name
 }
 
-async function cutOf(
-  identity: GroupIdentity,
-  state: GroupState,
-  reported: Reported,
-  wait: Wait,
-): Promise<Cut> {
+function cutOf(identity: GroupIdentity, state: GroupState, reported: Reported, wait: Wait): Promise<Cut> {
   const { context, metadata } = identity
   const { positions } = reported
-  if (positions.size === 0) return finishedCut({ metadata, segments: context.segments }, state, wait)
   const { endSegments } = state
-  const isNew =
-    endSegments.size === 0 &&
-    (await isReplaced(metadata, { positions, endSegments, lastCompleted: undefined }, wait))
-  return isNew ? metadata.head(wait) : completeCut(identity, reported, wait)
+  return metadata.ofOneStream(async () => {
+    if (positions.size === 0) return finishedCut({ metadata, segments: context.segments }, state, wait)
+    const isNew =
+      endSegments.size === 0 &&
+      (await isReplaced(metadata, { positions, endSegments, lastCompleted: undefined }, wait))
+    return isNew ? metadata.head(wait) : completeCut(identity, reported, wait)
+  }, wait)
 }
 
 async function start(

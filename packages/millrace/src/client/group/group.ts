@@ -16,7 +16,7 @@ import {
   type ReadOptions,
   skipsDamage,
 } from '../read/reader.ts'
-import { againIfRefused, type Cut, StreamMetadata } from '../metadata/metadata.ts'
+import { type Cut, StreamMetadata } from '../metadata/metadata.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
 import {
@@ -32,7 +32,7 @@ import { type Lag, lagOf } from './lag.ts'
 import { markedReader } from './reader/reader-id.ts'
 import { type GroupSegment, handOut, type HandoutParts } from './handout.ts'
 import { GroupSource, type GroupSourceParts } from './reader/source.ts'
-import { boundsAt } from './reader/reading-bounds.ts'
+import { boundsAt, type ReadingBounds } from './reader/reading-bounds.ts'
 import { catchUp, finishAbandonedReset, resetGroup } from './reset.ts'
 import { isReplaced } from './state/finished.ts'
 import { progressOf } from './state/progress.ts'
@@ -208,11 +208,12 @@ export class GroupHandle<T> implements Group<T> {
     void publishRest(this.#identity, group)
     while (!(await this.#restartIfDone(group, signal)));
     const breaks = whole?.breaks ?? new Map<bigint, number>()
-    const bounds = await againIfRefused(async () => {
-      if (until === undefined) return undefined
-      const cut = await this.#parts.cutOf(until, { signal, breaks })
+    const findBounds = async (place: Place): Promise<ReadingBounds> => {
+      const cut = await this.#parts.cutOf(place, { signal, breaks })
       return boundsAt(cut, { metadata, state: group.state }, { signal })
-    })
+    }
+    const bounds =
+      until === undefined ? undefined : await metadata.ofOneStream(() => findBounds(until), { signal })
     // The reader decides on the latest state whether there is anything to read.
     await orAborted(group.fetch(), signal)
     const run = this.#identity.context.host.processes.begin()

@@ -43,6 +43,8 @@ export type After = readonly Successor[] | 'sealed' | 'replaced' | 'forgotten'
 
 /** The first epoch that a stream has not forgotten. */
 export interface FirstKnown {
+  /** The greatest id of its segments. No other epoch has the same, nor does any of another stream of this name. */
+  readonly id: bigint
   /** Sorted by key. */
   readonly segments: readonly Segment[]
   /** Whether a segment of the stream was sealed before it. */
@@ -57,19 +59,6 @@ const MAY_MEAN_SEALED: readonly ControllerErrorCode[] = [
   'aborted',
   'internal',
 ]
-
-/**
- * For what takes several questions to find out. If the stream is deleted and created again between two of them, the segments of one answer are
- * refused in the next question, although the program has made no mistake.
- */
-export async function againIfRefused<T>(ask: () => Promise<T>): Promise<T> {
-  try {
-    return await ask()
-  } catch (error) {
-    if (!isMillraceError(error) || error.code !== 'invalid-argument') throw error
-    return ask()
-  }
-}
 
 export class StreamMetadata {
   /** `scope/stream` */
@@ -87,8 +76,9 @@ export class StreamMetadata {
     const segments = await this.#ofEpochOrLater(0, {})
     const ids = new Set(segments.map(({ id }) => id))
     // Each epoch has a new segment.
-    const epoch = segments.reduce((last, { id }) => Math.max(last, splitSegmentId(id).epoch), 0)
-    return { segments, isForgotten: (id) => splitSegmentId(id).epoch < epoch && !ids.has(id) }
+    const last = [...ids].reduce((one, other) => (one > other ? one : other), 0n)
+    const { epoch } = splitSegmentId(last)
+    return { id: last, segments, isForgotten: (id) => splitSegmentId(id).epoch < epoch && !ids.has(id) }
   })
 
   constructor(controller: ControllerService, name: StreamName) {
@@ -167,9 +157,29 @@ export class StreamMetadata {
    * then. Rejects `stream-not-found`.
    */
   async presentStream(): Promise<CallContext> {
-    // A sealed stream has no current segments.
-    const id = (await this.current())[0]?.id ?? [...(await this.head()).keys()][0]!
+    const id = await this.#someSegment({})
     return { metadata: { [SEGMENT_NUMBER]: String(splitSegmentId(id).number) } }
+  }
+
+  /**
+   * For what takes several questions to find out. Begins again if the stream was deleted and created again meanwhile: answers about two streams
+   * make a wrong result, or an error that blames the program. Rejects `stream-not-found`.
+   */
+  async ofOneStream<T>(ask: () => Promise<T>, wait: Wait): Promise<T> {
+    for (let id = await this.#someSegment(wait); ; ) {
+      const result = ask()
+      await result.catch((error: unknown) => {
+        if (!isMillraceError(error) || error.code !== 'invalid-argument') throw error
+      })
+      const before = id
+      id = await this.#someSegment(wait)
+      if (id === before || (await this.after(before, wait)) !== 'replaced') return result
+    }
+  }
+
+  async #someSegment(wait: Wait): Promise<bigint> {
+    // A sealed stream has no current segments.
+    return (await this.current(wait))[0]?.id ?? [...(await this.head(wait)).keys()][0]!
   }
 
   async config({ signal }: Wait = {}): Promise<StreamConfig> {

@@ -126,9 +126,13 @@ export async function isTruncatedTo(metadata: StreamMetadata, cut: Cut): Promise
 
 /** The open segments or, if the stream is sealed, those that were. */
 export async function lastSegments(metadata: StreamMetadata, wait: Wait): Promise<readonly bigint[]> {
-  const last = (await metadata.current(wait)).map(({ id }) => id)
-  if (last.length > 0) return last
-  for (const id of await metadata.between(await metadata.head(wait), new Map(), wait))
-    if ((await metadata.successors(id, wait)).length === 0) last.push(id)
-  return last
+  const open = (await metadata.current(wait)).map(({ id }) => id)
+  if (open.length > 0) return open
+  return metadata.ofOneStream(async () => {
+    const last = (await metadata.current(wait)).map(({ id }) => id)
+    if (last.length > 0) return last
+    for (const id of await metadata.between(await metadata.head(wait), new Map(), wait))
+      if ((await metadata.successors(id, wait)).length === 0) last.push(id)
+    return last
+  }, wait)
 }

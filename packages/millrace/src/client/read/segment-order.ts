@@ -120,10 +120,14 @@ export async function unreadOfFirstKnown(
   wait: Wait,
 ): Promise<FirstKnown> {
   const cut = new Map(ids.map((id) => [id, 0]))
-  // In this order, since the stream may forget more meanwhile.
-  const unread = await metadata.between(cut, new Map(), wait)
-  const first = await metadata.firstKnown(wait)
-  return { ...first, segments: first.segments.filter(({ id }) => unread.has(id) && !cut.has(id)) }
+  for (let first = await metadata.firstKnown(wait); ; ) {
+    const unread = await metadata.between(cut, new Map(), wait)
+    // The stream may have forgotten more meanwhile, or be another one.
+    const before = first
+    first = await metadata.firstKnown(wait)
+    if (first.id === before.id)
+      return { ...first, segments: first.segments.filter(({ id }) => unread.has(id) && !cut.has(id)) }
+  }
 }
 
 /**

@@ -84,6 +84,18 @@ export class StreamSource implements EventSource {
 
   /** Undefined when everything has been read. Wait for each call before the next one. */
   async next(signal?: AbortSignal): Promise<EventBatch | undefined> {
+    try {
+      return await this.#next(signal)
+    } catch (error) {
+      // A new stream of this name refuses questions about the segments of the old one.
+      const [id] = this.#options.from.keys()
+      const isRefused = id !== undefined && isMillraceError(error) && error.code === 'invalid-argument'
+      const isReplaced = isRefused && (await this.#metadata.after(id, { signal })) === 'replaced'
+      throw isReplaced ? streamReplaced(this.#metadata.stream) : error
+    }
+  }
+
+  async #next(signal: AbortSignal | undefined): Promise<EventBatch | undefined> {
     if (this.#from === undefined) await this.#start(signal)
     for (;;) {
       const taken = await this.#readers.next(signal)
@@ -130,14 +142,7 @@ export class StreamSource implements EventSource {
     const from = await readersCut(this.#metadata, this.#options.from, { signal })
     if (this.#options.until !== undefined) {
       const to = await readersCut(this.#metadata, this.#options.until, { signal })
-      this.#part = await partBetween(this.#metadata, { from, to }, { signal }).catch(
-        async (error: unknown) => {
-          const [id] = from.keys()
-          const isRefused = id !== undefined && isMillraceError(error) && error.code === 'invalid-argument'
-          const isReplaced = isRefused && (await this.#metadata.after(id, { signal })) === 'replaced'
-          throw isReplaced ? streamReplaced(this.#metadata.stream) : error
-        },
-      )
+      this.#part = await partBetween(this.#metadata, { from, to }, { signal })
     }
     this.#from = from
     await this.#readFrom(from, signal)

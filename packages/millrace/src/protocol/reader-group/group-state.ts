@@ -13,6 +13,15 @@ export const ASSUMED_LAG_MS = 30_000
 /** The distance to the tail of a reader that has not told any. */
 export const UNKNOWN_LAG: Long = -LONG_MIN - 1n
 
+/**
+ * A completion after which the group goes on with segments that do not name the completed one as a predecessor. Our readers write these when the stream
+ * no longer knows what came in between; Java's never do.
+ */
+export interface Jump {
+  readonly to: readonly { readonly segment: string; readonly range: KeyRange | undefined }[]
+  next?: Jump
+}
+
 /** No segment has this id. */
 const NOTHING = -1n
 
@@ -39,6 +48,7 @@ export class GroupState {
   #unassigned!: Map<string, number>
   #lastRead!: Map<string, number>
   #lastCompleted: string | undefined
+  #lastJump!: Jump
   #endSegments!: Offsets
   /** Key ranges of all segments in the maps above. */
   #ranges!: Map<string, KeyRange | undefined>
@@ -85,9 +95,9 @@ export class GroupState {
     return this.#future
   }
 
-  /** Those of `future` that wait for the segment with this id. */
-  waitingFor(id: bigint): readonly string[] {
-    return [...(this.#followers.get(id) ?? [])]
+  /** Whoever keeps it finds all later ones. A full state begins a new chain. */
+  get lastJump(): Jump {
+    return this.#lastJump
   }
 
   /** Offsets where the group is configured to stop reading. */
@@ -232,6 +242,7 @@ export class GroupState {
 
   #load(init: GroupInit): void {
     this.#lastCompleted = undefined
+    this.#lastJump = { to: [] }
     if (init.kind === 'start') this.#start(init)
     else this.#restore(init)
     this.#config = init.config
@@ -310,6 +321,14 @@ export class GroupState {
     if (!this.#onlineReader(reader).delete(segment)) throw illegal(`${reader} does not own ${segment}`)
     this.#lastCompleted = segment
     this.#lastRead.delete(segment)
+    const id = segmentIdOfName(segment)
+    const [ofFirst] = successors.values()
+    if (ofFirst?.includes(id) === false) {
+      this.#lastJump.next = {
+        to: [...successors.keys()].map((to) => ({ segment: to, range: ranges.get(to) })),
+      }
+      this.#lastJump = this.#lastJump.next
+    }
     for (const [successor, predecessors] of successors) {
       if (this.#future.has(successor)) continue
       this.#addFuture(successor, predecessors)
@@ -317,7 +336,6 @@ export class GroupState {
     }
     // A fault that Java has, too: ids are unique only within one stream, so in a group of several streams the end of a segment of
     // another stream may release a successor too early. Readers that share a group with Java's must reach the same state.
-    const id = segmentIdOfName(segment)
     for (const before of [id, NOTHING]) {
       for (const successor of this.#followers.get(before) ?? []) {
         const left = this.#future.get(successor)!

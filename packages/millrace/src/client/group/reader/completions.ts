@@ -6,14 +6,41 @@ import {
   segmentNameOfId,
   splitSegmentId,
 } from '../../../protocol/names.ts'
-import type { Segment } from '../../metadata/metadata.ts'
+import type { FirstKnown, Segment } from '../../metadata/metadata.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
 import type { Following, FollowingSegment } from './following.ts'
 import type { Holding } from './holding.ts'
 
+/**
+ * Completes those that have ended; after a scale of the whole stream there may be thousands. A jump makes other answers outdated, so it is written only
+ * together with those to the same epoch. The rest is left for the next round.
+ */
+export function complete(
+  state: GroupState,
+  reader: string,
+  holdings: readonly Holding[],
+): { readonly completed: readonly Holding[]; readonly updates: GroupUpdate[] } {
+  const ended = holdings.filter((one) => one.end?.kind === 'at-group-end' || answerOf(one) !== undefined)
+  if (ended.length === 0) return { completed: [], updates: [] }
+  const target = ended.some((one) => targetOf(one) === undefined) ? undefined : targetOf(ended[0]!)
+  const completed = ended.filter((one) => targetOf(one) === target)
+  const completions = new Completions(state, reader)
+  return { completed, updates: completed.map((one) => completions.add(one)) }
+}
+
+function answerOf({ end }: Holding): Following | undefined {
+  return end?.kind === 'ended' ? end.following : undefined
+}
+
+/** The epoch to which the group jumps after it, if it does. */
+function targetOf(holding: Holding): bigint | undefined {
+  const following = answerOf(holding)
+  return following?.kind === 'successors' ? undefined : following?.first.id
+}
+
 /** For updates that are written together: each knows what those before it add. */
-export class Completions {
+class Completions {
   readonly #state: GroupState
   readonly #reader: string
   /** The segments that the group has, with their keys: also those that wait for others, and those that these updates add or complete. */
@@ -32,11 +59,13 @@ export class Completions {
       for (const id of ids) if (!known.has(id)) this.#awaited.set(id, name)
   }
 
-  add({ segment, end }: Holding): GroupUpdate {
-    const following = end?.kind === 'ended' ? end.following : undefined
+  add(holding: Holding): GroupUpdate {
+    const { segment } = holding
+    const following = answerOf(holding)
+    // First, since no segment of a jump may wait for it.
+    this.#completed.add(segment)
     const isLast = this.#state.endSegments.has(segment) || following === undefined
     const next = isLast ? [] : this.#after(segment, following)
-    this.#completed.add(segment)
     const ranges = new Map([[segment, this.#state.rangeOf(segment)]])
     for (const { segment: name, range } of next) ranges.set(name, range)
     const successors = new Map(next.map(({ segment: name, predecessors }) => [name, predecessors]))
@@ -45,18 +74,25 @@ export class Completions {
 
   #after(segment: string, following: Following): readonly FollowingSegment[] {
     if (following.kind === 'successors') return this.#addNew(following.successors)
-    return following.kind === 'replaced'
-      ? this.#inNewStream(segment, following)
-      : this.#inFirstKnown(segment, following)
+    const { kind, first } = following
+    const next = kind === 'replaced' ? this.#inNewStream(segment, first) : this.#inFirstKnown(segment, first)
+    if (next.length > 0) return next
+    // Other readers must see the jump all the same. To name a segment that still waits for this one changes nothing else.
+    const id = segmentIdOfName(segment)
+    const waiting = first.segments.find(({ name }) => this.#state.future.get(name)?.has(id))
+    return waiting === undefined ? [] : [asFollowing(waiting)]
   }
 
   /** The new stream waits for all segments of the old one. */
-  #inNewStream(segment: string, { first }: Following & { kind: 'replaced' }): readonly FollowingSegment[] {
-    // Those of the new stream have greater numbers.
-    const least = first.reduce((number, { id }) => Math.min(number, splitSegmentId(id).number), Infinity)
-    const isOld = (id: bigint): boolean => splitSegmentId(id).number < least
+  #inNewStream(segment: string, first: FirstKnown): readonly FollowingSegment[] {
+    // Those of the new stream have greater numbers. It may have forgotten some that an earlier jump has led to.
+    const least = first.segments.reduce(
+      (number, { id }) => Math.min(number, splitSegmentId(id).number),
+      Infinity,
+    )
+    const isOld = (id: bigint): boolean => splitSegmentId(id).number < least || first.isForgotten(id)
     const lost = this.#addLost(segment, isOld)
-    const added = this.#addNew(first.map(asFollowing))
+    const added = this.#addNew(first.segments.map(asFollowing))
     if (added.length === 0) return lost
     const predecessors = this.#unfinished(isOld).map(({ id }) => id)
     return [...lost, ...added.map((one) => ({ ...one, predecessors }))]
@@ -66,13 +102,10 @@ export class Completions {
    * The group has begun no segment that comes after this one and has some of its keys. Each waits for all forgotten ones with its keys: when such a
    * one is completed, it would else be added again.
    */
-  #inFirstKnown(
-    segment: string,
-    { unread, isForgotten }: Following & { kind: 'forgotten' },
-  ): readonly FollowingSegment[] {
+  #inFirstKnown(segment: string, { segments, isForgotten }: FirstKnown): readonly FollowingSegment[] {
     const lost = this.#addLost(segment, isForgotten)
     const keys = this.#present.get(segment)
-    const added = this.#addNew(unread.filter((one) => shareKeys(one, keys)).map(asFollowing))
+    const added = this.#addNew(segments.filter((one) => shareKeys(one, keys)).map(asFollowing))
     if (lost.length + added.length === 0) return []
     const forgotten = this.#unfinished(isForgotten)
     return [...lost, ...added].map((one) => {

@@ -128,10 +128,8 @@ test('a reader looks through the segments of its group once, however many of its
 })
 
 function replacedBy(names: readonly string[]): Following {
-  return {
-    kind: 'replaced',
-    first: names.map((name) => ({ name, id: segmentIdOfName(name), low: 0, high: 1 })),
-  }
+  const segments = names.map((name) => ({ name, id: segmentIdOfName(name), low: 0, high: 1 }))
+  return { kind: 'replaced', first: { id: segments.at(-1)!.id, segments, isForgotten: () => false } }
 }
 
 test('when a stream was created anew, its segments are added once, however many of the old ones have ended', () => {

@@ -13,7 +13,7 @@ import { isSilentCheckpoint } from '../../../protocol/reader-group/group-checkpo
 import { ASSUMED_LAG_MS, GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate, RangedOffset } from '../../../protocol/reader-group/group-updates.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
-import { Completions } from './completions.ts'
+import { complete } from './completions.ts'
 import { HEARTBEAT_MS, needsHeartbeats, removalOf } from './heartbeats.ts'
 import type { Holding } from './holding.ts'
 import { type Member, RECORD_MS, type Timers } from './member.ts'
@@ -203,13 +203,7 @@ function report(state: GroupState, member: Member, checkpoint: string): Proposal
 
 function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecision> {
   const { reader, holdings, nowMs, timers } = member
-  const updates: GroupUpdate[] = []
-  const completed = [...holdings.values()].filter(isComplete)
-  if (completed.length > 0) {
-    // After a scale of the whole stream there may be thousands.
-    const completions = new Completions(state, reader)
-    for (const holding of completed) updates.push(completions.add(holding))
-  }
+  const { completed, updates } = complete(state, reader, [...holdings.values()])
   const { released, releaseMs, offeredUntilMs } = toRelease(state, member)
   for (const { segment, position } of released)
     updates.push({ kind: 'release-segment', reader, segment, offset: position })
@@ -251,10 +245,6 @@ function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecisio
       },
     },
   }
-}
-
-function isComplete({ end }: Holding): boolean {
-  return end?.kind === 'at-group-end' || (end?.kind === 'ended' && end.following !== undefined)
 }
 
 /** Updates that are written together take effect together, so no other reader sees the segment unassigned. */

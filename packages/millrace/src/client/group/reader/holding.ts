@@ -1,5 +1,6 @@
 /** A segment that the group has assigned to a reader of this process. */
 import { segmentIdOfName } from '../../../protocol/names.ts'
+import type { Jump } from '../../../protocol/reader-group/group-state.ts'
 import type { Claim } from '../../read/events.ts'
 import type { Following } from './following.ts'
 
@@ -9,14 +10,10 @@ export type HoldingEnd =
   /** The group is configured to stop at this offset. */
   | { readonly kind: 'at-group-end' }
   /**
-   * The segment has been read to its end. `following` is undefined until the controller has answered; `waiting` are the segments that waited for
-   * this one when it was asked.
+   * The segment has been read to its end. `following` is undefined until the controller has answered; `asked` is the group's last jump before the
+   * question.
    */
-  | {
-      readonly kind: 'ended'
-      readonly following: Following | undefined
-      readonly waiting?: readonly string[]
-    }
+  | { readonly kind: 'ended'; readonly following: Following | undefined; readonly asked?: Jump }
 
 export class Holding implements Claim {
   readonly segment: string

@@ -529,10 +529,9 @@ export class GroupSource implements EventSource {
 
   #askAgain(state: GroupState): void {
     for (const holding of this.#holdings.values()) {
-      const { end, id } = holding
-      if (end?.kind !== 'ended' || end.following === undefined) continue
-      if (isOutdated(end.following, { before: end.waiting ?? [], now: state.waitingFor(id) }))
-        this.#findFollowing(holding)
+      const { end } = holding
+      if (end?.kind !== 'ended' || end.following === undefined || end.asked === undefined) continue
+      if (isOutdated(end.following, { asked: end.asked, now: state.lastJump })) this.#findFollowing(holding)
     }
   }
 
@@ -542,12 +541,12 @@ export class GroupSource implements EventSource {
     const { identity, group } = this.#parts
     const find = async (): Promise<void> => {
       if (signal.aborted || holding.lost) return
-      const waiting = group.state.waitingFor(holding.id)
+      const asked = group.state.lastJump
       const following = await followingOf({ metadata: identity.metadata, group }, holding.segment, {
         host: this.#host,
         signal,
       })
-      holding.end = { kind: 'ended', following, waiting }
+      holding.end = { kind: 'ended', following, asked }
       this.#alarm.ring()
     }
     this.#questions.run(this, find).catch((error: unknown) => {

@@ -21,7 +21,7 @@ import { parseUuid, showUuid } from '../../../protocol/uuid.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
 import { invalidArgument } from '../../errors.ts'
 import { omittedPredecessors, type Passed, passedBy, readersCut } from '../../read/segment-order.ts'
-import { againIfRefused, type Cut, type StreamMetadata } from '../../metadata/metadata.ts'
+import type { Cut, StreamMetadata } from '../../metadata/metadata.ts'
 import type { Wait } from '../../wire/segment-calls.ts'
 
 /** Java's defaults. Java's readers release segments only after a checkpoint, so groups take one automatically. */
@@ -115,7 +115,7 @@ export async function checkStart(config: GroupConfig, metadata: StreamMetadata):
 
 /** The first state of a group that reads one stream. */
 export function startOf(config: GroupConfig, metadata: StreamMetadata, wait: Wait): Promise<GroupInit> {
-  return againIfRefused(() => findStart(config, metadata, wait))
+  return metadata.ofOneStream(() => findStart(config, metadata, wait), wait)
 }
 
 async function findStart(config: GroupConfig, metadata: StreamMetadata, wait: Wait): Promise<GroupInit> {

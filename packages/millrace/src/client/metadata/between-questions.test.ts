@@ -1,0 +1,98 @@
+import { deepStrictEqual, ok } from 'node:assert/strict'
+import { test } from 'node:test'
+import { callByName, serviceOf } from '../../protocol/controller/service.ts'
+import { connect, CrashingServer } from '../../testing/product/crashing-server.ts'
+import { idRange, idsOf, numbered, type Order, sorted } from '../../testing/scenes/group.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import { isMillraceError } from '../errors.ts'
+import type { Stream } from '../stream.ts'
+
+interface Scene {
+  readonly orders: Stream<Order>
+  /** The same stream for another client, whose calls are counted. */
+  readonly counted: Stream<Order>
+  /** Has `change` happen before one of the controller's answers to `call` arrives, or after the last one. */
+  interrupt<T>(call: () => Promise<T>, change: () => Promise<unknown>): Promise<T>
+}
+
+/** Plays the scenario once for each answer. */
+async function atEachAnswer(scenario: (scene: Scene) => Promise<void>): Promise<void> {
+  const play = (nth: number): Promise<{ value: boolean }> =>
+    simulate(nth, async (world) => {
+      const server = new CrashingServer(world, {}, { history: { kept: 1, page: 2, pagesKept: 1 } })
+      await server.start()
+      let left = nth
+      let onAnswer: (() => Promise<unknown> | undefined) | undefined
+      const store = connect(world.node('one').host)
+      const other = connect(world.node('two').host, {
+        controller: (calls) => ({
+          ...calls,
+          ...serviceOf(async (rpc, request, context) => {
+            const answer = callByName(calls, { rpc, request, context })
+            await Promise.allSettled([answer])
+            await onAnswer?.()
+            return answer
+          }),
+        }),
+      })
+      const [orders, counted] = [store, other].map((one) =>
+        one.stream<Order>('shop/orders', { key: ({ customer }) => customer }),
+      )
+      await scenario({
+        orders: orders!,
+        counted: counted!,
+        async interrupt(call, change) {
+          let changing: Promise<unknown> | undefined
+          onAnswer = () => (--left === 0 ? (changing = change()) : changing)
+          const result = await call().finally(() => (onAnswer = undefined))
+          await (changing ?? change())
+          return result
+        },
+      })
+      await Promise.all([store.close(), other.close()])
+      await server.stop()
+      return left <= 0
+    })
+  let nth = 1
+  while ((await play(nth)).value) nth++
+  ok(nth > 3)
+}
+
+test('the checkpoint of a finished group is not behind events of a stream that is created again meanwhile', () =>
+  atEachAnswer(async ({ orders, counted, interrupt }) => {
+    await orders.writeAll(numbered(0, 10))
+    await orders.seal()
+    const group = counted.group('billing')
+    await idsOf(group.reader())
+    const { cuts } = await interrupt(
+      () => group.checkpoint(),
+      async () => {
+        await orders.delete()
+        await orders.create()
+        await orders.writeAll(numbered(100, 110))
+      },
+    )
+    await idsOf(orders.read({ from: cuts['shop/orders']!, until: 'tail' })).then(
+      (ids) => deepStrictEqual(sorted(ids), idRange(100, 110)),
+      // It was taken before.
+      (error: unknown) => ok(isMillraceError(error) && error.code === 'stream-not-found'),
+    )
+  }))
+
+test('a reader in a forgotten segment goes on although the stream forgets more meanwhile', () =>
+  atEachAnswer(async ({ orders, counted, interrupt }) => {
+    const moveOn = async (id: number): Promise<void> => {
+      for (let scale = 0; scale < 6; scale++) await orders.scale(2 - (scale % 2))
+      await orders.truncate(await orders.cut('tail'))
+      await orders.writeAll(numbered(id, id + 1))
+    }
+    await orders.create({ scaling: { segments: 1 } })
+    const from = await orders.cut('tail')
+    await moveOn(1)
+    await using reader = counted.read({ from })
+    const { done } = await interrupt(
+      () => reader[Symbol.asyncIterator]().next(),
+      () => moveOn(2),
+    )
+    ok(done !== true)
+  }))
