@@ -12,6 +12,7 @@ import { damage } from '../packages/millrace/src/testing/failures/damage.ts'
 import { elastic } from '../packages/millrace/src/testing/streams/elastic.ts'
 import { fullRestarts } from '../packages/millrace/src/testing/volumes/full-restarts.ts'
 import { groups } from '../packages/millrace/src/testing/streams/groups.ts'
+import { lateAnswers } from '../packages/millrace/src/testing/streams/late-answers.ts'
 import { retention } from '../packages/millrace/src/testing/streams/retention.ts'
 import { slowTruncation } from '../packages/millrace/src/testing/volumes/slow-truncation.ts'
 import { smallVolume } from '../packages/millrace/src/testing/volumes/small-volume.ts'
@@ -29,6 +30,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   elastic,
   full: fullRestarts,
   groups,
+  late: lateAnswers,
   retention,
   truncation: slowTruncation,
   volume: smallVolume,
