@@ -484,3 +484,34 @@ test('a start does not keep the extents of deleted segments until it has read th
   openContainer(log)
   strictEqual((end.calls[0]!.this as Extents).size, 0)
 })
+
+test('what only an unfinished checkpoint still needs counts as memory until it is written', async () => {
+  for (const change of ['overwrite', 'delete']) {
+    const log = new MemoryLog()
+    const work: Iterator<unknown>[] = []
+    const stateMemory = new StateMemory()
+    const container = openContainer(log, { stateMemory, background: (one) => void work.push(one) })
+    const names = ['shop/begun', 'shop/later']
+    const entries = Array.from({ length: 1000 }, (_, key) => ({
+      key: Buffer.from(`${key}`.padEnd(1000)),
+      value: Buffer.alloc(1),
+      version: LONG_MIN,
+    }))
+    const fill = (name: string): void => {
+      if (container.find(name) === undefined) create(container, name, 'table')
+      ok('operation' in container.submit({ kind: 'table-put', name, tableOffset: -1, entries }))
+    }
+    for (const name of names) fill(name)
+    await allDurable(container)
+    const { bytes } = stateMemory
+    log.checkpoint()
+    work[0]!.next()
+    for (const name of [...names, ...names]) {
+      if (change === 'delete') container.submit({ kind: 'delete', name, type: 'table', mustBeEmpty: false })
+      fill(name)
+    }
+    ok(stateMemory.bytes > 1.9 * bytes && stateMemory.bytes <= 2 * bytes, change)
+    while (work[0]!.next().done !== true);
+    strictEqual(stateMemory.bytes, bytes)
+  }
+})

@@ -1,14 +1,7 @@
 /** What a container knows of a segment, besides where its bytes are. */
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
-import {
-  ATTRIBUTE_BYTES,
-  longNameBytes,
-  MERGED_RUN_BYTES,
-  SEGMENT_BYTES,
-  TABLE_ENTRY_BYTES,
-  WRITER_BYTES,
-} from '../limits.ts'
+import { ATTRIBUTE_BYTES, longNameBytes, MERGED_RUN_BYTES, SEGMENT_BYTES, WRITER_BYTES } from '../limits.ts'
 import type { Attributes } from './attributes.ts'
 import { Marks } from './marks.ts'
 import type { MergedRun } from './merged-runs.ts'
@@ -105,7 +98,7 @@ export function memoryOf({ name, table, writers, attributes, runs }: Segment): n
     WRITER_BYTES * writers.size +
     ATTRIBUTE_BYTES * attributes.size +
     MERGED_RUN_BYTES * runs.length +
-    (table === undefined ? 0 : table.bytes + TABLE_ENTRY_BYTES * table.size)
+    (table?.memory ?? 0)
   )
 }
 

@@ -9,6 +9,7 @@
  * `durableLength` and `durablySealed` of a segment follow the disk instead, and decide what readers see.
  */
 import { unreachable } from '../../base/assert.ts'
+import { ChurnMap } from '../../base/churn-map.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { FormatError } from '../binary.ts'
@@ -43,7 +44,7 @@ export interface Effects {
 }
 
 export class ContainerState {
-  readonly #byName = new Map<string, Segment>()
+  readonly #byName = new ChurnMap<Segment>()
   readonly #byId = new Map<number, Segment>()
   readonly deletedWriters: DeletedWriters
   #encodedBytes = 0
@@ -51,8 +52,8 @@ export class ContainerState {
   /** When writers were last forgotten. */
   writersTurnedAtMs = 0
   #cut = 0
-  /** Segments that have changed since the last cut and were not passed yet. */
-  readonly #changedSinceCut = new Map<Segment, SegmentCut>()
+  /** Segments of the last cut as they were then, from their first change or their turn until they are passed. */
+  readonly #keptForCut = new Map<Segment, SegmentCut>()
   readonly #memory: StateMemory
 
   constructor(memory: StateMemory = new StateMemory()) {
@@ -102,17 +103,27 @@ export class ContainerState {
   /** All segments as they are now, to be gone through while they change. Ends the cut before. */
   cut(): Iterable<SegmentCut> {
     this.#cut++
-    this.#changedSinceCut.clear()
-    return this.#cutOf([...this.#byId.values()])
+    for (const segment of this.#keptForCut.keys()) this.#pass(segment)
+    return this.#cutOf([...this.#byId.values()].toReversed())
   }
 
-  *#cutOf(segments: readonly Segment[]): Generator<SegmentCut> {
-    for (const segment of segments) {
-      const before = this.#changedSinceCut.get(segment)
-      this.#changedSinceCut.delete(segment)
-      segment.cut = this.#cut
-      yield before ?? cutSegment(segment)
+  *#cutOf(lastFirst: Segment[]): Generator<SegmentCut> {
+    for (let segment = lastFirst.pop(); segment !== undefined; segment = lastFirst.pop()) {
+      this.#keepForCut(segment)
+      yield this.#keptForCut.get(segment)!
+      this.#pass(segment)
     }
+  }
+
+  #keepForCut(segment: Segment): void {
+    if (segment.cut === this.#cut) return
+    segment.cut = this.#cut
+    this.#keptForCut.set(segment, cutSegment(segment))
+  }
+
+  #pass(segment: Segment): void {
+    this.#keptForCut.delete(segment)
+    this.#count(segment)
   }
 
   /** Adds a segment, new or from a checkpoint. */
@@ -134,6 +145,8 @@ export class ContainerState {
     const encoded = segment.deleted ? 0 : encodedBytesOf(segment)
     this.#encodedBytes += encoded - segment.encoded
     segment.encoded = encoded
+    // Or clients could fill its memory anew while a checkpoint still has it.
+    if (segment.deleted && this.#keptForCut.has(segment)) return
     const bytes = segment.deleted ? 0 : memoryOf(segment)
     if (bytes === segment.counted) return
     this.#memory.add(segment.name, bytes - segment.counted)
@@ -235,7 +248,7 @@ export class ContainerState {
   }
 
   #create(operation: Operation & { kind: 'create' }): void {
-    if (operation.id <= this.#lastId || this.#byName.has(operation.name))
+    if (operation.id <= this.#lastId || this.find(operation.name) !== undefined)
       throw new FormatError(`Segment ${operation.id}, ${operation.name}, is made twice`)
     const segment = newSegment(operation)
     this.deletedWriters.forget(segment.name)
@@ -278,10 +291,7 @@ export class ContainerState {
   #toChange(id: number): Segment {
     const segment = this.#byId.get(id)
     if (segment === undefined) throw new FormatError(`There is no segment ${id}`)
-    if (segment.cut !== this.#cut) {
-      segment.cut = this.#cut
-      this.#changedSinceCut.set(segment, cutSegment(segment))
-    }
+    this.#keepForCut(segment)
     return segment
   }
 }

@@ -74,3 +74,17 @@ test('a table takes no memory for long keys that it had', () => {
   ok(perTable < key.length, `${perTable} bytes`)
   strictEqual(tables.at(-1)?.size, 0)
 })
+
+test("a key of a large table that changes again and again leaves no deleted entries in V8's map, which each look at it would pass", (t) => {
+  const table = new Table()
+  const hot = Buffer.from('hot')
+  for (let key = 0; key < 2000; key++) table.put(Buffer.from(`key ${key}`), hot)
+  const { mock } = t.mock.method(Map.prototype, 'delete')
+  for (let round = 0; round < 2000; round++) {
+    table.put(hot, hot)
+    table.put(hot, hot)
+    table.remove(hot)
+  }
+  mock.restore()
+  strictEqual(mock.calls.filter(({ arguments: [key] }) => key === 'hot').length, 0)
+})

@@ -4,7 +4,9 @@
  * versions only grow, and the changes since a version are the entries from there on.
  */
 import { firstIndexWhere } from '../../base/binary-search.ts'
+import { ChurnMap } from '../../base/churn-map.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
+import { TABLE_ENTRY_BYTES } from '../limits.ts'
 
 export interface StoredEntry {
   readonly key: Buffer
@@ -44,14 +46,22 @@ export interface TableCut {
   readonly entries: Iterable<StoredNamed>
 }
 
+interface OpenCut {
+  /** The versions that are still to be gone through. */
+  from: number
+  readonly to: number
+  /** What the cut has and the table no longer, and its memory. */
+  readonly old: Map<Entry, StoredNamed>
+  memory: number
+}
+
 export class Table {
-  readonly #entries = new Map<string, Entry>()
+  readonly #entries = new ChurnMap<Entry>()
   /** In the order of their versions, so that a listing finds its place. Old ones are dropped when they are the majority. */
   #byVersion: Entry[] = []
   #length: number
   #bytes = 0
-  /** The length of the table at the last cut, and what the cut has and the table no longer. */
-  #cut: { readonly length: number; readonly old: Map<Entry, StoredNamed> } | undefined
+  #cut: OpenCut | undefined
 
   constructor(length = 0) {
     this.#length = length
@@ -70,6 +80,11 @@ export class Table {
     return this.#bytes
   }
 
+  /** About what it takes, with what it keeps for a cut. */
+  get memory(): number {
+    return this.#bytes + TABLE_ENTRY_BYTES * this.size + (this.#cut?.memory ?? 0)
+  }
+
   get(key: Buffer): StoredEntry | undefined {
     const entry = this.#entries.get(mapKeyOf(key.toString('latin1')))
     return entry?.value === undefined ? undefined : { key, value: entry.value, version: entry.version }
@@ -81,40 +96,43 @@ export class Table {
   }
 
   remove(key: Buffer): void {
-    this.#drop(key.toString('latin1'))
+    const mapKey = mapKeyOf(key.toString('latin1'))
+    const entry = this.#entries.get(mapKey)
+    this.#entries.delete(mapKey)
+    this.#outdate(entry)
     this.#length += entryBytes(key)
   }
 
   /** Adds an entry from a checkpoint. They must come in the order of their versions. */
   restore({ key, value, version }: StoredEntry): void {
-    const name = key.toString('latin1')
+    const text = key.toString('latin1')
     // The value is copied to memory of its own: a view would keep the whole buffer of its request in memory.
     const own = Buffer.allocUnsafeSlow(value.length)
     own.set(value)
-    this.#drop(name)
+    const mapKey = mapKeyOf(text)
+    const before = this.#entries.get(mapKey)
+    // The map keeps the text that it has, and long ones must not be there twice.
+    const name = before?.name ?? text
+    this.#outdate(before)
     const entry = { name, value: own, version }
-    this.#entries.set(mapKeyOf(name), entry)
+    this.#entries.set(mapKey, entry)
     this.#byVersion.push(entry)
     this.#bytes += name.length + own.length
   }
 
   /** The table as it is now, to be gone through while it changes. Ends the cut before. */
   cut(): TableCut {
-    const old = new Map<Entry, StoredNamed>()
-    this.#cut = { length: this.#length, old }
+    this.#cut = { from: 0, to: this.#length, old: new Map(), memory: 0 }
     const all = this.#byVersion
-    return { size: this.size, entries: this.#entriesOf(all, all.length, old) }
+    return { size: this.size, entries: this.#entriesOf(all, all.length, this.#cut) }
   }
 
-  *#entriesOf(
-    all: readonly Entry[],
-    count: number,
-    old: ReadonlyMap<Entry, StoredNamed>,
-  ): Generator<StoredNamed> {
+  *#entriesOf(all: readonly Entry[], count: number, cut: OpenCut): Generator<StoredNamed> {
     for (let index = 0; index < count; index++) {
       const entry = all[index]!
       const { name, value, version } = entry
-      const stored = value === undefined ? old.get(entry) : { name, value, version }
+      cut.from = version + 1
+      const stored = value === undefined ? cut.old.get(entry) : { name, value, version }
       if (stored !== undefined) yield stored
     }
     this.#cut = undefined
@@ -135,16 +153,17 @@ export class Table {
     }
   }
 
-  #drop(name: string): void {
-    const entry = this.#entries.get(mapKeyOf(name))
+  #outdate(entry: Entry | undefined): void {
     if (entry?.value === undefined) return
-    const { value, version } = entry
-    if (this.#cut !== undefined && version < this.#cut.length)
-      this.#cut.old.set(entry, { name, value, version })
+    const { name, value, version } = entry
+    const cut = this.#cut
+    if (cut !== undefined && version >= cut.from && version < cut.to) {
+      cut.old.set(entry, { name, value, version })
+      cut.memory += name.length + value.length + TABLE_ENTRY_BYTES
+    }
     this.#bytes -= name.length + value.length
     entry.value = undefined
     entry.name = ''
-    this.#entries.delete(mapKeyOf(name))
     if (this.#byVersion.length > 2 * this.#entries.size + 16) this.#dropOld()
   }
 
