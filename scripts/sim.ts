@@ -10,6 +10,7 @@ import { containers } from '../packages/millrace/src/testing/product/containers.
 import { crashes } from '../packages/millrace/src/testing/failures/crashes.ts'
 import { damage } from '../packages/millrace/src/testing/failures/damage.ts'
 import { elastic } from '../packages/millrace/src/testing/streams/elastic.ts'
+import { forgetting } from '../packages/millrace/src/testing/streams/forgetting.ts'
 import { fullRestarts } from '../packages/millrace/src/testing/volumes/full-restarts.ts'
 import { groups } from '../packages/millrace/src/testing/streams/groups.ts'
 import { lateAnswers } from '../packages/millrace/src/testing/streams/late-answers.ts'
@@ -28,6 +29,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   crashes,
   damage: async (world) => (await damage(world)).events,
   elastic,
+  forgetting,
   full: fullRestarts,
   groups,
   late: lateAnswers,

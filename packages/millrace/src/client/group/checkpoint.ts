@@ -15,7 +15,7 @@ import {
   invalidArgument,
   streamNotFound,
 } from '../errors.ts'
-import { lastSegments, showCut, type StreamCut } from '../read/cuts.ts'
+import { lastSegments, tailOf, showCut, type StreamCut } from '../read/cuts.ts'
 import {
   allSuccessors,
   omittedPredecessors,
@@ -25,7 +25,7 @@ import {
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import { knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import { configOf, failed, type GroupIdentity } from './state/access.ts'
-import { finishedCut, isReplaced } from './state/finished.ts'
+import { isReplaced, type Progress } from './state/progress.ts'
 import { removalOf } from './reader/heartbeats.ts'
 import { shownReader } from './reader/reader-id.ts'
 import type { GroupSynchronizer, Proposal } from './state/synchronizer.ts'
@@ -54,7 +54,7 @@ export async function takeCheckpoint(
     const reported = await group.update((state) => finish(state, checkpoint))
     // A reset or a later checkpoint has made the group forget this one before it could be read here. Take it again.
     if (reported === undefined) continue
-    const cut = await cutOf(identity, group.state, reported, { signal })
+    const cut = await cutOf(identity, reported, { signal })
     const { stream, info } = identity.metadata
     return { name: checkpoint, cuts: { [stream]: showCut(info, cut) } }
   }
@@ -67,16 +67,15 @@ function checkedName(name: unknown): string {
   return name
 }
 
-function cutOf(identity: GroupIdentity, state: GroupState, reported: Reported, wait: Wait): Promise<Cut> {
+function cutOf(identity: GroupIdentity, reported: Reported, wait: Wait): Promise<Cut> {
   const { context, metadata } = identity
-  const { positions } = reported
-  const { endSegments } = state
-  return metadata.ofOneStream(async () => {
-    if (positions.size === 0) return finishedCut({ metadata, segments: context.segments }, state, wait)
-    const isNew =
-      endSegments.size === 0 &&
-      (await isReplaced(metadata, { positions, endSegments, lastCompleted: undefined }, wait))
-    return isNew ? metadata.head(wait) : completeCut(identity, reported, wait)
+  const { positions, endSegments, config } = reported
+  return metadata.ofOneHistory(async () => {
+    if (endSegments.size === 0 && (await isReplaced(metadata, reported, wait))) return metadata.head(wait)
+    if (positions.size > 0) return completeCut(identity, reported, wait)
+    // The group has finished.
+    const end = config.endingStreamCuts.get(metadata.stream)?.positions
+    return end ?? tailOf(metadata, context.segments, wait)
   }, wait)
 }
 
@@ -113,12 +112,10 @@ function finish(state: GroupState, checkpoint: string): Proposal<Reported | unde
   }
 }
 
-interface Reported {
-  readonly positions: Offsets
+interface Reported extends Progress {
   /** The keys of these segments and of those that wait for them. None if the group has gone on to other segments since. */
   readonly ranges: ReadonlyMap<bigint, KeyRange | undefined> | undefined
-  /** Whether the group ends at a cut of its own, as those of Java may. */
-  readonly hasEnd: boolean
+  readonly config: GroupConfig
 }
 
 function reportedIn(state: GroupState, positions: Offsets): Reported {
@@ -127,8 +124,14 @@ function reportedIn(state: GroupState, positions: Offsets): Reported {
   const ranges = [...now, ...state.future.keys()].map(
     (name) => [segmentIdOfName(name), state.rangeOf(name)] as const,
   )
-  const hasEnd = state.endSegments.size > 0
-  return { positions: new Map(positions), ranges: isSame ? new Map(ranges) : undefined, hasEnd }
+  const { config, endSegments, lastCompleted } = state
+  return {
+    positions: new Map(positions),
+    ranges: isSame ? new Map(ranges) : undefined,
+    config,
+    endSegments,
+    lastCompleted,
+  }
 }
 
 /** Removes dead readers: there may be no other reader to do so. */
@@ -170,7 +173,7 @@ async function waitForChange(
  */
 async function completeCut(
   identity: GroupIdentity,
-  { positions, ranges, hasEnd }: Reported,
+  { positions, ranges, endSegments }: Reported,
   wait: Wait,
 ): Promise<Cut> {
   const { metadata } = identity
@@ -181,7 +184,7 @@ async function completeCut(
   const missing = isComplete
     ? await omittedBesideForgotten(metadata, { cut, ranges }, wait)
     : await omittedPredecessors(metadata, cut, wait)
-  const last = isComplete || hasEnd ? [] : await finishedLast(metadata, [...cut.keys()], wait)
+  const last = isComplete || endSegments.size > 0 ? [] : await finishedLast(metadata, [...cut.keys()], wait)
   for (const id of [...ended, ...missing, ...last]) {
     // Of a segment that was truncated away the length is not known any more.
     cut.set(id, (await endOf(identity, metadata.nameOf(id), wait)) ?? -1)
@@ -273,11 +276,7 @@ export async function publishLastCheckpoint(
   const { last, lastPublished } = checkpoints
   if (config.retention !== GroupRetention.AUTOMATIC || lastPublished) return
   if (last === undefined || last.size === 0) return
-  const status = await publishCut(
-    identity,
-    config,
-    await completeCut(identity, reportedIn(group.state, last), {}),
-  )
+  const status = await publishReported(identity, reportedIn(group.state, last))
   // The controller refuses if the group was reset in the meantime. The next checkpoint will do.
   if (status !== UpdateSubscriberStatus.SUCCESS) return
   await group.write((state) =>
@@ -292,7 +291,10 @@ export async function publishRest(identity: GroupIdentity, { state }: GroupSynch
   if (config.retention !== GroupRetention.AUTOMATIC || state.readers.length > 0) return
   if (positions === undefined || positions.size === 0) return
   // The reader has left all the same. If this fails, the next one does it.
-  await completeCut(identity, reportedIn(state, positions), {})
-    .then((cut) => publishCut(identity, config, cut))
-    .catch(() => undefined)
+  await publishReported(identity, reportedIn(state, positions)).catch(() => undefined)
+}
+
+async function publishReported(identity: GroupIdentity, reported: Reported): Promise<number> {
+  const cut = await identity.metadata.ofOneHistory(() => completeCut(identity, reported, {}), {})
+  return publishCut(identity, reported.config, cut)
 }

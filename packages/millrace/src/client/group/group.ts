@@ -34,8 +34,7 @@ import { type GroupSegment, handOut, type HandoutParts } from './handout.ts'
 import { GroupSource, type GroupSourceParts } from './reader/source.ts'
 import { boundsAt, type ReadingBounds } from './reader/reading-bounds.ts'
 import { catchUp, finishAbandonedReset, resetGroup } from './reset.ts'
-import { isReplaced } from './state/finished.ts'
-import { progressOf } from './state/progress.ts'
+import { isReplaced, progressOf } from './state/progress.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
 
@@ -213,7 +212,7 @@ export class GroupHandle<T> implements Group<T> {
       return boundsAt(cut, { metadata, state: group.state }, { signal })
     }
     const bounds =
-      until === undefined ? undefined : await metadata.ofOneStream(() => findBounds(until), { signal })
+      until === undefined ? undefined : await metadata.ofOneHistory(() => findBounds(until), { signal })
     // The reader decides on the latest state whether there is anything to read.
     await orAborted(group.fetch(), signal)
     const run = this.#identity.context.host.processes.begin()

@@ -5,14 +5,13 @@ import { mapInParallel } from '../../base/sharing/queues.ts'
 import { segmentIdOfName, showSegmentId } from '../../protocol/names.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, type GroupState } from '../../protocol/reader-group/group-state.ts'
-import { type ErrorCode, isMillraceError } from '../errors.ts'
+import { isMillraceError } from '../errors.ts'
 import { type Counted, countEvents } from '../metadata/counts.ts'
 import { allSuccessors, SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import type { StreamMetadata } from '../metadata/metadata.ts'
+import { MAY_MEAN_GONE, type StreamMetadata } from '../metadata/metadata.ts'
 import type { StoreContext } from '../store-context.ts'
-import { isReplaced } from './state/finished.ts'
-import { type Progress, progressOf } from './state/progress.ts'
+import { isReplaced, type Progress, progressOf } from './state/progress.ts'
 import { shownReader } from './reader/reader-id.ts'
 
 export interface Lag {
@@ -101,12 +100,10 @@ async function laterSegments(
     return [...after].filter((id) => present.has(id))
   } catch (error) {
     // The stream was deleted, and may have been created again since it was asked first.
-    if (isMillraceError(error) && GONE.includes(error.code)) return []
+    if (isMillraceError(error) && MAY_MEAN_GONE.includes(error.code)) return []
     throw error
   }
 }
-
-const GONE: readonly ErrorCode[] = ['stream-not-found', 'invalid-argument']
 
 /** Readers report the time as their distance to the tail (`heartbeat` in decisions.ts). Java's do not before they have read something. */
 function lastSeenOf({ distanceToTail }: GroupState, reader: string, nowMs: number): Date {

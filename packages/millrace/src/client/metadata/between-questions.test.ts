@@ -1,13 +1,14 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
-import { callByName, serviceOf } from '../../protocol/controller/service.ts'
-import { connect, CrashingServer } from '../../testing/product/crashing-server.ts'
+import { aroundCalls, connect, CrashingServer, FORGETFUL } from '../../testing/product/crashing-server.ts'
 import { idRange, idsOf, numbered, type Order, sorted } from '../../testing/scenes/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
 import { isMillraceError } from '../errors.ts'
 import type { Stream } from '../stream.ts'
 
 interface Scene {
+  readonly world: World
   readonly orders: Stream<Order>
   /** The same stream for another client, whose calls are counted. */
   readonly counted: Stream<Order>
@@ -19,31 +20,22 @@ interface Scene {
 async function atEachAnswer(scenario: (scene: Scene) => Promise<void>): Promise<void> {
   const play = (nth: number): Promise<{ value: boolean }> =>
     simulate(nth, async (world) => {
-      const server = new CrashingServer(world, {}, { history: { kept: 1, page: 2, pagesKept: 1 } })
+      const server = new CrashingServer(world, {}, FORGETFUL)
       await server.start()
       let left = nth
       let onAnswer: (() => Promise<unknown> | undefined) | undefined
       const store = connect(world.node('one').host)
-      const other = connect(world.node('two').host, {
-        controller: (calls) => ({
-          ...calls,
-          ...serviceOf(async (rpc, request, context) => {
-            const answer = callByName(calls, { rpc, request, context })
-            await Promise.allSettled([answer])
-            await onAnswer?.()
-            return answer
-          }),
-        }),
-      })
+      const other = connect(world.node('two').host, aroundCalls({ after: () => onAnswer?.() }))
       const [orders, counted] = [store, other].map((one) =>
         one.stream<Order>('shop/orders', { key: ({ customer }) => customer }),
       )
       await scenario({
+        world,
         orders: orders!,
         counted: counted!,
         async interrupt(call, change) {
           let changing: Promise<unknown> | undefined
-          onAnswer = () => (--left === 0 ? (changing = change()) : changing)
+          onAnswer = () => (--left === 0 ? (changing = change()) : undefined)
           const result = await call().finally(() => (onAnswer = undefined))
           await (changing ?? change())
           return result
@@ -95,4 +87,22 @@ test('a reader in a forgotten segment goes on although the stream forgets more m
       () => moveOn(2),
     )
     ok(done !== true)
+  }))
+
+test('the checkpoint of a finished group is not behind events of the next stream if a reader begins that meanwhile', () =>
+  atEachAnswer(async ({ world, orders, counted, interrupt }) => {
+    await orders.writeAll(numbered(0, 10))
+    await orders.seal()
+    const group = counted.group('billing')
+    await idsOf(group.reader())
+    await orders.delete()
+    await orders.create()
+    await orders.writeAll(numbered(100, 110))
+    const peek = async (): Promise<void> => {
+      await using reader = group.reader()
+      // It may share a question with the checkpoint.
+      await Promise.race([reader[Symbol.asyncIterator]().next(), world.sleep(1000)])
+    }
+    await group.reset(await interrupt(() => group.checkpoint(), peek))
+    deepStrictEqual(sorted(await idsOf(group.reader({ until: 'tail' }))), idRange(100, 110))
   }))

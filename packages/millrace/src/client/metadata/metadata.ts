@@ -13,7 +13,14 @@ import {
 } from '../../protocol/controller/service.ts'
 import { byKey, type KeyRange } from '../../protocol/key-range.ts'
 import { scopedName, segmentNameOfId, splitSegmentId, type StreamName } from '../../protocol/names.ts'
-import { invalidArgument, isMillraceError, streamNotFound, streamSealed } from '../errors.ts'
+import {
+  type ErrorCode,
+  invalidArgument,
+  isMillraceError,
+  streamNotFound,
+  streamReplaced,
+  streamSealed,
+} from '../errors.ts'
 import {
   type KnownState,
   knownState,
@@ -59,6 +66,9 @@ const MAY_MEAN_SEALED: readonly ControllerErrorCode[] = [
   'aborted',
   'internal',
 ]
+
+/** How questions fail about segments or epochs that the stream no longer has. */
+export const MAY_MEAN_GONE: readonly ErrorCode[] = ['stream-not-found', 'invalid-argument']
 
 export class StreamMetadata {
   /** `scope/stream` */
@@ -157,29 +167,43 @@ export class StreamMetadata {
    * then. Rejects `stream-not-found`.
    */
   async presentStream(): Promise<CallContext> {
-    const id = await this.#someSegment({})
+    // A sealed stream has no current segments.
+    const id = (await this.current())[0]?.id ?? [...(await this.head()).keys()][0]!
     return { metadata: { [SEGMENT_NUMBER]: String(splitSegmentId(id).number) } }
   }
 
   /**
-   * For what takes several questions to find out. Begins again if the stream was deleted and created again meanwhile: answers about two streams
-   * make a wrong result, or an error that blames the program. Rejects `stream-not-found`.
+   * For what takes several questions to find out. Begins again if the stream has forgotten segments meanwhile, or was deleted and created again: such
+   * answers make a wrong result together, or an error that blames the program. Rejects `stream-not-found`.
    */
-  async ofOneStream<T>(ask: () => Promise<T>, wait: Wait): Promise<T> {
-    for (let id = await this.#someSegment(wait); ; ) {
-      const result = ask()
+  async ofOneHistory<T>(ask: (first: FirstKnown | undefined) => Promise<T>, wait: Wait): Promise<T> {
+    let first = await this.firstKnown(wait).catch((error: unknown) => {
+      // Pravega's controller tells epochs only to those who may write, but forgets none. Nor may damage to the oldest ones keep anybody from the others.
+      if (error instanceof ControllerError && ['permission-denied', 'data-loss'].includes(error.code))
+        return undefined
+      throw error
+    })
+    if (first === undefined) return ask(undefined)
+    for (;;) {
+      const result = ask(first)
       await result.catch((error: unknown) => {
-        if (!isMillraceError(error) || error.code !== 'invalid-argument') throw error
+        if (!isMillraceError(error) || !MAY_MEAN_GONE.includes(error.code)) throw error
       })
-      const before = id
-      id = await this.#someSegment(wait)
-      if (id === before || (await this.after(before, wait)) !== 'replaced') return result
+      const before: bigint = first.id
+      first = await this.firstKnown(wait)
+      if (first.id === before) return result
     }
   }
 
-  async #someSegment(wait: Wait): Promise<bigint> {
-    // A sealed stream has no current segments.
-    return (await this.current(wait))[0]?.id ?? [...(await this.head(wait)).keys()][0]!
+  /** A new stream of this name refuses questions about a cut of the old one. Rejects `stream-not-found` then, and says why. */
+  async unlessReplaced<T>(cut: Cut, answer: Promise<T>, wait: Wait): Promise<T> {
+    try {
+      return await answer
+    } catch (error) {
+      const [id] = cut.keys()
+      const isRefused = id !== undefined && isMillraceError(error) && error.code === 'invalid-argument'
+      throw isRefused && (await this.after(id, wait)) === 'replaced' ? streamReplaced(this.stream) : error
+    }
   }
 
   async config({ signal }: Wait = {}): Promise<StreamConfig> {

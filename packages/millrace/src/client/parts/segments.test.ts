@@ -1,7 +1,7 @@
 /** Programs that read segments by hand, with the real controller and segment store. */
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { ControllerError } from '../../protocol/controller/service.ts'
+import { ControllerError, OR_FIRST_KNOWN } from '../../protocol/controller/service.ts'
 import { failsWith, withClient } from '../../testing/scenes/client.ts'
 import {
   groupScene,
@@ -199,8 +199,9 @@ test(
     await orders.create({ scaling: { segments: 2 } })
     await orders.scale({ seal: ['1.#epoch.0'], into: [{ low: 0.5, high: 1 }] })
     await orders.truncate('tail')
-    controller.before = (rpc) => {
-      if (rpc === 'getEpochSegments') throw new ControllerError('not-found', 'The epoch is forgotten')
+    controller.before = (rpc, _, { metadata }) => {
+      if (rpc === 'getEpochSegments' && metadata?.[OR_FIRST_KNOWN] === undefined)
+        throw new ControllerError('not-found', 'The epoch is forgotten')
     }
     const ranges = (await orders.segments()).map(({ id, range }) => [id, range.low, range.high])
     deepStrictEqual(ranges, [
@@ -274,5 +275,19 @@ test(
     await rejects(missing.segments(), failsWith('stream-not-found'))
     const reader = missing.read({ segments: [id] })
     await rejects(reader[Symbol.asyncIterator]().next(), failsWith('stream-not-found'))
+  }),
+)
+
+test(
+  'whoever may not ask for epochs, or finds the first one damaged, can list and read all the same',
+  withClient(async ({ orders, controller }) => {
+    await orders.writeAll(numbered(0, 10))
+    for (const code of ['permission-denied', 'data-loss'] as const) {
+      controller.before = (rpc) => {
+        if (rpc === 'getEpochSegments') throw new ControllerError(code, 'No epochs')
+      }
+      strictEqual((await orders.segments()).length, 1)
+      strictEqual((await idsOf(orders.read({ until: 'tail' }))).length, 10)
+    }
   }),
 )

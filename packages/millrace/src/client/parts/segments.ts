@@ -76,17 +76,22 @@ async function wholeSegments(
   places: { readonly from: Cut; readonly until: Cut },
   wait: Wait,
 ): Promise<readonly Uncounted[]> {
-  const [from, to] = await Promise.all([
-    readersCut(metadata, places.from, wait),
-    readersCut(metadata, places.until, wait),
-  ])
-  const { segments: between, limits } = await partBetween(metadata, { from, to }, wait)
-  // A successor always has a higher id than its predecessors.
-  const ids = [...between].filter((id) => (from.get(id) ?? 0) >= 0).toSorted((a, b) => (a < b ? -1 : 1))
-  const [lineage, states] = await Promise.all([
-    lineageOf(metadata, ids, wait),
-    Promise.all(ids.map((id) => unlessMissing(knownState(segments, metadata.nameOf(id), wait)))),
-  ])
+  const finding = metadata.ofOneHistory(async () => {
+    const [start, to] = await Promise.all([
+      readersCut(metadata, places.from, wait),
+      readersCut(metadata, places.until, wait),
+    ])
+    const part = await partBetween(metadata, { from: start, to }, wait)
+    // A successor always has a higher id than its predecessors.
+    const unread = [...part.segments]
+      .filter((id) => (start.get(id) ?? 0) >= 0)
+      .toSorted((a, b) => (a < b ? -1 : 1))
+    return { from: start, limits: part.limits, ids: unread, lineage: await lineageOf(metadata, unread, wait) }
+  }, wait)
+  const { from, limits, ids, lineage } = await metadata.unlessReplaced(places.from, finding, wait)
+  const states = await Promise.all(
+    ids.map((id) => unlessMissing(knownState(segments, metadata.nameOf(id), wait))),
+  )
   const found = new Map<bigint, Uncounted>()
   for (const [index, id] of ids.entries()) {
     const state = states[index]

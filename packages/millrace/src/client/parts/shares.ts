@@ -56,7 +56,7 @@ export async function findShares(
   wait: Wait,
 ): Promise<readonly Share[]> {
   const ids = [...new Set(asked.map(({ id }) => id))]
-  const lineage = await lineageOf(metadata, ids, wait)
+  const lineage = await metadata.ofOneHistory(() => lineageOf(metadata, ids, wait), wait)
   const states = await Promise.all(ids.map((id) => metadata.stateOf(segments, id, wait)))
   const stateOf = new Map(ids.map((id, index) => [id, states[index]]))
   const find = async ({ id, from, until }: Asked): Promise<Share | undefined> => {

@@ -128,7 +128,7 @@ export async function isTruncatedTo(metadata: StreamMetadata, cut: Cut): Promise
 export async function lastSegments(metadata: StreamMetadata, wait: Wait): Promise<readonly bigint[]> {
   const open = (await metadata.current(wait)).map(({ id }) => id)
   if (open.length > 0) return open
-  return metadata.ofOneStream(async () => {
+  return metadata.ofOneHistory(async () => {
     const last = (await metadata.current(wait)).map(({ id }) => id)
     if (last.length > 0) return last
     for (const id of await metadata.between(await metadata.head(wait), new Map(), wait))

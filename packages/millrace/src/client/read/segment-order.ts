@@ -1,5 +1,6 @@
 /**
- * Finds the segments before and after a cut by asking the controller.
+ * Finds the segments before and after a cut by asking the controller. Most of this takes several questions, so callers use
+ * `StreamMetadata.ofOneHistory`.
  *
  * A cut may name a segment together with its successor. Example: segments 0 and 1 are replaced by A with keys of 0, B with keys
  * of both, and C with keys of 1. A reader that has finished 1, but not 0, goes on with C, while B has to wait for 0. A cut at
@@ -120,14 +121,11 @@ export async function unreadOfFirstKnown(
   wait: Wait,
 ): Promise<FirstKnown> {
   const cut = new Map(ids.map((id) => [id, 0]))
-  for (let first = await metadata.firstKnown(wait); ; ) {
+  return metadata.ofOneHistory(async (known) => {
+    const first = known ?? (await metadata.firstKnown(wait))
     const unread = await metadata.between(cut, new Map(), wait)
-    // The stream may have forgotten more meanwhile, or be another one.
-    const before = first
-    first = await metadata.firstKnown(wait)
-    if (first.id === before.id)
-      return { ...first, segments: first.segments.filter(({ id }) => unread.has(id) && !cut.has(id)) }
-  }
+    return { ...first, segments: first.segments.filter(({ id }) => unread.has(id) && !cut.has(id)) }
+  }, wait)
 }
 
 /**

@@ -2,7 +2,7 @@
  * Reads all segments of a stream outside any group, from one cut on and, if given, up to another. Events of one key come in
  * order: a segment is read only after all its predecessors have been read to their ends.
  */
-import { isMillraceError, streamReplaced } from '../errors.ts'
+import { streamReplaced } from '../errors.ts'
 import type { Claim, EventBatch } from './events.ts'
 import type { EventSource } from './reader.ts'
 import { isSegmentError } from '../wire/segment-calls.ts'
@@ -83,16 +83,8 @@ export class StreamSource implements EventSource {
   }
 
   /** Undefined when everything has been read. Wait for each call before the next one. */
-  async next(signal?: AbortSignal): Promise<EventBatch | undefined> {
-    try {
-      return await this.#next(signal)
-    } catch (error) {
-      // A new stream of this name refuses questions about the segments of the old one.
-      const [id] = this.#options.from.keys()
-      const isRefused = id !== undefined && isMillraceError(error) && error.code === 'invalid-argument'
-      const isReplaced = isRefused && (await this.#metadata.after(id, { signal })) === 'replaced'
-      throw isReplaced ? streamReplaced(this.#metadata.stream) : error
-    }
+  next(signal?: AbortSignal): Promise<EventBatch | undefined> {
+    return this.#metadata.unlessReplaced(this.#options.from, this.#next(signal), { signal })
   }
 
   async #next(signal: AbortSignal | undefined): Promise<EventBatch | undefined> {
@@ -139,11 +131,19 @@ export class StreamSource implements EventSource {
   }
 
   async #start(signal: AbortSignal | undefined): Promise<void> {
-    const from = await readersCut(this.#metadata, this.#options.from, { signal })
-    if (this.#options.until !== undefined) {
-      const to = await readersCut(this.#metadata, this.#options.until, { signal })
+    const { until } = this.#options
+    const findStart = async (): Promise<Cut> => {
+      const from = await readersCut(this.#metadata, this.#options.from, { signal })
+      if (until === undefined) return from
+      const to = await readersCut(this.#metadata, until, { signal })
       this.#part = await partBetween(this.#metadata, { from, to }, { signal })
+      return from
     }
+    const needsNoQuestion =
+      until === undefined && [...this.#options.from.values()].every((offset) => offset >= 0)
+    const from = needsNoQuestion
+      ? this.#options.from
+      : await this.#metadata.ofOneHistory(findStart, { signal })
     this.#from = from
     await this.#readFrom(from, signal)
     // Where `from` is a cut amid a merge, the part lacks the segments that it has passed.
@@ -181,7 +181,11 @@ export class StreamSource implements EventSource {
     if (following === 'sealed') return
     if (following === 'replaced') throw streamReplaced(this.#metadata.stream)
     if (following === 'forgotten') return this.#readFromFirstKnown(id, signal)
-    if (this.#from?.has(id) === true) await this.#skipPassed(signal)
+    if (this.#from?.has(id) === true && this.#passed === undefined) {
+      await this.#skipPassed(signal)
+      // If the segment is forgotten by now, so may be others that its successors would wait for.
+      return this.#readAfter(id, signal)
+    }
     this.#reading.delete(id)
     if (this.#passed?.has(id) === true) return
     for (const successor of following) this.#readWhenReady(successor.id, successor.predecessors, id)
@@ -224,7 +228,10 @@ export class StreamSource implements EventSource {
   /** If `from` is a cut amid a merge, the segments that it has passed are not read again. */
   async #skipPassed(signal: AbortSignal | undefined): Promise<void> {
     if (this.#passed !== undefined) return
-    const { read, next } = await passedBy(this.#metadata, this.#from!, { signal })
+    const { read, next } = await this.#metadata.ofOneHistory(
+      () => passedBy(this.#metadata, this.#from!, { signal }),
+      { signal },
+    )
     this.#passed = read
     for (const [id, predecessors] of next) this.#readWhenReady(id, predecessors)
   }

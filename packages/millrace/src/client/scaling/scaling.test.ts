@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControllerError } from '../../protocol/controller/service.ts'
+import type { FakeController } from '../../testing/fakes/controller.ts'
 import { failsWith, order, playClient, withClient } from '../../testing/scenes/client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
@@ -217,11 +218,7 @@ test('no event is lost, duplicated or reordered when a stream scales during writ
   }
 })
 
-function loseAnswer(
-  controller: { before: ((rpc: string, request: object) => void | Promise<void>) | undefined },
-  lost: string,
-  carryOut: () => void,
-): void {
+function loseAnswer(controller: FakeController, lost: string, carryOut: () => void): void {
   controller.before = (rpc) => {
     if (rpc !== lost) return
     controller.before = undefined

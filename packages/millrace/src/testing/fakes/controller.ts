@@ -9,7 +9,12 @@ import {
   type StreamConfig,
   type StreamInfo,
 } from '../../protocol/controller/messages.ts'
-import { ControllerError, type ControllerService, serviceOf } from '../../protocol/controller/service.ts'
+import {
+  type CallContext,
+  ControllerError,
+  type ControllerService,
+  serviceOf,
+} from '../../protocol/controller/service.ts'
 import { byKey, overlap } from '../../protocol/key-range.ts'
 import { scopedName, segmentIdOf } from '../../protocol/names.ts'
 import type { FakeStore } from './store.ts'
@@ -26,7 +31,7 @@ export class FakeController {
   /** Names of all calls so far. */
   readonly calls: string[] = []
   /** Runs before each call, and may delay it or make it fail. */
-  before: ((rpc: string, request: object) => void | Promise<void>) | undefined
+  before: ((rpc: string, request: object, context: CallContext) => void | Promise<void>) | undefined
   readonly service: ControllerService
   readonly #store: FakeStore
   readonly #address: Address
@@ -41,9 +46,9 @@ export class FakeController {
       roll: (info, epoch) => this.#roll(this.#found(info), epoch),
     })
     const implemented = { ...this.#implemented(), ...this.#scaling(), ...this.transactions.calls() }
-    this.service = serviceOf(async (rpc, request) => {
+    this.service = serviceOf(async (rpc, request, context) => {
       this.calls.push(rpc)
-      await this.before?.(rpc, request)
+      await this.before?.(rpc, request, context)
       const method = implemented[rpc] as ((request: object) => Promise<object>) | undefined
       if (method === undefined)
         throw new ControllerError('unimplemented', `The fake controller has no ${rpc}`)

@@ -4,7 +4,7 @@ import type { Host } from '../../base/host.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import type { AutoScaleSettings } from '../../controller/autoscale/settings.ts'
-import type { ControllerClient } from '../../protocol/controller/service.ts'
+import { callByName, type ControllerClient, serviceOf } from '../../protocol/controller/service.ts'
 import { type Server, type ServerOptions, startServer } from '../../server/server.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
 import type { SimNode, World } from '../sim/world.ts'
@@ -24,6 +24,9 @@ export interface Planted {
   /** Replaces the controller that a client talks to. */
   readonly controller?: (controller: ControllerClient) => ControllerClient
 }
+
+/** Streams keep so little of their past that a few scales and truncations make them forget some. */
+export const FORGETFUL: Pick<ServerOptions, 'history'> = { history: { kept: 1, page: 2, pagesKept: 1 } }
 
 export class CrashingServer {
   readonly #world: World
@@ -230,4 +233,23 @@ export function connect(machine: Host, planted: Planted = {}): Store {
   const host = planted.client?.(machine) ?? machine
   const controller = connectLocalController(host, CONTROLLER)
   return createStore({ host, controller: planted.controller?.(controller) ?? controller })
+}
+
+/** Has each call to the controller wait for `before`, and its answer for `after`. */
+export function aroundCalls({
+  before,
+  after,
+}: Partial<Record<'before' | 'after', () => Promise<unknown> | undefined>>): Planted {
+  const controller = (calls: ControllerClient): ControllerClient => ({
+    close: () => calls.close(),
+    ...serviceOf(async (rpc, request, context) => {
+      await before?.()
+      try {
+        return await callByName(calls, { rpc, request, context })
+      } finally {
+        await after?.()
+      }
+    }),
+  })
+  return { controller }
 }

@@ -4,7 +4,7 @@
  */
 import type { StreamCut } from '../../client/read/cuts.ts'
 import { closeAtRest } from '../product/at-rest.ts'
-import { connect, CrashingServer } from '../product/crashing-server.ts'
+import { connect, CrashingServer, FORGETFUL } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
 import { keyOf, Received, scaleSome, unlessInvalid } from './numbers.ts'
 
@@ -14,7 +14,7 @@ const STEPS = 60
 /** Runs the scenario. Resolves with the number of events. */
 export async function absence(world: World): Promise<number> {
   const { random } = world
-  const server = new CrashingServer(world, {}, { history: { kept: 1, page: 2, pagesKept: 1 } })
+  const server = new CrashingServer(world, {}, FORGETFUL)
   await server.start()
   const store = connect(world.node('client').host)
   const orders = store.stream<number>(NAME, { key: keyOf })

@@ -6,9 +6,8 @@
 import { ok } from 'node:assert/strict'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Stream } from '../../client/stream.ts'
-import { type ControllerClient, serviceOf } from '../../protocol/controller/service.ts'
 import { closeAtRest } from '../product/at-rest.ts'
-import { connect, CrashingServer } from '../product/crashing-server.ts'
+import { aroundCalls, connect, CrashingServer, FORGETFUL, type Planted } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
 import { keyOf, Received, scaleSome, unlessInvalid } from './numbers.ts'
 
@@ -32,14 +31,10 @@ interface Story {
 /** Runs the scenario. Resolves with the number of events. */
 export async function lateAnswers(world: World): Promise<number> {
   const { random } = world
-  const forgetful = { history: { kept: 1, page: 2, pagesKept: 1 } }
-  const server = new CrashingServer(world, {}, random.chance(0.8) ? forgetful : {})
+  const server = new CrashingServer(world, {}, random.chance(0.8) ? FORGETFUL : {})
   await server.start()
   const stores = Array.from({ length: random.between(3, 5) }, (_, index) =>
-    connect(
-      world.node(`client-${index}`).host,
-      index === 0 ? {} : { controller: (calls) => delaySome(world, calls) },
-    ),
+    connect(world.node(`client-${index}`).host, index === 0 ? {} : delaySome(world)),
   )
   const [ofWriter, ofAuditor, ...ofReaders] = stores.map((store) =>
     store.stream<number>(NAME, { key: keyOf }),
@@ -132,20 +127,12 @@ async function audit(story: Story, orders: Stream<number>): Promise<void> {
   }
 }
 
-function delaySome(world: World, controller: ControllerClient): ControllerClient {
+function delaySome(world: World): Planted {
   const share = world.random.ratio() * 0.2
   const delay = async (): Promise<void> => {
     if (world.random.chance(share)) await world.sleep(world.random.integer(LATE_MS_MAX))
   }
-  const late = serviceOf(async (rpc, request, context) => {
-    await delay()
-    try {
-      return await controller[rpc](request as never, context)
-    } finally {
-      await delay()
-    }
-  })
-  return { ...late, close: () => controller.close() }
+  return aroundCalls({ before: delay, after: delay })
 }
 
 /** A program that is busy with an event keeps its reader in that segment. */

@@ -20,8 +20,14 @@ import type { StreamCut } from '../../../protocol/stream-cut.ts'
 import { parseUuid, showUuid } from '../../../protocol/uuid.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
 import { invalidArgument } from '../../errors.ts'
-import { omittedPredecessors, type Passed, passedBy, readersCut } from '../../read/segment-order.ts'
-import type { Cut, StreamMetadata } from '../../metadata/metadata.ts'
+import {
+  omittedPredecessors,
+  type Passed,
+  passedBy,
+  readersCut,
+  unreadOfFirstKnown,
+} from '../../read/segment-order.ts'
+import type { Cut, FirstKnown, StreamMetadata } from '../../metadata/metadata.ts'
 import type { Wait } from '../../wire/segment-calls.ts'
 
 /** Java's defaults. Java's readers release segments only after a checkpoint, so groups take one automatically. */
@@ -30,6 +36,8 @@ const AUTOMATIC_CHECKPOINT_INTERVAL_MS = 30_000
 const OUTSTANDING_CHECKPOINTS_MAX = 3
 /** Stands for the offset of a segment that was read to its end, as in Java. */
 const READ_TO_END = -1
+/** Of a segment that leads nowhere. It is only there for a reader to tell that its events were missed. */
+const NO_KEYS: KeyRange = { low: 0, high: 0 }
 
 /** What the retention of a stream keeps for a group; nothing if it is undefined. */
 export type Kept = 'unread' | 'unreleased'
@@ -115,17 +123,28 @@ export async function checkStart(config: GroupConfig, metadata: StreamMetadata):
 
 /** The first state of a group that reads one stream. */
 export function startOf(config: GroupConfig, metadata: StreamMetadata, wait: Wait): Promise<GroupInit> {
-  return metadata.ofOneStream(() => findStart(config, metadata, wait), wait)
+  return metadata.ofOneHistory((first) => findStart(config, { metadata, first }, wait), wait)
 }
 
-async function findStart(config: GroupConfig, metadata: StreamMetadata, wait: Wait): Promise<GroupInit> {
+async function findStart(
+  config: GroupConfig,
+  { metadata, first }: { readonly metadata: StreamMetadata; readonly first: FirstKnown | undefined },
+  wait: Wait,
+): Promise<GroupInit> {
   const cut = config.startingStreamCuts.get(metadata.stream)?.positions
   const whole = cut === undefined ? await metadata.head(wait) : await withMissing(metadata, cut, wait)
-  const start = await readersCut(metadata, whole, wait)
+  const start = new Map(await readersCut(metadata, whole, wait))
   const common = { config, endSegments: endSegmentsOf(config), updatingConfig: false }
+  // Only the whole cut tells which keys its forgotten segments have had, so the group jumps at once. But not over its own end.
+  const forgotten =
+    common.endSegments.size > 0 ? [] : [...start.keys()].filter((id) => first?.isForgotten(id))
+  if (forgotten.length > 0)
+    for (const { id } of (await unreadOfFirstKnown(metadata, [...start.keys()], wait)).segments)
+      start.set(id, 0)
   const passed = await passedBy(metadata, start, wait)
   // Java records none. They tell what the group has not read if the stream forgets these segments.
-  const ranges = await metadata.rangesOf([...start.keys(), ...passed.next.keys()], wait)
+  const ranges = new Map(await metadata.rangesOf([...start.keys(), ...passed.next.keys()], wait))
+  for (const id of forgotten) ranges.set(id, NO_KEYS)
   if (passed.read.size > 0) return { ...common, ...amidMerge(metadata, start, { ...passed, ranges }) }
   const segments = [...start].map(
     ([id, offset]) => [metadata.nameOf(id), { offset, range: ranges.get(id) }] as const,

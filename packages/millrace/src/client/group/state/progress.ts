@@ -1,5 +1,9 @@
+import { segmentIdOfName, splitSegmentId } from '../../../protocol/names.ts'
 import type { Offsets } from '../../../protocol/reader-group/group-checkpoints.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
+import { isMillraceError } from '../../errors.ts'
+import type { StreamMetadata } from '../../metadata/metadata.ts'
+import type { Wait } from '../../wire/segment-calls.ts'
 
 /** How far a group has read one of its streams. */
 export interface Progress {
@@ -20,4 +24,25 @@ export function progressOf(state: GroupState, stream: string): Progress {
     if (offset >= 0 && read > offset && !state.unassigned.has(segment)) positions.set(segment, read)
   }
   return { positions, endSegments: state.endSegments, lastCompleted: state.lastCompleted }
+}
+
+/** Whether the stream that the group was last reading was deleted, and there is another one, of which it has read nothing. */
+export async function isReplaced(metadata: StreamMetadata, progress: Progress, wait: Wait): Promise<boolean> {
+  const { stream } = metadata
+  const { positions, lastCompleted } = progress
+  const reading = [...positions.keys()]
+  const known = reading.length === 0 && lastCompleted?.startsWith(`${stream}/`) ? [lastCompleted] : reading
+  // Readers may have gone on with the new stream in some of its segments already. Those have greater numbers.
+  const [latest] = known.map(segmentIdOfName).toSorted((one, other) => numberOf(other) - numberOf(one))
+  try {
+    if (latest === undefined) return (await metadata.current(wait)).length > 0
+    return (await metadata.after(latest, wait)) === 'replaced'
+  } catch (error) {
+    if (isMillraceError(error) && error.code === 'stream-not-found') return false
+    throw error
+  }
+}
+
+function numberOf(id: bigint): number {
+  return splitSegmentId(id).number
 }
