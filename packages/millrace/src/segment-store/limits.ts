@@ -143,3 +143,11 @@ export const LOADS_MAX = 50_000
 
 /** Segments for the parts of large events that one connection has. A writer of Java's has one at a time. */
 export const TRANSIENTS_MAX = 1024
+
+/** The copy of so few is little beside `SEGMENT_BYTES`. */
+const ATTRIBUTES_USUAL = 16
+
+/** Further ones count three times: their map may be half empty, and a checkpoint copies it at a change that is never refused. */
+export function attributesBytes(count: number): number {
+  return ATTRIBUTE_BYTES * (count + 2 * Math.max(0, count - ATTRIBUTES_USUAL))
+}

@@ -125,12 +125,14 @@ function acceptMerge(state: ContainerState, request: Request & { kind: 'merge' }
   // Its commit would be refused for ever. A source has bytes of its own before, between and after its runs.
   if (target.runs.length + 2 * source.runs.length >= RUNS_OF_SOURCE_MAX && isTransactionSegment(target.name))
     return invalid(target, `A segment of a transaction has at most ${RUNS_OF_SOURCE_MAX} merged parts`)
-  const values: AttributeValue[] = []
+  // To remove and set one of them thousands of times would take long, see `ChurnMap`.
+  const last = new Map<string, AttributeValue>()
   for (const update of request.updates) {
     const value = updated(attributeOf(target, update.id), update)
     if (value === undefined) return refuse({ code: 'attribute', segment: target.name })
-    values.push({ id: update.id, value })
+    last.set(update.id, { id: update.id, value })
   }
+  const values = [...last.values()]
   const writer = writerOfMerge(source, target, values)
   const added = values.filter((one) => one !== writer && attributeOf(target, one.id) === undefined).length
   if (added > 0 && target.attributes.size + added > ATTRIBUTES_PER_SEGMENT_MAX)

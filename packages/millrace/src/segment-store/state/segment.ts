@@ -1,7 +1,7 @@
 /** What a container knows of a segment, besides where its bytes are. */
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
-import { ATTRIBUTE_BYTES, longNameBytes, MERGED_RUN_BYTES, SEGMENT_BYTES, WRITER_BYTES } from '../limits.ts'
+import { attributesBytes, longNameBytes, MERGED_RUN_BYTES, SEGMENT_BYTES, WRITER_BYTES } from '../limits.ts'
 import type { Attributes } from './attributes.ts'
 import { Marks } from './marks.ts'
 import type { MergedRun } from './merged-runs.ts'
@@ -96,7 +96,7 @@ export function memoryOf({ name, table, writers, attributes, runs }: Segment): n
     SEGMENT_BYTES +
     longNameBytes(name) +
     WRITER_BYTES * writers.size +
-    ATTRIBUTE_BYTES * attributes.size +
+    attributesBytes(attributes.size) +
     MERGED_RUN_BYTES * runs.length +
     (table?.memory ?? 0)
   )

@@ -16,6 +16,7 @@ import {
   WRITER_BYTES,
   WRITERS_PER_GENERATION_MAX,
 } from '../limits.ts'
+import type { Merge } from './operation.ts'
 import { StateMemory } from './state-memory.ts'
 import type { StoreTime } from '../store-time.ts'
 import { Writers } from './writers.ts'
@@ -549,4 +550,25 @@ test('a long name counts as memory, also while its segment is only remembered', 
     strictEqual(store.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false }), 'ok')
     ok(store.memory.bytes > 1800 && store.memory.bytes < 2500, `${store.memory.bytes} bytes`)
   }
+})
+
+test('a merge changes each attribute once, and many attributes count with their copy for a checkpoint', () => {
+  const store = new Store()
+  for (const name of ['a', 'b']) store.create(name)
+  const updates = [LONG_MIN, 7].flatMap((value) =>
+    Array.from({ length: 1000 }, (_, id) => ({
+      id: `${id}`.padEnd(16),
+      type: UpdateType.replace,
+      value,
+      expected: 0,
+    })),
+  )
+  const request: Request = { kind: 'merge', target: 'a', source: 'b', updates }
+  const { operation } = accept(store.state, request, NOW) as { operation: Merge }
+  deepStrictEqual(
+    operation.values.map(({ value }) => value),
+    Array.from({ length: 1000 }, () => 7),
+  )
+  strictEqual(store.submit(request), 'ok')
+  ok(store.memory.bytes > 250 * 1000)
 })
