@@ -22,7 +22,7 @@ import {
   SEGMENTS_AT_ONCE,
   unreadOfFirstKnown,
 } from '../read/segment-order.ts'
-import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
+import type { Cut, FirstKnown, StreamMetadata } from '../metadata/metadata.ts'
 import { knownState, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import { configOf, failed, type GroupIdentity } from './state/access.ts'
 import { isReplaced, type Progress } from './state/progress.ts'
@@ -47,7 +47,9 @@ export async function takeCheckpoint(
   group: GroupSynchronizer,
   { name, signal }: Wait & { name?: string | undefined },
 ): Promise<Checkpoint> {
-  const checkpoint = checkedName(name ?? showUuid(randomUuid(identity.context.host.random)))
+  const newName = (): string => showUuid(randomUuid(identity.context.host.random))
+  const shownName = checkedName(name ?? newName())
+  let checkpoint = shownName
   for (let first = true; ; first = false) {
     await start(identity, group, { checkpoint, signal, first })
     while (!group.state.checkpoints.isComplete(checkpoint)) await waitForChange(identity, group, signal)
@@ -56,7 +58,8 @@ export async function takeCheckpoint(
     if (reported === undefined) continue
     const cut = await cutOf(identity, reported, { signal })
     const { stream, info } = identity.metadata
-    return { name: checkpoint, cuts: { [stream]: showCut(info, cut) } }
+    if (cut !== undefined) return { name: shownName, cuts: { [stream]: showCut(info, cut) } }
+    checkpoint = newName()
   }
 }
 
@@ -67,16 +70,22 @@ function checkedName(name: unknown): string {
   return name
 }
 
-function cutOf(identity: GroupIdentity, reported: Reported, wait: Wait): Promise<Cut> {
+/** Undefined if the group has left a forgotten segment of the checkpoint since, so that nobody knows its keys any more. */
+function cutOf(identity: GroupIdentity, reported: Reported, wait: Wait): Promise<Cut | undefined> {
   const { context, metadata } = identity
   const { positions, endSegments, config } = reported
-  return metadata.ofOneHistory(async () => {
+  return metadata.ofOneHistory(async (first) => {
     if (endSegments.size === 0 && (await isReplaced(metadata, reported, wait))) return metadata.head(wait)
-    if (positions.size > 0) return completeCut(identity, reported, wait)
+    if (reported.ranges === undefined && hasForgotten(reported, first)) return undefined
+    if (positions.size > 0) return completeCut(identity, { ...reported, first }, wait)
     // The group has finished.
     const end = config.endingStreamCuts.get(metadata.stream)?.positions
     return end ?? tailOf(metadata, context.segments, wait)
   }, wait)
+}
+
+function hasForgotten({ positions }: Pick<Reported, 'positions'>, first: FirstKnown | undefined): boolean {
+  return first !== undefined && [...positions.keys()].map(segmentIdOfName).some(first.isForgotten)
 }
 
 async function start(
@@ -173,7 +182,7 @@ async function waitForChange(
  */
 async function completeCut(
   identity: GroupIdentity,
-  { positions, ranges, endSegments }: Reported,
+  { positions, ranges, endSegments, first }: Reported & { readonly first: FirstKnown | undefined },
   wait: Wait,
 ): Promise<Cut> {
   const { metadata } = identity
@@ -181,9 +190,10 @@ async function completeCut(
   const ended = [...cut].flatMap(([id, offset]) => (offset < 0 ? [id] : []))
   // One call tells that most cuts lack nothing. Otherwise all segments from there on have to be asked for.
   const isComplete = await metadata.coversAllKeys(cut, wait)
-  const missing = isComplete
-    ? await omittedBesideForgotten(metadata, { cut, ranges }, wait)
-    : await omittedPredecessors(metadata, cut, wait)
+  let missing: Iterable<bigint> = []
+  if (!isComplete) missing = await omittedPredecessors(metadata, cut, wait)
+  else if (hasForgotten({ positions }, first))
+    missing = await omittedBesideForgotten(metadata, { cut, ranges }, wait)
   const last = isComplete || endSegments.size > 0 ? [] : await finishedLast(metadata, [...cut.keys()], wait)
   for (const id of [...ended, ...missing, ...last]) {
     // Of a segment that was truncated away the length is not known any more.
@@ -214,7 +224,6 @@ async function omittedBesideForgotten(
   wait: Wait,
 ): Promise<ReadonlySet<bigint>> {
   const ids = [...cut.keys()]
-  if (!ids.some((await metadata.firstKnown(wait)).isForgotten)) return new Set()
   const { segments, isForgotten } = await unreadOfFirstKnown(metadata, ids, wait)
   const keys =
     ranges === undefined
@@ -295,6 +304,9 @@ export async function publishRest(identity: GroupIdentity, { state }: GroupSynch
 }
 
 async function publishReported(identity: GroupIdentity, reported: Reported): Promise<number> {
-  const cut = await identity.metadata.ofOneHistory(() => completeCut(identity, reported, {}), {})
+  const cut = await identity.metadata.ofOneHistory(
+    (first) => completeCut(identity, { ...reported, first }, {}),
+    {},
+  )
   return publishCut(identity, reported.config, cut)
 }

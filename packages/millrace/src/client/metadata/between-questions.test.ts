@@ -106,3 +106,21 @@ test('the checkpoint of a finished group is not behind events of the next stream
     await group.reset(await interrupt(() => group.checkpoint(), peek))
     deepStrictEqual(sorted(await idsOf(group.reader({ until: 'tail' }))), idRange(100, 110))
   }))
+
+test('the cut for a time is right although the stream forgets its head meanwhile', () =>
+  atEachAnswer(async ({ world, orders, counted, interrupt }) => {
+    await orders.create({ scaling: { segments: 1 } })
+    for (let scale = 0; scale < 4; scale++) await orders.scale(2 - (scale % 2))
+    const cuts = [await orders.cut('tail')]
+    await orders.writeAll(numbered(0, 1))
+    cuts.push(await orders.cut('tail'))
+    await orders.writeAll(numbered(1, 5))
+    await world.sleep(20_000)
+    const until = await interrupt(
+      () => counted.cut({ agoMs: 10_000 }),
+      async () => {
+        for (const cut of cuts) await orders.truncate(cut)
+      },
+    )
+    deepStrictEqual(await idsOf(orders.read({ until })), idRange(1, 5))
+  }))

@@ -44,19 +44,21 @@ export async function cutAtTime(
   { segments, clock }: { readonly segments: SegmentCalls; readonly clock: Clock },
   { when, wait }: { readonly when: number | Age; readonly wait: Wait },
 ): Promise<Cut> {
-  const head = await metadata.head(wait)
-  const ahead = head.size === 1 ? undefined : await metadata.between(head, new Map(), wait)
-  const isUnnamed = ({ id }: Successor): boolean => ahead === undefined || (ahead.has(id) && !head.has(id))
-  const stream: SearchedStream = {
-    segments,
-    nameOf: (id) => metadata.nameOf(id),
-    successors: async (id, options) => (await metadata.successors(id, options)).filter(isUnnamed),
-  }
-  const askServer = (question: TimeQuestion): Promise<number | undefined> =>
-    timeOfServer(stream, { head, question }, wait)
-  const since: Since =
-    typeof when === 'number' ? { about: 'time', value: when } : await sinceAge(when, clock, askServer)
-  const cut = await cutSince(stream, { head, since }, wait)
+  const cut = await metadata.ofOneHistory(async () => {
+    const head = await metadata.head(wait)
+    const ahead = head.size === 1 ? undefined : await metadata.between(head, new Map(), wait)
+    const isUnnamed = ({ id }: Successor): boolean => ahead === undefined || (ahead.has(id) && !head.has(id))
+    const stream: SearchedStream = {
+      segments,
+      nameOf: (id) => metadata.nameOf(id),
+      successors: async (id, options) => (await metadata.successors(id, options)).filter(isUnnamed),
+    }
+    const askServer = (question: TimeQuestion): Promise<number | undefined> =>
+      timeOfServer(stream, { head, question }, wait)
+    const since: Since =
+      typeof when === 'number' ? { about: 'time', value: when } : await sinceAge(when, clock, askServer)
+    return cutSince(stream, { head, since }, wait)
+  }, wait)
   if (cut !== undefined) return cut
   const problem = `The server does not know when the events of ${metadata.stream} have arrived`
   throw new MillraceError('unsupported', `${problem}; only Millrace's own does. Use head, tail or a cut`, {

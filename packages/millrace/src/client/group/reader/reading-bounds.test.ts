@@ -54,3 +54,25 @@ test(
     deepStrictEqual(sorted(await idsOf(orders.group('billing').reader({ until: 'tail' }))), idRange(0, 10))
   }),
 )
+
+test(
+  'a segment at its end is before a cut that has passed it amid a merge, since what follows waits until it is completed',
+  groupScene(1, async ({ orders, connectController, stateOf }) => {
+    await orders.create()
+    await orders.scale(3)
+    await orders.scale(2)
+    await orders.group('billing').create()
+    const { state } = await stateOf('shop/billing')
+    const metadata = new StreamMetadata(connectController(), { scope: 'shop', stream: 'orders' })
+    const cut = new Map([
+      [segmentIdOf({ number: 1, epoch: 1 }), 0],
+      [segmentIdOf({ number: 2, epoch: 1 }), -1],
+      [segmentIdOf({ number: 5, epoch: 2 }), 0],
+    ])
+    const bounds = await boundsAt(cut, { metadata, state }, {})
+    deepStrictEqual(
+      [1, 2].map((number) => bounds.isBefore(`shop/orders/${number}.#epoch.1`, -1)),
+      [false, true],
+    )
+  }),
+)

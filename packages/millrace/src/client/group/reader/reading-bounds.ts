@@ -48,7 +48,8 @@ export async function boundsAt(
     isBefore(segment, offset) {
       const name = parseSegmentName(segment)
       const id = segmentIdOf(name)
-      if (cut.has(id)) return offset >= 0 && offset < (limits.get(id) ?? Number.POSITIVE_INFINITY)
+      // One that the cut has passed is still to be completed, even at its end: what follows it may be before the cut.
+      if (cut.has(id)) return !limits.has(id) || (offset >= 0 && offset < limits.get(id)!)
       if (known.has(id)) return before.has(id)
       // An unknown segment was truncated away, or belongs to a deleted stream of the same name: the reader must still pass it. Or it was
       // created later: then it has a higher epoch or, if the stream was deleted and created again meanwhile, a higher number.
