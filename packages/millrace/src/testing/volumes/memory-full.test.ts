@@ -122,8 +122,9 @@ test('merges that set thousands of attributes are refused when memory is short, 
     })
     for (let number = 0; number < 10; number++)
       for (const name of ['source', 'target']) await create(`greedy/${number}/${name}`)
-    for (let number = 0; number < 4; number++) await client.call(merge(number, 5000), 'segments-merged')
-    const { message } = await client.call(merge(4, 5000), 'error-message')
+    // Each of them counts three times, so the fourth merge crosses the limit of the scope.
+    for (let number = 0; number < 4; number++) await client.call(merge(number, 1650), 'segments-merged')
+    const { message } = await client.call(merge(4, 1650), 'error-message')
     ok(message.includes('scope greedy has 1.'), message)
     await client.call(merge(4, 1), 'segments-merged')
     client.connection.destroy()
