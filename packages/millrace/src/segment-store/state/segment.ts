@@ -1,4 +1,5 @@
 /** What a container knows of a segment, besides where its bytes are. */
+import { isTransactionSegment } from '../../protocol/names.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { attributesBytes, longNameBytes, MERGED_RUN_BYTES, SEGMENT_BYTES, WRITER_BYTES } from '../limits.ts'
@@ -90,14 +91,18 @@ export function deletedSegment(name: string): Segment {
   return segment
 }
 
-/** About what a segment takes besides its events, with what the controller knows of it. */
+/**
+ * About what a segment takes besides its events, with what the controller knows of it. What is never refused counts in advance: a known writer may
+ * come to be in both generations, and a commit makes runs of the bytes between those of a transaction, too.
+ */
 export function memoryOf({ name, table, writers, attributes, runs }: Segment): number {
+  const runsAtMost = runs.length > 0 && isTransactionSegment(name) ? 2 * runs.length : runs.length
   return (
     SEGMENT_BYTES +
     longNameBytes(name) +
-    WRITER_BYTES * writers.size +
+    2 * WRITER_BYTES * writers.distinct +
     attributesBytes(attributes.size) +
-    MERGED_RUN_BYTES * runs.length +
+    MERGED_RUN_BYTES * runsAtMost +
     (table?.memory ?? 0)
   )
 }

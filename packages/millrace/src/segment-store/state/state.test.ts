@@ -572,3 +572,35 @@ test('a merge changes each attribute once, and many attributes count with their 
   strictEqual(store.submit(request), 'ok')
   ok(store.memory.bytes > 250 * 1000)
 })
+
+test('known writers take no more memory by appending after a turn of their generations, and count the same after a start', () => {
+  const store = new Store()
+  const segment = store.create('a')
+  const appendAll = (eventNumber: number): void => {
+    for (let nth = 0; nth < 100; nth++) store.submit(append(segment, { writerId: `${nth}`, eventNumber }))
+  }
+  appendAll(1)
+  const { bytes } = store.memory
+  store.state.forgetWriters(timeAt(15 * 24 * 3_600_000))
+  for (const eventNumber of [2, 3]) appendAll(eventNumber)
+  const { size, earlier, recent } = segment.writers
+  deepStrictEqual([size, store.memory.bytes], [200, bytes])
+  ok(bytes > size * WRITER_BYTES)
+  strictEqual(new Writers(earlier, new Map(recent)).distinct, 100)
+})
+
+test('a commit takes no more memory than its transaction had, however many parts that has', () => {
+  const store = new Store()
+  const name = `a#transaction.${'0'.repeat(32)}`
+  for (const one of ['a', name]) store.create(one)
+  for (let part = 0; part < RUNS_OF_SOURCE_MAX; part++) {
+    store.create('part')
+    store.append('part', 1)
+    store.submit(append(store.state.find(name)!, { eventNumber: part }))
+    strictEqual(store.submit(merge(name, 'part')), 'ok')
+  }
+  const { bytes } = store.memory
+  strictEqual(store.submit(merge('a', name)), 'ok')
+  strictEqual(store.state.find('a')!.runs.length, 2 * RUNS_OF_SOURCE_MAX)
+  ok(store.memory.bytes <= bytes)
+})

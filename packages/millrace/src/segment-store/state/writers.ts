@@ -22,15 +22,22 @@ export interface WritersCut {
 export class Writers {
   #recent: Map<string, Long> | undefined
   #earlier: ReadonlyMap<string, Long>
+  #inBoth = 0
 
   constructor(earlier: ReadonlyMap<string, Long> = NONE, recent?: Map<string, Long>) {
     this.#earlier = earlier
     this.#recent = recent
+    if (earlier.size > 0) for (const writerId of this.recent.keys()) if (earlier.has(writerId)) this.#inBoth++
   }
 
   /** Writers of both generations; some may be in both. */
   get size(): number {
     return this.recent.size + this.#earlier.size
+  }
+
+  /** Each of them once. */
+  get distinct(): number {
+    return this.size - this.#inBoth
   }
 
   get recent(): ReadonlyMap<string, Long> {
@@ -47,8 +54,10 @@ export class Writers {
 
   set(writerId: string, eventNumber: Long): void {
     if (this.recent.size >= WRITERS_PER_GENERATION_MAX) this.#turn()
-    this.#recent ??= new Map()
-    this.#recent.set(writerId, eventNumber)
+    const recent = (this.#recent ??= new Map())
+    const { size } = recent
+    recent.set(writerId, eventNumber)
+    if (recent.size > size && this.#earlier.has(writerId)) this.#inBoth++
   }
 
   cut(): WritersCut {
@@ -71,7 +80,8 @@ export class Writers {
       if (earlier.size < WRITERS_PER_GENERATION_MAX) break
       earlier.delete(writerId)
       this.#recent ??= new Map()
-      if (!this.#recent.has(writerId)) this.#recent.set(writerId, eventNumber)
+      if (this.#recent.has(writerId)) this.#inBoth--
+      else this.#recent.set(writerId, eventNumber)
     }
     this.#earlier = earlier
   }
@@ -79,5 +89,6 @@ export class Writers {
   #turn(): void {
     this.#earlier = this.recent
     this.#recent = undefined
+    this.#inBoth = 0
   }
 }

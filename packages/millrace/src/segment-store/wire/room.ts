@@ -1,7 +1,8 @@
 /** What a full volume still takes: whatever frees room, and small changes as long as they leave some for that. */
 import { groupOfStream, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { type AnyMessage, type CommandKind, LONG_MIN } from '../../protocol/wire/commands.ts'
-import { ATTRIBUTE_BYTES, SEGMENT_BYTES, SMALL_CHANGE_BYTES_MAX } from '../limits.ts'
+import type { Container } from '../container/container.ts'
+import { SMALL_CHANGE_BYTES_MAX } from '../limits.ts'
 import type { Admission } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
@@ -41,20 +42,21 @@ function weightOf(bytes: number): Weight {
   return bytes <= SMALL_CHANGE_BYTES_MAX ? 'small' : 'other'
 }
 
-/** Whether a request adds to what is always in memory, see `StateMemory`. */
-export function addsToMemory(message: AnyMessage): boolean {
+/** Whether a request may add to what is always in memory, see `StateMemory`. */
+export function addsToMemory(container: Pick<Container, 'find'>, message: AnyMessage): boolean {
   switch (message.kind) {
     case 'create-segment':
     case 'create-table-segment':
     case 'create-transient-segment':
     case 'update-table-entries':
+    case 'merge-segments-batch':
       return true
     case 'update-segment-attribute':
       // Otherwise it only replaces one, as readers of groups do.
       return message.expectedValue === LONG_MIN
     case 'merge-segments':
-      // It gives back what its source has taken. Writers of large events set one attribute.
-      return message.attributeUpdates.length * ATTRIBUTE_BYTES > SEGMENT_BYTES
+      // That of a large event adds one part and one attribute, which take less than its source gives back.
+      return message.attributeUpdates.length > 1 || (container.find(message.source)?.runs.length ?? 0) > 0
     default:
       return false
   }

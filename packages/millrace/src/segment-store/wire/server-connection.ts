@@ -540,7 +540,7 @@ export class ServerConnection implements ClientConnection {
       if (this.refuseShut(container, requestId, segment)) return
       if (lacksRoom(this.store, message, { bytes: this.#requestBytes, from: this.#from }))
         return this.reply(fullReply(requestId, segment))
-      const shortage = addsToMemory(message) ? this.memoryShortage(segment) : undefined
+      const shortage = addsToMemory(container, message) ? this.memoryShortage(segment) : undefined
       if (shortage !== undefined) return this.reply(memoryFullReply(requestId, segment, shortage))
       const answer =
         answerSegmentRequest(this, container, message) ?? answerTableRequest(this, container, message)

@@ -6,6 +6,7 @@ import { isSegmentError } from '../../client/wire/segment-calls.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { createSegmentCalls } from '../../client/wire/segment-client.ts'
 import { type Server, startServer } from '../../server/server.ts'
+import { MERGE_COPY_BYTES_MAX } from '../../segment-store/limits.ts'
 import { UpdateType } from '../../segment-store/state/attributes.ts'
 import { GroupRetention, ScaleType, type StreamConfig } from '../../protocol/controller/messages.ts'
 import { type AnyMessage, LONG_MIN } from '../../protocol/wire/commands.ts'
@@ -98,7 +99,7 @@ test('a scope that is deleted with all its content leaves no tables, although th
   })
 })
 
-test('merges that set thousands of attributes are refused when memory is short, and those of large events are not', async () => {
+test('merges that set attributes or pass on parts are refused when memory is short, and those of large events are not', async () => {
   await simulate('attributes', async (world) => {
     const server = await serve(world.node('server'))
     const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
@@ -122,11 +123,25 @@ test('merges that set thousands of attributes are refused when memory is short, 
     })
     for (let number = 0; number < 10; number++)
       for (const name of ['source', 'target']) await create(`greedy/${number}/${name}`)
+    const writer = { ...head, writerId: '1'.padStart(16) }
+    await client.call({ kind: 'setup-append', ...writer, segment: 'greedy/9/source' }, 'append-setup')
+    // Too much to be copied.
+    const data = Buffer.alloc(MERGE_COPY_BYTES_MAX + 1)
+    const events = { sizeOfWholeEvents: data.length, data, eventCount: 1, lastEventNumber: 1 }
+    await client.call({ kind: 'append-block-end', ...writer, ...events }, 'data-appended')
+    await client.call(merge(9, 0), 'segments-merged')
     // Each of them counts three times, so the fourth merge crosses the limit of the scope.
     for (let number = 0; number < 4; number++) await client.call(merge(number, 1650), 'segments-merged')
     const { message } = await client.call(merge(4, 1650), 'error-message')
     ok(message.includes('scope greedy has 1.'), message)
+    await client.call(merge(4, 2), 'error-message')
     await client.call(merge(4, 1), 'segments-merged')
+    const [target, source] = ['greedy/5/target', 'greedy/9/target']
+    for (const passesOn of [
+      { kind: 'merge-segments', ...head, target, source, attributeUpdates: [] },
+      { kind: 'merge-segments-batch', ...head, target, sources: [source] },
+    ] satisfies AnyMessage[])
+      ok(isFull((await client.call(passesOn, 'error-message')).message))
     client.connection.destroy()
     await server.close()
   })
