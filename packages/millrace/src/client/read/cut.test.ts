@@ -2,7 +2,7 @@ import { deepStrictEqual, rejects, strictEqual, throws } from 'node:assert/stric
 import { test } from 'node:test'
 import { connect, CrashingServer } from '../../testing/product/crashing-server.ts'
 import { failsWith } from '../../testing/scenes/client.ts'
-import { groupScene, idsOf, numbered, type Order, run } from '../../testing/scenes/group.ts'
+import { groupScene, idRange, idsOf, numbered, type Order, run } from '../../testing/scenes/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
 test(
@@ -213,3 +213,42 @@ test(
     deepStrictEqual(await idsOf(orders.read({ from: reader.cut() })), [])
   }),
 )
+
+test('a reader that begins amid a merge has a cut after each event, although a finished segment answers late', async () => {
+  await simulate('late end', async (world) => {
+    await new CrashingServer(world).start()
+    const orders = connect(world.node('operator').host).stream<number>('shop/orders', { key: String })
+    await orders.create({ scaling: { segments: 2 } })
+    const group = orders.group('billing')
+    await orders.writeAll(idRange(0, 24))
+    await orders.scale(3)
+    await orders.writeAll(idRange(24, 48))
+    for await (const segment of group.segments({ until: 'tail' }))
+      if (segment.id === '1.#epoch.0') await segment.ack()
+      else if (segment.id.endsWith('.1')) break
+    await orders.truncate((await group.checkpoint()).cuts['shop/orders']!)
+    const reader = connect(world.node('worker').host, {
+      controller: (controller) => ({
+        ...controller,
+        async getURI(request, context) {
+          if (request.segmentId === 1n) await world.sleep(20)
+          return controller.getURI(request, context)
+        },
+      }),
+    })
+      .stream<number>('shop/orders', { key: String })
+      .read({ until: 'tail' })
+    const unread = new Set<number>()
+    for await (const { value } of orders.read({ until: 'tail' })) unread.add(value)
+    const cuts = new Map<string, ReadonlySet<number>>()
+    for await (const { value } of reader) {
+      unread.delete(value)
+      cuts.set(reader.cut(), new Set(unread))
+    }
+    for (const [from, expected] of cuts) {
+      const found = new Set<number>()
+      for await (const { value } of orders.read({ from, until: 'tail' })) found.add(value)
+      deepStrictEqual(found, expected)
+    }
+  })
+})

@@ -233,6 +233,11 @@ export class StreamSource implements EventSource {
       { signal },
     )
     this.#passed = read
+    // At once: a place that names one of them beside all its successors is no cut.
+    for (const id of read) {
+      this.#readers.remove(id)
+      this.#reading.delete(id)
+    }
     for (const [id, predecessors] of next) this.#readWhenReady(id, predecessors)
   }
 
