@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type TestStore, testStore } from '../../testing/index.ts'
+import { idRange } from '../../testing/scenes/group.ts'
 import type { Stream } from '../stream.ts'
 import type { Kept } from './state/configuration.ts'
 
@@ -54,6 +55,30 @@ test('retention deletes what a group that keeps unread events has read', async (
   await waiting.close()
   strictEqual((await next).done, true)
 })
+
+for (const retention of [{ ageMs: LIMIT }, { bytes: 20_000 }])
+  test(`what a group has read of one segment goes in time while it holds another, with ${Object.keys(retention)[0]}`, async () => {
+    await using store = await testStore()
+    const stream = store.stream<number>('shop/ticks', { key: String })
+    const writeMany = (count: number): Promise<unknown> => stream.writeAll(idRange(0, count))
+    await stream.create({ scaling: { segments: 2 }, retention })
+    const group = stream.group('slow', { keeps: 'unread' })
+    await group.create()
+    await writeMany(100)
+    await store.clock.advance(2 * LIMIT)
+    await writeMany(2000)
+    for await (const segment of group.segments({ until: 'tail' })) {
+      await segment.ack()
+      break
+    }
+    await store.clock.advance(MINUTE)
+    const readAndKept = async (): Promise<number> =>
+      (await stream.info()).events! - (await group.lag()).events!
+    ok((await readAndKept()) > 0)
+    await writeMany(4000)
+    await store.clock.advance(2 * LIMIT)
+    strictEqual(await readAndKept(), 0)
+  })
 
 test('retention deletes what a program has released', async () => {
   await using store = await testStore()

@@ -48,12 +48,14 @@ export interface Decision {
   readonly place: Frontier
   /** Whether something is kept only because a subscriber has not read it. */
   readonly isHeld: boolean
+  /** Whether subscribers have read something that stays only because it is within the minimum. */
+  readonly keepsRead?: boolean
 }
 
 export function decide({ head, min, max, read }: Places): Decision {
   const unread = read === 'no-subscribers' ? min : earlierOf(min, read === 'nothing' ? head : read)
   const place = laterOf(head, laterOf(max, unread))
-  return { place, isHeld: isBefore(place, min) }
+  return { place, isHeld: isBefore(place, min), keepsRead: typeof read !== 'string' && isBefore(place, read) }
 }
 
 /** When a stream may have crossed a limit again: some time after so many bytes have arrived, or whatever arrives if `bytes` is undefined. */
@@ -63,14 +65,16 @@ export interface NextLook {
 }
 
 /** What is left after the decision. */
-export type Rest =
+export type Rest = Omit<Decision, 'place'> &
   /** `oldestAgeMs` is undefined if there are no events. */
-  | { readonly isHeld: boolean; readonly oldestAgeMs: number | undefined; readonly bytesPerMs?: number }
-  | { readonly isHeld: boolean; readonly bytes: number }
+  ({ readonly oldestAgeMs: number | undefined; readonly bytesPerMs?: number } | { readonly bytes: number })
 
-/** A stream that is held crosses the maximum next. Whoever reports that a subscriber has read on has to look at once. */
+/**
+ * A stream that is held crosses the maximum next, unless it is held for some keys only and has events of others that were read. Whoever reports that a
+ * subscriber has read on has to look at once.
+ */
 export function nextLook(limits: Limits, rest: Rest): NextLook {
-  const limit = rest.isHeld ? limits.max : limits.min
+  const limit = rest.isHeld && rest.keepsRead !== true ? limits.max : limits.min
   if ('bytes' in rest) return { bytes: Math.max(0, limit * (1 + EXCESS) - rest.bytes), inMs: 0 }
   if (limit === Infinity) return { inMs: limit }
   const pauseMs = Math.min(pauseOf(limit), Math.max(PAUSE_MS_MIN, EXCESS_BYTES / (rest.bytesPerMs ?? 0)))

@@ -127,7 +127,10 @@ async function shrinkTogether(streams: readonly RetainedStream[], limit: number)
   return failures.length === 0 ? look : { ...look, next: { inMs: AGAIN_MS }, failure: failures[0] }
 }
 
-function lookBySize(limits: Limits, left: { bytes: number; isHeld: boolean; truncated: boolean }): Look {
+function lookBySize(
+  limits: Limits,
+  left: Omit<Decision, 'place'> & { bytes: number; truncated: boolean },
+): Look {
   const next = nextLook(limits, left)
   const { isHeld, truncated } = left
   // While the clock stands still, the end of a segment is as far as one truncation gets.
@@ -182,7 +185,7 @@ class RetainedStream {
     const ages = await this.#agesAfter(decision.place)
     if (ages.length === 0)
       return { next: nextLook(limits, { isHeld, oldestAgeMs: undefined }), isHeld, truncated }
-    const { inMs } = nextLook(limits, { isHeld, oldestAgeMs: greatestOf(ages), bytesPerMs })
+    const { inMs } = nextLook(limits, { ...decision, oldestAgeMs: greatestOf(ages), bytesPerMs })
     return { next: { inMs: soonest(inMs) }, isHeld, truncated }
   }
 
@@ -191,7 +194,7 @@ class RetainedStream {
     const { decision, truncated } = await this.#obey(limits, (bytes) => cutKeeping(measured, bytes))
     if (decision === undefined) return { ...LOOK_AGAIN, truncated }
     const bytes = await measured.bytesAfter(cutOf(decision.place))
-    return lookBySize(limits, { bytes, isHeld: decision.isHeld, truncated })
+    return lookBySize(limits, { ...decision, bytes, truncated })
   }
 
   /**
