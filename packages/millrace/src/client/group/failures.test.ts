@@ -169,6 +169,28 @@ test(
 )
 
 test(
+  'a member of a group cannot make the others read segments of another stream, and a reset mends the group',
+  groupScene(1, async ({ orders, stateOf, client }) => {
+    await orders.write({ id: 1, customer: 'a' })
+    await client('one').store.stream<Order>('bank/payments', { key: null }).write({ id: 2, customer: 'a' })
+    const group = orders.group('billing')
+    await group.create()
+    await group.lag()
+    const segments = new Map([['bank/payments/0.#epoch.0', { offset: 0, range: { low: 0, high: 1 } }]])
+    const member = await stateOf('shop/billing')
+    await member.write(({ config }) => [
+      { kind: 'start', config, segments, endSegments: new Map(), updatingConfig: false },
+    ])
+    await rejects(
+      group.reader()[Symbol.asyncIterator]().next(),
+      failsWith('group-mismatch', /reads bank\/payments\/0/),
+    )
+    await group.reset('head')
+    deepStrictEqual(await idsOf(group.reader({ until: 'tail' })), [1])
+  }),
+)
+
+test(
   'only reading creates a missing group, and deleting a group ends its readers',
   groupScene(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))

@@ -61,7 +61,14 @@ export function encodeGroupConfig(config: GroupConfig): Buffer {
   ])
 }
 
-export function decodeGroupConfig(bytes: Buffer): GroupConfig {
+/** `skipped` cuts count as unbounded. That is for the server, to which a member of the group could give thousands that take long to decode. */
+export type CutsRead = 'decoded' | 'skipped'
+
+export function decodeGroupConfig(bytes: Buffer, cuts: CutsRead = 'decoded'): GroupConfig {
+  const readCut = (reader: ByteReader): StreamCut | undefined => {
+    const cut = readSizedBytes(reader)
+    return cut.length === 0 || cuts === 'skipped' ? undefined : decodeStreamCut(cut)
+  }
   const { first, second, third } = readVersioned(new ByteReader(bytes, SUBJECT), SUBJECT, [0])
   const fields = second ?? first
   fields.part = 'intervals'
@@ -98,9 +105,4 @@ function readLastFields(fields: ByteReader): Pick<GroupConfig, 'retention' | 'ge
 // An unbounded cut is written as zero bytes.
 function writeCut(writer: ByteWriter, cut: StreamCut | undefined): void {
   writeSizedBytes(writer, cut === undefined ? Buffer.alloc(0) : encodeStreamCut(cut))
-}
-
-function readCut(reader: ByteReader): StreamCut | undefined {
-  const bytes = readSizedBytes(reader)
-  return bytes.length === 0 ? undefined : decodeStreamCut(bytes)
 }

@@ -32,7 +32,7 @@ import {
   readOffsets,
   writeOffsets,
 } from './group-checkpoints.ts'
-import { decodeGroupConfig, encodeGroupConfig, type GroupConfig } from './group-config.ts'
+import { type CutsRead, decodeGroupConfig, encodeGroupConfig, type GroupConfig } from './group-config.ts'
 
 /** Key ranges by segment name; undefined if an old client did not record the range. */
 export type Ranges = ReadonlyMap<string, KeyRange | undefined>
@@ -116,7 +116,7 @@ type UpdateOf<K extends Kind> = Extract<GroupUpdate, { readonly kind: K }>
 interface UpdateCodec<U> {
   readonly typeId: number
   revisions(update: U): readonly WriteRevision[]
-  read(fields: Versioned): U
+  read(fields: Versioned, cuts: CutsRead): U
 }
 
 /** The comments give the names of the classes in Java. */
@@ -269,9 +269,9 @@ export function encodeGroupUpdate(update: GroupUpdate): Buffer {
   return encodeVersioned({ typeId: codec.typeId, version: 0 }, codec.revisions(update))
 }
 
-export function decodeGroupUpdate(bytes: Buffer): GroupUpdate {
+export function decodeGroupUpdate(bytes: Buffer, cuts: CutsRead = 'decoded'): GroupUpdate {
   const { kind, fields } = openGroupUpdate(bytes)
-  return CODECS[kind].read(fields)
+  return CODECS[kind].read(fields, cuts)
 }
 
 /** An update of which only the kind has been read. */
@@ -300,9 +300,9 @@ function startRevisions(start: StartGroup): readonly WriteRevision[] {
   ]
 }
 
-function readStart({ first, second, third }: Versioned): StartGroup {
+function readStart({ first, second, third }: Versioned, cuts: CutsRead): StartGroup {
   first.part = 'configuration'
-  const config = decodeGroupConfig(readSizedBytes(first))
+  const config = decodeGroupConfig(readSizedBytes(first), cuts)
   first.part = 'segments'
   const offsets = readOffsets(first)
   first.part = 'end segments'
@@ -333,9 +333,9 @@ function compactRevisions(group: CompactGroup): readonly WriteRevision[] {
   ]
 }
 
-function readCompactGroup({ first, second, third }: Versioned): CompactGroup {
+function readCompactGroup({ first, second, third }: Versioned, cuts: CutsRead): CompactGroup {
   first.part = 'configuration'
-  const config = decodeGroupConfig(readSizedBytes(first))
+  const config = decodeGroupConfig(readSizedBytes(first), cuts)
   first.part = 'checkpoints'
   const checkpoints = decodeCheckpoints(readSizedBytes(first))
   first.part = 'distances'

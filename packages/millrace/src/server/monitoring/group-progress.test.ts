@@ -119,7 +119,7 @@ test('segments of streams that the group does not read are not kept', () => {
   )
 })
 
-test('a state whose segments were chosen to collide in a map counts as invented, wherever they stand', () => {
+test('a state whose segments were chosen to collide in a map counts as invented, wherever they are used', () => {
   const chosen: number[] = []
   for (let number = 1; chosen.length < 300; number++)
     if (hashOf(BigInt(number)) % 256 === 0) chosen.push(number)
@@ -138,10 +138,11 @@ test('a state whose segments were chosen to collide in a map counts as invented,
       }
     })
     for (const updates of [
-      [{ ...start(1), config: newGroupConfig('shop/orders', { from }, UUID_ZERO) }],
       [{ ...start(1), endSegments: new Map(names.map((name) => [name, 0])) }],
       [start(1), ...oneByOne],
     ])
       strictEqual(apply(new GroupProgress(() => []), ...updates), numbers !== chosen)
+    const config = newGroupConfig('shop/orders', { from }, UUID_ZERO)
+    ok(apply(new GroupProgress(() => []), { ...start(1), config }), 'Configured cuts are not even decoded')
   }
 })

@@ -82,7 +82,7 @@ export class GroupProgress {
   /** Applies an event of the group's stream. One that cannot be read, or makes the state larger than any real one, leaves it unknown. */
   apply(payload: Buffer): void {
     try {
-      const change = decodeGroupChange(payload)
+      const change = decodeGroupChange(payload, 'skipped')
       for (const update of change.kind === 'init' ? [change.init] : change.updates) this.#apply(update)
     } catch (error) {
       if (!(error instanceof ProtocolError)) throw error

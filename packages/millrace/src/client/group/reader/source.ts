@@ -14,7 +14,7 @@ import { orAborted, sleep } from '../../../base/waiting.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../../protocol/uuid.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
-import { isMillraceError, MillraceError, readerReplaced } from '../../errors.ts'
+import { groupMismatch, isMillraceError, MillraceError, readerReplaced } from '../../errors.ts'
 import type { EventBatch } from '../../read/events.ts'
 import type { EventSource } from '../../read/reader.ts'
 import { SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
@@ -417,7 +417,7 @@ export class GroupSource implements EventSource {
       if (this.#wakeProgram !== undefined) this.#goOn()
     }
     this.#heartbeat = progress.heartbeat ?? this.#heartbeat
-    const { context, name } = this.#parts.identity
+    const { context, metadata, name } = this.#parts.identity
     for (const reader of progress.removed)
       context.report({ kind: 'reader-silent', group: name, reader: shownReader(reader) })
     this.#timers = progress.timers
@@ -433,6 +433,8 @@ export class GroupSource implements EventSource {
       const holding = new Holding(segment, offset, () => {
         this.#lostAcks = 'new'
       })
+      // Any member of the group may have put it into the state, and it would be read with the rights of this one.
+      if (segment !== metadata.nameOf(holding.id)) throw groupMismatch(name, metadata.stream, [segment])
       this.#holdings.set(segment, holding)
       this.#read(holding)
     }
