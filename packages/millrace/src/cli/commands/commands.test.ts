@@ -163,16 +163,20 @@ test(
 )
 
 test(
-  'write to a sealed stream fails',
+  'write to a sealed stream fails, also while its input is quiet',
   withServer(async (run) => {
     await run(['stream', 'create', 'demo/sealed'])
     strictEqual(
       (await run(['stream', 'seal', 'demo/sealed', '--yes'])).stdout,
       'Sealed the stream demo/sealed\n',
     )
-    const { status, stderr } = await run(['write', 'demo/sealed'], { input: 'x\n' })
-    strictEqual(status, 1)
-    match(stderr, /^demo\/sealed is sealed and takes no more events\nDurable: at least 0 events\n$/)
+    const quiet = new Readable({ read: () => undefined })
+    quiet.push('x\n')
+    for (const input of ['x\n', quiet]) {
+      const { status, stderr } = await run(['write', 'demo/sealed'], { input })
+      strictEqual(status, 1)
+      match(stderr, /^demo\/sealed is sealed and takes no more events\nDurable: at least 0 events\n$/)
+    }
     match((await run(['stream', 'describe', 'demo/sealed'])).stdout, /state +sealed\n/)
   }),
 )

@@ -70,6 +70,7 @@ class LineWriter {
   #bytes = 0
   #durable = 0
   #flushing = false
+  #hasFailed = false
   /** Aborted when the user has stopped the command and the server does not answer. */
   readonly #givenUp = new AbortController()
   #isToldOfStall = false
@@ -128,7 +129,7 @@ class LineWriter {
       const last = lines.rest()
       if (last !== undefined) await this.#push(writer, last, lines.number)
     } catch (error) {
-      if (this.#stop.aborted) return
+      if (this.#stop.aborted || this.#hasFailed) return
       if (isReadError(error))
         throw new CommandError(Exit.failed, `Cannot read the input: ${error.message}`, { cause: error })
       throw error
@@ -157,13 +158,16 @@ class LineWriter {
     if (!this.#flushing && pushed > this.#durable) {
       this.#flushing = true
       this.#flushedMs = now
-      // The next push or flush reports the same failure.
       writer.flush().then(
         () => {
           this.#flushing = false
           this.#durable = pushed
         },
-        () => undefined,
+        () => {
+          // The last flush reports the same failure. It must not wait for the end of the input.
+          this.#hasFailed = true
+          this.#terminal.stdin.destroy()
+        },
       )
     }
     const isStalled = this.#flushing && waitedMs > STALLED_MS
