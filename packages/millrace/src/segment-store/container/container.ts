@@ -507,8 +507,10 @@ export class Container implements FrameSource {
     for (const { block, start, end } of frame.pieces)
       this.#extents.add({ extent: block.extent.id, from: block.offset + start, to: block.offset + end }, file)
     for (const move of frame.moves) this.#extents.move(stretchOfMove(move), file)
-    const releasing = this.#releaseAll(frame.released)
-    if (releasing.next().done !== true) this.#doLater(releasing, 'release')
+    if (frame.released.length > 0) {
+      const releasing = this.#releaseAll(frame.released)
+      if (releasing.next().done !== true) this.#doLater(releasing, 'release')
+    }
     const changed: Segment[] = []
     for (const { segment, length, sealed } of frame.shown) {
       // Tens of thousands of reads may wait, and a change of attributes is nothing to them.
@@ -547,7 +549,7 @@ export class Container implements FrameSource {
         from = to
       } while (from < stretch.to)
     }
-    if (released.length > 0) this.#onReleased()
+    this.#onReleased()
   }
 
   #release(stretch: Stretch): void {

@@ -70,8 +70,11 @@ export class Extents {
   add({ extent: id, from, to }: Stretch, file: FileNumber): void {
     const extent = this.ensure(id)
     const { ranges } = extent
-    if ((ranges.last?.to ?? 0) > from) this.#assign(extent, { from, to: Number.POSITIVE_INFINITY })
-    const { last } = ranges
+    let { last } = ranges
+    if (last !== undefined && last.to > from) {
+      this.#assign(extent, { from, to: Number.POSITIVE_INFINITY })
+      last = ranges.last
+    }
     if (last?.file === file && last.to === from) {
       ranges.extend(to)
       this.#held.get(file)!.bytes += to - from

@@ -132,13 +132,16 @@ export class LogWriter {
     const { preparer, run } = this.#options
     if (this.#isStuck) return 'stuck'
     const padding = (this.#containers.length + 1) * PAGE_BYTES
-    const room =
-      Math.max(this.#sureRoomIn(this.#file) - lastPart(this.#file), this.#sureRoomIn(preparer.ready)) -
-      padding
-    const full = pendingBytes <= room + run.reserve.bytesForChanges ? 'full' : 'scarce'
-    if (isFull || run.reserve.isShort) return full
+    const hasVolumeRoom = !isFull && !run.reserve.isShort
     // What is under way may take half of the room, so that large appends need not wait for ever.
-    if (newBytes === 0 ? pendingBytes <= room / 2 : pendingBytes + newBytes <= room) return 'open'
+    const neededBytes = newBytes === 0 ? 2 * pendingBytes : pendingBytes + newBytes
+    const roomHere = this.#sureRoomIn(this.#file) - lastPart(this.#file) - padding
+    // This is asked for each request, and nearly always ends here.
+    if (hasVolumeRoom && neededBytes <= roomHere) return 'open'
+    const room = Math.max(roomHere, this.#sureRoomIn(preparer.ready) - padding)
+    const full = pendingBytes <= room + run.reserve.bytesForChanges ? 'full' : 'scarce'
+    if (!hasVolumeRoom) return full
+    if (neededBytes <= room) return 'open'
     // Twice as much, because a sparse file is only as sure as half of the reserve, which is as large as the file.
     preparer.prepare(2 * (newBytes + padding))
     return preparer.noSpace ? full : 'wait'

@@ -69,7 +69,7 @@ export class Reads {
 
   /** Whether so many reads are under way that no further requests should be taken. */
   get areMany(): boolean {
-    return this.#underWay >= Math.min(READS_UNDER_WAY_MAX, this.#readsMax)
+    return this.#underWay > 0 && this.#underWay >= Math.min(READS_UNDER_WAY_MAX, this.#readsMax)
   }
 
   get #readsMax(): number {
