@@ -14,6 +14,7 @@ import { forgetting } from '../packages/millrace/src/testing/streams/forgetting.
 import { fullRestarts } from '../packages/millrace/src/testing/volumes/full-restarts.ts'
 import { groups } from '../packages/millrace/src/testing/streams/groups.ts'
 import { lateAnswers } from '../packages/millrace/src/testing/streams/late-answers.ts'
+import { places } from '../packages/millrace/src/testing/streams/places.ts'
 import { retention } from '../packages/millrace/src/testing/streams/retention.ts'
 import { slowTruncation } from '../packages/millrace/src/testing/volumes/slow-truncation.ts'
 import { smallVolume } from '../packages/millrace/src/testing/volumes/small-volume.ts'
@@ -33,6 +34,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   full: fullRestarts,
   groups,
   late: lateAnswers,
+  places,
   retention,
   truncation: slowTruncation,
   volume: smallVolume,

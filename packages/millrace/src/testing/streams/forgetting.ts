@@ -11,11 +11,10 @@ import type { Stream } from '../../client/stream.ts'
 import { closeAtRest } from '../product/at-rest.ts'
 import { aroundCalls, connect, CrashingServer, FORGETFUL } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
-import { keyOf, Received, scaleSome, unlessInvalid } from './numbers.ts'
+import { keyOf, Received, writeAndScale } from './numbers.ts'
 
 const NAME = 'shop/orders'
 const ROUNDS = 7
-const EVENTS_PER_ROUND = 24
 
 type Events = AsyncIterable<Event<number>> | Promise<AsyncIterable<Event<number>>>
 
@@ -40,7 +39,7 @@ export async function forgetting(world: World): Promise<number> {
   await server.start()
   const stores = [connect(world.node('writer').host)]
   const orders = stores[0]!.stream<number>(NAME, { key: keyOf })
-  const written = await writeAndScale(world, orders)
+  const written = await writeAndScale(world, orders, ROUNDS)
   const forgotten = deferred<void>()
   /** Reads a little, and returns how the program goes on. */
   const begin = async (name: string): Promise<() => Promise<Received>> => {
@@ -83,18 +82,5 @@ export async function forgetting(world: World): Promise<number> {
   for (const received of ended[0]) received.checkHas(written, gone.numbers)
   await closeAtRest(world, stores)
   await server.stopAtRest()
-  return written
-}
-
-async function writeAndScale(world: World, orders: Stream<number>): Promise<number> {
-  const { random } = world
-  await orders.create({ scaling: { segments: 1 } })
-  let written = 0
-  const next = (): number => written++
-  for (let round = 0; round < ROUNDS; round++) {
-    const isWhole = round === 0 || random.chance(0.4)
-    await (isWhole ? orders.scale(random.between(2, 5)) : scaleSome(world, orders)).catch(unlessInvalid)
-    await orders.writeAll(Array.from({ length: EVENTS_PER_ROUND }, next))
-  }
   return written
 }

@@ -6,6 +6,7 @@ import type { Stream } from '../../client/stream.ts'
 import type { World } from '../sim/world.ts'
 
 const KEYS = 24
+const EVENTS_PER_ROUND = 24
 const SEGMENTS_MAX = 5
 
 /** The events are numbered in the order in which they are written. */
@@ -57,6 +58,20 @@ export class Received {
       `${this.#name} misses events`,
     )
   }
+}
+
+/** Creates the stream, and writes some numbers after each round of scales. Resolves with how many. */
+export async function writeAndScale(world: World, orders: Stream<number>, rounds: number): Promise<number> {
+  const { random } = world
+  await orders.create({ scaling: { segments: 1 } })
+  let written = 0
+  const next = (): number => written++
+  for (let round = 0; round < rounds; round++) {
+    const isWhole = round === 0 || random.chance(0.4)
+    await (isWhole ? orders.scale(random.between(2, 5)) : scaleSome(world, orders)).catch(unlessInvalid)
+    await orders.writeAll(Array.from({ length: EVENTS_PER_ROUND }, next))
+  }
+  return written
 }
 
 /** Mostly the last keys, so that the segments of others outlast many epochs. */
