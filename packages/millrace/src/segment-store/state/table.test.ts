@@ -56,6 +56,24 @@ test('a listing drops old entries that it passes, and still has all others', () 
   deepStrictEqual([...table.from(length)].length, 4001)
 })
 
+test('listings of the changes of a busy key go through a large table only once they have passed as many entries', (t) => {
+  const table = new Table()
+  const hot = Buffer.from('hot')
+  for (let key = 0; key < 20_000; key++) table.put(Buffer.from(`key ${key}`), hot)
+  const { length } = table
+  for (let times = 0; times <= 2000; times++) table.put(hot, hot)
+  const original = Object.getOwnPropertyDescriptor(Array.prototype, 'filter')!
+  const filter = t.mock.fn(Array.prototype.filter)
+  // Node's own mocks take no arrays.
+  Reflect.set(Array.prototype, 'filter', filter)
+  t.after(() => Reflect.defineProperty(Array.prototype, 'filter', original))
+  const rebuilds = Array.from({ length: 30 }, () => {
+    strictEqual([...table.from(length)].length, 1)
+    return filter.mock.callCount()
+  })
+  deepStrictEqual([rebuilds[10], rebuilds[29]], [0, 1])
+})
+
 test('a table takes no memory for long keys that it had', () => {
   setFlagsFromString('--expose-gc')
   const collectGarbage = runInNewContext('gc') as () => void

@@ -16,8 +16,6 @@ export interface StoredEntry {
 
 /** In Pravega's log of changes, an entry has this many bytes besides its key and value. */
 const ENTRY_OVERHEAD_BYTES = 17
-/** A listing that has passed as many old entries drops them, so that the next one does not pass them again. */
-const PASSED_MAX = 1000
 
 /** What putting an entry, or removing it if there is no value, adds to the length of a table. */
 export function entryBytes(key: Buffer, value?: Buffer): number {
@@ -59,6 +57,8 @@ export class Table {
   readonly #entries = new ChurnMap<Entry>()
   /** In the order of their versions, so that a listing finds its place. Old ones are dropped when they are the majority. */
   #byVersion: Entry[] = []
+  /** Old ones that listings have passed. They are also dropped once that has cost as much as dropping them does. */
+  #passed = 0
   #length: number
   #bytes = 0
   #cut: OpenCut | undefined
@@ -141,7 +141,6 @@ export class Table {
   /** The entries from a version on, in the order of their versions. */
   *from(version: number): Generator<StoredEntry> {
     const all = this.#byVersion
-    let passed = 0
     for (
       let index = firstIndexWhere(all.length, (at) => all[at]!.version >= version);
       index < all.length;
@@ -149,7 +148,7 @@ export class Table {
     ) {
       const { name, value, version: at } = all[index]!
       if (value !== undefined) yield { key: Buffer.from(name, 'latin1'), value, version: at }
-      else if (++passed === PASSED_MAX) this.#dropOld()
+      else if (all === this.#byVersion && ++this.#passed >= all.length) this.#dropOld()
     }
   }
 
@@ -170,6 +169,7 @@ export class Table {
   /** Listings under way go on in the old list. */
   #dropOld(): void {
     this.#byVersion = this.#byVersion.filter(({ value }) => value !== undefined)
+    this.#passed = 0
   }
 }
 
