@@ -596,8 +596,9 @@ export class Container implements FrameSource {
   /** Reads what truncations and deletions have left of a stretch, put together in blocks that are as large as possible. */
   async #readLeft(stretch: Stretch, file: FileNumber): Promise<{ move: Move; blocks: Block[] } | undefined> {
     const extent = this.#extents.get(stretch.extent)
+    if (extent === undefined) return undefined
     // It was part of one range. If that is gone, a search for the file would go through all later ones.
-    const range = extent?.ranges.at(extent.ranges.indexAt(stretch.from))
+    const range = extent.ranges.at(extent.ranges.indexAt(stretch.from))
     if (range?.file !== file || range.from >= stretch.to) return undefined
     const from = Math.max(range.from, stretch.from)
     const to = Math.min(range.to, stretch.to)

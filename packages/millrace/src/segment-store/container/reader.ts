@@ -120,8 +120,9 @@ export class ContainerReader {
         if (slices.length > SLICES_FREE.toCollect + length / BLOCK_BYTES_MIN) break
         const at = locate(segment, offset + length)
         const extent = this.#extents.get(at.extent)
+        if (extent === undefined) throw this.#noFile(at.extent, at.offset)
         const available = Math.min(at.length, segment.durableLength - offset - length, bytesMax - length)
-        let block = extent === undefined ? undefined : this.#cache.find(extent, at.offset)
+        let block = this.#cache.find(extent, at.offset)
         if (block !== undefined) this.#cache.pin(block)
         else if (length >= READ_BYTES_FILLED || joinsLeft <= 0 || (length > 0 && isCancelled())) break
         else {
@@ -171,12 +172,12 @@ export class ContainerReader {
   }
 
   /** Reads the block with the byte at `offset` into the cache, and pins it. Reads of the same byte at the same time share the disk's answer. */
-  async #load(extent: Extent | undefined, offset: number, wish: Wish): Promise<CacheBlock> {
-    const key = `${extent?.id} ${offset}`
+  async #load(extent: Extent, offset: number, wish: Wish): Promise<CacheBlock> {
+    const key = `${extent.id} ${offset}`
     const running = this.#diskReads.get(key)
     if (running !== undefined) {
       await running.catch(unlessLog)
-      const loaded = this.#cache.find(extent!, offset)
+      const loaded = this.#cache.find(extent, offset)
       if (loaded !== undefined) {
         this.#cache.pin(loaded)
         return loaded
@@ -186,7 +187,7 @@ export class ContainerReader {
     this.#diskReads.set(key, load)
     try {
       const stored = await load
-      const block = this.#cache.insert(extent!, stored.offset, stored.bytes)
+      const block = this.#cache.insert(extent, stored.offset, stored.bytes)
       this.#cache.pin(block)
       return block
     } finally {
@@ -198,8 +199,8 @@ export class ContainerReader {
    * Whoever reads a backlog wants the next blocks next. While one is read, a few more are on their way: few enough that writers find the disk
    * and the threads for it free. Not if blocks are small: so far ahead they lie in other files, whose indexes would push each other out of memory.
    */
-  #loadAhead(extent: Extent | undefined, offset: number, left: number): void {
-    if (extent === undefined || !this.#withLargeBlocks.has(extent)) return
+  #loadAhead(extent: Extent, offset: number, left: number): void {
+    if (!this.#withLargeBlocks.has(extent)) return
     for (let bytes = BLOCK_BYTES_MAX; bytes < left && bytes <= AHEAD_BYTES; bytes += BLOCK_BYTES_MAX) {
       if (this.#cache.readsAhead >= READS_AHEAD_MAX) return
       const next = offset + bytes
@@ -220,19 +221,15 @@ export class ContainerReader {
   }
 
   /** Stops at bytes that are in memory, since the cache takes nothing that overlaps them. */
-  async #readForCache(
-    extent: Extent | undefined,
-    offset: number,
-    { left, takesBlockAt }: Wish,
-  ): Promise<Block> {
+  async #readForCache(extent: Extent, offset: number, { left, takesBlockAt }: Wish): Promise<Block> {
     let joined = 0
     const joins = (next: number): boolean =>
       next < offset + left &&
       (++joined < JOINED_UNASKED_MAX || takesBlockAt(next)) &&
-      this.#cache.find(extent!, next) === undefined
+      this.#cache.find(extent, next) === undefined
     const block = await this.readStored(extent, offset, joins)
-    if (joined === 0 && block.bytes.length >= SMALL_BLOCK_BYTES) this.#withLargeBlocks.add(extent!)
-    else this.#withLargeBlocks.delete(extent!)
+    if (joined === 0 && block.bytes.length >= SMALL_BLOCK_BYTES) this.#withLargeBlocks.add(extent)
+    else this.#withLargeBlocks.delete(extent)
     return block
   }
 
@@ -240,11 +237,7 @@ export class ContainerReader {
    * Reads the block with the byte at `offset`. Small blocks, as events written one at a time leave them, are put together with those that follow,
    * as long as `joins` agrees to the offset of the next: in memory each of them would cost more than its bytes.
    */
-  async readStored(
-    extent: Extent | undefined,
-    offset: number,
-    joins: (next: number) => boolean,
-  ): Promise<Block> {
+  async readStored(extent: Extent, offset: number, joins: (next: number) => boolean): Promise<Block> {
     const first = await this.#readBlock(extent, offset)
     if (first.bytes.length >= SMALL_BLOCK_BYTES) return first
     const pieces = [first.bytes]
@@ -276,15 +269,18 @@ export class ContainerReader {
     return blocks
   }
 
-  async #readBlock(extent: Extent | undefined, offset: number): Promise<Block> {
+  async #readBlock(extent: Extent, offset: number): Promise<Block> {
     this.#throwIfFailed()
-    const file = extent === undefined ? undefined : this.#extents.fileOf(extent, offset)
-    if (extent === undefined || file === undefined)
-      throw new NoFileError(
-        'not-found',
-        `Container ${this.#parts.container} has no file for extent ${extent?.id} at ${offset}`,
-      )
+    const file = this.#extents.fileOf(extent, offset)
+    if (file === undefined) throw this.#noFile(extent.id, offset)
     return this.#parts.readBlock({ file, extent: extent.id, offset })
+  }
+
+  #noFile(extent: number, offset: number): NoFileError {
+    return new NoFileError(
+      'not-found',
+      `Container ${this.#parts.container} has no file for extent ${extent} at ${offset}`,
+    )
   }
 
   #throwIfFailed(): void {

@@ -132,8 +132,11 @@ export class Reads {
         connection.reply(refusalReply(answer.refused, requestId, offset))
       else connection.refuseShut(container, requestId, segment.name)
     } catch (error) {
-      if (!(error instanceof LogError)) throw error
-      if (error === container.failure) connection.refuseShut(container, requestId, segment.name)
+      if (!(error instanceof LogError)) {
+        // An error in the program. The client would only ask again if it heard nothing of it.
+        connection.reply(errorMessage(requestId, segment.name, `The read failed: ${String(error)}`))
+        connection.failAfterReply(error as Error)
+      } else if (error === container.failure) connection.refuseShut(container, requestId, segment.name)
       else if (error.code === 'damaged') connection.reply(damageReply(error, requestId, segment.name))
       else connection.fail(error)
     }

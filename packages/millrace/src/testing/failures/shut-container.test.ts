@@ -22,6 +22,7 @@ import { BIT, damageText } from './damage-text.ts'
 
 const CONTROLLER = { host: 'server', port: 9090 }
 const SEGMENT_STORE = { host: 'server', port: 12_345 }
+const ORDERS = 'shop/orders/0.#epoch.0'
 const KB = 1024
 const LOG = { fileBytesFirst: 256 * 1024, fileBytesMax: 1024 * 1024 }
 
@@ -569,6 +570,12 @@ test('a writer that hears late that the stream has left a damaged segment does n
   })
 })
 
+async function giveUpNewestFile({ disk }: Host): Promise<void> {
+  const newest = (await disk.list('data/log')).findLast((name) => /^log-\d+$/.test(name))
+  await disk.remove(`data/log/${newest}`)
+  await (await disk.open(`data/log/${newest}.lost`, 'create')).close()
+}
+
 test('readers pass the events that were in a log file which is given up', async () => {
   await simulate(1, async (world) => {
     const { host } = world.node('server')
@@ -577,9 +584,7 @@ test('readers pass the events that were in a log file which is given up', async 
     for (let nth = 0; nth < 45; nth++) await orders.write('0'.repeat(50_000))
     await world.sleep(1000)
     await first.close()
-    const newest = (await host.disk.list('data/log')).findLast((name) => /^log-\d+$/.test(name))
-    await host.disk.remove(`data/log/${newest}`)
-    await (await host.disk.open(`data/log/${newest}.lost`, 'create')).close()
+    await giveUpNewestFile(host)
     const server = await serve(host)
     await ordersOf(world.node('writer').host).write('1')
     await rejects(valuesOf(orders.read({ until: 'tail' })), {
@@ -587,6 +592,52 @@ test('readers pass the events that were in a log file which is given up', async 
       message: /lost with a file/,
     })
     strictEqual((await valuesOf(orders.read({ until: 'tail', onDamage: 'skip' }))).at(-1), '1')
+    await server.close()
+  })
+})
+
+test('two reads at once hear of the loss if a segment has only bytes of a log file which is given up', async () => {
+  await simulate(1, async (world) => {
+    const { host } = world.node('server')
+    const first = await serve(host)
+    const orders = ordersOf(world.node('client').host)
+    const cuts: StreamCut[] = []
+    await orders.create()
+    for (let nth = 0; nth < 45; nth++) {
+      cuts.push(await orders.cut('tail'))
+      await orders.write('0'.repeat(50_000))
+    }
+    await world.sleep(1000)
+    await first.close()
+    await giveUpNewestFile(host)
+    const server = await serve(host)
+    await orders.truncate(cuts[(await valuesOf(orders.read({ until: 'tail', onDamage: 'skip' }))).length]!)
+    const container = server.store.containerOf(ORDERS)
+    const segment = container.find(ORDERS)!
+    const request = {
+      segment,
+      offset: segment.startOffset,
+      room: () => 1000,
+      roomGrown: async () => undefined,
+    }
+    const lost = { code: 'damaged', message: /lost with a file/ }
+    await Promise.all([1, 2].map(() => rejects(container.read(request), lost)))
+    await server.close()
+  })
+})
+
+test('an error in the program fails the read that meets it, and nothing else', async (t) => {
+  await simulate(1, async (world) => {
+    const server = await serve(world.node('server').host)
+    const orders = ordersOf(world.node('client').host)
+    await orders.write('1')
+    const { mock } = t.mock.method(server.store.containerOf(ORDERS), 'read', () =>
+      Promise.reject(new TypeError('planted')),
+    )
+    await rejects(valuesOf(orders.read({ until: 'tail' })), { code: 'internal', message: /planted/ })
+    mock.restore()
+    deepStrictEqual(await valuesOf(orders.read({ until: 'tail' })), ['1'])
+    strictEqual(server.stats().reads, 0)
     await server.close()
   })
 })
