@@ -160,6 +160,34 @@ test(
 )
 
 test(
+  'a write that is refused because another handle has committed fails the commit, also if a ping has told that already',
+  withClient(async ({ orders, world }) => {
+    const transaction = await orders.transaction()
+    await (await orders.openTransaction(transaction.id)).commit()
+    await world.sleep(60_000)
+    const calls = [transaction.write(order(1)), transaction.flush(), transaction.commit()]
+    await Promise.all(calls.map((call) => rejects(call, failsWith('txn-committed'))))
+  }),
+)
+
+test(
+  'after an abort that has come too late, no call says that the transaction is aborted',
+  withClient(async ({ orders }) => {
+    const transaction = await orders.transaction()
+    await transaction.write(order(1))
+    await (await orders.openTransaction(transaction.id)).commit()
+    const calls = [
+      transaction.write(order(2)),
+      transaction.abort(),
+      transaction.write(order(3)),
+      transaction.flush(),
+    ]
+    await Promise.all(calls.map((call) => rejects(call, failsWith('txn-committed'))))
+    await rejects(transaction.commit(), failsWith('txn-committed'))
+  }),
+)
+
+test(
   'pravega.md 48: commit resolves when the events can be read, not when the commit is recorded',
   withClient(async ({ orders, controller, world, stored }) => {
     const { transactions } = controller

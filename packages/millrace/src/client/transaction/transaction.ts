@@ -141,6 +141,8 @@ class TransactionHandle<T> implements Transaction<T> {
   /** Calls of `commit` that are under way. */
   readonly #committing = new Set<Promise<void>>()
   #isCommitRequested = false
+  /** Settles with the controller's answer to `abort`. */
+  #aborting: Promise<unknown> = Promise.resolve()
   /** This handle has let go of the transaction: it neither pings nor writes any more. */
   #isFinished = false
 
@@ -191,15 +193,18 @@ class TransactionHandle<T> implements Transaction<T> {
   }
 
   #unlessRefused(write: () => Promise<void>, wait: Wait | null): Promise<void> {
-    return this.#call(async () => {
-      const signal = wait?.signal
+    const signal = wait?.signal
+    return this.#call(signal, async () => {
       const refusal = this.#refusal
+      // Another program has committed, and this one may count on the event.
+      const isOwnCommit = this.#isCommitRequested || this.#committing.size > 0
+      if (refusal?.code === 'txn-committed' && !isOwnCommit) this.#failure ??= refusal
       await orAborted(refusal === undefined ? this.#track(write()) : Promise.reject(refusal), signal)
     })
   }
 
   flush({ signal }: Wait = {}): Promise<void> {
-    return this.#call(async () => {
+    return this.#call(signal, async () => {
       signal?.throwIfAborted()
       this.#context.closing.throwIfAborted()
       await this.#flush({ signal })
@@ -208,7 +213,7 @@ class TransactionHandle<T> implements Transaction<T> {
   }
 
   commit({ signal }: Wait = {}): Promise<void> {
-    return this.#call(async () => {
+    return this.#call(signal, async () => {
       signal?.throwIfAborted()
       this.#context.closing.throwIfAborted()
       const commit = this.#commit({ signal })
@@ -243,7 +248,7 @@ class TransactionHandle<T> implements Transaction<T> {
   }
 
   #abort(wait: Wait): Promise<void> {
-    return this.#call(async () => {
+    return this.#call(wait.signal, async () => {
       if (this.#isFinished && this.#refusal?.code === 'txn-aborted') return
       if (this.#isFinished && this.#refusal?.code === 'txn-committed') throw this.#refusal
       this.#context.closing.throwIfAborted()
@@ -252,7 +257,9 @@ class TransactionHandle<T> implements Transaction<T> {
       if (!this.#isFinished && !this.#isCommitRequested) this.#refusal = refusal
       this.#lease?.stop()
       this.#sink.close(refusal)
-      await this.#finishIfEnded(() => this.#calls.abort(wait))
+      const aborting = this.#finishIfEnded(() => this.#calls.abort(wait))
+      this.#aborting = Promise.allSettled([aborting])
+      await aborting
       this.#finish(refusal)
     })
   }
@@ -381,10 +388,15 @@ class TransactionHandle<T> implements Transaction<T> {
   }
 
   /** Turns failures of the layers below into a `MillraceError`. */
-  async #call<R>(call: () => Promise<R>): Promise<R> {
+  async #call<R>(signal: Wait['signal'], call: () => Promise<R>): Promise<R> {
     try {
       return await call()
     } catch (error) {
+      if (isMillraceError(error) && error.code === 'txn-aborted') {
+        // `abort` ends the writes at once, but another program may have committed first.
+        await orAborted(this.#aborting, signal)
+        if (this.#isFinished && this.#refusal?.code === 'txn-committed') throw this.#refusal
+      }
       throw asMillraceError(error, this.#calls.name.stream)
     }
   }
