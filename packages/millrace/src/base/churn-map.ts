@@ -13,7 +13,10 @@ const ENTRY_BYTES = 64
 
 export class ChurnMap<V extends object> {
   readonly #values = new Map<string, V | undefined>()
-  /** Each with the text that it was set with last. Values keep that, too, so in the end it replaces the equal one in the map. */
+  /**
+   * Each with the copy of its text that it was set with last. A value may hold that copy, as a segment does its name, so in the end it replaces the
+   * older one in the map: otherwise a long key would be in memory twice.
+   */
   #deleted: Map<string, string> | undefined
   #deletedBytes = 0
   #size = 0

@@ -25,6 +25,11 @@ export function sleep(clock: Clock, delayMs: number, ...signals: readonly MaybeS
   }, signals)
 }
 
+/** Resolves in the next turn of the event loop, so that others have theirs. */
+export function nextTurn(clock: Pick<Clock, 'defer'>): Promise<void> {
+  return new Promise((resolve) => clock.defer(resolve))
+}
+
 /** Resolves after the delay, or as soon as the signal aborts. A `weak` pause does not keep the process alive. */
 export function pause(
   clock: Clock,

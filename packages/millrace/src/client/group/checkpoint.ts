@@ -50,8 +50,8 @@ export async function takeCheckpoint(
   const newName = (): string => showUuid(randomUuid(identity.context.host.random))
   const shownName = checkedName(name ?? newName())
   let checkpoint = shownName
-  for (let first = true; ; first = false) {
-    await start(identity, group, { checkpoint, signal, first })
+  for (let isFirstTry = true; ; isFirstTry = false) {
+    await start(identity, group, { checkpoint, signal, first: isFirstTry })
     while (!group.state.checkpoints.isComplete(checkpoint)) await waitForChange(identity, group, signal)
     const reported = await group.update((state) => finish(state, checkpoint))
     // A reset or a later checkpoint has made the group forget this one before it could be read here. Take it again.
@@ -59,6 +59,7 @@ export async function takeCheckpoint(
     const cut = await cutOf(identity, reported, { signal })
     const { stream, info } = identity.metadata
     if (cut !== undefined) return { name: shownName, cuts: { [stream]: showCut(info, cut) } }
+    // The group has this one as complete, so the next try needs another name there.
     checkpoint = newName()
   }
 }
@@ -303,6 +304,7 @@ export async function publishRest(identity: GroupIdentity, { state }: GroupSynch
   await publishReported(identity, reportedIn(state, positions)).catch(() => undefined)
 }
 
+/** Where the keys of a forgotten segment are not known, all count as unread. That only keeps more, which will not do for a checkpoint. */
 async function publishReported(identity: GroupIdentity, reported: Reported): Promise<number> {
   const cut = await identity.metadata.ofOneHistory(
     (first) => completeCut(identity, { ...reported, first }, {}),

@@ -129,6 +129,7 @@ export async function lastSegments(metadata: StreamMetadata, wait: Wait): Promis
   const open = (await metadata.current(wait)).map(({ id }) => id)
   if (open.length > 0) return open
   return metadata.ofOneHistory(async () => {
+    // Again: the stream may have been replaced by an open one since.
     const last = (await metadata.current(wait)).map(({ id }) => id)
     if (last.length > 0) return last
     for (const id of await metadata.between(await metadata.head(wait), new Map(), wait))

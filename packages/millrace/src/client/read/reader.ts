@@ -2,7 +2,7 @@
 import type { StreamCut } from './cuts.ts'
 import type { Place } from './places.ts'
 import type { Clock, Host } from '../../base/host.ts'
-import { anyOf, orAborted } from '../../base/waiting.ts'
+import { anyOf, nextTurn, orAborted } from '../../base/waiting.ts'
 import {
   asMillraceError,
   invalidArgument,
@@ -280,7 +280,7 @@ export class EventReader<T> implements Reader<T> {
   /** Lets everything else run, and asks whether the events at hand may still be delivered. */
   async #takeTurn(): Promise<void> {
     // Twice, since the program may have gone on in the middle of what had arrived: the rest comes first, and then what has arrived since.
-    for (let turns = 0; turns < 2; turns++) await new Promise<void>((resolve) => this.#clock.defer(resolve))
+    for (let turns = 0; turns < 2; turns++) await nextTurn(this.#clock)
     const { signal } = this.#ended
     signal.throwIfAborted()
     if (this.#cursor !== undefined) await (await this.#source)?.confirm?.(signal)

@@ -128,19 +128,22 @@ test('a stream is looked at again only when it may have crossed a limit', () => 
   const pause = pauseOf(day)
   const byTime: Limits = { by: 'time', min: day, max: 2 * day }
   const bySize: Limits = { by: 'size', min: 1000, max: Infinity }
+  const free = { isHeld: false, keepsRead: false }
+  const held = { isHeld: true, keepsRead: false }
   const cases: [Limits, Rest, NextLook][] = [
-    [byTime, { isHeld: false, oldestAgeMs: undefined }, { bytes: 0, inMs: day + pause }],
-    [byTime, { isHeld: false, oldestAgeMs: day / 4 }, { inMs: (day * 3) / 4 + pause }],
-    [byTime, { isHeld: false, oldestAgeMs: day + 10 }, { inMs: pause }],
+    [byTime, { ...free, oldestAgeMs: undefined }, { bytes: 0, inMs: day + pause }],
+    [byTime, { ...free, oldestAgeMs: day / 4 }, { inMs: (day * 3) / 4 + pause }],
+    [byTime, { ...free, oldestAgeMs: day + 10 }, { inMs: pause }],
     // 16 MB a second
-    [byTime, { isHeld: false, oldestAgeMs: day, bytesPerMs: 16 * 1024 }, { inMs: 2048 }],
-    [byTime, { isHeld: false, oldestAgeMs: day, bytesPerMs: 1e6 }, { inMs: 1000 }],
-    [byTime, { isHeld: false, oldestAgeMs: day, bytesPerMs: 1 }, { inMs: pause }],
-    [byTime, { isHeld: true, oldestAgeMs: day * 1.5 }, { inMs: day / 2 + pauseOf(2 * day) }],
-    [{ ...byTime, max: Infinity }, { isHeld: true, oldestAgeMs: day * 1.5 }, { inMs: Infinity }],
-    [bySize, { isHeld: false, bytes: 300 }, { bytes: 710, inMs: 0 }],
-    [bySize, { isHeld: false, bytes: 1020 }, { bytes: 0, inMs: 0 }],
-    [bySize, { isHeld: true, bytes: 5000 }, { bytes: Infinity, inMs: 0 }],
+    [byTime, { ...free, oldestAgeMs: day, bytesPerMs: 16 * 1024 }, { inMs: 2048 }],
+    [byTime, { ...free, oldestAgeMs: day, bytesPerMs: 1e6 }, { inMs: 1000 }],
+    [byTime, { ...free, oldestAgeMs: day, bytesPerMs: 1 }, { inMs: pause }],
+    [byTime, { ...held, oldestAgeMs: day * 1.5 }, { inMs: day / 2 + pauseOf(2 * day) }],
+    [{ ...byTime, max: Infinity }, { ...held, oldestAgeMs: day * 1.5 }, { inMs: Infinity }],
+    [byTime, { ...held, keepsRead: true, oldestAgeMs: day * 1.5 }, { inMs: pause }],
+    [bySize, { ...free, bytes: 300 }, { bytes: 710, inMs: 0 }],
+    [bySize, { ...free, bytes: 1020 }, { bytes: 0, inMs: 0 }],
+    [bySize, { ...held, bytes: 5000 }, { bytes: Infinity, inMs: 0 }],
   ]
   for (const [limits, rest, next] of cases) deepStrictEqual(nextLook(limits, rest), next)
 })

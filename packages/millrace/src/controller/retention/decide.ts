@@ -49,7 +49,7 @@ export interface Decision {
   /** Whether something is kept only because a subscriber has not read it. */
   readonly isHeld: boolean
   /** Whether subscribers have read something that stays only because it is within the minimum. */
-  readonly keepsRead?: boolean
+  readonly keepsRead: boolean
 }
 
 export function decide({ head, min, max, read }: Places): Decision {
@@ -74,7 +74,7 @@ export type Rest = Omit<Decision, 'place'> &
  * subscriber has read on has to look at once.
  */
 export function nextLook(limits: Limits, rest: Rest): NextLook {
-  const limit = rest.isHeld && rest.keepsRead !== true ? limits.max : limits.min
+  const limit = rest.isHeld && !rest.keepsRead ? limits.max : limits.min
   if ('bytes' in rest) return { bytes: Math.max(0, limit * (1 + EXCESS) - rest.bytes), inMs: 0 }
   if (limit === Infinity) return { inMs: limit }
   const pauseMs = Math.min(pauseOf(limit), Math.max(PAUSE_MS_MIN, EXCESS_BYTES / (rest.bytesPerMs ?? 0)))

@@ -123,7 +123,7 @@ async function shrinkTogether(streams: readonly RetainedStream[], limit: number)
     const outcome = await stream.truncateAt(cuts[index]!).catch((error: unknown) => failures.push(error))
     if (outcome === 'done') truncated = true
   })
-  const look = lookBySize({ by: 'size', min: limit, max: limit }, { bytes, isHeld: false, truncated })
+  const look = lookBySize({ by: 'size', min: limit, max: limit }, { ...NO_SUBSCRIBERS, bytes, truncated })
   return failures.length === 0 ? look : { ...look, next: { inMs: AGAIN_MS }, failure: failures[0] }
 }
 
@@ -184,7 +184,7 @@ class RetainedStream {
     const { isHeld } = decision
     const ages = await this.#agesAfter(decision.place)
     if (ages.length === 0)
-      return { next: nextLook(limits, { isHeld, oldestAgeMs: undefined }), isHeld, truncated }
+      return { next: nextLook(limits, { ...decision, oldestAgeMs: undefined }), isHeld, truncated }
     const { inMs } = nextLook(limits, { ...decision, oldestAgeMs: greatestOf(ages), bytesPerMs })
     return { next: { inMs: soonest(inMs) }, isHeld, truncated }
   }
@@ -209,7 +209,7 @@ class RetainedStream {
     const min = await keeping(limits.min)
     const unchanged = await this.#ask((known) => {
       const head = headOf(known)
-      return isBefore(head, placeOf(known, min)) ? undefined : { place: head, isHeld: false }
+      return isBefore(head, placeOf(known, min)) ? undefined : { place: head, ...NO_SUBSCRIBERS }
     })
     if (unchanged !== undefined) return { decision: unchanged, truncated: false }
     const read = assumed ?? (await this.#controlled.streams.readByAll(this.#open, this.#stream))
@@ -353,6 +353,9 @@ class RetainedStream {
 }
 
 const AGAIN_MS = 8000
+
+/** Of a decision in which subscribers have had no say. */
+const NO_SUBSCRIBERS = { isHeld: false, keepsRead: false }
 
 const LOOK_AGAIN = { next: { inMs: AGAIN_MS }, isHeld: true }
 

@@ -63,7 +63,7 @@ test('configurations of groups have the bytes that Java writes', () => {
 
 test('initial states and updates have the bytes that Java writes', () => {
   for (const { init, updates, payload } of golden.payloads) {
-    const change = decodeGroupChange(Buffer.from(payload, 'hex'))
+    const change = decodeGroupChange(Buffer.from(payload, 'hex'), 'decoded')
     strictEqual(encodeGroupChange(change).toString('hex'), payload)
     if (change.kind === 'init') strictEqual(encodeGroupUpdate(change.init).toString('hex'), init)
     else
@@ -120,7 +120,7 @@ test('damaged bytes are malformed or mean something else, but never cause anothe
         (event: Buffer) => new GroupReaders().apply(event),
       ]) {
         try {
-          decode(bytes)
+          decode(bytes, 'decoded')
         } catch (error) {
           ok(error instanceof ProtocolError && error.code === 'malformed', String(error))
         }

@@ -36,7 +36,7 @@ export function encodeGroupChange(change: GroupChange): Buffer {
   return writer.written
 }
 
-export function decodeGroupChange(payload: Buffer, cuts: CutsRead = 'decoded'): GroupChange {
+export function decodeGroupChange(payload: Buffer, cuts: CutsRead): GroupChange {
   const reader: ByteReader = new ByteReader(payload, SUBJECT)
   const kind = reader.int32()
   if (kind === INIT) {

@@ -22,6 +22,12 @@ export interface Jump {
   next?: Jump
 }
 
+/** Java's format has no field for it. So whoever writes a jump leaves the completed segment out of the predecessors of all that it names. */
+function isJump(completed: bigint, successors: ReadonlyMap<string, readonly bigint[]>): boolean {
+  const [predecessors] = successors.values()
+  return predecessors?.includes(completed) === false
+}
+
 /** No segment has this id. */
 const NOTHING = -1n
 
@@ -322,8 +328,7 @@ export class GroupState {
     this.#lastCompleted = segment
     this.#lastRead.delete(segment)
     const id = segmentIdOfName(segment)
-    const [ofFirst] = successors.values()
-    if (ofFirst?.includes(id) === false) {
+    if (isJump(id, successors)) {
       this.#lastJump.next = {
         to: [...successors.keys()].map((to) => ({ segment: to, range: ranges.get(to) })),
       }

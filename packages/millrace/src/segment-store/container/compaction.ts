@@ -6,7 +6,7 @@
  * by itself, also where events are so small that the log needs more room for them than they have bytes.
  */
 import type { Clock } from '../../base/host.ts'
-import { pause } from '../../base/waiting.ts'
+import { nextTurn, pause } from '../../base/waiting.ts'
 import type { Container } from './container.ts'
 import { MOVE_BYTES_TARGET } from '../limits.ts'
 import {
@@ -185,11 +185,8 @@ export class Compaction {
           bytesMoved = 0
           began = clock.monotonicMs()
         }
-        // The search for the file's bytes has taken its time, and on a full volume nothing else here need wait.
-        if (bytes === 0)
-          await new Promise<void>((resolve) => {
-            clock.defer(resolve)
-          })
+        // An empty part only ends a long search for the file's bytes. On a full volume nothing else here would let others run.
+        if (bytes === 0) await nextTurn(clock)
         // Others may have taken the room meanwhile. A copy that waits for some holds up all that comes after it, also what would free some.
         const room = await log.room()
         if (this.#isStopped) break

@@ -125,7 +125,7 @@ function acceptMerge(state: ContainerState, request: Request & { kind: 'merge' }
   // Its commit would be refused for ever. A source has bytes of its own before, between and after its runs.
   if (target.runs.length + 2 * source.runs.length >= RUNS_OF_SOURCE_MAX && isTransactionSegment(target.name))
     return invalid(target, `A segment of a transaction has at most ${RUNS_OF_SOURCE_MAX} merged parts`)
-  // To remove and set one of them thousands of times would take long, see `ChurnMap`.
+  // Each is changed only once: to delete and set one key of a map thousands of times takes long in V8.
   const last = new Map<string, AttributeValue>()
   for (const update of request.updates) {
     const value = updated(attributeOf(target, update.id), update)

@@ -604,3 +604,15 @@ test('a commit takes no more memory than its transaction had, however many parts
   strictEqual(store.state.find('a')!.runs.length, 2 * RUNS_OF_SOURCE_MAX)
   ok(store.memory.bytes <= bytes)
 })
+
+test("a segment that comes and goes among thousands leaves no deleted entries in V8's map of names", (t) => {
+  const store = new Store()
+  for (let nth = 0; nth < 2000; nth++) store.create(`a/${nth}`)
+  const { mock } = t.mock.method(Map.prototype, 'delete')
+  for (let round = 0; round < 100; round++) {
+    store.create('a/busy')
+    strictEqual(store.submit(remove('a/busy')), 'ok')
+  }
+  mock.restore()
+  strictEqual(mock.calls.filter(({ arguments: [key] }) => key === 'a/busy').length, 0)
+})

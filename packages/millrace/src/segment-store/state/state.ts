@@ -107,6 +107,7 @@ export class ContainerState {
     return this.#cutOf([...this.#byId.values()].toReversed())
   }
 
+  /** Takes them out of the list, which must not keep deleted ones in memory once they no longer count. */
   *#cutOf(lastFirst: Segment[]): Generator<SegmentCut> {
     for (let segment = lastFirst.pop(); segment !== undefined; segment = lastFirst.pop()) {
       this.#keepForCut(segment)
@@ -145,7 +146,7 @@ export class ContainerState {
     const encoded = segment.deleted ? 0 : encodedBytesOf(segment)
     this.#encodedBytes += encoded - segment.encoded
     segment.encoded = encoded
-    // Or clients could fill its memory anew while a checkpoint still has it.
+    // A deleted segment counts as long as a checkpoint has it, or clients could fill that memory a second time.
     if (segment.deleted && this.#keptForCut.has(segment)) return
     const bytes = segment.deleted ? 0 : memoryOf(segment)
     if (bytes === segment.counted) return

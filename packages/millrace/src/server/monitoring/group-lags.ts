@@ -4,7 +4,7 @@
  */
 import type { Host, Timer } from '../../base/host.ts'
 import { ByteBudget } from '../../base/sharing/byte-budget.ts'
-import { orAborted } from '../../base/waiting.ts'
+import { nextTurn, orAborted } from '../../base/waiting.ts'
 import { unreadOf } from '../../client/group/lag.ts'
 import { GroupLog } from '../../client/group/state/log.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
@@ -109,7 +109,7 @@ export class GroupLags {
 function callAfterCall({ host, controller }: Pick<Server, 'host' | 'controller'>): ControllerService {
   let turn = Promise.resolve()
   return serviceOf(async (rpc, request, context) => {
-    await (turn = turn.then(() => new Promise((resolve) => host.clock.defer(resolve))))
+    await (turn = turn.then(() => nextTurn(host.clock)))
     context?.signal?.throwIfAborted()
     return callByName(controller, { rpc, request, context })
   })

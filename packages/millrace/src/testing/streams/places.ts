@@ -1,6 +1,6 @@
 /**
- * A group reads the segments of a stream in any order and leaves checkpoints, many of them amid a merge. A program reads from each, or from the head after a truncation there, while it hears
- * late where some segments are. Wherever it stops, its cut leads to exactly the events that it has not had.
+ * A group reads the segments of a stream in any order and leaves checkpoints, many of them amid a merge. A program reads from each, or from the head
+ * after a truncation there, while it hears late where some segments are. Wherever it stops, its cut leads to exactly the events that it has not had.
  */
 import { strictEqual } from 'node:assert/strict'
 import type { GroupSegment } from '../../client/group/handout.ts'
