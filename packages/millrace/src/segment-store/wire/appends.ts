@@ -6,7 +6,7 @@ import { totalLength } from '../../base/received-bytes.ts'
 import { isTransactionSegment } from '../../protocol/names.ts'
 import { type Append, withOwnData } from '../../protocol/wire/append.ts'
 import { LONG_MIN, type Message, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
-import { attributeOf, deletedSegment } from '../state/segment.ts'
+import { attributeOf, deletedSegment, type Segment } from '../state/segment.ts'
 import { APPEND_BYTES_MAX, CREATION_BYTES, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { Admission } from '../log/durable-log.ts'
 import { errorMessage, fullReply, memoryFullReply, notCreatedReply } from './replies.ts'
@@ -100,9 +100,9 @@ export class Appends {
     const found = container.find(name)
     const last = found === undefined ? container.lastInDeleted(name, writerId) : attributeOf(found, writerId)
     const segment = found ?? (last === undefined ? undefined : deletedSegment(name))
-    // A plain attribute of that id takes less memory than the writer that an append would make of it.
-    const isKnown = found === undefined ? last !== undefined : found.writers.get(writerId) !== undefined
-    const shortage = isKnown ? undefined : this.#connection.memoryShortage(name)
+    let shortage: string | undefined
+    if (found !== undefined) shortage = this.#shortageFor(found, writerId)
+    else if (last === undefined) shortage = this.#connection.memoryShortage(name)
     if (shortage !== undefined) return this.#connection.reply(memoryFullReply(requestId, name, shortage))
     if (segment === undefined && mayCreate && isTransactionSegment(name))
       return isFullFor(this.#connection.store.admission(0), weightIn(name, 0))
@@ -186,13 +186,23 @@ export class Appends {
   }
 
   #submit(session: WriterSession, append: SessionAppend): void {
+    const { requestId, segment, writerId } = append
+    // There was room when it was set up, but so there was for thousands of others.
+    const shortage = segment.sealed || segment.deleted ? undefined : this.#shortageFor(segment, writerId)
+    if (shortage !== undefined)
+      return session.refuse(append, memoryFullReply(requestId, segment.name, shortage))
     const admission = this.#admission(append)
     if (admission === 'open') return session.append(append)
     if (admission === 'wait') {
       this.#held = { session, append: withOwnData(append) }
       return
     }
-    session.refuseFull(append)
+    session.refuse(append, fullReply(requestId, segment.name))
+  }
+
+  /** Why there is no memory for a new writer of the segment. A plain attribute of its id takes less than the writer that an append makes of it. */
+  #shortageFor({ name, writers }: Segment, writerId: string): string | undefined {
+    return writers.get(writerId) === undefined ? this.#connection.memoryShortage(name) : undefined
   }
 
   #admission({ segment, length }: SessionAppend): Admission {

@@ -50,6 +50,7 @@ export function addsToMemory(container: Pick<Container, 'find'>, message: AnyMes
     case 'create-transient-segment':
     case 'update-table-entries':
     case 'merge-segments-batch':
+    case 'update-segment-policy':
       return true
     case 'update-segment-attribute':
       // Otherwise it only replaces one, as readers of groups do.

@@ -5,13 +5,13 @@
 import { Fifo } from '../../base/sharing/queues.ts'
 import { encodeDataAppended } from '../../protocol/wire/bulk.ts'
 import { groupOfSegment } from '../../protocol/names.ts'
-import type { Long } from '../../protocol/wire/commands.ts'
+import type { AnyMessage, Long } from '../../protocol/wire/commands.ts'
 import type { Container, Waiting } from '../container/container.ts'
 import type { AppendRequest, Refusal } from '../state/requests.ts'
 import type { Segment } from '../state/segment.ts'
 import { OPERATION_BYTES } from '../limits.ts'
 import type { LogError } from '../log/durable-log.ts'
-import { fullReply, refusalReply } from './replies.ts'
+import { refusalReply } from './replies.ts'
 import type { ClientConnection } from './client-connection.ts'
 
 export type SessionAppend = AppendRequest & { readonly requestId: string }
@@ -21,7 +21,8 @@ type TakenAppend = Omit<SessionAppend, 'data'>
 
 interface PendingAppend {
   readonly append: TakenAppend
-  readonly refused: Refusal | 'disk-full' | undefined
+  /** By the container, or with this reply before it got there. */
+  readonly refused: Refusal | AnyMessage | undefined
   /** Length of the segment after the append. */
   readonly endOffset: number
 }
@@ -107,9 +108,9 @@ export class WriterSession implements Waiting {
     }
   }
 
-  /** Refuses an append, since there is no room. Those before it may be stored, so their acknowledgements go first. */
-  refuseFull(append: SessionAppend): void {
-    if (this.#takesMore()) this.#expectAnswer(append, 'disk-full')
+  /** Refuses an append for which there is no room. Those before it may be stored, so their acknowledgements go first. */
+  refuse(append: SessionAppend, reply: AnyMessage): void {
+    if (this.#takesMore()) this.#expectAnswer(append, reply)
   }
 
   /** Closes the connection if the writer was set up on another one. */
@@ -119,8 +120,7 @@ export class WriterSession implements Waiting {
   }
 
   #expectAnswer(append: TakenAppend, refused: PendingAppend['refused']): void {
-    if (refused === 'disk-full' || (refused !== undefined && refused.code !== 'wrong-offset'))
-      this.#ended = true
+    if (refused !== undefined && ('kind' in refused || refused.code !== 'wrong-offset')) this.#ended = true
     this.#connection.charge(costOf(append))
     this.#pending.push({ append, refused, endOffset: this.segment.length })
     this.container.whenDurable(this)
@@ -166,10 +166,10 @@ export class WriterSession implements Waiting {
     this.#acknowledged = this.#durable
   }
 
-  #refuse({ requestId, eventNumber }: TakenAppend, refused: Refusal | 'disk-full'): void {
+  #refuse({ requestId, eventNumber }: TakenAppend, refused: Refusal | AnyMessage): void {
     const { writerId } = this
     const connection = this.#connection
-    if (refused === 'disk-full') return connection.reply(fullReply(requestId, this.segment.name))
+    if ('kind' in refused) return connection.reply(refused)
     switch (refused.code) {
       case 'wrong-offset':
         return connection.reply({ kind: 'conditional-check-failed', writerId, eventNumber, requestId })

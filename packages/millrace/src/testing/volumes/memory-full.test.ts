@@ -147,6 +147,41 @@ test('merges that set attributes or pass on parts are refused when memory is sho
   })
 })
 
+test('a scope without memory takes none for writers that were set up in advance, nor for a policy', async () => {
+  await simulate('in advance', async (world) => {
+    const server = await serve(world.node('server'))
+    const { host } = world.node('client')
+    const client = await WireClient.connect(host.network, SEGMENT_STORE)
+    const head = { requestId: requestIdOf(1), delegationToken: '' }
+    const policy = { segment: 'greedy/0', targetRate: 0, scaleType: 0 }
+    const create = (number: number): Promise<unknown> =>
+      client.call(
+        { kind: 'create-segment', ...head, ...policy, segment: `greedy/${number}`, rolloverBytes: 0 },
+        'segment-created',
+      )
+    const appendOf = (writerId: string, lastEventNumber: number): AnyMessage => {
+      const events = { sizeOfWholeEvents: 8, data: Buffer.alloc(8), eventCount: 1, lastEventNumber }
+      return { kind: 'append-block-end', ...head, writerId, ...events }
+    }
+    await create(0)
+    const [known, ...idle] = Array.from({ length: 100 }, (_, nth) => `${nth}`.padStart(16))
+    for (const writerId of [known!, ...idle])
+      await client.call({ kind: 'setup-append', ...head, segment: policy.segment, writerId }, 'append-setup')
+    await client.call(appendOf(known!, 1), 'data-appended')
+    ok(isFull(await failureOf((number) => create(1 + number))))
+    const { bytes } = server.store.stateMemory
+    for (const request of [
+      ...idle.map((id) => appendOf(id, 1)),
+      { kind: 'update-segment-policy', ...head, ...policy } as const,
+    ])
+      ok(isFull((await client.call(request, 'error-message')).message))
+    await client.call(appendOf(known!, 2), 'data-appended')
+    strictEqual(server.store.stateMemory.bytes, bytes)
+    client.connection.destroy()
+    await server.close()
+  })
+})
+
 test('an attribute does not become a writer when memory is short', async () => {
   await simulate('attribute as a writer', async (world) => {
     const server = await serve(world.node('server'))
