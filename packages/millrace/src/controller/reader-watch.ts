@@ -31,6 +31,7 @@ import { isMarked, runOf } from '../client/group/reader/reader-id.ts'
 import type { Locations } from '../client/wire/locations.ts'
 import { segmentCalls } from '../client/wire/segment-client.ts'
 import { StorePool } from '../client/wire/store-pool.ts'
+import { type Author, newAuthor } from '../client/write/conditional-writer.ts'
 import { isMillraceError } from '../client/errors.ts'
 import { parseSegmentName } from '../protocol/names.ts'
 import { ProtocolError } from '../protocol/protocol-error.ts'
@@ -131,6 +132,8 @@ export class ReaderWatch {
   readonly #memory: ConnectionMemory<WatchedGroup>
   readonly #changes = new ByteBudget({ bytesMax: CHANGE_BYTES_MAX })
   readonly #timers = new Set<Timer>()
+  /** Always the same: no limit of memory refuses the server's writers, and readers can make it open their group again and again. */
+  #author: Author | undefined
   #isWaiting = false
   #isClosed = false
 
@@ -428,7 +431,8 @@ export class ReaderWatch {
     const pool = new StorePool(this.#host)
     const connections = { host: this.#host, locations: this.#locations, pool }
     const { scope, stream } = parseSegmentName(segment)
-    const parts = { ...connections, segments: segmentCalls(connections), changes: this.#changes }
+    const author = (this.#author ??= newAuthor(this.#host))
+    const parts = { ...connections, segments: segmentCalls(connections), changes: this.#changes, author }
     const log = new GroupLog(parts, { group: `${scope}/${stream}`, segment })
     return { pool, roster: new Roster(this.#host, log) }
   }

@@ -7,7 +7,7 @@
  * is always known.
  */
 import { assert } from '../../base/assert.ts'
-import { NetworkError } from '../../base/host.ts'
+import { type Host, NetworkError } from '../../base/host.ts'
 import { Backoff } from '../../base/waiting.ts'
 import { type ConnectionParts, connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
@@ -22,11 +22,20 @@ interface Append {
   readonly expectedOffset: number
 }
 
+/** Who writes, as the store remembers it for weeks. Writers of different segments can be the same one, and so can those that follow each other. */
+export interface Author {
+  readonly writerId: string
+  lastEventNumber: number
+}
+
+export function newAuthor({ random }: Pick<Host, 'random'>): Author {
+  return { writerId: random.bytes(16).toString('latin1'), lastEventNumber: 0 }
+}
+
 export class ConditionalWriter {
   readonly #segment: string
   readonly #parts: ConnectionParts
-  readonly #writerId: string
-  #eventNumber = 0
+  readonly #author: Author
   /** The connection on which this writer is set up. */
   #setUpOn: StoreConnection | undefined
   /** The last connection on which it was set up, also after a refusal, and how many there were. */
@@ -35,10 +44,10 @@ export class ConditionalWriter {
   #onLost: (() => void) | undefined
   #stopListening: (() => void) | undefined
 
-  constructor(parts: ConnectionParts, segment: string) {
+  constructor(parts: ConnectionParts, segment: string, author: Author = newAuthor(parts.host)) {
     this.#parts = parts
     this.#segment = segment
-    this.#writerId = parts.host.random.bytes(16).toString('latin1')
+    this.#author = author
   }
 
   /** A number for the connection on which this writer has written; undefined if that has closed. */
@@ -60,12 +69,12 @@ export class ConditionalWriter {
   async append(append: Append): Promise<boolean> {
     assert(!this.#busy, 'A conditional append waits for the previous one')
     this.#busy = true
-    this.#eventNumber++
+    const eventNumber = ++this.#author.lastEventNumber
     const { host, pool } = this.#parts
     const backoff = new Backoff(host)
     try {
       for (;;) {
-        const outcome = await this.#attempt(append)
+        const outcome = await this.#attempt(append, eventNumber)
         if (outcome === 'stored') return true
         if (outcome === 'elsewhere') return false
         this.#setUpOn = undefined
@@ -78,9 +87,11 @@ export class ConditionalWriter {
     }
   }
 
-  async #attempt(append: Append): Promise<'stored' | 'elsewhere' | 'refused' | 'broken'> {
-    const writerId = this.#writerId
-    const eventNumber = this.#eventNumber
+  async #attempt(
+    append: Append,
+    eventNumber: number,
+  ): Promise<'stored' | 'elsewhere' | 'refused' | 'broken'> {
+    const { writerId } = this.#author
     try {
       const connection = await connectTo(this.#parts, this.#segment)
       if (connection !== this.#setUpOn) {

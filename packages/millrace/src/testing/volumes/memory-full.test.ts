@@ -182,6 +182,24 @@ test('a scope without memory takes none for writers that were set up in advance,
   })
 })
 
+test('the server is one writer to a group, however often it removes a dead reader', async () => {
+  await simulate('dead readers', async (world) => {
+    const server = await serve(world.node('server'))
+    await connect(world.node('writer').host).stream('greedy/orders', { key: null }).write('first')
+    const readers = 5
+    for (let nth = 0; nth < readers; nth++) {
+      const node = world.node(`reader ${nth}`)
+      const group = connect(node.host).stream('greedy/orders', { key: null }).group('billing')
+      await group.reader()[Symbol.asyncIterator]().next()
+      node.crash()
+      await world.sleep(20_000)
+    }
+    const name = 'greedy/_RGbilling/0.#epoch.0'
+    strictEqual(server.store.containerOf(name).find(name)?.writers.size, readers + 1)
+    await server.close()
+  })
+})
+
 test('an attribute does not become a writer when memory is short', async () => {
   await simulate('attribute as a writer', async (world) => {
     const server = await serve(world.node('server'))

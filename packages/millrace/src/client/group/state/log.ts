@@ -15,7 +15,7 @@ import { type ConnectionParts, connectTo } from '../../wire/segment-connection.t
 import { isSegmentError, type SegmentCalls, SegmentError } from '../../wire/segment-calls.ts'
 import type { StoreConnection } from '../../wire/store-connection.ts'
 import { EVENT_HEADER_BYTES } from '../../write/event-queue.ts'
-import { ANYWHERE, ConditionalWriter } from '../../write/conditional-writer.ts'
+import { ANYWHERE, type Author, ConditionalWriter } from '../../write/conditional-writer.ts'
 
 /** Java's `SegmentAttribute.RevisionStreamClientMark`. */
 const MARK = parseUuid('7df9a874-246c-c9d6-9397-cdd19ead68c5')
@@ -29,6 +29,8 @@ interface GroupLogParts extends ConnectionParts {
   readonly segments: SegmentCalls
   /** Bounds the changes that have been read and not been applied yet, if several groups share that. A larger change cannot be read. */
   readonly changes?: ByteBudget
+  /** Absent: to the store, this is a writer like no other. */
+  readonly author?: Author
 }
 
 /** All calls reject `group-not-found` if the stream was deleted, or sealed, which is the first step of deleting it. */
@@ -43,7 +45,7 @@ export class GroupLog {
     this.group = group
     this.#parts = parts
     this.#segment = segment
-    this.#writer = new ConditionalWriter(parts, segment)
+    this.#writer = new ConditionalWriter(parts, segment, parts.author)
   }
 
   /** A number for the connection on which this process has written; undefined if that has closed. */
