@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Host } from '../../base/host.ts'
+import { type Disk, DiskError, type Host } from '../../base/host.ts'
 import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
@@ -464,6 +464,40 @@ test('a volume that does not tell its room is not compacted as if it were nearly
     container.submit({ kind: 'truncate', name: BUSY, offset: 600_000 })
     await world.sleep(5000)
     ok(store.stats().log.frameBytes - frameBytes < 100_000)
+    await store.close()
+  })
+})
+
+test('files that could not be read for a moment are emptied later, although nothing else happens', async () => {
+  await simulate('too many files', async (world) => {
+    const { host } = world.node('server')
+    const options = { host, directory: 'data', containers: 1, log: LOG }
+    const first = await openSegmentStore(options)
+    for (const name of [BUSY, QUIET])
+      first.containerOf(name).submit({ kind: 'create', name, type: 'stream', attributes: [] })
+    for (let event = 1; event <= 100; event++) {
+      await append(first, BUSY, event, Buffer.alloc(20_000))
+      await append(first, QUIET, event, Buffer.alloc(10))
+    }
+    await first.close()
+    let isRefused = false
+    const openFile: Disk['open'] = (path, mode) =>
+      isRefused && mode === 'read'
+        ? Promise.reject(new DiskError('full', path, 'Too many open files'))
+        : host.disk.open(path, mode)
+    const store = await openSegmentStore({
+      ...options,
+      host: { ...host, disk: wrapDisk(host.disk, { open: openFile }) },
+    })
+    await world.sleep(10_000)
+    isRefused = true
+    store.containerOf(BUSY).submit({ kind: 'delete', name: BUSY, type: 'stream', mustBeEmpty: false })
+    await world.sleep(10_000)
+    isRefused = false
+    ok(store.stats().log.files > 30)
+    await world.sleep(600_000)
+    ok(store.stats().log.files < 10)
+    strictEqual((await textOf(store, QUIET)).length, 1000)
     await store.close()
   })
 })

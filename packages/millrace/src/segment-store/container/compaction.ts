@@ -5,7 +5,7 @@
  * A file is emptied only if the copy takes less room than the file. So the log shrinks with each one, and the work comes to an end
  * by itself, also where events are so small that the log needs more room for them than they have bytes.
  */
-import type { Clock } from '../../base/host.ts'
+import type { Clock, Timer } from '../../base/host.ts'
 import { nextTurn, pause } from '../../base/waiting.ts'
 import type { Container } from './container.ts'
 import { MOVE_BYTES_TARGET } from '../limits.ts'
@@ -65,6 +65,7 @@ export class Compaction {
   /** Files that could not be read, and when. */
   readonly #damaged = new Map<FileNumber, number>()
   #emptying: FileNumber | undefined
+  #runTimer: Timer | undefined
 
   constructor(parts: CompactionParts) {
     this.#parts = parts
@@ -132,6 +133,7 @@ export class Compaction {
 
   stop(): void {
     this.#stopping.abort()
+    this.#runTimer?.cancel()
   }
 
   /** The files that are worth being emptied, the emptiest first. */
@@ -203,9 +205,17 @@ export class Compaction {
       if (!(error instanceof LogError)) throw error
       // Anything else may pass, such as too many open files. The next run tries again.
       if (error.code === 'damaged') this.#damaged.set(file, clock.monotonicMs())
+      this.#planRun()
     }
     await this.#parts.durable()
     await this.#pauseAfter(clock.monotonicMs() - began)
+  }
+
+  /** In a quiet store nothing else may ask for another run. */
+  #planRun(): void {
+    this.#runTimer?.cancel()
+    if (this.#stopping.signal.aborted) return
+    this.#runTimer = this.#parts.clock.setTimer(DAMAGED_MS, () => void this.run(), { weak: true })
   }
 
   async #pauseAfter(ms: number): Promise<void> {

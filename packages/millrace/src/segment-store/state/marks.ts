@@ -4,7 +4,8 @@
  * It follows from the operations that are logged anyway. The events of a segment are divided into stretches, each of which begins with an
  * append or a merge. Of what is recent a stretch has a second or a MiB. Older ones are joined: the longer ago, the longer, so that the
  * index of a segment stays below 256 KiB, however large and old the segment is, and that of a container below some 4 MiB, or 1 KiB for each
- * segment if it has very many.
+ * segment if it has very many. A segment that has gone quiet keeps its share of that time, so each doubling of a container's segments may add
+ * up to 4 MiB. No limit of memory counts that.
  */
 import { firstIndexWhere } from '../../base/binary-search.ts'
 
