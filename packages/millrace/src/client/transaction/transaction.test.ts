@@ -794,3 +794,17 @@ test(
     await rejects(transaction.commit(), failsWith('unknown-outcome', /after its stream was deleted/))
   }),
 )
+
+test(
+  'a commit that overtakes an abort does not leave out a write which that has refused',
+  withClient(async ({ orders, controller, world }) => {
+    const transaction = await orders.transaction()
+    await transaction.write(order(1))
+    controller.before = (rpc) => (rpc === 'abortTransaction' ? world.sleep(100) : undefined)
+    const aborting = transaction.abort()
+    const calls = [transaction.write(order(2)), transaction.commit()]
+    await Promise.all(calls.map((call) => rejects(call, failsWith('txn-aborted'))))
+    await aborting
+    strictEqual(await orders.transactionStatus(transaction.id), 'aborted')
+  }),
+)

@@ -196,9 +196,9 @@ class TransactionHandle<T> implements Transaction<T> {
     const signal = wait?.signal
     return this.#call(signal, async () => {
       const refusal = this.#refusal
-      // Another program has committed, and this one may count on the event.
-      const isOwnCommit = this.#isCommitRequested || this.#committing.size > 0
-      if (refusal?.code === 'txn-committed' && !isOwnCommit) this.#failure ??= refusal
+      // A later commit would count on the event, and may overtake an abort.
+      const isAfterCommit = this.#isCommitRequested || this.#committing.size > 0
+      if (!isAfterCommit) this.#failure ??= refusal
       await orAborted(refusal === undefined ? this.#track(write()) : Promise.reject(refusal), signal)
     })
   }
@@ -339,7 +339,9 @@ class TransactionHandle<T> implements Transaction<T> {
 
   async #flush({ signal }: Wait): Promise<void> {
     if (this.#failure !== undefined) throw this.#failure
-    await orAborted(Promise.all(this.#writing), signal)
+    // The write may be worth another try, but not in this transaction.
+    const written = Promise.all(this.#writing).catch((error: Error) => Promise.reject(this.#failure ?? error))
+    await orAborted(written, signal)
   }
 
   /** Asks the controller how the transaction has ended. */

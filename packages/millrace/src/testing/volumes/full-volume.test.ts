@@ -537,8 +537,9 @@ test('a transaction that lacks an event for want of room cannot be committed, al
     await transaction.write('first')
     node.disk.capacityBytes = node.disk.usedBytes
     await fillForGood(world, old)
-    const refused = [transaction.write('second'), transaction.commit(), transaction.commit()]
-    for (const call of refused) await rejects(call, { code: 'disk-full' })
+    const [write, ...commits] = [transaction.write('second'), transaction.commit(), transaction.commit()]
+    await rejects(write, { code: 'disk-full' })
+    for (const commit of commits) await rejects(commit, { code: 'disk-full', retryable: false })
     await transaction.abort()
     deepStrictEqual(await readAll(orders), [])
     await store.close()
