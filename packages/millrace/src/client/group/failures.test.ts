@@ -686,3 +686,23 @@ test(
     deepStrictEqual(sorted([...far.seen, ...seenNear].filter((one) => one >= 100)), idRange(100, 120))
   }),
 )
+
+test(
+  'all commits that are under way hear that others have taken over',
+  groupScene(1, async ({ orders, ordersOf, world }) => {
+    await orders.writeAll(numbered(0, 3))
+    const reader = ordersOf('cut off').group('billing').reader()
+    const events = reader[Symbol.asyncIterator]()
+    const commitNext = async (): Promise<{ failing: Promise<void> }> => {
+      const { value: event } = await events.next()
+      world.network.partition(['cut off'], ['server'])
+      event!.ack()
+      return { failing: rejects(reader.commit(), failsWith('unavailable')) }
+    }
+    const commits = [await commitNext(), await commitNext()]
+    deepStrictEqual(await idsOf(orders.group('billing').reader({ until: 'tail' })), [0, 1, 2])
+    world.network.heal()
+    await Promise.all(commits.map(({ failing }) => failing))
+    await reader.close()
+  }),
+)

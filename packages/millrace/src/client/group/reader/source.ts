@@ -100,6 +100,8 @@ export class GroupSource implements EventSource {
    * tells of it. So does `close`, unless the program has gone on since, as a loop does: then the loss is `old`.
    */
   #lostAcks: 'new' | 'old' | undefined
+  /** How often a commit has told of them. All that are under way then fail with it. */
+  #lossesTold = 0
   /** Whether the program has been told of the failure. */
   #told = false
   #wakeProgram: (() => void) | undefined
@@ -136,14 +138,19 @@ export class GroupSource implements EventSource {
   }
 
   async commit(signal: AbortSignal | undefined): Promise<void> {
-    const { group, reader } = this.#parts
+    const { group, identity, reader } = this.#parts
+    const lossesBefore = this.#lossesTold
+    const checkAcks = (): void => {
+      // Later commits tell of later events, unless there are none, or nobody hears of this one.
+      if (this.#lostAcks !== undefined && signal?.aborted !== true) {
+        this.#lostAcks = undefined
+        this.#lossesTold++
+      }
+      if (this.#lostAcks !== undefined || this.#lossesTold !== lossesBefore) throw ackedTooLate(identity.name)
+    }
     for (;;) {
       if (this.#failure !== undefined) throw this.#failure.error
-      if (this.#lostAcks !== undefined) {
-        // Later commits tell of later events, unless there are none, or nobody hears of this one.
-        if (signal?.aborted !== true) this.#lostAcks = undefined
-        throw ackedTooLate(this.#parts.identity.name)
-      }
+      checkAcks()
       if (this.#heartbeat === undefined || this.#finished || this.#closing.signal.aborted) return
       const written = await group.update((state) => {
         const isStill = isMember(state, { reader, heartbeat: this.#heartbeat })
@@ -151,7 +158,7 @@ export class GroupSource implements EventSource {
         return { updates: now?.updates ?? [], result: now }
       })
       for (const { holding, offset } of written?.recorded ?? []) holding.recorded = offset
-      if (written !== undefined) return
+      if (written !== undefined) return checkAcks()
       this.#alarm.ring()
       await sleep(this.#host.clock, COMMIT_RETRY_MS, signal)
     }
