@@ -396,19 +396,19 @@ export class StreamHandle<T> implements Stream<T> {
   truncate(before: Place): Promise<void> {
     return this.#call(async () => {
       const cut = await this.#cutOf(before, {}, { deletes: true, mayBeBeyond: true })
-      const { status } = await this.#context.controller.truncateStream({
-        streamInfo: this.#metadata.info,
-        cut,
-      })
-      const { FAILURE, STREAM_SEALED } = UpdateStreamStatus
-      // The answer to an earlier attempt may have been lost, or another program have truncated further.
-      if ((status === FAILURE || status === STREAM_SEALED) && (await isTruncatedTo(this.#metadata, cut)))
-        return
-      if (status !== FAILURE) return this.#check(status, UpdateStreamStatus)
-      throw invalidArgument(
-        `${this.name} cannot be truncated there: the cut lies partly before its head or is not valid`,
-      )
+      await this.#metadata.unlessReplaced(cut, this.#truncateAt(cut), {})
     })
+  }
+
+  async #truncateAt(cut: Cut): Promise<void> {
+    const { status } = await this.#context.controller.truncateStream({ streamInfo: this.#metadata.info, cut })
+    const { FAILURE, STREAM_SEALED } = UpdateStreamStatus
+    // The answer to an earlier attempt may have been lost, or another program have truncated further.
+    if ((status === FAILURE || status === STREAM_SEALED) && (await isTruncatedTo(this.#metadata, cut))) return
+    if (status !== FAILURE) return this.#check(status, UpdateStreamStatus)
+    throw invalidArgument(
+      `${this.name} cannot be truncated there: the cut lies partly before its head or is not valid`,
+    )
   }
 
   seal(): Promise<void> {

@@ -252,3 +252,23 @@ test('a reader that begins amid a merge has a cut after each event, although a f
     }
   })
 })
+
+test('a truncation does not blame its place if the stream is created again meanwhile', async () => {
+  await simulate('replaced', async (world) => {
+    await new CrashingServer(world).start()
+    const orders = connect(world.node('operator').host).stream<number>('shop/orders', { key: String })
+    await orders.write(1)
+    await orders.scale(3)
+    const late = connect(world.node('worker').host, {
+      controller: (controller) => ({
+        ...controller,
+        async truncateStream(request, context) {
+          await orders.delete()
+          await orders.create()
+          return controller.truncateStream(request, context)
+        },
+      }),
+    }).stream<number>('shop/orders', { key: String })
+    await rejects(late.truncate('tail'), failsWith('stream-not-found'))
+  })
+})
