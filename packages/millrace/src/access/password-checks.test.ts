@@ -96,3 +96,17 @@ test('a password is not hashed once all calls with it have gone, and they do not
   await Promise.all([first, staying])
   equal(hashes.running.length, 0)
 })
+
+test('a call that is given up already does not learn whether its password is the remembered one', async () => {
+  const hashes = new Hashes()
+  hashes.add('alice')
+  const first = hashes.checks.userOf({ name: 'alice', password: 'secret' }, { host: 'home', port: 1 })
+  await hashes.end(true)
+  await first
+  const signal = AbortSignal.abort(new Error('given up'))
+  for (const password of ['guess', 'secret'])
+    await rejects(
+      hashes.checks.userOf({ name: 'alice', password }, { host: 'far', port: 1 }, signal),
+      /given up/,
+    )
+})

@@ -64,6 +64,8 @@ export class PasswordChecks {
     from: Address | undefined,
     signal?: AbortSignal,
   ): Promise<User | Exclude<Outcome, 'right'>> {
+    // First, or guesses that are given up at once would be compared with what is remembered, and wrong ones cost nothing.
+    signal?.throwIfAborted()
     const { name, password } = claim
     const stored = this.#users().get(name)?.password
     // With another stored hash it is another question.
@@ -105,7 +107,6 @@ export class PasswordChecks {
 
   async #await(asked: Asked, check: Check, signal: AbortSignal | undefined): Promise<Outcome> {
     const { question, onConnection, inRegion } = asked
-    signal?.throwIfAborted()
     // Before anything has failed: whoever gives up each guess before its hash must not have the next one for free.
     if (asked.isKnown) this.#guessed.add(inRegion)
     // Those who guess the password of one user have as many chances as connections, and so has the user.
