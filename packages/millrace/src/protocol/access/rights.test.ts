@@ -4,7 +4,7 @@ import { AccessOperation } from '../controller/messages.ts'
 import { RPC_NAMES } from '../controller/service.ts'
 import type { AnyMessage } from '../wire/commands.ts'
 import { EVERYTHING, type Right, SYSTEM } from './resources.ts'
-import { CALL_RIGHTS, needsToken, type RequestWithToken, rightsOfRequest } from './rights.ts'
+import { CALL_RIGHTS, changesStream, needsToken, type RequestWithToken, rightsOfRequest } from './rights.ts'
 
 const ADMINISTRATION: Right = { resource: EVERYTHING, permission: 'update' }
 const ORDERS = 'prn::/scope:shop/stream:orders'
@@ -157,4 +157,12 @@ test('rights are found one by one, since a stranger may name thousands of segmen
   const message = { kind: 'merge-segments-batch', target: segment, sources: Array(1000).fill(segment) }
   for (const _ of rightsOfRequest(message as unknown as RequestWithToken)) break
   equal(looked, 1)
+})
+
+test('to end the state of a group is a change for the audit log, and to shorten it is none', () => {
+  const kinds = ['delete-segment', 'seal-segment', 'truncate-segment', 'update-segment-attribute']
+  deepEqual(
+    kinds.map((kind) => changesStream({ kind, segment: 'shop/_RGbilling/0.#epoch.0' } as RequestWithToken)),
+    [true, true, false, false],
+  )
 })

@@ -6,7 +6,14 @@
 import type { StreamInfo } from '../controller/messages.ts'
 import { AccessOperation } from '../controller/messages.ts'
 import type { ControllerService, RpcName } from '../controller/service.ts'
-import { groupOfStream, isMarkStream, segmentNameOfId, tableOfStream, userStreamOf } from '../names.ts'
+import {
+  groupOfSegment,
+  groupOfStream,
+  isMarkStream,
+  segmentNameOfId,
+  tableOfStream,
+  userStreamOf,
+} from '../names.ts'
 import type { AnyMessage, CommandKind, Message } from '../wire/commands.ts'
 import {
   EVERYTHING,
@@ -208,14 +215,15 @@ export function* rightsOfRequest(message: RequestWithToken): Generator<Right, vo
 
 /**
  * Whether a request does to a stream what is otherwise asked of the controller, as Java's byte streams do. What clients do with the segments of
- * transactions, large events and groups is part of writing and reading.
+ * transactions and large events is part of writing, and to shorten the state of a group is part of reading.
  */
 export function changesStream(message: RequestWithToken): boolean {
   const use = USES[message.kind]
   if (use === 'read' || use === 'write' || use === 'write-large') return false
   // The target of a merge only gets events; its sources are gone.
   const changed = segmentsOf(message).slice('target' in message ? 1 : 0)
-  return changed.some((segment) => userStreamOf(segment) !== undefined)
+  const endsGroup = (segment: string): boolean => use === 'change' && groupOfSegment(segment) !== undefined
+  return changed.some((segment) => userStreamOf(segment) !== undefined || endsGroup(segment))
 }
 
 /** The segments that a message names. The container of the first one answers. */
