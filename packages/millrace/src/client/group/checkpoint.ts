@@ -196,10 +196,10 @@ async function completeCut(
   else if (hasForgotten({ positions }, first))
     missing = await omittedBesideForgotten(metadata, { cut, ranges }, wait)
   const last = isComplete || endSegments.size > 0 ? [] : await finishedLast(metadata, [...cut.keys()], wait)
-  for (const id of [...ended, ...missing, ...last]) {
-    // Of a segment that was truncated away the length is not known any more.
-    cut.set(id, (await endOf(identity, metadata.nameOf(id), wait)) ?? -1)
-  }
+  const finished = [...ended, ...missing, ...last]
+  for (const id of finished) cut.set(id, (await endOf(identity, metadata.nameOf(id), wait)) ?? -1)
+  // Of a segment that was truncated away the length is not known any more. Behind one with a length, it would seem to wait (pravega.md 82).
+  if (finished.some((id) => cut.get(id) === -1)) for (const id of finished) cut.set(id, -1)
   return cut
 }
 

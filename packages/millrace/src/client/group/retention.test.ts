@@ -1,8 +1,10 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { parseStreamCut } from '../../protocol/stream-cut.ts'
 import { type TestStore, testStore } from '../../testing/index.ts'
 import { idRange } from '../../testing/scenes/group.ts'
 import type { Stream } from '../stream.ts'
+import type { Group } from './group.ts'
 import type { Kept } from './state/configuration.ts'
 
 const MINUTE = 60_000
@@ -183,4 +185,80 @@ test('a group goes on holding back retention when its stream is deleted and crea
     await store.clock.advance(MINUTE)
     deepStrictEqual(await left(stream), [], keeps)
   }
+})
+
+/**
+ * A stream with two merges in a row: 4 waits for 1 and 2, and 7 for 3 and 5, which follows 2. `finish` has a group finish these segments, and
+ * returns its checkpoint.
+ */
+async function chainedMerges(store: TestStore) {
+  const stream = store.stream<number>('shop/ticks', { key: String })
+  await stream.create({ scaling: { segments: 1 } })
+  const scales = [
+    { seal: [0], borders: [0, 0.25, 0.75, 1] },
+    { seal: [1, 2], borders: [0, 0.4, 0.75] },
+    { seal: [5, 3], borders: [0.4, 0.6, 1] },
+    { seal: [6], borders: [0.4, 0.6] },
+  ]
+  await stream.writeAll(idRange(0, 60))
+  for (const { seal, borders } of scales) {
+    const { segments } = (await stream.info()).topology
+    await stream.scale({
+      seal: segments.map(({ id }) => id).filter((id) => seal.includes(Number.parseInt(id, 10))),
+      into: borders.slice(1).map((high, index) => ({ low: borders[index]!, high })),
+    })
+    await stream.writeAll(idRange(0, 60))
+  }
+  const finish = async (group: Group<number>, numbers: readonly number[]): Promise<string> => {
+    const open = new Set(numbers)
+    for await (const segment of group.segments({ until: 'tail' })) {
+      if (open.delete(Number.parseInt(segment.id, 10))) await segment.ack()
+      if (open.size === 0) break
+    }
+    return (await group.checkpoint()).cuts['shop/ticks']!
+  }
+  /** Nearly the same place, where -1 stands for the end of segment 5. */
+  const asReaderHasIt = async (from: string): Promise<string> => {
+    const reader = stream.read({ from, until: 'tail' })
+    for await (const _ of reader)
+      if (parseStreamCut(reader.cut()).positions.get((2n << 32n) + 5n) === -1) break
+    return reader.cut()
+  }
+  const leftOfAll = async (): Promise<number> => {
+    await stream.update({ retention: { ageMs: 1000 } })
+    await store.clock.advance(5 * MINUTE)
+    return (await left(stream)).length
+  }
+  const [one, other] = ['one', 'other'].map((name) => stream.group(name, { keeps: 'unreleased' }))
+  return { stream, one: one!, other: other!, finish, asReaderHasIt, leftOfAll }
+}
+
+test("a group goes on releasing after a reset to a reader's cut amid two merges", async () => {
+  await using store = await testStore()
+  const { one, finish, asReaderHasIt, leftOfAll } = await chainedMerges(store)
+  const early = await asReaderHasIt(await finish(one, [0, 2, 5, 6, 8]))
+  await one.release(await finish(one, [3, 7]))
+  await one.reset(early)
+  ok((await leftOfAll()) < 300)
+  await one.release('tail')
+  strictEqual(await leftOfAll(), 0)
+})
+
+test("what one group releases by a checkpoint and another by a reader's cut amid two merges is deleted", async () => {
+  await using store = await testStore()
+  const { one, other, finish, asReaderHasIt, leftOfAll } = await chainedMerges(store)
+  await one.release(await asReaderHasIt(await finish(one, [0, 2, 5, 6, 8])))
+  await other.release(await finish(other, [0, 2, 5, 3, 6, 8]))
+  const count = await leftOfAll()
+  ok(count < 240 && count >= (await one.lag()).events! - 1, `${count} events are left`)
+})
+
+test('a checkpoint amid two merges can be released although one of its finished segments is truncated away', async () => {
+  await using store = await testStore()
+  const { stream, one, finish, leftOfAll } = await chainedMerges(store)
+  await finish(one, [0, 2, 5, 6, 8])
+  await stream.truncate(await finish(stream.group('ahead'), [0, 2, 5, 3, 6]))
+  const before = (await left(stream)).length
+  await one.release(await one.checkpoint())
+  ok((await leftOfAll()) < before)
 })

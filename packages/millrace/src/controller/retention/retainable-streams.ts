@@ -15,6 +15,7 @@ import {
   overtakenBy,
   segmentsBetween,
   tailFrontier,
+  withFinished,
 } from '../stream/cut.ts'
 import { currentSegments, firstNumber, successorsOf } from '../stream/history.ts'
 import { haveSameRetention, headOf, type StreamRecord } from '../stream/life.ts'
@@ -216,12 +217,13 @@ class RetainedStream {
     const max = read === 'no-subscribers' || limits.max === Infinity ? undefined : await keeping(limits.max)
     const decideFor = (known: StreamRecord, byAll: ReadByAll): Decision => {
       const head = headOf(known)
-      return decide({
+      const decision = decide({
         head,
         min: placeOf(known, min),
         max: max === undefined ? head : placeOf(known, max),
         read: byAll,
       })
+      return { ...decision, place: withFinished(known, decision.place) }
     }
     const settle = async (byAll: ReadByAll): Promise<{ decision: Decision; cut: Cut }> => {
       const decision = await this.#ask((known) => decideFor(known, byAll))

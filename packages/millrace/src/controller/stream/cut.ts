@@ -147,6 +147,22 @@ function chosen(
   return pieces
 }
 
+/**
+ * For a frontier that was put together from two, before it becomes a cut. It may have a segment at its length, and a later one with some of its keys
+ * at `END`: in a cut, that one would seem to wait. The earlier one is finished, so it gets `END`, too.
+ */
+export function withFinished(history: History, frontier: Frontier): Frontier {
+  const finished = new Set<bigint>()
+  const keys = new Keys()
+  for (const { id, offset } of frontier.toSorted(byId).toReversed()) {
+    const segment = findSegment(history, id)
+    if (segment === undefined || (offset !== END && !keys.hasSome(segment))) continue
+    finished.add(id)
+    keys.add(segment)
+  }
+  return frontier.map((piece) => (finished.has(piece.id) ? { ...piece, offset: END } : piece))
+}
+
 function isLess(one: FrontierPiece, other: FrontierPiece): boolean {
   return one.id < other.id || (one.id === other.id && one.offset < other.offset)
 }

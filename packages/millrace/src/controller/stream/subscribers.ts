@@ -12,7 +12,7 @@ import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import type { DoubtfulTables } from '../records/doubtful-tables.ts'
 import { type RecordKey, RecordCache, Records } from '../records/records.ts'
 import { unlessDamaged } from '../records/spare-tables.ts'
-import { cutOf, earlierOf, type Frontier, frontierOf, isBefore, withEndsOf } from './cut.ts'
+import { cutOf, earlierOf, type Frontier, frontierOf, isBefore, withEndsOf, withFinished } from './cut.ts'
 import { firstNumber, type History } from './history.ts'
 import { refuse, type Refused } from './refusal.ts'
 
@@ -223,7 +223,8 @@ export class StreamSubscribers {
       if (start === undefined) return { ...group, cut: undefined }
       if (!isSame || !releases) return { ...group, cut: cutOf(start) }
       const released = this.#frontierOf(known.cut)
-      return { ...group, cut: released === undefined ? undefined : cutOf(earlierOf(released, start)) }
+      if (released === undefined) return { ...group, cut: undefined }
+      return { ...group, cut: cutOf(withFinished(this.#stream!, earlierOf(released, start))) }
     })
   }
 
@@ -323,8 +324,8 @@ function withCut(stream: History, known: Subscriber | undefined, noted: NotedCut
   const now = frontierOf(stream, withEndsOf(known.cut, cut))
   if ('refused' in now) return now
   const before = known.cut === undefined ? undefined : frontierOf(stream, known.cut)
-  if (before !== undefined && 'refused' in before) return before
-  if (before !== undefined && isBefore(now, before))
+  // One that an earlier version has stored may be invalid, and must not stay for ever.
+  if (before !== undefined && !('refused' in before) && isBefore(now, before))
     return refuse('backwards-cut', 'The subscriber has already reported a later cut')
   return { ...known, cut: cutOf(now) }
 }
