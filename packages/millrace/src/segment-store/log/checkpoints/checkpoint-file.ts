@@ -240,7 +240,8 @@ async function readState(source: Place, name: string, id: CheckpointId): Promise
       const length = Math.min(CHUNK_BYTES, stateBytes - start)
       const bytes = window.subarray(inWindow, inWindow + length + CRC_BYTES)
       if (!isIntactChunk(header, chunk, bytes)) throw damaged(HEADER_BYTES + chunk * stride)
-      bytes.copy(state, start, 0, length)
+      // Not `copy`: Node takes its offset modulo 4 GiB.
+      state.set(bytes.subarray(0, length), start)
     }
     return state
   })
