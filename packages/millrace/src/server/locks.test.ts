@@ -281,6 +281,35 @@ test('a removed user does not keep a connection by taking no replies', async () 
   })
 })
 
+test('a client that has broken the protocol does not keep its connection by taking no replies', async () => {
+  await simulate('deaf and wrong', async (world) => {
+    const locked = await lockedServer(world, { eve: FULL })
+    const store = locked.connect('eve')
+    await store.stream('shop/orders', { key: null }).write('x'.repeat(1_000_000))
+    await store.close()
+    const { delegationToken } = await locked
+      .controllerFor('eve')
+      .getDelegationToken({ scope: 'shop', stream: 'orders' })
+    const { connections } = locked.server.stats()
+    const request = { requestId: requestIdOf(1), segment: 'shop/orders/0.#epoch.0', delegationToken }
+    for (let reads = 1; reads <= 4; reads++) {
+      const client = await WireClient.connect(world.node('eve').host.network, SEGMENT_STORE)
+      const writerId = `${reads}`.repeat(16)
+      await client.call({ kind: 'setup-append', ...request, writerId }, 'append-setup')
+      client.connection.pause()
+      for (let nth = 0; nth < reads; nth++)
+        client.send({ kind: 'read-segment', ...request, offset: 0, suggestedLength: 200_000 })
+      await world.sleep(1000)
+      const event = { sizeOfWholeEvents: 8, data: Buffer.alloc(8), eventCount: 1, lastEventNumber: 1 }
+      for (let times = 0; times < 2; times++)
+        client.send({ kind: 'append-block-end', ...request, writerId, ...event })
+    }
+    await world.sleep(MINUTE / 2)
+    ok(locked.server.stats().connections <= connections)
+    await locked.close()
+  })
+})
+
 test('a reply that a stranger sends as if it were a request tells nothing of the segment that it names', async (t) => {
   await simulate('reply', async (world) => {
     const locked = await lockedServer(world, { admin: FULL })

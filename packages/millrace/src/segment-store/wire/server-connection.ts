@@ -302,7 +302,7 @@ export class ServerConnection implements ClientConnection {
 
   failAfterReply(error: Error): void {
     this.#reason ??= error
-    this.close()
+    this.dismiss()
   }
 
   /** Makes the connection wait while too many frames are incomplete. */
