@@ -7,7 +7,7 @@ import {
   type StreamConfig,
   UpdateStreamStatus,
 } from '../protocol/controller/messages.ts'
-import { KEEPS_SCALING } from '../protocol/controller/service.ts'
+import { KEEPS_RETENTION, KEEPS_SCALING } from '../protocol/controller/service.ts'
 import type { StreamName } from '../protocol/names.ts'
 import { Completion } from './write/completion.ts'
 import {
@@ -145,8 +145,8 @@ export interface Stream<T = Json> {
   create(policy?: StreamPolicy): Promise<boolean>
   /**
    * Changes only what the policy mentions. If that is another number of segments, the stream is scaled. Updates through one store
-   * run one after the other. If two stores update a stream in the same moment, one of the changes may be lost, even if they concern
-   * different parts of the policy: Pravega's protocol can only replace all of it.
+   * run one after the other. If updates of two stores overlap, one may undo the other's change of tags, and with Pravega's own server any
+   * change: its protocol can only replace the whole policy.
    */
   update(policy: StreamPolicy): Promise<void>
   info(options?: Wait): Promise<StreamInfo>
@@ -444,8 +444,11 @@ export class StreamHandle<T> implements Stream<T> {
 
   /** The controller replaces the whole policy, which has no version. So this looks whether another program has undone the change. */
   async #update(policy: StreamPolicy): Promise<void> {
-    const mark = policy.scaling === undefined ? { [KEEPS_SCALING]: 'true' } : {}
-    const meant = { metadata: { ...(await this.#metadata.presentStream()).metadata, ...mark } }
+    const marks = {
+      ...(policy.scaling === undefined && { [KEEPS_SCALING]: 'true' }),
+      ...(policy.retention === undefined && { [KEEPS_RETENTION]: 'true' }),
+    }
+    const meant = { metadata: { ...(await this.#metadata.presentStream()).metadata, ...marks } }
     let present = await this.#presentConfig(policy)
     for (let tries = 0; tries < UPDATE_TRIES_MAX; tries++) {
       const config = configOf(policy, this.#metadata.info, present)

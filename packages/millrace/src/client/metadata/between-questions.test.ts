@@ -124,3 +124,14 @@ test('the cut for a time is right although the stream forgets its head meanwhile
     )
     deepStrictEqual(await idsOf(orders.read({ until })), idRange(1, 5))
   }))
+
+test('an update of the scaling does not bring back a retention that is removed meanwhile', () =>
+  atEachAnswer(async ({ orders, counted, interrupt }) => {
+    await orders.create({ retention: { ageMs: 60_000 } })
+    await interrupt(
+      () => counted.update({ scaling: { segments: 2 } }),
+      () => orders.update({ retention: null }),
+    )
+    const { policy, topology } = await orders.info()
+    deepStrictEqual([policy.retention, topology.segments.length], [undefined, 2])
+  }))

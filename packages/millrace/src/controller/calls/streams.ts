@@ -15,6 +15,7 @@ import {
   type CallContext,
   ControllerError,
   type ControllerService,
+  KEEPS_RETENTION,
   KEEPS_SCALING,
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
@@ -109,7 +110,8 @@ export function streamCalls(
     async updateStream(config, call) {
       const settings = settingsOf(config)
       const keepsScaling = call?.metadata?.[KEEPS_SCALING] !== undefined
-      const event = { kind: 'configure', settings, keepsScaling, nowMs: clock.now() } as const
+      const keepsRetention = call?.metadata?.[KEEPS_RETENTION] !== undefined
+      const event = { kind: 'configure', settings, keepsScaling, keepsRetention, nowMs: clock.now() } as const
       const outcome = await change(config.streamInfo, call, (open, stream, which) =>
         streams.apply(open, stream, { ...event, ...which }),
       )

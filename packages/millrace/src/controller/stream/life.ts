@@ -119,10 +119,11 @@ export interface Meant {
   readonly meant?: number | undefined
 }
 
-/** With `keepsScaling`, the stream keeps its scaling policy and its segments, whatever the settings say. */
+/** With `keepsScaling`, the stream keeps its scaling policy and its segments, whatever the settings say; with `keepsRetention`, its retention. */
 interface Configuration {
   readonly settings: StreamSettings
   readonly keepsScaling?: boolean
+  readonly keepsRetention?: boolean
 }
 
 export type StreamUpdate =
@@ -363,9 +364,11 @@ function sealedBy(record: StreamRecord, epoch: number): readonly StreamSegment[]
 
 /** If the policy requires another number of segments, the key space is divided anew, as in Pravega. */
 function configure(record: StreamRecord, event: Configuration & { nowMs: number }): StreamChange {
-  const { settings, nowMs } = event
   if (record.state.kind === 'sealed')
     return refuse('sealed', 'The configuration of a sealed stream cannot change')
+  const { nowMs } = event
+  const { retentionPolicy } = event.keepsRetention === true ? record.settings : event.settings
+  const settings = { ...event.settings, retentionPolicy }
   if (event.keepsScaling === true) {
     const { scalingPolicy } = record.settings
     return { record: { ...record, settings: { ...settings, scalingPolicy } } }

@@ -109,6 +109,9 @@ export const OR_FIRST_KNOWN = 'millrace-or-first-known'
  */
 export const KEEPS_SCALING = 'millrace-keeps-scaling'
 
+/** The same for retention: a policy that the caller has read a while ago could delete what another program has decided to keep since. */
+export const KEEPS_RETENTION = 'millrace-keeps-retention'
+
 /**
  * The name, in the metadata of calls, of what says who calls: `Basic` and the name and password, or `Bearer` and a token. Transports look at it once, and do not
  * pass it on.
