@@ -22,6 +22,8 @@ import {
 
 /** Many deletions and truncations share one look at the files of the log. */
 const FREE_FILES_DELAY_MS = 1000
+/** A scope may have hundreds of thousands of tables in one container, and others must not wait until all are deleted. */
+const DELETED_AT_ONCE = 1000
 const KNOWN_NAMES_MAX = 4096
 /** No segment has a longer name: those of the parts of large events are a little longer than the ones that clients may choose. */
 const NAME_LENGTH_MAX: number = 2 * SEGMENT_NAME_BYTES_MAX
@@ -244,8 +246,10 @@ export class SegmentStore {
   /** Deletes all segments in a scope. Clients have tables that the controller does not know. */
   async deleteAllIn(scope: string): Promise<void> {
     for (const container of this.containers) {
-      for (const name of container.segmentsIn(scope))
+      for (const [index, name] of container.segmentsIn(scope).entries()) {
         container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
+        if ((index + 1) % DELETED_AT_ONCE === 0) await durable(container)
+      }
       await durable(container)
     }
   }

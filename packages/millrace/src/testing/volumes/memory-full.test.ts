@@ -99,6 +99,21 @@ test('a scope that is deleted with all its content leaves no tables, although th
   })
 })
 
+test('the tables of a scope are deleted in portions, however many it has', async () => {
+  await simulate('many tables', async (world) => {
+    const server = await startServer({ host: world.node('server').host, data: 'data', containers: 1 })
+    const [container] = server.store.containers
+    for (let nth = 0; nth < 3000; nth++)
+      container!.submit({ kind: 'create', name: `shop/${nth}`, type: 'table', attributes: [] })
+    await world.sleep(1000)
+    const deleting = server.store.deleteAllIn('shop')
+    strictEqual(container!.segmentsIn('shop').length, 2000)
+    await deleting
+    deepStrictEqual(container!.segmentsIn('shop'), [])
+    await server.close()
+  })
+})
+
 test('merges that set attributes or pass on parts are refused when memory is short, and those of large events are not', async () => {
   await simulate('attributes', async (world) => {
     const server = await serve(world.node('server'))
