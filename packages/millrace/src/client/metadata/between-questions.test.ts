@@ -135,3 +135,17 @@ test('an update of the scaling does not bring back a retention that is removed m
     const { policy, topology } = await orders.info()
     deepStrictEqual([policy.retention, topology.segments.length], [undefined, 2])
   }))
+
+test('info() describes one stream, although it is created again meanwhile', () =>
+  atEachAnswer(async ({ orders, counted, interrupt }) => {
+    await orders.writeAll(numbered(0, 10))
+    const { events } = await interrupt(
+      () => counted.info(),
+      async () => {
+        await orders.delete()
+        await orders.create()
+        await orders.writeAll(numbered(100, 103))
+      },
+    )
+    ok(events === 10 || events === 3, `${events} events`)
+  }))

@@ -29,7 +29,15 @@ export interface StreamInfo {
   readonly topology: Topology
 }
 
-export async function describeStream(
+export function describeStream(
+  segments: SegmentCalls,
+  metadata: StreamMetadata,
+  wait: Wait,
+): Promise<StreamInfo> {
+  return metadata.ofOneHistory(() => describeOnce(segments, metadata, wait), wait)
+}
+
+async function describeOnce(
   segments: SegmentCalls,
   metadata: StreamMetadata,
   wait: Wait,
