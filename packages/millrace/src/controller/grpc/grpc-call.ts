@@ -186,7 +186,7 @@ export class GrpcCall {
     const { options } = this.#connection.all
     try {
       const { method, context } = await this.#admitted
-      if (this.#isLarge || this.#readsList(method)) await this.#inTurn(context, () => this.#call(method))
+      if (this.#isLarge(method) || this.#readsList(method)) await this.#callInTurn(method, context)
       else await this.#call(method)
     } catch (error) {
       if (!this.#isOpen) return
@@ -196,8 +196,9 @@ export class GrpcCall {
     }
   }
 
-  get #isLarge(): boolean {
-    return this.#length > SMALL_REQUEST_BYTES || this.#isCompressed
+  /** What strangers may ask is never decoded. It must take no turn either: each of their connections would have a share of the places. */
+  #isLarge({ rpc }: GrpcMethod): boolean {
+    return !isForAnybody(rpc) && (this.#length > SMALL_REQUEST_BYTES || this.#isCompressed)
   }
 
   get #isCompressed(): boolean {
@@ -209,7 +210,7 @@ export class GrpcCall {
     return !this.#connection.all.shortStreams.has(streamOf(method.decodeRequest(this.#message())))
   }
 
-  async #inTurn({ identity }: CallContext, call: () => Promise<void>): Promise<void> {
+  async #callInTurn(method: GrpcMethod, { identity }: CallContext): Promise<void> {
     const { lists } = this.#connection
     const { turns, pace } = this.#connection.all
     const { signal } = this.#closed
@@ -217,8 +218,8 @@ export class GrpcCall {
     await lists.acquire(1, { signal })
     try {
       const work = async (): Promise<void> => {
-        if (this.#isLarge) await pace.turnToDecode(whose, signal)
-        await call()
+        if (this.#isLarge(method)) await pace.turnToDecode(whose, signal)
+        await this.#call(method)
         // Whoever has called meanwhile gets a turn, too.
         await nextLoop()
       }
@@ -243,7 +244,7 @@ export class GrpcCall {
       const call = { rpc: method.rpc, request, context: { ...context, onAbandoned } }
       return { request, response: callByName(options.service, call) }
     }
-    const { request, response } = this.#isLarge ? pace.decode(begin) : begin()
+    const { request, response } = this.#isLarge(method) ? pace.decode(begin) : begin()
     const length = this.#answer(method, await response)
     if (method.rpc !== 'createTransaction' || length === undefined) return
     if (length > SHORT_BYTES) shortStreams.delete(streamOf(request))

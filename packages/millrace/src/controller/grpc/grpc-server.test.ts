@@ -316,6 +316,28 @@ test('the server reads at most 16 lists at a time, and one caller with many conn
   }
 })
 
+test('strangers take none of the places for lists and large requests', async (t) => {
+  const called: RpcName[] = []
+  const ended = deferred<object>()
+  const handler: Handler = (rpc) => {
+    called.push(rpc)
+    return ended.promise
+  }
+  const { server } = await serveWith(t, handler, locked)
+  const call = async (rpc: RpcName, headers: object, compressed: boolean): Promise<void> => {
+    const session = await connectRude(t, server)
+    begin(session, rpc, headers)
+      .resume()
+      .end(framed(Buffer.alloc(0), { compressed }))
+    for (let turn = 0; turn < 10; turn++) await seen(session)
+  }
+  for (let connection = 0; connection < 20; connection++) await call('getControllerServerList', {}, true)
+  await call('listScopes', { authorization: 'alice' }, false)
+  const last = called.at(-1)
+  ended.resolve({})
+  strictEqual(last, 'listScopes')
+})
+
 test('a client that never ends its calls loses its connection when they take too much memory', async (t) => {
   const { server, client } = await serveWith(t, async () => ({ exists: true }))
   const session = await connectRude(t, server)
