@@ -6,6 +6,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { allDurable, appendTo, readAll } from '../../testing/stores/segments.ts'
 import { type Admission, type DurableLog, FILE_BLOCKS_MAX } from '../log/durable-log.ts'
+import { logName } from '../log/format/names.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { openSegmentStore } from '../open-store.ts'
 import { Compaction } from './compaction.ts'
@@ -335,7 +336,7 @@ function compactStandIns(
   return new Compaction({
     clock: world.node('server').host.clock,
     log: { ...parts.log, admission } as unknown as DurableLog,
-    containers: [parts.container as Container],
+    containers: [{ readToMove: () => [], ...parts.container } as unknown as Container],
     admission,
     isOver: () => false,
     durable: parts.durable ?? (async (): Promise<void> => undefined),
@@ -367,6 +368,44 @@ test('a copy that a kill has cut short on a full volume is finished, so that sma
       ok(store.takesSmallChanges)
       await store.close()
     })
+})
+
+test('a full volume spends no room on the copy of a file that is damaged near its end', async () => {
+  const fileBytes = 4 * 1024 * 1024
+  const [kept, dropped] = [Buffer.alloc(65_536, 'k'), Buffer.alloc(65_536, 'd')]
+  await simulate('damaged', async (world) => {
+    const node = world.node('server')
+    node.disk.capacityBytes = 21 * 1024 * 1024
+    const log = { fileBytesFirst: fileBytes, fileBytesMax: fileBytes }
+    const store = await openSegmentStore({ host: node.host, directory: 'data', containers: 1, log })
+    const container = store.containerOf(BUSY)
+    for (const name of [BUSY, QUIET])
+      container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
+    for (let events = 1, fullFor = 0; fullFor < 3; )
+      if (store.admission(kept.length) !== 'open') await world.sleep(1000).then(() => fullFor++)
+      else if (events % 10 < 3) await append(store, QUIET, events++, dropped)
+      else await append(store, BUSY, events++, kept)
+    const readToMove = container.readToMove.bind(container)
+    let damaged: number | undefined
+    // Whichever file is taken first.
+    const damage = (file: number): void => {
+      if (damaged !== undefined) return
+      damaged = file
+      const path = `data/log/${logName(file)}`
+      const bytes = Buffer.alloc(fileBytes)
+      node.disk.tree.inode(path).read(bytes, 0)
+      node.disk.flipBit(path, bytes.lastIndexOf(kept.subarray(0, 64)), 1)
+    }
+    container.readToMove = (file, partBytes) => {
+      damage(file)
+      return readToMove(file, partBytes)
+    }
+    container.submit({ kind: 'delete', name: QUIET, type: 'stream', mustBeEmpty: false })
+    await world.sleep(60_000)
+    ok(damaged !== undefined)
+    strictEqual(store.admission(1000), 'open')
+    await store.close()
+  })
 })
 
 test('compaction leaves a file alone whose copy would fill another one with its blocks', async () => {

@@ -173,6 +173,15 @@ export class Compaction {
     for (const container of this.#parts.containers) yield* container.evacuate(file, partBytes)
   }
 
+  /** A copy that meets damage halfway frees nothing, and has used the room that the copy of a sound file needs. */
+  async #readThrough(file: FileNumber): Promise<void> {
+    for (const container of this.#parts.containers)
+      for await (const moves of container.readToMove(file, () => MOVE_BYTES_TARGET)) {
+        if (moves.length === 0) await nextTurn(this.#parts.clock)
+        if (this.#isStopped) return
+      }
+  }
+
   async #empty(file: FileNumber): Promise<void> {
     const { clock, log } = this.#parts
     // Many small moves share a sync.
@@ -180,6 +189,7 @@ export class Compaction {
     let began = clock.monotonicMs()
     let roomLeft = await log.room()
     try {
+      if (log.lacksRoom) await this.#readThrough(file)
       for await (const bytes of this.#evacuate(file, () => partFor(roomLeft))) {
         if (bytesMoved >= MOVE_BYTES_TARGET || log.lacksRoom) {
           await this.#parts.durable()

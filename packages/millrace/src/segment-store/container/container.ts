@@ -60,6 +60,11 @@ const TIME_KEY = Buffer.from('time')
 
 type CheckpointInProgress = ReturnType<ContainerLog['beginCheckpoint']>
 
+interface ReadMove {
+  readonly move: Move
+  readonly blocks: readonly Block[]
+}
+
 export interface ContainerOptions {
   readonly id: number
   readonly time: StoreTime
@@ -581,20 +586,26 @@ export class Container implements FrameSource {
    * has failed.
    */
   async *evacuate(file: FileNumber, partBytes: () => number): AsyncGenerator<number, void> {
+    for await (const moves of this.readToMove(file, partBytes)) {
+      yield moves.reduce((sum, { move }) => sum + move.length + OPERATION_BYTES, 0)
+      for (const { move, blocks } of moves) this.#move(move, blocks)
+    }
+  }
+
+  /** The parts of `evacuate`, without the copy. */
+  async *readToMove(file: FileNumber, partBytes: () => number): AsyncGenerator<readonly ReadMove[], void> {
     for (const stretches of this.#extents.toMove(file, partBytes)) {
       // Each read waits for a turn of the event loop. One after the other, a busy server would fill files faster than it empties them.
       const read = await mapInParallel(stretches, MOVE_READS_AT_ONCE, (stretch) =>
         this.#readLeft(stretch, file),
       )
       if (this.#failure !== undefined) throw this.#failure
-      const moves = read.filter((one) => one !== undefined)
-      yield moves.reduce((sum, { move }) => sum + move.length + OPERATION_BYTES, 0)
-      for (const { move, blocks } of moves) this.#move(move, blocks)
+      yield read.filter((one) => one !== undefined)
     }
   }
 
   /** Reads what truncations and deletions have left of a stretch, put together in blocks that are as large as possible. */
-  async #readLeft(stretch: Stretch, file: FileNumber): Promise<{ move: Move; blocks: Block[] } | undefined> {
+  async #readLeft(stretch: Stretch, file: FileNumber): Promise<ReadMove | undefined> {
     const extent = this.#extents.get(stretch.extent)
     if (extent === undefined) return undefined
     // It was part of one range. If that is gone, a search for the file would go through all later ones.
