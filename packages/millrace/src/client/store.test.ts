@@ -431,6 +431,8 @@ test(
       orders.write({ id: 1 } as unknown as Order),
       failsWith('invalid-argument', /A key must be a string, not undefined.*shop\/orders/),
     )
+    const nested = store.stream<{ of?: { id: string } }>('shop/nested', { key: (value) => value.of!.id })
+    await rejects(nested.writeAll([{ of: { id: 'a' } }, {}]), { code: 'invalid-argument', written: 1 })
     const free = store.stream<number>('shop/free', { key: null, create: { scaling: { segments: 4 } } })
     for (let i = 0; i < 40; i++) await free.write(i, i % 2 === 0 ? { key: 'even' } : {})
     const even: number[] = []

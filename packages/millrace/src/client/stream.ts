@@ -140,7 +140,7 @@ export interface Stream<T = Json> {
   watch(options?: Wait): AsyncIterable<Topology>
   /**
    * Resolves with false if the stream exists already. If the server was restarted meanwhile, this call itself may have created it: the
-   * controller does not tell which.
+   * controller does not tell which. A `policy` takes the place of the option `create` as a whole.
    */
   create(policy?: StreamPolicy): Promise<boolean>
   /**

@@ -163,6 +163,18 @@ test(
 )
 
 test(
+  'write drops half a line if the end of its input comes just before the signal that has caused it',
+  withServer(async (run) => {
+    const stop = new AbortController()
+    const input = Readable.from([Buffer.from('1\n2\nbegun')])
+    input.once('close', () => setImmediate(() => stop.abort('SIGINT')))
+    const { stderr } = await run(['write', 'demo/stop'], { input, stop: stop.signal })
+    match(stderr, /Durable: 2 events\n$/)
+    strictEqual((await run(['read', 'demo/stop'])).stdout, '1\n2\n')
+  }),
+)
+
+test(
   'write to a sealed stream fails, also while its input is quiet',
   withServer(async (run) => {
     await run(['stream', 'create', 'demo/sealed'])

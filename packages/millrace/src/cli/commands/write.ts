@@ -1,5 +1,6 @@
 /** `millrace write`: writes each line of the standard input as an event. */
 import { fstatSync } from 'node:fs'
+import { setImmediate as nextLoop, setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
 import { orAborted } from '../../base/waiting.ts'
 import type { Store } from '../../client/store.ts'
@@ -17,7 +18,8 @@ import type { Terminal } from '../terminal.ts'
 const HELP = `
 An event holds the bytes of its line without the newline. Events of one key stay in order; without keys
 there is no guaranteed order. The stream is created if it does not exist. The command ends when the
-server has synced every event to disk.
+server has synced every event to disk. A last line without a newline is written, too, unless the command
+is interrupted.
 
 Examples:
   seq 1 1000 | millrace write demo/orders --key-field 1
@@ -56,6 +58,8 @@ function refuseDirectory(input: object): void {
 const FLUSH_MS = 250
 /** If a flush takes longer, the progress line says that the command waits for the server. */
 const STALLED_MS = 3000
+/** Ctrl-C also ends the program that gives the input, often amid a line. The end of the input may arrive so much earlier than the signal. */
+const SIGNAL_MS = 100
 
 class LineWriter {
   readonly #terminal: Terminal
@@ -127,7 +131,11 @@ class LineWriter {
         }
       }
       const last = lines.rest()
-      if (last !== undefined) await this.#push(writer, last, lines.number)
+      if (last === undefined) return
+      await sleep(SIGNAL_MS, undefined, { signal: this.#stop })
+      // After a long wait for the processor, timers come before signals.
+      await nextLoop(undefined, { signal: this.#stop })
+      await this.#push(writer, last, lines.number)
     } catch (error) {
       if (this.#stop.aborted || this.#hasFailed) return
       if (isReadError(error))

@@ -101,7 +101,16 @@ export class EventPusher<T> {
       return given === undefined ? this.#keylessHash() : this.#hashes.of(checkedKey(given, stream))
     if (given !== undefined)
       throw invalidArgument(`Events of ${stream} have keys of their own, so a write cannot give another key`)
-    return this.#hashes.of(checkedKey(keyOf(value), stream))
+    let key: unknown
+    try {
+      key = keyOf(value)
+    } catch (error) {
+      throw invalidArgument(
+        `The option \`key\` for ${stream} has failed for a value: ${String(error)}`,
+        error,
+      )
+    }
+    return this.#hashes.of(checkedKey(key, stream))
   }
 }
 
