@@ -98,7 +98,7 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
   'txn-aborted': [false, `The transaction ${T.transaction} of shop/orders was aborted`],
   'txn-committed': [
     false,
-    `The transaction ${T.transaction} of shop/orders was committed, or is about to be`,
+    `The transaction ${T.transaction} of shop/orders was committed, or its commit has been asked for`,
   ],
   'txn-not-found': [false, `shop/orders knows no transaction ${T.transaction}`],
   'txn-limit': [true, 'Stream shop/orders has 9 transactions'],

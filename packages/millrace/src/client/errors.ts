@@ -201,7 +201,7 @@ export function txnLacksEvents(cause: unknown): Error {
 }
 
 export function txnCommitted({ stream, transaction }: TransactionName): MillraceError {
-  const problem = `The transaction ${transaction} of ${stream} was committed, or is about to be`
+  const problem = `The transaction ${transaction} of ${stream} was committed, or its commit has been asked for`
   return new MillraceError('txn-committed', problem, { stream, transaction })
 }
 
