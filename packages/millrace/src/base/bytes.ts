@@ -29,6 +29,36 @@ function writeWord(buffer: Buffer, word: number, position: number): void {
   buffer[position + 3] = word
 }
 
+/** Eight bytes as latin1 characters. Each append has three such, and `toString` takes four times as long for so few. */
+export function readLatin8(bytes: Buffer, at: number): string {
+  // biome-ignore format: a table
+  return String.fromCharCode(
+    bytes[at]!, bytes[at + 1]!, bytes[at + 2]!, bytes[at + 3]!, bytes[at + 4]!, bytes[at + 5]!, bytes[at + 6]!, bytes[at + 7]!,
+  )
+}
+
+/** The same for sixteen. Two halves that are joined would be no flat text, which maps have to make of their keys. */
+export function readLatin16(bytes: Buffer, at: number): string {
+  // biome-ignore format: a table
+  return String.fromCharCode(
+    bytes[at]!, bytes[at + 1]!, bytes[at + 2]!, bytes[at + 3]!, bytes[at + 4]!, bytes[at + 5]!, bytes[at + 6]!, bytes[at + 7]!,
+    bytes[at + 8]!, bytes[at + 9]!, bytes[at + 10]!, bytes[at + 11]!, bytes[at + 12]!, bytes[at + 13]!, bytes[at + 14]!, bytes[at + 15]!,
+  )
+}
+
+/** Longer texts are worth the call into Node. */
+const SHORT_TEXT_MAX = 48
+
+/** Writes each character as one byte, and returns the position after them. */
+export function writeLatin(target: Buffer, text: string, position: number): number {
+  const { length } = text
+  if (position + length > target.length)
+    throw new RangeError(`${length} bytes do not fit at ${position} of ${target.length}`)
+  if (length > SHORT_TEXT_MAX) target.write(text, position, 'latin1')
+  else for (let at = 0; at < length; at++) target[position + at] = text.charCodeAt(at)
+  return position + length
+}
+
 /** Rounds `value` up to a multiple of `step`. */
 export function roundUp(value: number, step: number): number {
   return Math.ceil(value / step) * step

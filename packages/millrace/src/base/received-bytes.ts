@@ -39,12 +39,30 @@ export class ReceivedBytes {
 
   /** Some of the bytes, which stay here. They are only good until `keep` is called. */
   peek(from: number, length: number): Buffer[] {
-    return cut(this.#pieces, this.#position + from, this.#position + from + length)
+    const start = this.#position + from
+    const first = this.#pieces[0]
+    if (first !== undefined && length > 0 && start + length <= first.length)
+      return [first.subarray(start, start + length)]
+    return cut(this.#pieces, start, start + length)
+  }
+
+  /** Four of the bytes, big-endian. They stay here. */
+  int32(from: number): number {
+    const first = this.#pieces[0]!
+    const start = this.#position + from
+    return start + 4 <= first.length
+      ? first.readInt32BE(start)
+      : Buffer.concat(this.peek(from, 4)).readInt32BE()
   }
 
   /** Removes the next bytes and returns them. They are only good until `keep` is called. */
   take(length: number): Buffer[] {
     const taken = this.peek(0, length)
+    this.skip(length)
+    return taken
+  }
+
+  skip(length: number): void {
     this.#length -= length
     this.#position += length
     while (this.#pieces.length > 0 && this.#position >= this.#pieces[0]!.length) {
@@ -53,14 +71,15 @@ export class ReceivedBytes {
       if (this.#pieces.length === 0 && this.#hasChunk) this.#hasChunk = false
       else this.#taken.push(piece)
     }
-    return taken
   }
 
   /** To be called before the chunk changes. */
   keep(): void {
-    for (const { buffer } of this.#taken.splice(0))
+    while (this.#taken.length > 0) {
+      const { buffer } = this.#taken.pop()!
       if (buffer.byteLength === BLOCK_BYTES_MAX && spare.length < SPARE_BLOCKS_MAX)
         spare.push(Buffer.from(buffer))
+    }
     if (!this.#hasChunk) return
     this.#hasChunk = false
     let rest = this.#pieces.pop()!

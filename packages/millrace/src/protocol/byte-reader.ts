@@ -1,4 +1,4 @@
-import { readSafeInt64 } from '../base/bytes.ts'
+import { readLatin16, readLatin8, readSafeInt64 } from '../base/bytes.ts'
 import { readModifiedUtf8 } from './modified-utf8.ts'
 import { ProtocolError } from './protocol-error.ts'
 import type { Long } from './wire/commands.ts'
@@ -67,6 +67,8 @@ export class ByteReader {
   /** Opaque bytes as latin1 characters. */
   latin1(length: number): string {
     const position = this.#take(length)
+    if (length === 8) return readLatin8(this.#bytes, position)
+    if (length === 16) return readLatin16(this.#bytes, position)
     return this.#bytes.toString('latin1', position, position + length)
   }
 

@@ -2,6 +2,7 @@
  * Java's modified UTF-8 (java.io.DataOutput.writeUTF, without the length). It differs from UTF-8 in two points: NUL takes two
  * bytes, and a character above U+FFFF is written as two surrogates of three bytes each.
  */
+import { writeLatin } from '../base/bytes.ts'
 
 /** Number of bytes that `text` takes. */
 export function modifiedUtf8Length(text: string): number {
@@ -16,10 +17,7 @@ export function modifiedUtf8Length(text: string): number {
 
 /** Writes `text` at `position` and returns the position after it. `length` comes from `modifiedUtf8Length`. */
 export function writeModifiedUtf8(target: Buffer, text: string, position: number, length: number): number {
-  if (length === text.length) {
-    target.write(text, position, length, 'latin1')
-    return position + length
-  }
+  if (length === text.length) return writeLatin(target, text, position)
   let at = position
   for (let i = 0; i < text.length; i++) {
     const unit = text.charCodeAt(i)
@@ -39,6 +37,7 @@ export function writeModifiedUtf8(target: Buffer, text: string, position: number
 
 /** Reads the bytes from `start` to `end`; undefined if they are not modified UTF-8. */
 export function readModifiedUtf8(source: Buffer, start: number, end: number): string | undefined {
+  if (start === end) return ''
   let at = start
   while (at < end && source[at]! < 0x80) at++
   if (at === end) return source.toString('latin1', start, end)

@@ -1,6 +1,6 @@
 /** Writes longs, ids and strings as Java's DataOutput does. Each write function returns the position after the written bytes. */
 import { assert } from '../base/assert.ts'
-import { writeSafeInt64 } from '../base/bytes.ts'
+import { writeLatin, writeSafeInt64 } from '../base/bytes.ts'
 import { modifiedUtf8Length, writeModifiedUtf8 } from './modified-utf8.ts'
 import { ProtocolError } from './protocol-error.ts'
 import type { Long } from './wire/commands.ts'
@@ -16,13 +16,13 @@ export function writeLong(target: Buffer, position: number, value: Long): number
 /** `id` holds eight bytes as latin1 characters. */
 export function writeId64(target: Buffer, position: number, id: string): number {
   assert(id.length === 8, 'A request id has eight characters')
-  return position + target.write(id, position, 8, 'latin1')
+  return writeLatin(target, id, position)
 }
 
 /** `uuid` holds sixteen bytes as latin1 characters. */
 export function writeUuid(target: Buffer, position: number, uuid: string): number {
   assert(uuid.length === 16, 'A UUID has sixteen characters')
-  return position + target.write(uuid, position, 16, 'latin1')
+  return writeLatin(target, uuid, position)
 }
 
 /** Number of bytes that `writeString` writes. Throws a `too-large` `ProtocolError` if the text is too long. */

@@ -1,5 +1,6 @@
 /** The encoding of operations and checkpoints: compact and big-endian. */
-import { writeSafeInt64, readSafeInt64 } from '../base/bytes.ts'
+import { assert } from '../base/assert.ts'
+import { readLatin16, readSafeInt64, writeLatin, writeSafeInt64 } from '../base/bytes.ts'
 import type { Long } from '../protocol/wire/commands.ts'
 
 /** The bytes have another format than expected. The caller adds where they were read. */
@@ -59,8 +60,9 @@ export class BinaryWriter {
 
   /** Sixteen bytes, as latin1 characters. */
   uuid(value: string): void {
+    assert(value.length === 16, 'A UUID has sixteen characters')
     this.#reserve(16)
-    this.#length += this.#buffer.write(value, this.#length, 16, 'latin1')
+    this.#length = writeLatin(this.#buffer, value, this.#length)
   }
 
   text(value: string): void {
@@ -130,8 +132,7 @@ export class BinaryReader {
   }
 
   uuid(): string {
-    const at = this.#take(16)
-    return this.#buffer.toString('latin1', at, at + 16)
+    return readLatin16(this.#buffer, this.#take(16))
   }
 
   text(): string {

@@ -228,7 +228,8 @@ async function writeAll(
 
 function dropBytes(pieces: readonly Uint8Array[], count: number): Uint8Array[] {
   let rest = count
-  for (const [index, piece] of pieces.entries()) {
+  for (let index = 0; index < pieces.length; index++) {
+    const piece = pieces[index]!
     if (rest < piece.length) return [piece.subarray(rest), ...pieces.slice(index + 1)]
     rest -= piece.length
   }

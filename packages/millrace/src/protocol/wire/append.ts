@@ -5,7 +5,7 @@
  *     block      = writer, whole events, then nothing | padding (int32 -1, int32 length, zeros) | partial event (int32 -2, int32 length, bytes)
  *     block end  = sizeOfWholeEvents, the other part of the partial event
  */
-import { readSafeInt64 } from '../../base/bytes.ts'
+import { readLatin16, readLatin8, readSafeInt64 } from '../../base/bytes.ts'
 import { cut, totalLength } from '../../base/received-bytes.ts'
 import { ProtocolError } from '../protocol-error.ts'
 import { decodeAs, type WireFrame } from './codec.ts'
@@ -60,8 +60,8 @@ function plainAppend(payload: Buffer): Append | undefined {
   if (dataEnd < dataAt || payload.length !== numberAt + 16) return undefined
   return {
     kind: 'append',
-    writerId: payload.toString('latin1', 0, WRITER_BYTES),
-    requestId: payload.toString('latin1', numberAt + 8, numberAt + 16),
+    writerId: readLatin16(payload, 0),
+    requestId: readLatin8(payload, numberAt + 8),
     eventNumber: readSafeInt64(payload, numberAt) ?? payload.readBigInt64BE(numberAt),
     eventCount: payload.readInt32BE(dataEnd),
     expectedOffset: -1,

@@ -6,23 +6,43 @@ import { assert } from '../../base/assert.ts'
 import { totalLength } from '../../base/received-bytes.ts'
 import { stringSize, writeId64, writeLong, writeString, writeUuid } from '../primitives.ts'
 import { checkedPayloadLength } from './codec.ts'
-import { COMMANDS, FRAME_HEADER_BYTES, type Message } from './commands.ts'
+import { type CommandKind, COMMANDS, FRAME_HEADER_BYTES, type Message } from './commands.ts'
+
+export type SegmentReadHead = Omit<Message<'segment-read'>, 'kind' | 'data'>
 
 /** A `segment-read` frame in pieces. */
-export function encodeSegmentRead(
-  head: Omit<Message<'segment-read'>, 'kind' | 'data'>,
-  data: readonly Buffer[],
-): Buffer[] {
-  const dataLength = totalLength(data)
-  const beforeData = stringSize(head.segment) + 14
-  const buffer = frameHead('segment-read', beforeData, dataLength, 8)
-  let position = writeString(buffer, FRAME_HEADER_BYTES, head.segment)
-  position = writeLong(buffer, position, head.offset)
-  buffer[position++] = head.atTail ? 1 : 0
-  buffer[position++] = head.endOfSegment ? 1 : 0
-  position = buffer.writeInt32BE(dataLength, position)
-  writeId64(buffer, position, head.requestId)
-  return [buffer.subarray(0, position), ...data, buffer.subarray(position)]
+export function encodeSegmentRead(head: SegmentReadHead, data: readonly Buffer[]): Buffer[] {
+  const buffer = Buffer.allocUnsafe(segmentReadBytes(head, 0))
+  const dataAt = writeReadHead(buffer, head, totalLength(data))
+  writeId64(buffer, dataAt, head.requestId)
+  return [buffer.subarray(0, dataAt), ...data, buffer.subarray(dataAt)]
+}
+
+/** Copies the same to the start of a buffer that has room for `segmentReadBytes`. */
+export function writeSegmentRead(target: Buffer, head: SegmentReadHead, data: readonly Buffer[]): void {
+  let position = writeReadHead(target, head, totalLength(data))
+  for (const piece of data) {
+    target.set(piece, position)
+    position += piece.length
+  }
+  writeId64(target, position, head.requestId)
+}
+
+export function segmentReadBytes({ segment }: SegmentReadHead, dataLength: number): number {
+  return FRAME_HEADER_BYTES + stringSize(segment) + 14 + dataLength + ID_BYTES
+}
+
+const ID_BYTES = 8
+
+/** Returns where the data begins. */
+function writeReadHead(target: Buffer, head: SegmentReadHead, dataLength: number): number {
+  let position = writeString(target, FRAME_HEADER_BYTES, head.segment)
+  position = writeLong(target, position, head.offset)
+  target[position++] = head.atTail ? 1 : 0
+  target[position++] = head.endOfSegment ? 1 : 0
+  position = target.writeInt32BE(dataLength, position)
+  writeHeader(target, 'segment-read', position + dataLength + ID_BYTES - FRAME_HEADER_BYTES)
+  return position
 }
 
 /** An `append-block-end` frame in pieces. It is sent without an `append-block` before it, so its data must be whole events. */
@@ -55,14 +75,17 @@ export function encodeDataAppended(reply: Omit<Message<'data-appended'>, 'kind'>
 
 /** A buffer for everything in a frame except its data, with the header already written. */
 function frameHead(
-  kind: 'segment-read' | 'append-block-end' | 'data-appended',
+  kind: 'append-block-end' | 'data-appended',
   beforeData: number,
   dataLength: number,
   afterData: number,
 ): Buffer {
-  const length = checkedPayloadLength(kind, beforeData + dataLength + afterData)
   const buffer = Buffer.allocUnsafe(FRAME_HEADER_BYTES + beforeData + afterData)
-  buffer.writeInt32BE(COMMANDS[kind].id, 0)
-  buffer.writeInt32BE(length, 4)
+  writeHeader(buffer, kind, beforeData + dataLength + afterData)
   return buffer
+}
+
+function writeHeader(target: Buffer, kind: CommandKind, payloadLength: number): void {
+  target.writeInt32BE(COMMANDS[kind].id, 0)
+  target.writeInt32BE(checkedPayloadLength(kind, payloadLength), 4)
 }

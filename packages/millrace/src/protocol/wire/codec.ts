@@ -64,7 +64,25 @@ export function checkedPayloadLength(kind: CommandKind, length: number): number 
  * memory of its own. Throws a `malformed` `ProtocolError` that names the command and the field.
  */
 export function decodeMessage(frame: WireFrame): AnyMessage {
-  return decode(frame.kind, frame.payload) as unknown as AnyMessage
+  const { kind, payload } = frame
+  const read = kind === 'read-segment' && payload.length === 1 ? decodeRead(payload[0]!) : undefined
+  return read ?? (decode(kind, payload) as unknown as AnyMessage)
+}
+
+/** Readers at the tail send one for each reply, so it does without the table. Undefined if an old peer has sent no id. */
+function decodeRead(payload: Buffer): Message<'read-segment'> | undefined {
+  const reader = new ByteReader(payload, 'read-segment')
+  const of = (part: keyof Message<'read-segment'>): ByteReader => {
+    reader.part = part
+    return reader
+  }
+  const segment = of('segment').string()
+  const offset = of('offset').safeLong()
+  const suggestedLength = of('suggestedLength').int32()
+  const delegationToken = of('delegationToken').string()
+  if (reader.left === 0) return undefined
+  const requestId = of('requestId').latin1(8)
+  return { kind: 'read-segment', segment, offset, suggestedLength, delegationToken, requestId }
 }
 
 /** The same for callers that have already checked the kind. */
@@ -97,9 +115,7 @@ export function decodeHead({ kind, payload }: WireFrame): AnyMessage | undefined
 }
 
 function decode(kind: CommandKind, payload: readonly Buffer[]): Record<string, unknown> {
-  // A read has only texts and numbers, which keep nothing of the frame. Readers at the tail send one for each reply.
-  const bytes = kind === 'read-segment' && payload.length === 1 ? payload[0]! : Buffer.concat(payload)
-  const reader = new ByteReader(bytes, kind)
+  const reader = new ByteReader(Buffer.concat(payload), kind)
   const message: Record<string, unknown> = { kind }
   for (const { name, type, fallback } of commandOf(kind).fields) {
     reader.part = name

@@ -95,11 +95,13 @@ export class FrameReader {
   next(): WireFrame | undefined {
     if (this.#failure !== undefined) throw this.#failure
     const bytes = this.#bytes
-    if (this.#command === undefined && bytes.length >= FRAME_HEADER_BYTES)
-      this.#readHeader(bytes.take(FRAME_HEADER_BYTES))
+    if (this.#command === undefined && bytes.length >= FRAME_HEADER_BYTES) {
+      this.#readHeader(0)
+      bytes.skip(FRAME_HEADER_BYTES)
+    }
     if (this.#command?.kind === 'append-block' && bytes.length >= this.#payloadLength + FRAME_HEADER_BYTES) {
       this.#blockLength = this.#payloadLength + FRAME_HEADER_BYTES
-      this.#readHeader(bytes.peek(this.#payloadLength, FRAME_HEADER_BYTES))
+      this.#readHeader(this.#payloadLength)
     }
     const command = this.#command
     const length = this.#blockLength + this.#payloadLength
@@ -116,10 +118,9 @@ export class FrameReader {
     return { kind: command.kind, block, payload: bytes.take(this.#payloadLength) }
   }
 
-  #readHeader(pieces: readonly Buffer[]): void {
-    const header = pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces)
-    const id = header.readInt32BE(0)
-    const length = header.readInt32BE(4)
+  #readHeader(at: number): void {
+    const id = this.#bytes.int32(at)
+    const length = this.#bytes.int32(at + 4)
     const command = commandById(id)
     if (command === undefined) this.#fail('unknown-command', `No command has the id ${id}`)
     if (this.#helloExpected && command.kind !== 'hello')

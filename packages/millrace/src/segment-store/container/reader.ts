@@ -81,7 +81,7 @@ export class ContainerReader {
       const isCancelled = request.isCancelled?.() === true
       if (offset < segment.durableLength && !isCancelled) {
         const bytesMax = request.room()
-        if (bytesMax > 0) return this.#collect(request, bytesMax)
+        if (bytesMax > 0) return this.#takeAtOnce(request, bytesMax) ?? this.#collect(request, bytesMax)
         await request.roomGrown()
         continue
       }
@@ -102,6 +102,25 @@ export class ContainerReader {
     const count = (this.#farReads.get(segment) ?? 0) + change
     if (count === 0) this.#farReads.delete(segment)
     else this.#farReads.set(segment, count)
+  }
+
+  /** Readers at the tail nearly always find all that they can get in one block. */
+  #takeAtOnce({ segment, offset }: ReadRequest, bytesMax: number): ReadResult | undefined {
+    const length = Math.min(bytesMax, segment.durableLength - offset)
+    const at = locate(segment, offset)
+    const extent = this.#extents.get(at.extent)
+    const block = extent === undefined ? undefined : this.#cache.find(extent, at.offset)
+    if (block === undefined || length > Math.min(at.length, block.end - at.offset)) return undefined
+    this.#cache.pin(block)
+    const start = at.offset - block.offset
+    const atTail = offset + length === segment.durableLength
+    return {
+      slices: [block.buffer.subarray(start, start + length)],
+      length,
+      atTail,
+      endOfSegment: atTail && segment.durablySealed,
+      release: () => this.#cache.unpin(block),
+    }
   }
 
   /** Sends what is in memory at once, and reads from the disk only for an answer that would be short. */

@@ -3,9 +3,8 @@
  * of replies that are not sent yet. Beyond it, or beyond the share of its user, each connection gets one reply at a time: a short copy that pins
  * no blocks of the cache. So clients that take no replies take little memory, and cannot stop the others.
  */
-import { totalLength } from '../../base/received-bytes.ts'
 import type { Shares } from '../../base/sharing/shares.ts'
-import { encodeSegmentRead } from '../../protocol/wire/bulk.ts'
+import { encodeSegmentRead, segmentReadBytes, writeSegmentRead } from '../../protocol/wire/bulk.ts'
 import type { Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
 import type { ReadRequest, ReadResult } from '../container/reader.ts'
@@ -32,23 +31,6 @@ const SPARE_FRAMES = [1 / 16, 1 / 4, 1].map((share) => ({
   buffers: [] as Buffer[],
 }))
 const SPARE_FRAMES_MAX = 64
-
-/** Copies the pieces into one buffer, which may be used again after `giveBack`. */
-function shortFrame(pieces: readonly Buffer[]): { frame: Buffer; giveBack?: () => void } {
-  const length = totalLength(pieces)
-  const spare = SPARE_FRAMES.find(({ bytes }) => length <= bytes && length >= bytes / 4)
-  if (spare === undefined) return { frame: Buffer.concat(pieces) }
-  const buffer = spare.buffers.pop() ?? Buffer.allocUnsafeSlow(spare.bytes)
-  let at = 0
-  for (const piece of pieces) {
-    buffer.set(piece, at)
-    at += piece.length
-  }
-  const giveBack = (): void => {
-    if (spare.buffers.length < SPARE_FRAMES_MAX) spare.buffers.push(buffer)
-  }
-  return { frame: buffer.subarray(0, length), giveBack }
-}
 
 export class Reads {
   readonly #connection: ClientConnection
@@ -222,22 +204,26 @@ export class Reads {
   #reply(read: PendingRead, result: ReadResult): void {
     const { slices, atTail, endOfSegment, length, release } = result
     const { segment, offset, requestId } = read
-    const pieces = encodeSegmentRead(
-      { segment: segment.name, offset, atTail, endOfSegment, requestId },
-      slices,
-    )
+    const head = { segment: segment.name, offset, atTail, endOfSegment, requestId }
     const connection = this.#connection
     connection.store.loads.traffic.read(segment, offset, length)
     this.#countReply(read, length)
     // A few bytes on loan would keep whole blocks of the cache in memory.
     if (length <= READ_BYTES_SHORT) {
-      const { frame, giveBack } = shortFrame(pieces)
+      const size = segmentReadBytes(head, length)
+      const spare = SPARE_FRAMES.find(({ bytes }) => size <= bytes && size >= bytes / 4)
+      const buffer =
+        spare === undefined
+          ? Buffer.allocUnsafe(size)
+          : (spare.buffers.pop() ?? Buffer.allocUnsafeSlow(spare.bytes))
+      writeSegmentRead(buffer, head, slices)
       release()
-      return connection.sendPiece(frame, () => {
+      return connection.sendPiece(buffer.subarray(0, size), () => {
         this.#countReply(read, -length)
-        giveBack?.()
+        if (spare !== undefined && spare.buffers.length < SPARE_FRAMES_MAX) spare.buffers.push(buffer)
       })
     }
+    const pieces = encodeSegmentRead(head, slices)
     const last = pieces.length - 1
     const sent = (): void => {
       release()

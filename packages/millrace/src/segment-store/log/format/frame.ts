@@ -145,7 +145,7 @@ export function writeHeader(
   target.writeUInt32BE(MAGIC, 0)
   target.writeUInt32BE((rest.kind === 'frame' ? 0 : FLAG_MARK) | last, 8)
   target.writeUInt32BE(rest.container, 12)
-  storeId.copy(target, 16)
+  target.set(storeId, 16)
   writeSafeInt64(target, place.fileNumber, 32)
   writeSafeInt64(target, place.position, 40)
   writeSafeInt64(target, place.epoch, 48)
@@ -159,7 +159,8 @@ export function writeHeader(
   target.writeUInt32BE(rest.tableCrc, 100)
   target.writeUInt32BE(rest.metadataCrc, 104)
   target.writeUInt32BE(rest.totalBytes, 108)
-  target.fill(0, 112, HEADER_BYTES)
+  writeSafeInt64(target, 0, 112)
+  writeSafeInt64(target, 0, 120)
   target.writeUInt32BE(crc32(target.subarray(8, HEADER_BYTES)), 4)
 }
 
