@@ -46,7 +46,10 @@ export async function placeFile(
   }
 }
 
-/** Takes each piece only when the earlier ones are written, so that a generator need not hold all of them in memory. */
+/**
+ * Takes each piece only when the earlier ones are written, so that a generator need not hold all of them in memory. After an empty one it writes
+ * what it has: others get a turn meanwhile.
+ */
 async function writePieces(file: File, pieces: Iterable<Buffer>): Promise<void> {
   let position = 0
   let batch: Buffer[] = []
@@ -54,7 +57,7 @@ async function writePieces(file: File, pieces: Iterable<Buffer>): Promise<void> 
   for (const piece of pieces) {
     batch.push(piece)
     batchBytes += piece.length
-    if (batchBytes < BYTES_MAX && batch.length < PIECES_MAX) continue
+    if (piece.length > 0 && batchBytes < BYTES_MAX && batch.length < PIECES_MAX) continue
     await file.write(batch, position)
     position += batchBytes
     batch = []

@@ -81,7 +81,7 @@ export class MemoryIndex {
     return undefined
   }
 
-  /** The contents of the index file, in pieces, so that they need not be in memory at once. */
+  /** The contents of the index file, in pieces, so that they need not be in memory at once, with pauses between them. */
   *encode(options: { storeId: Buffer; fileNumber: number }): Generator<Buffer> {
     yield encodeIndexHeader({ ...options, count: this.#count })
     let crc = 0
@@ -91,6 +91,7 @@ export class MemoryIndex {
       if (filled === PIECE_BYTES) {
         crc = crc32(piece, crc)
         yield piece
+        yield PAUSE
         piece = Buffer.allocUnsafe(PIECE_BYTES)
         filled = 0
       }
@@ -141,10 +142,13 @@ function grown<T extends Float64Array | Uint32Array | Int32Array>(from: T, to: T
   return to
 }
 
+/** See `writePieces`. */
+const PAUSE = Buffer.alloc(0)
 const HEADER_BYTES = 64
 const FOOTER_BYTES = 4
 const STORED_ENTRY_BYTES = 32
-const PIECE_BYTES = 4096 * STORED_ENTRY_BYTES
+/** So many entries take about a millisecond. */
+const PIECE_BYTES = 1024 * STORED_ENTRY_BYTES
 
 /** The last frame may take a log file beyond `FILE_BLOCKS_MAX`. */
 export const INDEX_BYTES_MAX: number =
