@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Address } from '../base/host.ts'
+import type { Address, Disk } from '../base/host.ts'
 import { embed } from '../embedded.ts'
 import { startServer } from './server.ts'
 import { socketFiles } from './socket-files.ts'
@@ -8,6 +8,10 @@ import { untilNothingHeld } from '../testing/product/at-rest.ts'
 import type { Store } from '../client/store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { SimNode } from '../testing/sim/world.ts'
+import { openSegmentStore } from '../segment-store/open-store.ts'
+import { wrapDisk } from '../testing/disks/wrapped-disk.ts'
+import { allDurable, appendTo } from '../testing/stores/segments.ts'
+import { shareFiles } from './held-files.ts'
 import { backUp, restoreStore } from './backup.ts'
 
 const LOG = { fileBytesFirst: 256 * 1024, fileBytesMax: 1024 * 1024 }
@@ -81,6 +85,28 @@ test('a backup begins anew when the process that held the files has ended, and g
     const { bytes } = await backup
     ok(bytes > 1_000_000)
     await server.close()
+  })
+})
+
+test('a backup that compares files for minutes is not taken for one that stands still', async () => {
+  await simulate('slow medium', async (world) => {
+    const node = world.node('server')
+    const log = { fileBytesFirst: 64 * 1024, fileBytesMax: 64 * 1024 }
+    const store = await openSegmentStore({ host: node.host, directory: 'data', containers: 1, log })
+    const sharing = await shareFiles(node.host, 'data', Promise.resolve(store))
+    const container = store.containers[0]!
+    container.submit({ kind: 'create', name: 'a/b', type: 'stream', attributes: [] })
+    for (let eventNumber = 1; eventNumber <= 100; eventNumber++) {
+      appendTo(container, 'a/b', { eventNumber, data: Buffer.alloc(50_000) })
+      await allDurable(container)
+    }
+    await backUp({ host: node.host, from: 'data', to: 'backup' })
+    Object.defineProperty(store, 'lacksRoom', { value: true })
+    const open: Disk['open'] = (path, mode) => world.sleep(2000).then(() => node.host.disk.open(path, mode))
+    const host = { ...node.host, disk: wrapDisk(node.host.disk, { open }) }
+    ok((await backUp({ host, from: 'data', to: 'backup' })).files > 100)
+    await sharing.close()
+    await store.close()
   })
 })
 

@@ -11,7 +11,7 @@ import { JOIN_MS_MAX, RETRY_MS } from './socket-files.ts'
 
 export { restoreStore } from '../segment-store/backup/restore-store.ts'
 
-export type BackupOptions = Omit<CopyStoreOptions, 'held' | 'host'> &
+export type BackupOptions = Omit<CopyStoreOptions, 'held' | 'host' | 'onRead'> &
   Pick<ServerOptions, 'host'> & {
     /** Waits for the process that has the store open, which may take long. */
     readonly whileAsking?: <T>(answer: Promise<T>) => Promise<T>
@@ -43,7 +43,13 @@ export async function backUp(options: BackupOptions): Promise<CopiedStore> {
         noteProgress()
         options.onProgress?.(progress)
       }
-      return await copyStore({ ...options, held, onProgress, signal: anyOf(signal, lost) })
+      return await copyStore({
+        ...options,
+        held,
+        onProgress,
+        onRead: noteProgress,
+        signal: anyOf(signal, lost),
+      })
     } catch (error) {
       signal?.throwIfAborted()
       const isOver = error instanceof LogError && error.code === 'closed'

@@ -34,6 +34,8 @@ export interface CopyStoreOptions {
   /** Abort it when the files may not be held any more. */
   readonly signal?: AbortSignal | undefined
   readonly onProgress?: ((progress: CopyProgress) => void) | undefined
+  /** Called for each file that is read: to compare thousands with their copies takes long, and `onProgress` does not tell of it. */
+  readonly onRead?: (() => void) | undefined
   /** Called for what the disk of the store cannot read, where the copy has zeros, and for files that only the backup has. */
   readonly onDamage?: ((error: LogError) => void) | undefined
 }
@@ -47,8 +49,8 @@ export interface CopiedStore {
 
 /** Files are compared with their copies in pieces of this length. */
 const COMPARED_BYTES = 64 * 1024
-/** What a first backup may leave that ended at once: that of the lock, and of the manifest. */
-const LEFT_NAMES: readonly string[] = [LOCK_NAME, 'lock-holder', unfinishedName(MANIFEST_NAME)]
+/** What belongs to the volume, and what a first backup may leave that ended at once: that of the lock, and of the manifest. */
+const LEFT_NAMES: readonly string[] = ['lost+found', LOCK_NAME, 'lock-holder', unfinishedName(MANIFEST_NAME)]
 
 /** Matches the name of the first file also in that of the second. */
 const CHECKPOINT = /^log\/checkpoint-\d+-\d+/
@@ -187,7 +189,7 @@ class Backup {
 
   #firstHeader(path: string, fileNumber: number): Promise<FrameHeader | undefined> {
     const storeId = Buffer.from(this.#options.held.storeId, 'hex')
-    return withFile(this.#disk, path, 'read', async (file) =>
+    return this.#read(path, async (file) =>
       new FrameScanner({ file, storeId, fileNumber, bytes: await file.size() }).next(),
     )
   }
@@ -220,8 +222,7 @@ class Backup {
 
   async #isAnyWhole(checkpoints: readonly CopiedFile[]): Promise<boolean> {
     for (const { copy, bytes } of checkpoints)
-      if (await withFile(this.#disk, `${this.#directory}/${copy}`, 'read', (file) => isWhole(file, bytes)))
-        return true
+      if (await this.#read(`${this.#directory}/${copy}`, (file) => isWhole(file, bytes))) return true
     return false
   }
 
@@ -257,7 +258,7 @@ class Backup {
     const path = `${this.#directory}/${copy}`
     try {
       return await this.#withSource(file, (source) =>
-        withFile(this.#disk, path, 'read', async (copied) => {
+        this.#read(path, async (copied) => {
           const isDamaged = (): Promise<boolean> => this.#isDamaged(file, { file: copied, bytes, gaps })
           if (!isLog && bytes !== file.bytes) return isDamaged()
           const fileNumber = numberOf(file.name)
@@ -293,7 +294,7 @@ class Backup {
     const path = `${from}/${name}`
     const fileNumber = numberOf(name)
     const storeId = Buffer.from(held.storeId, 'hex')
-    const isSame = await withFile(this.#disk, path, 'read', async (file) =>
+    const isSame = await this.#read(path, async (file) =>
       fileNumber === undefined
         ? isDamagedSince(file, copy.file, copy.bytes)
         : hasSameFrames({ file, storeId, fileNumber, bytes: await file.size() }, copy),
@@ -357,15 +358,20 @@ class Backup {
       return checksum
     }
     try {
-      return (await withFile(this.#disk, `${this.#directory}/${copy}`, 'read', checksumOf)) === crc
+      return (await this.#read(`${this.#directory}/${copy}`, checksumOf)) === crc
     } catch (error) {
       if (!(error instanceof DiskError) || error.code === 'full') throw error
       return false
     }
   }
 
+  #read<T>(path: string, use: (file: File) => Promise<T>): Promise<T> {
+    this.#options.onRead?.()
+    return withFile(this.#disk, path, 'read', use)
+  }
+
   async #withSource<T>({ name, content }: HeldFile, use: (source: Source) => Promise<T>): Promise<T> {
-    if (content === undefined) return withFile(this.#disk, `${this.#options.from}/${name}`, 'read', use)
+    if (content === undefined) return this.#read(`${this.#options.from}/${name}`, use)
     const bytes = Buffer.from(content, 'base64')
     return use({ read: async (target, position) => bytes.copy(target, 0, position) })
   }
@@ -413,7 +419,7 @@ class Backup {
     if (position + page.length > bytes || gaps?.includes(position) === true) return false
     try {
       const path = `${this.#directory}/${copy}`
-      return (await withFile(this.#disk, path, 'read', (file) => file.read(page, position))) === page.length
+      return (await this.#read(path, (file) => file.read(page, position))) === page.length
     } catch (error) {
       if (!(error instanceof DiskError)) throw error
       return false

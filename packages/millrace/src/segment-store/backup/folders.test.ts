@@ -289,6 +289,14 @@ test('a folder that is used for something else is refused, and nothing is change
   })
 })
 
+test('a new volume counts as empty, for a backup and for a restore', async () => {
+  await withBackup(async (_, { host }, store) => {
+    for (const volume of ['second', 'restored']) await host.disk.makeDirectory(`${volume}/lost+found`)
+    await backUp(store, { to: 'second' })
+    strictEqual(await restoredEvents(host, 'restored'), 40)
+  })
+})
+
 test('a backup that is damaged, incomplete or newer is refused, and leaves the folder for another one', async () => {
   await withBackup(async (_, { host, disk }, store) => {
     const files = await host.disk.list('backup/files')

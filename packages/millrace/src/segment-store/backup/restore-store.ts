@@ -147,9 +147,9 @@ async function copyFile(
   if (index !== undefined) made.push(`${to}/${LOG_NAME}/${index}`)
 }
 
-/** Also if it is missing, or has only what a failed attempt may leave. */
+/** Also if it is missing, or has only what belongs to the volume, and what a failed attempt may leave. */
 async function isEmpty(disk: Disk, directory: string): Promise<boolean> {
-  const names = await namesIn(disk, directory)
+  const names = (await namesIn(disk, directory)).filter((name) => name !== 'lost+found')
   if (names.length === 0) return true
   return names.length === 1 && names[0] === LOG_NAME && isEmpty(disk, `${directory}/${LOG_NAME}`)
 }
