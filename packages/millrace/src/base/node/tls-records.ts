@@ -3,11 +3,14 @@
  * requests cost time when they arrive in many pieces, and so does the collection of that memory.
  */
 import * as net from 'node:net'
+import { Readable } from 'node:stream'
 import type { TLSSocket } from 'node:tls'
 import { nodeClock } from './clock.ts'
 
 const RECORD_BYTES = 16 * 1024
 const JOINED_BYTES_MAX = 256 * 1024
+/** A record of one byte takes about as long as a short request, and whoever shares out the time sees only the byte. */
+const SHORT = { bytesMax: RECORD_BYTES / 4, perTurn: 64 }
 
 /** Each record comes into this memory first. */
 const arrived: Buffer = Buffer.allocUnsafeSlow(RECORD_BYTES)
@@ -17,6 +20,10 @@ let length = 0
 /** The socket that is being read, from its first record until the end of the turn. */
 let reading: net.Socket | undefined
 let endsTurn = false
+/** Of this turn. */
+const shortRecords = new Map<net.Socket, number>()
+/** Those that have had too many of them. One goes on in each turn. */
+const resting = new Set<net.Socket>()
 
 function passOn(): void {
   const socket = reading
@@ -26,9 +33,29 @@ function passOn(): void {
   if (socket !== undefined && bytes > 0) give(socket, joined.subarray(0, bytes))
 }
 
+function endTurnSoon(): void {
+  if (!endsTurn) nodeClock.defer(endTurn)
+  endsTurn = true
+}
+
 function endTurn(): void {
   endsTurn = false
   passOn()
+  shortRecords.clear()
+  const [next] = resting
+  if (next === undefined) return
+  resting.delete(next)
+  if (!next.isPaused()) next.resume()
+  if (resting.size > 0) endTurnSoon()
+}
+
+/** False if the socket has had its share of this turn. What was read of it already still comes. */
+function mayGoOn(socket: net.Socket, bytes: number): boolean {
+  if (bytes > SHORT.bytesMax) return true
+  const count = (shortRecords.get(socket) ?? 0) + 1
+  shortRecords.set(socket, count)
+  if (count > SHORT.perTurn) resting.add(socket)
+  return count <= SHORT.perTurn
 }
 
 function give(socket: net.Socket, chunk: Buffer): void {
@@ -41,8 +68,7 @@ function take(socket: net.Socket, record: Buffer): void {
   const isFirst = reading !== socket
   if (isFirst || length + record.length > JOINED_BYTES_MAX) passOn()
   reading = socket
-  if (!endsTurn) nodeClock.defer(endTurn)
-  endsTurn = true
+  endTurnSoon()
   // Most likely the only one, and somebody waits for it.
   if (isFirst && record.length < RECORD_BYTES) return give(socket, record)
   record.copy(joined, length)
@@ -65,7 +91,7 @@ export function tuneTls(secure: TLSSocket, carrier: net.Socket): net.Socket {
     buffer: arrived,
     callback: (bytes: number): boolean => {
       take(socket, arrived.subarray(0, bytes))
-      return true
+      return mayGoOn(socket, bytes)
     },
   }
   const options: object = { handle, allowHalfOpen: true, onread }
@@ -74,6 +100,9 @@ export function tuneTls(secure: TLSSocket, carrier: net.Socket): net.Socket {
   handle.onhandshakedone = () => undefined
   secure.on('error', (error) => socket.destroy(error))
   carrier.once('close', () => socket.destroy())
+  socket.once('close', () => resting.delete(socket))
+  // Otherwise a record that comes just after a pause has Node read again, and nothing would stop it. `resume` starts the reading itself.
+  Object.assign(socket, { read: Readable.prototype.read.bind(socket), _read: () => undefined })
   const push = socket.push.bind(socket)
   socket.push = (chunk: Buffer | null): boolean => {
     // The end comes last.

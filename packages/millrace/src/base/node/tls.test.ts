@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import * as net from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { text } from 'node:stream/consumers'
-import { setImmediate } from 'node:timers/promises'
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import * as tls from 'node:tls'
 import { makeAuthority } from '../../cli/commands/access/certificates.ts'
 import { networkSuite } from '../../testing/acceptance/network-suite.ts'
@@ -255,6 +255,47 @@ test('large writes arrive in few pieces, and a reader that pauses gets no more u
   strictEqual(await closed.promise, undefined)
   ok(Buffer.concat(received).equals(sent))
   ok(received.length < 800, `${received.length} pieces`)
+})
+
+test('what is sent to a connection that is not started stays with its client, also if some of it came with the handshake', async (t) => {
+  const { listener, accepted } = await listen(t, SERVER)
+  const socket = tls.connect({ ...listener.address, ca: AUTHORITY.cert }).on('error', () => undefined)
+  t.after(() => socket.destroy())
+  await once(socket, 'secureConnect')
+  const write = (bytes: Buffer): Promise<boolean> =>
+    new Promise((resolve) => socket.write(bytes, () => resolve(true)))
+  for (let record = 0; record < 3; record++) await write(Buffer.alloc(1))
+  const far = await accepted
+  t.after(() => far.destroy())
+  let mebibytes = 0
+  while (mebibytes < 64 && (await Promise.race([write(Buffer.alloc(2 ** 20)), sleep(300)]))) mebibytes++
+  ok(mebibytes < 64)
+})
+
+test('of those who send one byte in each record, one is read in each turn, and all that they send arrives', async (t) => {
+  const [clients, records] = [8, 12_000]
+  const connections: Connection[] = []
+  const listener = await nodeNetwork.listen({ host: '127.0.0.1', port: 0 }, (one) => connections.push(one), {
+    tls: () => SERVER,
+  })
+  t.after(() => listener.close())
+  for (let client = 0; client < clients; client++) {
+    const socket = tls.connect({ ...listener.address, ca: AUTHORITY.cert })
+    t.after(() => socket.destroy())
+    await once(socket, 'secureConnect')
+    for (let record = 0; record < records; record++)
+      await new Promise((resolve) => socket.write('x', resolve))
+  }
+  let bytes = 0
+  for (const one of connections)
+    one.start({ data: ({ length }) => (bytes += length), closed: () => undefined })
+  const turns: number[] = []
+  for (let before = 0; bytes < clients * records; before = bytes) {
+    await setImmediate()
+    if (bytes > before) turns.push(bytes - before)
+  }
+  // Each is read once before anything is known of it. A read has some 2,800 of them.
+  ok(turns.length > 3 * clients && Math.max(...turns.slice(clients)) < 6000, turns.join())
 })
 
 test('an encrypted connection tells whether the other machine answers', async (t) => {

@@ -5,6 +5,7 @@ import { createConnection, type Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 import { test, type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { connect as connectTls } from 'node:tls'
 import { gzipSync } from 'node:zlib'
 import { deferred } from '../../base/deferred.ts'
 import { NetworkError } from '../../base/host.ts'
@@ -704,6 +705,25 @@ test('a client loses its connection when its certificate expires', async (t) => 
   const { toMs } = days(0, 2)
   t.mock.method(nodeClock, 'now', () => toMs)
   await new Promise((resolve) => session.once('close', resolve))
+})
+
+test('a client loses its connection with the first record of TLS that is forged', async (t) => {
+  const tls = serverCertificate()
+  const { server } = await serveWith(t, async () => ({}), { tls: () => tls })
+  const carrier = createConnection(server.address.port).on('error', () => undefined)
+  t.after(() => carrier.destroy())
+  // Through a stream of its own, so that it does not hear of the error and hang up itself.
+  const heard = new Duplex({ read: () => undefined, write: (bytes, _, done) => carrier.write(bytes, done) })
+  const hear = (bytes: Buffer): boolean => heard.push(bytes)
+  carrier.on('data', hear)
+  const secure = connectTls({ socket: heard, ca: AUTHORITY.cert, host: '127.0.0.1', ALPNProtocols: ['h2'] })
+  await once(secure, 'data')
+  carrier.off('data', hear).resume()
+  carrier.write(Buffer.concat([Buffer.from([23, 3, 3, 0, 32]), Buffer.alloc(32)]))
+  let mebibytes = 0
+  for (; mebibytes < 64 && !carrier.destroyed; mebibytes++)
+    await new Promise((resolve) => carrier.write(Buffer.alloc(2 ** 20), resolve))
+  ok(mebibytes < 64)
 })
 
 test('the names of headers count as memory of a call', async (t) => {

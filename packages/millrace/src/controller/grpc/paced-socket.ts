@@ -56,8 +56,8 @@ export class PacedSocket extends Duplex {
     this.#socket = socket
     this.#options = options
     socket.on('data', (chunk: Buffer) => this.#receive(chunk))
-    // `close` follows.
-    socket.on('error', () => undefined)
+    // After an error of TLS, Node leaves the socket open, and keeps whatever still comes.
+    socket.on('error', () => this.destroy())
     socket.once('close', () => this.destroy())
   }
 

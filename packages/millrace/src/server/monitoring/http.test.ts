@@ -5,6 +5,7 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
+import { connect as connectTls } from 'node:tls'
 import type { Certificate, ServerTls } from '../../base/host.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import { createStore } from '../../client/store.ts'
@@ -95,6 +96,17 @@ test('with TLS anybody may ask for the health, but metrics need a certificate if
   strictEqual(await status('/readyz'), 200)
   strictEqual(await status('/metrics'), 403)
   strictEqual(await status('/metrics', clientCertificate('prometheus')), 200)
+})
+
+test('a caller that sends byte after byte and asks nothing is disconnected', async (t) => {
+  const certificate = serverCertificate()
+  const { port } = await serve(t, { tls: () => certificate })
+  const socket = connectTls({ host: '127.0.0.1', port, ca: AUTHORITY.cert }).on('error', () => undefined)
+  t.after(() => socket.destroy())
+  let bytes = 0
+  for (socket.resume(); bytes < 5000 && !socket.destroyed; bytes++)
+    await new Promise((resolve) => socket.write('\n', resolve))
+  ok(bytes < 5000)
 })
 
 test('a caller that opens connections without end gets 50 of them, and others are answered', async (t) => {

@@ -14,6 +14,8 @@ const { createServer } = process.getBuiltinModule('node:http')
 const CONNECTIONS_MAX = 50
 /** Whoever asks on and on without taking the answers is disconnected. */
 const UNANSWERED_MAX = 4
+/** So is whoever sends more pieces from one request to the next. With TLS each byte can be one, and Node would read 90,000 of them at a time. */
+const PIECES_MAX = 100
 /** A request that has not arrived by then is given up. */
 const ARRIVAL_MS = 5000
 const LIMITS = { headersTimeout: ARRIVAL_MS, requestTimeout: ARRIVAL_MS, connectionsCheckingInterval: 1000 }
@@ -31,8 +33,10 @@ export async function startHttp(
 ): Promise<HttpServer> {
   const metrics = new Metrics(server)
   const unanswered = new WeakMap<Socket, number>()
+  const pieces = new WeakMap<Socket, number>()
   const http = await createWebServer(tls, (request, response) => {
     const { socket } = request
+    pieces.delete(socket)
     const earlier = unanswered.get(socket) ?? 0
     if (earlier === UNANSWERED_MAX) return void socket.destroy()
     unanswered.set(socket, earlier + 1)
@@ -51,6 +55,13 @@ export async function startHttp(
       )
     if (path === '/metrics') return void answerMetrics(response, metrics.page(watch?.volume))
     answer(response, 404, 'Available: /healthz, /readyz and /metrics\n')
+  })
+  http.on(tls === undefined ? 'connection' : 'secureConnection', (socket: Socket) => {
+    socket.on('data', () => {
+      const count = (pieces.get(socket) ?? 0) + 1
+      pieces.set(socket, count)
+      if (count > PIECES_MAX) socket.destroy()
+    })
   })
   // Unlike clients, whoever watches the server is served while it may open few more files. So there is another limit. Beyond it the oldest
   // connection is closed: answers take no time, so it has most likely been left open.
