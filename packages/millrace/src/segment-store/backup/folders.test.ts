@@ -198,7 +198,8 @@ test('beside a shut container, a store that went back does not get files of the 
     older.containers[0]!.submit({ kind: 'truncate', name: NAME, offset: 200 * EVENT_BYTES })
     await world.sleep(10_000)
     older.containers[1]!.submit({ kind: 'create', name: 'to be damaged', type: 'stream', attributes: [] })
-    await write(older, 220, 223)
+    // Until a mark says that it is durable.
+    await world.sleep(500)
     // Only the log is to be damaged. A close would write the name into a checkpoint, too.
     node.crash()
     host = node.restart()
@@ -253,6 +254,29 @@ test('a restored store has the indexes of its full log files', async () => {
     const logs = names.filter((name) => /^log-\d+$/.test(name))
     ok(logs.length > 2)
     for (const name of logs.slice(0, -1)) ok(names.includes(`${name}.index`), names.join(' '))
+  })
+})
+
+test('events that the store reads although the header of their frame is damaged are in a restored store, too', async () => {
+  await withBackup(async (_, { host, disk }, store) => {
+    const name = (await host.disk.list('data/log')).findLast((one) => one.endsWith('.index'))!
+    await write(store, 40, 100)
+    disk.flipBit(`data/log/${name.replace('.index', '')}`, 4096 + 40, 1)
+    await backUp(store, { to: 'later' })
+    await restoreStore({ host, from: 'later', to: 'restored' })
+    const restored = await open(host, 'restored')
+    strictEqual((await readAll(restored.containers[0]!, NAME)).length, 100 * EVENT_BYTES)
+    await restored.close()
+  })
+})
+
+test('a backup is complete without the copies of indexes', async () => {
+  await withBackup(async (_, { host, disk }) => {
+    const folder = `backup/${FILES_NAME}`
+    const [missing, damaged] = (await host.disk.list(folder)).filter((name) => name.includes('.index'))
+    await host.disk.remove(`${folder}/${missing}`)
+    disk.flipBit(`${folder}/${damaged}`, 70, 1)
+    strictEqual(await restoredEvents(host, 'restored'), 40)
   })
 })
 
@@ -589,7 +613,7 @@ test('a checkpoint that is damaged after a backup does not replace its copies', 
 
 test('what is intact of a damaged backup can be restored', async () => {
   await withBackup(async (_, { host, disk }) => {
-    const log = (await host.disk.list('backup/files')).filter((name) => name.startsWith('log-')).at(-2)!
+    const log = (await host.disk.list('backup/files')).filter((name) => /^log-\d+\.\d+$/.test(name)).at(-2)!
     disk.flipBit(`backup/files/${log}`, 50_000, 3)
     disk.losePage(`backup/files/${log}`, 90_000)
     const options = { host, from: 'backup', to: 'restored' }

@@ -17,7 +17,7 @@ const CRC_BYTES = 4
 /** Others may write where backups are kept. They must not choose which files a restore makes, such as one with users, or one in another folder. */
 const NAME = /^(?:store|log\/\w[\w.-]*)$/
 /** Nothing else is removed from the directory of the copies, which may be a link to another one. */
-export const COPY: RegExp = /^(?:store|anchor|checkpoint-\d+-\d+(?:\.copy)?|log-\d+)\.\d+$/
+export const COPY: RegExp = /^(?:store|anchor|checkpoint-\d+-\d+(?:\.copy)?|log-\d+(?:\.index)?)\.\d+$/
 
 /** The copy of a file. More bytes than these may follow, from a backup that was interrupted. */
 export interface CopiedFile {

@@ -13,7 +13,9 @@ import {
 } from '../identity.ts'
 import { addIndex, adoptCheckpoints, adoptFrames, type Owners } from '../log/adoption.ts'
 import { LogError } from '../log/durable-log.ts'
-import { removeIfThere, sizeOf, withFile } from '../log/files/files.ts'
+import { noBytesIfUnreadable } from '../log/files/disk-failure.ts'
+import { INDEX_BYTES_MAX } from '../log/format/block-index.ts'
+import { readWholeFile, removeIfThere, sizeOf, withFile } from '../log/files/files.ts'
 import { readDamaged } from '../read-damaged.ts'
 import { Copier, type CopyProgress } from './copier.ts'
 import { type CopiedFile, FILES_NAME, type Manifest, readManifest } from './manifest.ts'
@@ -37,6 +39,7 @@ export interface RestoredStore {
 }
 
 const LOG_NAME = 'log'
+const INDEX_SUFFIX = '.index'
 
 /**
  * Rejects with the reason of the signal; with `DiskError`: `exists` if the folder is not empty, `not-found` if there is no backup, `locked` if one
@@ -70,11 +73,16 @@ async function readComplete(disk: Disk, from: string): Promise<Manifest> {
   const manifest = await readManifest(disk, from)
   if (manifest === undefined) throw new DiskError('not-found', from, `There is no backup in ${from}`)
   if (manifest.number === 0) throw damaged(from, 'it was interrupted')
-  for (const { copy, bytes } of manifest.files) {
+  for (const { copy, bytes } of manifest.files.filter((file) => !isIndex(file))) {
     const path = `${from}/${FILES_NAME}/${copy}`
     if (((await sizeOf(disk, path)) ?? -1) < bytes) throw damaged(from, `${path} is missing or too short`)
   }
   return manifest
+}
+
+/** A restore makes it anew if its copy is missing or damaged. */
+function isIndex({ name }: CopiedFile): boolean {
+  return name.endsWith(INDEX_SUFFIX)
 }
 
 function damaged(from: string, reason: string, wayOut = 'make this one again'): LogError {
@@ -92,13 +100,16 @@ async function restore(
   const log = { disk, directory: `${to}/${LOG_NAME}` }
   const { containers } = await readIdentity(source, files.find(({ name }) => name === IDENTITY_NAME)!.copy)
   const owners = { before: Buffer.from(storeId, 'hex'), after: random.bytes(16) }
-  const logFiles = files.filter(({ name }) => name !== IDENTITY_NAME)
+  const logFiles = files.filter((file) => file.name !== IDENTITY_NAME && !isIndex(file))
+  const indexes = new Map(
+    files.filter(isIndex).map(({ name, copy }) => [name, `${source.directory}/${copy}`]),
+  )
   const totalBytes = logFiles.reduce((total, { bytes }) => total + bytes, 0)
   const copier = new Copier({ clock, totalBytes, signal, onProgress, isUrgent: true })
   await disk.makeDirectory(log.directory)
   const made: string[] = []
   try {
-    for (const file of logFiles) await copyFile({ ...options, disk, copier, owners, made }, file)
+    for (const file of logFiles) await copyFile({ ...options, disk, copier, owners, indexes, made }, file)
     await disk.syncDirectory(log.directory)
     await adoptCheckpoints(log, owners)
     made.push(...[BEGUN_NAME, LOCKED_NAME, IDENTITY_NAME].map((name) => `${to}/${name}`))
@@ -116,12 +127,14 @@ interface Target extends Pick<RestoreStoreOptions, 'from' | 'to' | 'onDamage'> {
   readonly disk: Disk
   readonly copier: Copier
   readonly owners: Owners
+  /** The paths of their copies, by their names. */
+  readonly indexes: ReadonlyMap<string, string>
   /** The files that are there so far. */
   readonly made: string[]
 }
 
 async function copyFile(
-  { disk, copier, owners, from, to, made, onDamage }: Target,
+  { disk, copier, owners, indexes, from, to, made, onDamage }: Target,
   file: CopiedFile,
 ): Promise<void> {
   const path = `${from}/${FILES_NAME}/${file.copy}`
@@ -143,7 +156,12 @@ async function copyFile(
     onDamage(damage)
   }
   if (file.grows !== false) return
-  const index = await addIndex({ disk, directory: `${to}/${LOG_NAME}` }, name, owners.after)
+  const indexPath = indexes.get(file.name + INDEX_SUFFIX)
+  const copied =
+    indexPath === undefined
+      ? undefined
+      : await readWholeFile(disk, indexPath, INDEX_BYTES_MAX).catch(noBytesIfUnreadable)
+  const index = await addIndex({ disk, directory: `${to}/${LOG_NAME}` }, { name, copied }, owners)
   if (index !== undefined) made.push(`${to}/${LOG_NAME}/${index}`)
 }
 

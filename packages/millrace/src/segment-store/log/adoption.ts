@@ -6,6 +6,7 @@ import { readCheckpoint, writeCheckpoint } from './checkpoints/checkpoint-file.t
 import { LogError } from './durable-log.ts'
 import { type DiskDirectory, replaceFile, withFile } from './files/files.ts'
 import { ANCHOR_BYTES_MAX, decodeAnchor, encodeAnchor } from './format/anchor.ts'
+import { StoredIndex } from './format/block-index.ts'
 import { endOf, HEADER_BYTES, PAGE_BYTES, readHeader, writeHeader } from './format/frame.ts'
 import { ANCHOR_NAME, indexName, parseNames } from './format/names.ts'
 import { decodeLogHeader, encodeLogHeader } from './files/log-file.ts'
@@ -49,18 +50,23 @@ export function adoptFrames(
   }
 }
 
-/** Writes the index of a full log file: the store would make it at its first read, which would take long. Resolves with its name. */
+/**
+ * Writes the index of a full log file, from the bytes of the one that the other store had if these are intact. Otherwise from the frames: the store
+ * would do so at its first read, which would take long. Resolves with its name.
+ */
 export async function addIndex(
   log: DiskDirectory,
-  name: string,
-  storeId: Buffer,
+  { name, copied }: { readonly name: string; readonly copied: Buffer | undefined },
+  { before, after: storeId }: Owners,
 ): Promise<string | undefined> {
   const [fileNumber] = parseNames([name]).fileNumbers
   if (fileNumber === undefined) return undefined
-  const index = await withFile(log.disk, `${log.directory}/${name}`, 'read', async (file) =>
-    scanIndex({ file, storeId, fileNumber, bytes: await file.size() }),
-  )
-  if (index.damage !== undefined) return undefined
+  const index =
+    (copied && StoredIndex.parse(copied, { storeId: before, fileNumber })) ??
+    (await withFile(log.disk, `${log.directory}/${name}`, 'read', async (file) =>
+      scanIndex({ file, storeId, fileNumber, bytes: await file.size() }),
+    ))
+  if ('damage' in index && index.damage !== undefined) return undefined
   await replaceFile(log, indexName(fileNumber), index.encode({ storeId, fileNumber }))
   return indexName(fileNumber)
 }

@@ -8,7 +8,7 @@ import { assert } from '../../base/assert.ts'
 import { type Clock, DiskError, type Host, type Timer } from '../../base/host.ts'
 import { BlockReader } from './block-reader.ts'
 import { Checkpoints } from './checkpoints/checkpoints.ts'
-import { asLogError } from './files/disk-failure.ts'
+import { asLogError, isFull } from './files/disk-failure.ts'
 import {
   type Admission,
   BLOCK_BYTES_MAX,
@@ -29,7 +29,7 @@ import { freeBytesOf, sizeOf } from './files/files.ts'
 import { type Anchor, encodeAnchor } from './format/anchor.ts'
 import { FileSet } from './files/file-set.ts'
 import { NO_CONTAINER, PAGE_BYTES } from './format/frame.ts'
-import { type CheckpointId, ANCHOR_NAME, checkpointNames, logName } from './format/names.ts'
+import { ANCHOR_NAME, checkpointNames, indexName, logName } from './format/names.ts'
 import { FIRST_FRAME_POSITION, LAST_MARK_BYTES, type LogFile, type LogRun } from './files/log-file.ts'
 import { LogWriter, WriterContainer } from './log-writer.ts'
 import type { RecoveredContainer } from './recovery/containers.ts'
@@ -112,6 +112,11 @@ export async function openFileLog(options: FileLogOptions): Promise<DurableLog> 
   } catch (error) {
     throw error instanceof DiskError ? asLogError(error) : error
   }
+}
+
+function unlessUnreadable(error: unknown): [] {
+  if (!(error instanceof DiskError) || isFull(error)) throw error
+  return []
 }
 
 class FileLog implements DurableLog {
@@ -311,10 +316,14 @@ class FileLog implements DurableLog {
       files.push({ name: logName(fileNumber), bytes: fixedBytes, grows: !sealed || writesRunning > 0 })
     const missing = this.#files.missing.map(logName)
     const shutThrough = Math.max(0, ...anchor.entries.map(({ shutAt }) => shutAt?.fileNumber ?? 0))
+    const indexed = logFiles.filter(({ index }) => index === undefined)
     try {
+      // Only its index knows the blocks of a frame whose header has been damaged since. One that cannot be opened is of no use to the store either.
+      for (const { fileNumber } of indexed)
+        files.push(...(await this.#filesNamed([indexName(fileNumber)]).catch(unlessUnreadable)))
       for (const { container, checkpoint: number } of anchor.entries) {
         if (number === 0) continue
-        const found = await this.#checkpointFiles({ container, number })
+        const found = await this.#filesNamed(checkpointNames({ container, number }))
         files.push(...found)
         // One of the two may have been given up for room.
         if (found.length === 0) missing.push(...checkpointNames({ container, number }))
@@ -361,10 +370,10 @@ class FileLog implements DurableLog {
   }
 
   /** Those that are there: a checkpoint of an older version has no copy, and one of a container that is shut may be missing. */
-  async #checkpointFiles(id: CheckpointId): Promise<HeldFile[]> {
+  async #filesNamed(names: readonly string[]): Promise<HeldFile[]> {
     const { disk, directory } = this.#run
     const files: HeldFile[] = []
-    for (const name of checkpointNames(id)) {
+    for (const name of names) {
       const bytes = await sizeOf(disk, `${directory}/${name}`)
       if (bytes !== undefined) files.push({ name, bytes })
     }

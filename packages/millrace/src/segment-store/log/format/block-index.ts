@@ -205,6 +205,13 @@ export class StoredIndex {
     return stored
   }
 
+  /** The contents of its file. */
+  encode(options: { storeId: Buffer; fileNumber: number }): Buffer[] {
+    const footer = Buffer.allocUnsafe(FOOTER_BYTES)
+    footer.writeUInt32BE(crc32(this.#entries))
+    return [encodeIndexHeader({ ...options, count: this.bytes / STORED_ENTRY_BYTES }), this.#entries, footer]
+  }
+
   get bytes(): number {
     return this.#entries.length
   }
