@@ -1,7 +1,8 @@
 import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/deferred.ts'
-import { CONTROLLER } from '../../testing/product/crashing-server.ts'
+import { aroundCalls, connect, CONTROLLER, CrashingServer } from '../../testing/product/crashing-server.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
 import { createStore } from '../store.ts'
 import { connectLocalController } from '../wire/local-controller.ts'
 import { isMillraceError } from '../errors.ts'
@@ -706,3 +707,33 @@ test(
     await reader.close()
   }),
 )
+
+/** It also ends an iterator that has failed, unlike a loop. Not in the types of ES2024. */
+const fromAsync = (items: AsyncIterable<unknown>): Promise<unknown[]> =>
+  (Array as unknown as { fromAsync: typeof fromAsync }).fromAsync(items)
+
+for (const isCreatedByReader of [true, false])
+  test(`a reader whose stream was deleted obeys its signal wherever the server goes, if ${isCreatedByReader ? 'it' : 'a writer'} creates it again`, async () => {
+    for (let answers = 1, isGone = true; isGone; answers++)
+      await simulate(answers, async (world) => {
+        await new CrashingServer(world).start()
+        let left = Number.POSITIVE_INFINITY
+        const after = (): undefined => void (--left === 0 && world.node('server').crash())
+        const store = connect(world.node('program').host, aroundCalls({ after }))
+        const stream = store.stream<number>('shop/orders', { key: null, create: {} })
+        const readAll = (signal?: AbortSignal): Promise<unknown> =>
+          fromAsync(stream.group('billing').reader({ signal }))
+        await stream.write(1)
+        await stream.seal()
+        await readAll()
+        await stream.delete()
+        if (!isCreatedByReader) await stream.write(2)
+        left = answers
+        const stop = new AbortController()
+        const reading = readAll(stop.signal).catch(() => undefined)
+        await world.sleep(900)
+        isGone = left <= 0
+        stop.abort()
+        strictEqual(await Promise.race([reading.then(() => 'ended'), world.sleep(120_000)]), 'ended')
+      })
+  })

@@ -205,7 +205,7 @@ export class GroupHandle<T> implements Group<T> {
     const group = await orAborted(this.#caughtUp({ create: true }), signal)
     // The last reader could not if it was killed, or ended with its store. If all run only briefly, no checkpoint does.
     void publishRest(this.#identity, group)
-    while (!(await this.#restartIfDone(group, signal)));
+    while (!(await orAborted(this.#restartIfDone(group, signal), signal)));
     const breaks = whole?.breaks ?? new Map<bigint, number>()
     const findBounds = async (place: Place): Promise<ReadingBounds> => {
       const cut = await this.#parts.cutOf(place, { signal, breaks })

@@ -133,6 +133,7 @@ export class EventReader<T> implements Reader<T> {
   /** Settles when all steps that have been asked for are done; undefined if there are none. */
   #turn: Promise<unknown> | undefined
   #hasLoop = false
+  #hasReturned = false
   #closed: Promise<void> | undefined
   /** When the event loop last had a turn, on the wall clock: unlike the monotonic one, it goes on while the machine sleeps. */
   #turnMs: number
@@ -206,8 +207,13 @@ export class EventReader<T> implements Reader<T> {
     return this.close()
   }
 
+  /** Rejects only once: `Array.fromAsync` of Node 22 to 26 would call it again and again, and never let anything else run. */
   async #return(): Promise<Result<never>> {
-    await this.close()
+    const isFirst = !this.#hasReturned
+    this.#hasReturned = true
+    await this.close().catch((error: unknown) => {
+      if (isFirst) throw error
+    })
     return DONE
   }
 
