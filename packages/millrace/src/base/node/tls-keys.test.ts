@@ -20,7 +20,7 @@ interface Handshake {
   readonly serverRandom: Buffer
 }
 
-test('a client of TLS 1.2 that asks for one handshake after the other is disconnected', (t) =>
+test('a client of TLS 1.2 that begins another handshake is disconnected', (t) =>
   sendAfterHandshake(
     t,
     { maxVersion: 'TLSv1.2', ciphers: 'ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-RSA-AES128-GCM-SHA256' },
@@ -30,12 +30,13 @@ test('a client of TLS 1.2 that asks for one handshake after the other is disconn
       const seed = Buffer.concat([Buffer.from('key expansion'), serverRandom, clientRandom])
       const first = hmac(secret, seed)
       const [keys, salts] = [hmac(secret, first, seed), hmac(secret, hmac(secret, first), seed)]
-      const hellos = Buffer.alloc(4 * REQUESTS, Buffer.of(1, 0, 0, 0))
+      // The start of a hello of 64 KiB.
+      const hello = Buffer.of(1, 1, 0, 0)
       const sequence = Buffer.of(0, 0, 0, 0, 0, 0, 0, 1)
-      const sealed = seal(hellos, {
+      const sealed = seal(hello, {
         key: keys.subarray(0, 16),
         nonce: Buffer.concat([salts.subarray(0, 4), sequence]),
-        covers: Buffer.concat([sequence, headOf(HANDSHAKE, hellos.length)]),
+        covers: Buffer.concat([sequence, headOf(HANDSHAKE, hello.length)]),
       })
       return [headOf(HANDSHAKE, sequence.length + sealed.length), sequence, sealed]
     },

@@ -45,7 +45,7 @@ interface KeyHandle {
 }
 
 /**
- * Disconnects a client that asks for new keys again and again, by another handshake or as TLS 1.3 does. Such requests take time, also if they are
+ * Disconnects a client that asks for new keys by another handshake, or again and again as TLS 1.3 does. Such requests take time, also if they are
  * refused, and no other limit sees them: nothing of them arrives here.
  */
 function limitNewKeys(socket: tls.TLSSocket): void {
@@ -54,9 +54,12 @@ function limitNewKeys(socket: tls.TLSSocket): void {
   const carrier = carrierOf(socket)
   const sinceMs = nodeClock.monotonicMs()
   let count = 0
-  handle.onhandshakestart = handle.onkeylog = () => {
+  handle.onkeylog = () => {
     if (++count > NEW_KEYS_FREE + (nodeClock.monotonicMs() - sinceMs) / MS_PER_NEW_KEY) carrier.destroy()
   }
+  // Another handshake is refused, but only when its first message has come, which may take millions of records.
+  handle.onhandshakestart =
+    socket.getProtocol() === 'TLSv1.3' ? handle.onkeylog : () => void carrier.destroy()
   handle.enableKeylogCallback()
 }
 

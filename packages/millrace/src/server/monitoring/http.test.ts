@@ -98,6 +98,17 @@ test('with TLS anybody may ask for the health, but metrics need a certificate if
   strictEqual(await status('/metrics', clientCertificate('prometheus')), 200)
 })
 
+test('a caller that sends many requests at once is disconnected, also if Node would answer them itself', async (t) => {
+  const { port } = await serve(t)
+  const socket = connect(port, '127.0.0.1').on('error', () => undefined)
+  t.after(() => socket.destroy())
+  socket.write('GET /healthz HTTP/1.1\r\nHost: here\r\nExpect: x\r\n\r\n'.repeat(1000))
+  const first = await new Promise((resolve) =>
+    socket.on('data', () => resolve('answer')).on('close', () => resolve('closed')),
+  )
+  strictEqual(first, 'closed')
+})
+
 test('a caller that sends byte after byte and asks nothing is disconnected', async (t) => {
   const certificate = serverCertificate()
   const { port } = await serve(t, { tls: () => certificate })

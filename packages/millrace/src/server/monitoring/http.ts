@@ -14,8 +14,9 @@ const { createServer } = process.getBuiltinModule('node:http')
 const CONNECTIONS_MAX = 50
 /** Whoever asks on and on without taking the answers is disconnected. */
 const UNANSWERED_MAX = 4
-/** So is whoever sends more pieces from one request to the next. With TLS each byte can be one, and Node would read 90,000 of them at a time. */
-const PIECES_MAX = 100
+/** So is whoever sends more from one answer to the next. Each piece counts besides its bytes: with TLS a single byte can be one. */
+const RECEIVED_BYTES_MAX = 16 * 1024
+const PIECE_BYTES = 128
 /** A request that has not arrived by then is given up. */
 const ARRIVAL_MS = 5000
 const LIMITS = { headersTimeout: ARRIVAL_MS, requestTimeout: ARRIVAL_MS, connectionsCheckingInterval: 1000 }
@@ -33,14 +34,16 @@ export async function startHttp(
 ): Promise<HttpServer> {
   const metrics = new Metrics(server)
   const unanswered = new WeakMap<Socket, number>()
-  const pieces = new WeakMap<Socket, number>()
+  const received = new WeakMap<Socket, number>()
   const http = await createWebServer(tls, (request, response) => {
     const { socket } = request
-    pieces.delete(socket)
     const earlier = unanswered.get(socket) ?? 0
     if (earlier === UNANSWERED_MAX) return void socket.destroy()
     unanswered.set(socket, earlier + 1)
-    response.once('finish', () => unanswered.set(socket, unanswered.get(socket)! - 1))
+    response.once('finish', () => {
+      unanswered.set(socket, unanswered.get(socket)! - 1)
+      received.delete(socket)
+    })
     const path = (request.url ?? '').split('?')[0]
     if (request.method !== 'GET' && request.method !== 'HEAD')
       return answer(response, 405, 'Only GET and HEAD are supported\n')
@@ -57,10 +60,13 @@ export async function startHttp(
     answer(response, 404, 'Available: /healthz, /readyz and /metrics\n')
   })
   http.on(tls === undefined ? 'connection' : 'secureConnection', (socket: Socket) => {
-    socket.on('data', () => {
-      const count = (pieces.get(socket) ?? 0) + 1
-      pieces.set(socket, count)
-      if (count > PIECES_MAX) socket.destroy()
+    // Left to itself, Node parses the megabytes that it reads at a time, also after the socket was destroyed.
+    const [parse] = socket.listeners('data') as [(piece: Buffer) => void]
+    socket.off('data', parse).on('data', (piece: Buffer) => {
+      const bytes = (received.get(socket) ?? 0) + PIECE_BYTES + piece.length
+      received.set(socket, bytes)
+      if (bytes > RECEIVED_BYTES_MAX) socket.destroy()
+      if (!socket.destroyed) parse(piece)
     })
   })
   // Unlike clients, whoever watches the server is served while it may open few more files. So there is another limit. Beyond it the oldest
