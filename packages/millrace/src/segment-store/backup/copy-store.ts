@@ -6,9 +6,10 @@ import { crc32 } from 'node:zlib'
 import { type Disk, DiskError, type File, type Host, LOCK_NAME } from '../../base/host.ts'
 import { type HeldFile, type HeldFiles, LogError } from '../log/durable-log.ts'
 import { isDamagedSince, isWhole } from '../log/checkpoints/checkpoint-file.ts'
-import { createAnew, removeIfThere, withFile } from '../log/files/files.ts'
+import { createAnew, readWholeFile, removeIfThere, withFile } from '../log/files/files.ts'
+import { INDEX_BYTES_MAX, StoredIndex } from '../log/format/block-index.ts'
 import { type FrameHeader, PAGE_BYTES } from '../log/format/frame.ts'
-import { logName, parseNames, unfinishedName } from '../log/format/names.ts'
+import { indexName, logName, parseNames, unfinishedName } from '../log/format/names.ts'
 import { FrameScanner } from '../log/recovery/frame-scanner.ts'
 import { type FileCopy, hasFrame, hasSameFrames } from '../log/recovery/same-frames.ts'
 import { readDamaged } from '../read-damaged.ts'
@@ -129,6 +130,7 @@ class Backup {
     let lost: readonly string[]
     try {
       files = [...(await this.#copyAll(steps, copiedBytes)), ...(await this.#keepMissing())]
+      files = await this.#keepIndexes(files)
       lost = await this.#lostCheckpoints(files)
       // Only now it is sure that the files were held all the time.
       await held.release()
@@ -169,6 +171,28 @@ class Backup {
         report(`${problem}, and its copy is from before the store went back to an older state`)
     }
     return kept
+  }
+
+  /** As long as the copy of a log file stays, so does that of its index, unless the store has another one that is intact. */
+  async #keepIndexes(files: readonly CopiedFile[]): Promise<readonly CopiedFile[]> {
+    const byName = (all: readonly CopiedFile[]): Map<string, CopiedFile> =>
+      new Map(all.map((file) => [file.name, file]))
+    const [now, before] = [byName(files), byName(this.#last.files)]
+    for (const { name, copy } of files) {
+      const fileNumber = numberOf(name)
+      if (fileNumber === undefined || before.get(name)?.copy !== copy) continue
+      const index = `log/${indexName(fileNumber)}`
+      const [earlier, later] = [before.get(index), now.get(index)]
+      if (earlier === undefined || earlier.copy === later?.copy) continue
+      if (later === undefined || !(await this.#isIndexOf(fileNumber, later))) now.set(index, earlier)
+    }
+    return [...now.values()]
+  }
+
+  async #isIndexOf(fileNumber: number, { copy }: CopiedFile): Promise<boolean> {
+    const storeId = Buffer.from(this.#options.held.storeId, 'hex')
+    const bytes = await readWholeFile(this.#disk, `${this.#directory}/${copy}`, INDEX_BYTES_MAX)
+    return bytes !== undefined && StoredIndex.parse(bytes, { storeId, fileNumber }) !== undefined
   }
 
   /** False for the copy of a log file that would come after the store's next one: a start would cut the frames of that. */
@@ -314,8 +338,8 @@ class Backup {
   }
 
   async #copy(copier: Copier, { file, copy, end, earlier }: Step): Promise<CopiedFile> {
-    const { name, grows } = file
-    const done = { ...copy, ...(grows === undefined ? {} : { grows }) }
+    const { name, grows, mark } = file
+    const done = { ...copy, ...(grows === undefined ? {} : { grows, mark }) }
     const { bytes: start, crc } = copy
     // A damaged store may have empty files.
     if (start === end && end > 0) return done

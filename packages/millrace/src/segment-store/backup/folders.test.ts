@@ -262,11 +262,46 @@ test('events that the store reads although the header of their frame is damaged 
     const name = (await host.disk.list('data/log')).findLast((one) => one.endsWith('.index'))!
     await write(store, 40, 100)
     disk.flipBit(`data/log/${name.replace('.index', '')}`, 4096 + 40, 1)
-    await backUp(store, { to: 'later' })
-    await restoreStore({ host, from: 'later', to: 'restored' })
-    const restored = await open(host, 'restored')
-    strictEqual((await readAll(restored.containers[0]!, NAME)).length, 100 * EVENT_BYTES)
-    await restored.close()
+    const backUpAndRead = async (to: string): Promise<void> => {
+      await backUp(store, { to: 'later' })
+      await restoreStore({ host, from: 'later', to })
+      const restored = await open(host, to)
+      strictEqual((await readAll(restored.containers[0]!, NAME)).length, 100 * EVENT_BYTES)
+      await restored.close()
+    }
+    await backUpAndRead('first')
+    disk.flipBit(`data/log/${name}`, 70, 1)
+    await backUpAndRead('with a damaged index')
+    await host.disk.remove(`data/log/${name}`)
+    await backUpAndRead('without an index')
+    disk.flipBit(`later/${FILES_NAME}/${name}.1`, 70, 1)
+    await rejects(
+      restoreStore({ host, from: 'later', to: 'last' }),
+      refusal('damaged', /\.index\.1 is not what/),
+    )
+  })
+})
+
+test('damage to the header of the last frame in a backup shuts only the container of that frame', async () => {
+  await simulate('last frame', async (world) => {
+    const { host, disk } = world.node('server')
+    const start = (directory: string): Promise<SegmentStore> =>
+      openSegmentStore({ host, directory, containers: 3, log: LOG })
+    const store = await start('data')
+    for (const container of store.containers) {
+      container.submit({ kind: 'create', name: NAME, type: 'stream', attributes: [] })
+      await allDurable(container)
+    }
+    await world.sleep(500)
+    await backUp(store)
+    const { copy, bytes } = (await readManifest(host.disk, 'backup'))!.files.find(({ grows }) => grows)!
+    disk.flipBit(`backup/${FILES_NAME}/${copy}`, bytes - 4096 + 120, 1)
+    await restoreStore({ host, from: 'backup', to: 'restored', onDamage: () => undefined })
+    const { containers } = await start('restored')
+    deepStrictEqual(
+      containers.map(({ failure }) => failure !== undefined),
+      [false, false, true],
+    )
   })
 })
 

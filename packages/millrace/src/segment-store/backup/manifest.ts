@@ -1,7 +1,7 @@
 /** What is in a backup (docs/formats/backup.md). It is replaced as a whole, so it always tells of the last backup that is complete. */
 import { crc32 } from 'node:zlib'
 import type { Disk } from '../../base/host.ts'
-import { LogError } from '../log/durable-log.ts'
+import { type EndMark, LogError } from '../log/durable-log.ts'
 import { readStart, sizeOf } from '../log/files/files.ts'
 import { FORMAT_VERSION, PREFACE_BYTES, readPreface, writePreface } from '../log/format/preface.ts'
 import { readEither, writeTwice } from '../log/files/two-copies.ts'
@@ -29,6 +29,7 @@ export interface CopiedFile {
   readonly crc: number
   /** As in `HeldFile`. */
   readonly grows?: boolean
+  readonly mark?: EndMark | undefined
   /** Pages that the disk of the store could not read begin here. The copy has zeros there. */
   readonly gaps?: readonly number[]
 }

@@ -2,6 +2,7 @@
  * Makes a store from the last backup in a folder. The store gets an id of its own, because both may go on from here. Its identity is written
  * last: until then no Millrace opens the folder.
  */
+import { crc32 } from 'node:zlib'
 import { type Disk, DiskError, type File, type Host } from '../../base/host.ts'
 import {
   BEGUN_NAME,
@@ -11,7 +12,7 @@ import {
   readIdentity,
   writeIdentity,
 } from '../identity.ts'
-import { addIndex, adoptCheckpoints, adoptFrames, type Owners } from '../log/adoption.ts'
+import { addIndex, addMark, adoptCheckpoints, adoptFrames, type Owners } from '../log/adoption.ts'
 import { LogError } from '../log/durable-log.ts'
 import { noBytesIfUnreadable } from '../log/files/disk-failure.ts'
 import { INDEX_BYTES_MAX } from '../log/format/block-index.ts'
@@ -101,9 +102,7 @@ async function restore(
   const { containers } = await readIdentity(source, files.find(({ name }) => name === IDENTITY_NAME)!.copy)
   const owners = { before: Buffer.from(storeId, 'hex'), after: random.bytes(16) }
   const logFiles = files.filter((file) => file.name !== IDENTITY_NAME && !isIndex(file))
-  const indexes = new Map(
-    files.filter(isIndex).map(({ name, copy }) => [name, `${source.directory}/${copy}`]),
-  )
+  const indexes = new Map(files.filter(isIndex).map((file) => [file.name, file]))
   const totalBytes = logFiles.reduce((total, { bytes }) => total + bytes, 0)
   const copier = new Copier({ clock, totalBytes, signal, onProgress, isUrgent: true })
   await disk.makeDirectory(log.directory)
@@ -127,42 +126,49 @@ interface Target extends Pick<RestoreStoreOptions, 'from' | 'to' | 'onDamage'> {
   readonly disk: Disk
   readonly copier: Copier
   readonly owners: Owners
-  /** The paths of their copies, by their names. */
-  readonly indexes: ReadonlyMap<string, string>
+  /** By their names. */
+  readonly indexes: ReadonlyMap<string, CopiedFile>
   /** The files that are there so far. */
   readonly made: string[]
 }
 
-async function copyFile(
-  { disk, copier, owners, indexes, from, to, made, onDamage }: Target,
-  file: CopiedFile,
-): Promise<void> {
+async function copyFile(target: Target, file: CopiedFile): Promise<void> {
+  const { disk, copier, owners, from, to, made } = target
   const path = `${from}/${FILES_NAME}/${file.copy}`
   const name = file.name.slice(file.name.lastIndexOf('/') + 1)
   const change = adoptFrames(name, file.bytes, owners)
   const crc = await withFile(disk, path, 'read', (source) =>
-    withFile(disk, `${to}/${file.name}`, 'create', (target) => {
-      made.push(target.path)
+    withFile(disk, `${to}/${file.name}`, 'create', (copy) => {
+      made.push(copy.path)
       const readable: Pick<File, 'read'> = { read: (piece, position) => readDamaged(source, piece, position) }
-      return copier.copy({ from: readable, to: target, start: 0, end: file.bytes, crc: 0, change })
+      return copier.copy({ from: readable, to: copy, start: 0, end: file.bytes, crc: 0, change })
     }),
   )
   // The next backup only looks at the ends of a file that is there.
-  if (crc !== file.crc) {
-    const wayOut =
-      'delete this file and make the backup again. If there is neither, restore what is intact with --damaged'
-    const damage = damaged(from, `${path} is not what was written`, wayOut)
-    if (onDamage === undefined) throw damage
-    onDamage(damage)
-  }
-  if (file.grows !== false) return
-  const indexPath = indexes.get(file.name + INDEX_SUFFIX)
-  const copied =
-    indexPath === undefined
-      ? undefined
-      : await readWholeFile(disk, indexPath, INDEX_BYTES_MAX).catch(noBytesIfUnreadable)
+  if (crc !== file.crc) tellDamage(target, path)
+  const log = { disk, directory: `${to}/${LOG_NAME}` }
+  const { bytes, mark } = file
+  if (mark !== undefined) await addMark(log, { name, bytes, mark }, owners.after)
+  if (file.grows === false) await restoreIndex(target, name)
+}
+
+async function restoreIndex(target: Target, name: string): Promise<void> {
+  const { disk, owners, indexes, from, to, made } = target
+  const file = indexes.get(`${LOG_NAME}/${name}${INDEX_SUFFIX}`)
+  const path = `${from}/${FILES_NAME}/${file?.copy}`
+  const copied = file && (await readWholeFile(disk, path, INDEX_BYTES_MAX).catch(noBytesIfUnreadable))
   const index = await addIndex({ disk, directory: `${to}/${LOG_NAME}` }, { name, copied }, owners)
   if (index !== undefined) made.push(`${to}/${LOG_NAME}/${index}`)
+  // The frames cannot stand in for it.
+  else if (file !== undefined && crc32(copied ?? '') !== file.crc) tellDamage(target, path)
+}
+
+function tellDamage({ from, onDamage }: Target, path: string): void {
+  const wayOut =
+    'delete this file and make the backup again. If there is neither, restore what is intact with --damaged'
+  const damage = damaged(from, `${path} is not what was written`, wayOut)
+  if (onDamage === undefined) throw damage
+  onDamage(damage)
 }
 
 /** Also if it is missing, or has only what belongs to the volume, and what a failed attempt may leave. */

@@ -3,11 +3,11 @@
  * takes files of another one for its own. What is damaged stays as it is, and so stays damaged.
  */
 import { readCheckpoint, writeCheckpoint } from './checkpoints/checkpoint-file.ts'
-import { LogError } from './durable-log.ts'
+import { type EndMark, LogError } from './durable-log.ts'
 import { type DiskDirectory, replaceFile, withFile } from './files/files.ts'
 import { ANCHOR_BYTES_MAX, decodeAnchor, encodeAnchor } from './format/anchor.ts'
 import { StoredIndex } from './format/block-index.ts'
-import { endOf, HEADER_BYTES, PAGE_BYTES, readHeader, writeHeader } from './format/frame.ts'
+import { encodeMark, endOf, HEADER_BYTES, PAGE_BYTES, readHeader, writeHeader } from './format/frame.ts'
 import { ANCHOR_NAME, indexName, parseNames } from './format/names.ts'
 import { decodeLogHeader, encodeLogHeader } from './files/log-file.ts'
 import { scanIndex } from './recovery/scan-index.ts'
@@ -48,6 +48,21 @@ export function adoptFrames(
       next = endOf(header)
     }
   }
+}
+
+/** Ends the newest log file with its mark. */
+export async function addMark(
+  log: DiskDirectory,
+  { name, bytes: position, mark }: { readonly name: string; readonly bytes: number; readonly mark: EndMark },
+  storeId: Buffer,
+): Promise<void> {
+  const [fileNumber] = parseNames([name]).fileNumbers
+  if (fileNumber === undefined) return
+  const page = encodeMark(
+    { ...mark, fileNumber, position, durableThrough: mark.sequence - 1 },
+    { storeId, last: false },
+  )
+  await withFile(log.disk, `${log.directory}/${name}`, 'write', (file) => file.writeDurable([page], position))
 }
 
 /**

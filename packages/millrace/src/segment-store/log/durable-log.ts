@@ -98,6 +98,16 @@ export interface HeldFile {
   readonly content?: string
   /** Set for log files, which keep the bytes they have for ever: whether more of them may matter later. */
   readonly grows?: boolean
+  /** For the newest log file. The mark that ends these bytes will be overwritten, and only it tells whose the last frame was if that is damaged. */
+  readonly mark?: EndMark
+}
+
+/** See `FrameHeader`. All frames before `sequence` are durable. */
+export interface EndMark {
+  readonly epoch: number
+  readonly epochStart: number
+  readonly sequence: number
+  readonly previousContainer: number
 }
 
 export interface HeldLog {

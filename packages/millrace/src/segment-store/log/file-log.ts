@@ -312,8 +312,10 @@ class FileLog implements DurableLog {
     let released: Promise<void> | undefined
     const release = (): Promise<void> => (released ??= this.#release(anchor, logFiles))
     const files: HeldFile[] = [heldTwice(ANCHOR_NAME, encodeAnchor(anchor, this.#run.storeId))]
-    for (const { fileNumber, fixedBytes, sealed, writesRunning } of logFiles)
-      files.push({ name: logName(fileNumber), bytes: fixedBytes, grows: !sealed || writesRunning > 0 })
+    for (const { fileNumber, fixedBytes, sealed, writesRunning } of logFiles) {
+      const file = { name: logName(fileNumber), bytes: fixedBytes, grows: !sealed || writesRunning > 0 }
+      files.push(sealed ? file : { ...file, mark: this.#writer.endMark })
+    }
     const missing = this.#files.missing.map(logName)
     const shutThrough = Math.max(0, ...anchor.entries.map(({ shutAt }) => shutAt?.fileNumber ?? 0))
     const indexed = logFiles.filter(({ index }) => index === undefined)

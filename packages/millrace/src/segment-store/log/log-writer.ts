@@ -16,6 +16,7 @@ import { asLogError, isFull } from './files/disk-failure.ts'
 import {
   FILE_BLOCKS_MAX,
   type Admission,
+  type EndMark,
   type Frame,
   type FrameSource,
   type LogError,
@@ -90,6 +91,8 @@ export class LogWriter {
   /** What the last header says about `#durableThrough`. */
   #notedThrough: number
   #previousContainer: number
+  /** That of the frame `#durableThrough`. */
+  #durableContainer: number
   #isPumpDue = false
   #markTimer: Timer | undefined
   #failure: LogError | undefined
@@ -112,6 +115,7 @@ export class LogWriter {
     this.#durableThrough = options.sequence - 1
     this.#notedThrough = options.sequence - 1
     this.#previousContainer = options.previousContainer
+    this.#durableContainer = options.previousContainer
     this.#idleSlots = Array.from({ length: options.run.slots }, (_, slot) => slot)
   }
 
@@ -121,6 +125,17 @@ export class LogWriter {
 
   get durableThrough(): number {
     return this.#durableThrough
+  }
+
+  /** What a mark behind the durable frames says. */
+  get endMark(): EndMark {
+    const { epoch, epochStart } = this.#options.run
+    return {
+      epoch,
+      epochStart,
+      sequence: this.#durableThrough + 1,
+      previousContainer: this.#durableContainer,
+    }
   }
 
   get counts(): { syncs: number; frames: number; frameBytes: number } {
@@ -403,6 +418,7 @@ export class LogWriter {
   #settle({ file, frames, position, bytes }: Batch): void {
     if (frames.length > 0) file.fixedBytes = position + bytes
     for (const { container, frame, table, blocksPosition } of frames) {
+      this.#durableContainer = container
       if (frame.blocks.length > 0) {
         assert(file.index !== undefined, 'The index of a file is in memory while it is written')
         file.index.add(container, table, blocksPosition)
