@@ -1,7 +1,7 @@
 import { match, ok, strictEqual } from 'node:assert/strict'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { request } from 'node:https'
-import { connect } from 'node:net'
+import { connect, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
@@ -36,6 +36,12 @@ async function serve(
   }
 }
 
+function answerOrEnd(socket: Socket): Promise<'answer' | 'closed'> {
+  return new Promise((resolve) =>
+    socket.on('data', () => resolve('answer')).on('close', () => resolve('closed')),
+  )
+}
+
 test('a running server is healthy and ready, and serves metrics', async (t) => {
   const { server, get } = await serve(t)
   const controller = server.connectController()
@@ -57,10 +63,7 @@ test('whoever asks for metrics again and again without waiting for the answers i
   const { port, get } = await serve(t)
   const socket = connect(port, '127.0.0.1').on('error', () => undefined)
   socket.write('GET /metrics HTTP/1.1\r\nHost: here\r\n\r\n'.repeat(100))
-  const first = await new Promise((resolve) =>
-    socket.on('data', () => resolve('answer')).on('close', () => resolve('closed')),
-  )
-  strictEqual(first, 'closed')
+  strictEqual(await answerOrEnd(socket), 'closed')
   for (let nth = 0; nth < 10; nth++) strictEqual((await get('/metrics'))[0], 200)
 })
 
@@ -102,11 +105,16 @@ test('a caller that sends many requests at once is disconnected, also if Node wo
   const { port } = await serve(t)
   const socket = connect(port, '127.0.0.1').on('error', () => undefined)
   t.after(() => socket.destroy())
-  socket.write('GET /healthz HTTP/1.1\r\nHost: here\r\nExpect: x\r\n\r\n'.repeat(1000))
-  const first = await new Promise((resolve) =>
-    socket.on('data', () => resolve('answer')).on('close', () => resolve('closed')),
-  )
-  strictEqual(first, 'closed')
+  socket.write('GET /healthz HTTP/1.1\r\nHost: here\r\nExpect: x\r\n\r\n'.repeat(100))
+  strictEqual(await answerOrEnd(socket), 'closed')
+})
+
+test('a caller that sends more than 16 KiB before it has an answer is disconnected', async (t) => {
+  const { port } = await serve(t)
+  const socket = connect(port, '127.0.0.1').on('error', () => undefined)
+  t.after(() => socket.destroy())
+  socket.write(`${'\r\n'.repeat(10_000)}GET /healthz HTTP/1.1\r\nHost: here\r\n\r\n`)
+  strictEqual(await answerOrEnd(socket), 'closed')
 })
 
 test('a caller that sends byte after byte and asks nothing is disconnected', async (t) => {

@@ -69,6 +69,8 @@ export async function startHttp(
       if (!socket.destroyed) parse(piece)
     })
   })
+  // Node would answer these itself, as many as fit into these bytes.
+  http.on('checkExpectation', ({ socket }) => socket.destroy())
   // Unlike clients, whoever watches the server is served while it may open few more files. So there is another limit. Beyond it the oldest
   // connection is closed: answers take no time, so it has most likely been left open.
   const open = new Set<Socket>()
