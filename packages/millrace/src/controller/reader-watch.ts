@@ -59,7 +59,7 @@ const BYTES_MAX = 32 * 1024 * 1024
 const READER_BYTES = 500
 /** A connection to the segment store, at both of its ends. */
 const ACCESS_BYTES = 16 * 1024
-/** For changes of all groups that have been read and not been applied yet. */
+/** For changes of all groups that have been read and not been applied yet. Scopes take turns: a heartbeat has to read its group first. */
 const CHANGE_BYTES_MAX = 16 * 1024 * 1024
 const EVENT_HEADER_BYTES = 8
 
@@ -432,7 +432,12 @@ export class ReaderWatch {
     const connections = { host: this.#host, locations: this.#locations, pool }
     const { scope, stream } = parseSegmentName(segment)
     const author = (this.#author ??= newAuthor(this.#host))
-    const parts = { ...connections, segments: segmentCalls(connections), changes: this.#changes, author }
+    const parts = {
+      ...connections,
+      segments: segmentCalls(connections),
+      changes: this.#changes.of(scope),
+      author,
+    }
     const log = new GroupLog(parts, { group: `${scope}/${stream}`, segment })
     return { pool, roster: new Roster(this.#host, log) }
   }

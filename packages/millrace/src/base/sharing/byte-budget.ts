@@ -1,4 +1,7 @@
 import { assert } from '../assert.ts'
+import { KeyedQueue } from './queues.ts'
+
+export type Budget = Pick<ByteBudget, 'bytesMax' | 'tryAcquire' | 'acquire' | 'release'>
 
 /**
  * Limits the memory for one purpose. Callers acquire bytes before they read more input, so queues cannot grow with what clients
@@ -13,6 +16,7 @@ export class ByteBudget {
   #bytesUsed = 0
   /** In the order of their requests. */
   readonly #waiters = new Set<Waiter>()
+  #users: KeyedQueue | undefined
 
   constructor(options: { bytesMax: number }) {
     assert(
@@ -28,6 +32,17 @@ export class ByteBudget {
 
   get waiters(): number {
     return this.#waiters.size
+  }
+
+  /** The same budget for one of several users, who take turns: only one request of each waits here, and their others behind that. */
+  of(user: string): Budget {
+    const users = (this.#users ??= new KeyedQueue())
+    return {
+      bytesMax: this.bytesMax,
+      tryAcquire: (bytes) => this.tryAcquire(bytes),
+      acquire: (bytes, options) => users.run(user, () => this.acquire(bytes, options)),
+      release: (bytes) => this.release(bytes),
+    }
   }
 
   /** Acquires the bytes if this is possible at once. */

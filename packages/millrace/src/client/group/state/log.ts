@@ -5,7 +5,7 @@
  * From time to time a reader writes the full state and moves the mark to it. The mark is an attribute of the segment that says
  * where to start reading. Everything before the previous mark is truncated.
  */
-import { ByteBudget } from '../../../base/sharing/byte-budget.ts'
+import { type Budget, ByteBudget } from '../../../base/sharing/byte-budget.ts'
 import { encodeGroupChange, type GroupChange } from '../../../protocol/reader-group/group-changes.ts'
 import { parseUuid } from '../../../protocol/uuid.ts'
 import { PAYLOAD_BYTES_MAX } from '../../../protocol/wire/commands.ts'
@@ -28,7 +28,7 @@ const WRITTEN_BYTES_MAX = PAYLOAD_BYTES_MAX - 1024
 interface GroupLogParts extends ConnectionParts {
   readonly segments: SegmentCalls
   /** Bounds the changes that have been read and not been applied yet, if several groups share that. A larger change cannot be read. */
-  readonly changes?: ByteBudget
+  readonly changes?: Budget
   /** Absent: to the store, this is a writer like no other. */
   readonly author?: Author
 }
