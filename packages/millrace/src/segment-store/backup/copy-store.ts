@@ -6,6 +6,7 @@ import { crc32 } from 'node:zlib'
 import { type Disk, DiskError, type File, type Host, LOCK_NAME } from '../../base/host.ts'
 import { type HeldFile, type HeldFiles, LogError } from '../log/durable-log.ts'
 import { isDamagedSince, isWhole } from '../log/checkpoints/checkpoint-file.ts'
+import { noBytesIfUnreadable } from '../log/files/disk-failure.ts'
 import { createAnew, readWholeFile, removeIfThere, withFile } from '../log/files/files.ts'
 import { INDEX_BYTES_MAX, StoredIndex } from '../log/format/block-index.ts'
 import { type FrameHeader, PAGE_BYTES } from '../log/format/frame.ts'
@@ -130,7 +131,7 @@ class Backup {
     let lost: readonly string[]
     try {
       files = [...(await this.#copyAll(steps, copiedBytes)), ...(await this.#keepMissing())]
-      files = await this.#keepIndexes(files)
+      files = await this.#keepIndexes(files, steps)
       lost = await this.#lostCheckpoints(files)
       // Only now it is sure that the files were held all the time.
       await held.release()
@@ -173,25 +174,35 @@ class Backup {
     return kept
   }
 
-  /** As long as the copy of a log file stays, so does that of its index, unless the store has another one that is intact. */
-  async #keepIndexes(files: readonly CopiedFile[]): Promise<readonly CopiedFile[]> {
+  /** As long as the backup has the same frames of a log file, it keeps their index, unless the store has another one that is intact. */
+  async #keepIndexes(files: readonly CopiedFile[], steps: readonly Step[]): Promise<readonly CopiedFile[]> {
+    const { from, onDamage } = this.#options
     const byName = (all: readonly CopiedFile[]): Map<string, CopiedFile> =>
       new Map(all.map((file) => [file.name, file]))
     const [now, before] = [byName(files), byName(this.#last.files)]
+    const copiedAgain = new Set(steps.flatMap(({ earlier }) => earlier?.name ?? []))
     for (const { name, copy } of files) {
       const fileNumber = numberOf(name)
-      if (fileNumber === undefined || before.get(name)?.copy !== copy) continue
+      if (fileNumber === undefined || (before.get(name)?.copy !== copy && !copiedAgain.has(name))) continue
       const index = `log/${indexName(fileNumber)}`
       const [earlier, later] = [before.get(index), now.get(index)]
       if (earlier === undefined || earlier.copy === later?.copy) continue
-      if (later === undefined || !(await this.#isIndexOf(fileNumber, later))) now.set(index, earlier)
+      if (later !== undefined && (await this.#isIndexOf(fileNumber, later))) continue
+      const isKept = await this.#isIndexOf(fileNumber, earlier)
+      if (isKept) now.set(index, earlier)
+      const path = `${from}/${index}`
+      const effect = isKept ? '. The backup keeps its copy' : ', and so is its copy in the backup'
+      onDamage?.(new LogError('damaged', `${path} is missing or damaged${effect}`, { path }))
     }
     return [...now.values()]
   }
 
   async #isIndexOf(fileNumber: number, { copy }: CopiedFile): Promise<boolean> {
     const storeId = Buffer.from(this.#options.held.storeId, 'hex')
-    const bytes = await readWholeFile(this.#disk, `${this.#directory}/${copy}`, INDEX_BYTES_MAX)
+    this.#options.onRead?.()
+    const bytes = await readWholeFile(this.#disk, `${this.#directory}/${copy}`, INDEX_BYTES_MAX).catch(
+      noBytesIfUnreadable,
+    )
     return bytes !== undefined && StoredIndex.parse(bytes, { storeId, fileNumber }) !== undefined
   }
 

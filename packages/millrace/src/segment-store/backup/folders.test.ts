@@ -282,6 +282,25 @@ test('events that the store reads although the header of their frame is damaged 
   })
 })
 
+test('an index that the store has lost stays beside a log file with a bad sector, and is given up when its copy is gone, too', async () => {
+  await withBackup(async (_, { host, disk }, store) => {
+    const name = (await host.disk.list('data/log')).findLast((one) => one.endsWith('.index'))!
+    disk.losePage(`data/log/${name.replace('.index', '')}`, 20_000)
+    await backUp(store, { to: 'later' })
+    await host.disk.remove(`data/log/${name}`)
+    const backUpAndTell = async (): Promise<readonly [isKept: boolean, told: string]> => {
+      const told: string[] = []
+      await backUp(store, { to: 'later', onDamage: ({ message }) => told.push(message) })
+      const { files } = (await readManifest(host.disk, 'later'))!
+      return [files.some((file) => file.name === `log/${name}`), told.at(-1)!]
+    }
+    const problem = `data/log/${name} is missing or damaged`
+    deepStrictEqual(await backUpAndTell(), [true, `${problem}. The backup keeps its copy`])
+    await host.disk.remove(`later/${FILES_NAME}/${name}.1`)
+    deepStrictEqual(await backUpAndTell(), [false, `${problem}, and so is its copy in the backup`])
+  })
+})
+
 test('damage to the header of the last frame in a backup shuts only the container of that frame', async () => {
   await simulate('last frame', async (world) => {
     const { host, disk } = world.node('server')
