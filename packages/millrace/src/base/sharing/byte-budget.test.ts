@@ -50,6 +50,18 @@ test('users take turns, however many requests one of them has made', async () =>
   strictEqual(budget.bytesUsed, 0)
 })
 
+test('a request that waits behind another one of its user can be aborted', async () => {
+  const budget = new ByteBudget({ bytesMax: 10 }).of('eve')
+  await budget.acquire(10)
+  const second = budget.acquire(10)
+  const stop = new AbortController()
+  const third = budget.acquire(10, { signal: stop.signal })
+  stop.abort(new Error('enough'))
+  await rejects(third, /enough/)
+  budget.release(10)
+  await second
+})
+
 test('a request beyond the budget gets the whole budget', async () => {
   const budget = new ByteBudget({ bytesMax: 10 })
   await budget.acquire(1)

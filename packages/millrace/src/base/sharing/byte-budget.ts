@@ -1,5 +1,4 @@
 import { assert } from '../assert.ts'
-import { KeyedQueue } from './queues.ts'
 
 export type Budget = Pick<ByteBudget, 'bytesMax' | 'tryAcquire' | 'acquire' | 'release'>
 
@@ -16,7 +15,8 @@ export class ByteBudget {
   #bytesUsed = 0
   /** In the order of their requests. */
   readonly #waiters = new Set<Waiter>()
-  #users: KeyedQueue | undefined
+  /** For each user who waits, see `of`. */
+  #places: Map<string, ByteBudget> | undefined
 
   constructor(options: { bytesMax: number }) {
     assert(
@@ -36,11 +36,10 @@ export class ByteBudget {
 
   /** The same budget for one of several users, who take turns: only one request of each waits here, and their others behind that. */
   of(user: string): Budget {
-    const users = (this.#users ??= new KeyedQueue())
     return {
       bytesMax: this.bytesMax,
       tryAcquire: (bytes) => this.tryAcquire(bytes),
-      acquire: (bytes, options) => users.run(user, () => this.acquire(bytes, options)),
+      acquire: (bytes, options) => this.#acquireInTurn(user, bytes, options),
       release: (bytes) => this.release(bytes),
     }
   }
@@ -81,6 +80,22 @@ export class ByteBudget {
     this.#bytesUsed -= this.#share(bytes)
     assert(this.#bytesUsed >= 0, 'Only acquired bytes are released')
     this.#admit()
+  }
+
+  async #acquireInTurn(
+    user: string,
+    bytes: number,
+    options?: { signal?: AbortSignal | undefined },
+  ): Promise<void> {
+    const places = (this.#places ??= new Map<string, ByteBudget>())
+    const place = places.get(user) ?? new ByteBudget({ bytesMax: 1 })
+    places.set(user, place)
+    try {
+      await place.acquire(1, options)
+      await this.acquire(bytes, options).finally(() => place.release(1))
+    } finally {
+      if (place.bytesUsed === 0 && places.get(user) === place) places.delete(user)
+    }
   }
 
   #share(bytes: number): number {
