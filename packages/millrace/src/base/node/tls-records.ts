@@ -1,6 +1,7 @@
 /**
  * Makes TLS cheaper. Node passes on each record by itself, none of which has more than 16 KiB, in memory that is new each time. But large
- * requests cost time when they arrive in many pieces, and so does the collection of that memory.
+ * requests cost time when they arrive in many pieces, and so does the collection of that memory. So records are joined, and
+ * sockets that have very many short ones take turns.
  */
 import * as net from 'node:net'
 import { Readable } from 'node:stream'
@@ -20,7 +21,7 @@ let length = 0
 /** The socket that is being read, from its first record until the end of the turn. */
 let reading: net.Socket | undefined
 let endsTurn = false
-/** Of this turn. */
+/** Counted anew in each turn of the event loop. */
 const shortRecords = new Map<net.Socket, number>()
 /** Those that have had too many of them. One goes on in each turn. */
 const resting = new Set<net.Socket>()
@@ -82,7 +83,7 @@ interface TlsHandle {
 
 /**
  * Returns a paused socket for `NodeConnection`. The handshake must be over, and nobody may have read from the given one. It gives its handle to a
- * new socket, as in `network.ts`. Where the parts are not as expected, it stays in use, and all is only slower.
+ * new socket, as in `network.ts`. Where the parts are not as expected, it stays in use, which is slower and lacks the turns.
  */
 export function tuneTls(secure: TLSSocket, carrier: net.Socket): net.Socket {
   const { _handle: handle } = secure as unknown as { readonly _handle?: TlsHandle | null }

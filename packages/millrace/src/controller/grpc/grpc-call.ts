@@ -186,7 +186,7 @@ export class GrpcCall {
     const { options } = this.#connection.all
     try {
       const { method, context } = await this.#admitted
-      if (this.#isLarge(method) || this.#readsList(method)) await this.#callInTurn(method, context)
+      if (this.#isSlowToDecode(method) || this.#readsList(method)) await this.#callInTurn(method, context)
       else await this.#call(method)
     } catch (error) {
       if (!this.#isOpen) return
@@ -197,7 +197,7 @@ export class GrpcCall {
   }
 
   /** What strangers may ask is never decoded. It must take no turn either: each of their connections would have a share of the places. */
-  #isLarge({ rpc }: GrpcMethod): boolean {
+  #isSlowToDecode({ rpc }: GrpcMethod): boolean {
     return !isForAnybody(rpc) && (this.#length > SMALL_REQUEST_BYTES || this.#isCompressed)
   }
 
@@ -218,7 +218,7 @@ export class GrpcCall {
     await lists.acquire(1, { signal })
     try {
       const work = async (): Promise<void> => {
-        if (this.#isLarge(method)) await pace.turnToDecode(whose, signal)
+        if (this.#isSlowToDecode(method)) await pace.turnToDecode(whose, signal)
         await this.#call(method)
         // Whoever has called meanwhile gets a turn, too.
         await nextLoop()
@@ -244,7 +244,7 @@ export class GrpcCall {
       const call = { rpc: method.rpc, request, context: { ...context, onAbandoned } }
       return { request, response: callByName(options.service, call) }
     }
-    const { request, response } = this.#isLarge(method) ? pace.decode(begin) : begin()
+    const { request, response } = this.#isSlowToDecode(method) ? pace.decode(begin) : begin()
     const length = this.#answer(method, await response)
     if (method.rpc !== 'createTransaction' || length === undefined) return
     if (length > SHORT_BYTES) shortStreams.delete(streamOf(request))

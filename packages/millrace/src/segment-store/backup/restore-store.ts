@@ -101,14 +101,14 @@ async function restore(
   const log = { disk, directory: `${to}/${LOG_NAME}` }
   const { containers } = await readIdentity(source, files.find(({ name }) => name === IDENTITY_NAME)!.copy)
   const owners = { before: Buffer.from(storeId, 'hex'), after: random.bytes(16) }
-  const logFiles = files.filter((file) => file.name !== IDENTITY_NAME && !isIndex(file))
+  const copied = files.filter((file) => file.name !== IDENTITY_NAME && !isIndex(file))
   const indexes = new Map(files.filter(isIndex).map((file) => [file.name, file]))
-  const totalBytes = logFiles.reduce((total, { bytes }) => total + bytes, 0)
+  const totalBytes = copied.reduce((total, { bytes }) => total + bytes, 0)
   const copier = new Copier({ clock, totalBytes, signal, onProgress, isUrgent: true })
   await disk.makeDirectory(log.directory)
   const made: string[] = []
   try {
-    for (const file of logFiles) await copyFile({ ...options, disk, copier, owners, indexes, made }, file)
+    for (const file of copied) await copyFile({ ...options, disk, copier, owners, indexes, made }, file)
     await disk.syncDirectory(log.directory)
     await adoptCheckpoints(log, owners)
     made.push(...[BEGUN_NAME, LOCKED_NAME, IDENTITY_NAME].map((name) => `${to}/${name}`))
@@ -126,7 +126,6 @@ interface Target extends Pick<RestoreStoreOptions, 'from' | 'to' | 'onDamage'> {
   readonly disk: Disk
   readonly copier: Copier
   readonly owners: Owners
-  /** By their names. */
   readonly indexes: ReadonlyMap<string, CopiedFile>
   /** The files that are there so far. */
   readonly made: string[]

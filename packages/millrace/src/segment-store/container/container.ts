@@ -592,7 +592,7 @@ export class Container implements FrameSource {
     }
   }
 
-  /** The parts of `evacuate`, without the copy. */
+  /** Reads as `evacuate` does, and moves nothing: for finding damage before any room is spent. */
   async *readToMove(file: FileNumber, partBytes: () => number): AsyncGenerator<readonly ReadMove[], void> {
     for (const stretches of this.#extents.toMove(file, partBytes)) {
       // Each read waits for a turn of the event loop. One after the other, a busy server would fill files faster than it empties them.

@@ -318,10 +318,10 @@ class FileLog implements DurableLog {
     }
     const missing = this.#files.missing.map(logName)
     const shutThrough = Math.max(0, ...anchor.entries.map(({ shutAt }) => shutAt?.fileNumber ?? 0))
-    const indexed = logFiles.filter(({ index }) => index === undefined)
+    const withIndexOnDisk = logFiles.filter(({ index }) => index === undefined)
     try {
       // Only its index knows the blocks of a frame whose header has been damaged since. One that cannot be opened is of no use to the store either.
-      for (const { fileNumber } of indexed)
+      for (const { fileNumber } of withIndexOnDisk)
         files.push(...(await this.#filesNamed([indexName(fileNumber)]).catch(unlessUnreadable)))
       for (const { container, checkpoint: number } of anchor.entries) {
         if (number === 0) continue

@@ -159,8 +159,7 @@ export function writeHeader(
   target.writeUInt32BE(rest.tableCrc, 100)
   target.writeUInt32BE(rest.metadataCrc, 104)
   target.writeUInt32BE(rest.totalBytes, 108)
-  writeSafeInt64(target, 0, 112)
-  writeSafeInt64(target, 0, 120)
+  for (let at = 112; at < HEADER_BYTES; at++) target[at] = 0
   target.writeUInt32BE(crc32(target.subarray(8, HEADER_BYTES)), 4)
 }
 
