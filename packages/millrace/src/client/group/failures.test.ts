@@ -3,7 +3,8 @@ import { test } from 'node:test'
 import { deferred } from '../../base/deferred.ts'
 import { aroundCalls, connect, CONTROLLER, CrashingServer } from '../../testing/product/crashing-server.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { createStore } from '../store.ts'
+import { createStore, type Store } from '../store.ts'
+import type { Stream } from '../stream.ts'
 import { connectLocalController } from '../wire/local-controller.ts'
 import { isMillraceError } from '../errors.ts'
 import { failsWith } from '../../testing/scenes/client.ts'
@@ -737,3 +738,25 @@ for (const isCreatedByReader of [true, false])
         strictEqual(await Promise.race([reading.then(() => 'ended'), world.sleep(120_000)]), 'ended')
       })
   })
+
+test('a reader creates its deleted stream again, wherever a program was killed that created its group', async () => {
+  for (let answers = 1, isKilled = true; isKilled; answers++)
+    await simulate(answers, async (world) => {
+      await new CrashingServer(world).start()
+      const streamOf = (store: Store): Stream<number> =>
+        store.stream('shop/orders', { key: null, create: {} })
+      const stream = streamOf(connect(world.node('next').host))
+      await stream.write(1)
+      const killed = world.node('killed')
+      let left = answers
+      const after = (): Promise<never> | undefined =>
+        --left === 0 ? new Promise(() => killed.crash()) : undefined
+      void streamOf(connect(killed.host, aroundCalls({ after })))
+        .group('billing')
+        .create()
+      await world.sleep(1000)
+      isKilled = left <= 0
+      await stream.delete()
+      deepStrictEqual(await fromAsync(stream.group('billing').reader({ until: 'tail' })), [])
+    })
+})

@@ -184,9 +184,13 @@ export class GroupHandle<T> implements Group<T> {
 
   /** Finishes a reset that the controller has stored. Programs that end within a second would leave it to a later one, which would read their events again. */
   async #caughtUp(options: { create: boolean }): Promise<GroupSynchronizer> {
-    const group = await this.#access.open(options)
-    await catchUp(this.#identity, group)
-    return group
+    const open = async (): Promise<GroupSynchronizer> => {
+      const group = await this.#access.open(options)
+      await catchUp(this.#identity, group)
+      return group
+    }
+    // To finish what a killed program has begun takes the stream, which may have been deleted since.
+    return options.create ? this.#parts.orCreate(open) : open()
   }
 
   #checkedId({ id = showUuid(randomUuid(this.#identity.context.host.random)) }: GroupReadOptions): string {
