@@ -60,7 +60,8 @@ test('a stored index with a flipped bit is refused', () => {
 
 test('an index may have thousands of blocks, or none', () => {
   const { index } = randomIndex(new SimRandom('large'), 20_000)
-  strictEqual([...index.encode(OPTIONS)].length, 6)
+  const pauses = [...index.encode(OPTIONS)].filter(({ length }) => length === 0)
+  strictEqual(pauses.length, 19)
   strictEqual(StoredIndex.parse(encode(index), OPTIONS)?.bytes, 20_000 * 32)
   const empty = StoredIndex.parse(encode(new MemoryIndex()), OPTIONS)!
   strictEqual(empty.find({ container: 0, extent: 1, offset: 0 }), undefined)
