@@ -8,6 +8,7 @@ export class FailedAttempts {
   readonly #clock: Clock
   /** When each source has failed; the last one to fail is last. */
   readonly #failedAtMs = new Map<string, number>()
+  #incompleteUntilMs = 0
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -20,12 +21,18 @@ export class FailedAttempts {
     for (const [oldest, failedAtMs] of this.#failedAtMs) {
       if (failedAtMs + REMEMBERED_MS > nowMs && this.#failedAtMs.size <= REMEMBERED_MAX) return
       this.#failedAtMs.delete(oldest)
+      this.#incompleteUntilMs = failedAtMs + REMEMBERED_MS
     }
   }
 
   /** Whether there were any from there. */
   has(source: string): boolean {
     return this.#failedAtMs.has(source)
+  }
+
+  /** Also true for any other source while some have had to be forgotten early: whoever has that many could guess from those. */
+  mayHave(source: string): boolean {
+    return this.has(source) || this.#clock.monotonicMs() < this.#incompleteUntilMs
   }
 
   delete(source: string): void {

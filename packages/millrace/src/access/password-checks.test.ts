@@ -81,6 +81,22 @@ test('whoever guesses a password learns nothing without a hash, even of one that
   equal(outcome, 'right')
 })
 
+test('an address that had to be forgotten, since ten thousand others have guessed, learns nothing without a hash either', async () => {
+  const hashes = new Hashes()
+  hashes.add('alice')
+  const first = hashes.checks.userOf({ name: 'alice', password: 'secret' }, { host: 'home', port: 1 })
+  await hashes.end(true)
+  await first
+  const askBriefly = (password: string, host: string): Promise<unknown> => {
+    const stop = new AbortController()
+    const asked = hashes.checks.userOf({ name: 'alice', password }, { host, port: 2 }, stop.signal)
+    stop.abort('given up')
+    return asked.catch((reason: unknown) => reason)
+  }
+  for (let nth = 0; nth <= 10_000; nth++) await askBriefly(`guess ${nth}`, `host-${nth}`)
+  equal(await askBriefly('secret', 'host-0'), 'given up')
+})
+
 test('a password is not hashed once all calls with it have gone, and they do not wait for it', async () => {
   const hashes = new Hashes()
   hashes.add('alice')

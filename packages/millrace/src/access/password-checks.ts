@@ -100,7 +100,7 @@ export class PasswordChecks {
     if (this.#proved.get(onConnection) === question) return 'right'
     if (this.#wrong.get(question) !== undefined) return 'wrong'
     this.#proved.delete(onConnection)
-    if (this.#right.get(question) === undefined || this.#guessed.has(inRegion)) return undefined
+    if (this.#right.get(question) === undefined || this.#guessed.mayHave(inRegion)) return undefined
     this.#proved.set(onConnection, question)
     return 'right'
   }
