@@ -2,10 +2,13 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Connection, Network } from '../base/host.ts'
+import { ByteBudget } from '../base/sharing/byte-budget.ts'
 import { createStore } from '../client/store.ts'
 import { Locations } from '../client/wire/locations.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
-import { createSegmentCalls } from '../client/wire/segment-client.ts'
+import { createSegmentCalls, segmentCalls } from '../client/wire/segment-client.ts'
+import { StorePool } from '../client/wire/store-pool.ts'
+import { GroupLog } from '../client/group/state/log.ts'
 import type { GroupSynchronizer } from '../client/group/state/synchronizer.ts'
 import { removalOf } from '../client/group/reader/heartbeats.ts'
 import { shownReader } from '../client/group/reader/reader-id.ts'
@@ -23,6 +26,7 @@ import {
 } from '../testing/scenes/group.ts'
 import type { World } from '../testing/sim/world.ts'
 import { ReaderWatch } from './reader-watch.ts'
+import { Roster } from './roster.ts'
 
 /** Waits until the group has only these readers, and returns how long that took. */
 async function until(world: World, state: GroupSynchronizer, readers: readonly string[]): Promise<number> {
@@ -523,6 +527,29 @@ test(
     },
     { watchesReaders: false },
   ),
+)
+
+test(
+  'a few changes of a group are read while large ones of others hold all memory for those',
+  groupScene(1, async ({ orders, world }) => {
+    await orders.group('billing').create()
+    const { host } = world.node('server')
+    const connections = {
+      host,
+      pool: new StorePool(host),
+      locations: new Locations({ host: 'server', port: 12_345 }),
+    }
+    const [changes, fewChanges] = [
+      new ByteBudget({ bytesMax: 2 ** 20 }),
+      new ByteBudget({ bytesMax: 2 ** 20 }),
+    ]
+    await changes.acquire(changes.bytesMax)
+    const parts = { ...connections, segments: segmentCalls(connections), changes, fewChanges }
+    const log = new GroupLog(parts, { group: 'shop/billing', segment: 'shop/_RGbilling/0.#epoch.0' })
+    const read = new Roster(host, log).update(() => []).then(() => 'read')
+    strictEqual(await Promise.race([read, world.sleep(1000)]), 'read')
+    connections.pool.close()
+  }),
 )
 
 function eventOf(updates: readonly GroupUpdate[]): readonly Uint8Array[] {

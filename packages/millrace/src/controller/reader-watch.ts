@@ -131,6 +131,7 @@ export class ReaderWatch {
   readonly #lines = new Map<Line, Set<Present>>()
   readonly #memory: ConnectionMemory<WatchedGroup>
   readonly #changes = new ByteBudget({ bytesMax: CHANGE_BYTES_MAX })
+  readonly #fewChanges = new ByteBudget({ bytesMax: CHANGE_BYTES_MAX / 4 })
   readonly #timers = new Set<Timer>()
   /** Always the same: no limit of memory refuses the server's writers, and readers can make it open their group again and again. */
   #author: Author | undefined
@@ -436,6 +437,7 @@ export class ReaderWatch {
       ...connections,
       segments: segmentCalls(connections),
       changes: this.#changes.of(scope),
+      fewChanges: this.#fewChanges.of(scope),
       author,
     }
     const log = new GroupLog(parts, { group: `${scope}/${stream}`, segment })

@@ -29,6 +29,8 @@ interface GroupLogParts extends ConnectionParts {
   readonly segments: SegmentCalls
   /** Bounds the changes that have been read and not been applied yet, if several groups share that. A larger change cannot be read. */
   readonly changes?: Budget
+  /** Stands in for that when little is left to read, so that a heartbeat never waits for the megabytes of another group. */
+  readonly fewChanges?: Budget
   /** Absent: to the store, this is a writer like no other. */
   readonly author?: Author
 }
@@ -160,7 +162,8 @@ export class GroupLog {
   }
 
   async #readBetween(from: number, endOffset: number, onChange: OnChange): Promise<number | 'truncated'> {
-    const { pool, changes } = this.#parts
+    const { pool, fewChanges } = this.#parts
+    const changes = (endOffset - from <= READ_BYTES ? fewChanges : undefined) ?? this.#parts.changes
     let wake = (): void => undefined
     const reader = new SegmentReader(this.#parts, {
       segment: this.#segment,
