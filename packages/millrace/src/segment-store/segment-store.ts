@@ -24,6 +24,8 @@ import {
 const FREE_FILES_DELAY_MS = 1000
 /** A scope may have hundreds of thousands of tables in one container, and others must not wait until all are deleted. */
 const DELETED_AT_ONCE = 1000
+/** A quiet store has no other reason to look at the clock. */
+const WATCH_CLOCK_MS = 5 * 60_000
 const KNOWN_NAMES_MAX = 4096
 /** No segment has a longer name: those of the parts of large events are a little longer than the ones that clients may choose. */
 const NAME_LENGTH_MAX: number = 2 * SEGMENT_NAME_BYTES_MAX
@@ -77,6 +79,7 @@ export class SegmentStore {
   #closed = false
   #onFull: () => void = () => undefined
   #timeTimer: Timer | undefined
+  #clockTimer: Timer | undefined
   #freeFilesTimer: Timer | undefined
   readonly #compaction: Compaction
 
@@ -101,6 +104,7 @@ export class SegmentStore {
     this.#dropTransients()
     if (this.time.isInDoubt) this.#keepTime()
     this.#passTime()
+    this.#watchClock()
   }
 
   containerOf(segment: string): Container {
@@ -197,6 +201,8 @@ export class SegmentStore {
     if (this.#closed) return
     this.#closed = true
     this.#timeTimer?.cancel()
+    this.#clockTimer?.cancel()
+    this.#keepJump()
     this.#freeFilesTimer?.cancel()
     this.#compaction.stop()
     try {
@@ -269,6 +275,16 @@ export class SegmentStore {
     this.containers
       .find((container) => container.failure === undefined && container.segmentCount > 0)
       ?.keepTime()
+  }
+
+  /** The next start would take a jump that is not stored for a pause. */
+  #keepJump(): void {
+    if (this.time.takeJump()) this.#keepTime()
+  }
+
+  #watchClock(): void {
+    this.#keepJump()
+    this.#clockTimer = this.host.clock.setTimer(WATCH_CLOCK_MS, () => this.#watchClock(), { weak: true })
   }
 
   #passTime(): void {

@@ -84,6 +84,7 @@ export class StoreTime {
   #offsetMs = 0
   #record: Buffer | undefined
   #startedMs: number | undefined
+  #hasJumped = false
 
   constructor(
     { clock, processes }: Pick<Host, 'clock' | 'processes'>,
@@ -125,6 +126,14 @@ export class StoreTime {
   /** Whether time may have passed that does not count yet. The next start has to know of this one then. */
   get isInDoubt(): boolean {
     return this.#leaps.some(({ isDoubted }) => isDoubted)
+  }
+
+  /** Whether the clock has jumped since the last call. */
+  takeJump(): boolean {
+    this.now()
+    const hasJumped = this.#hasJumped
+    this.#hasJumped = false
+    return hasJumped
   }
 
   now(): number {
@@ -222,6 +231,7 @@ export class StoreTime {
     const movedMs = now.wallMs - before.wallMs - passedMs
     if (Math.abs(movedMs) > JUMP_MS_MIN) {
       const byMs = this.#goOn(before.wallMs + passedMs + this.#aheadMs, { isSeen: true })
+      this.#hasJumped = true
       if (byMs > 0) this.#onEvent({ kind: 'clock-jumped', byMs })
     } else if (passedMs > DAY_MS) this.#compared = now
   }

@@ -79,6 +79,35 @@ test('a transaction stays open when the server starts again with a clock that is
     })
 })
 
+for (const end of ['closed', 'killed'] as const)
+  test(`a quiet store that is ${end} after its clock has jumped a year ahead keeps young events`, async () => {
+    await simulate(
+      end,
+      async (world) => {
+        const node = world.node('server')
+        const open = async (): Promise<Store> =>
+          (await embed({ host: node.host, data: 'data' }, undefined)).store
+        const create = { retention: { ageMs: 7 * DAY_MS } }
+        const first = await open()
+        await first.stream('shop/orders', { key: null, create }).write('young')
+        await world.sleep(9 * HOUR_MS)
+        node.shiftClock(365 * DAY_MS)
+        if (end === 'closed') await first.close()
+        else {
+          await world.sleep(HOUR_MS / 10)
+          node.crash()
+          node.restart()
+          node.shiftClock(365 * DAY_MS)
+        }
+        const second = await open()
+        await world.sleep(2 * HOUR_MS)
+        strictEqual((await second.stream('shop/orders', { key: null }).info()).events, 1)
+        await second.close()
+      },
+      { limitMs: DAY_MS },
+    )
+  })
+
 test('programs that only read, for a moment a day on a machine that is off meanwhile, let all streams forget in the end', async () => {
   const scenario = async (world: World): Promise<void> => {
     const node = world.node('server')
