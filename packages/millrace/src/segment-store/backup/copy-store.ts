@@ -286,7 +286,8 @@ class Backup {
    * Whether a copy is how the file begins. The name alone does not tell: somebody may have gone back to an older state of the store, and gone on
    * from there.
    */
-  async #isCopied(file: HeldFile, { copy, bytes, gaps = [] }: CopiedFile): Promise<boolean> {
+  async #isCopied(file: HeldFile, last: CopiedFile): Promise<boolean> {
+    const { copy, bytes, gaps = [] } = last
     const isLog = file.grows !== undefined
     // A full log file that is shorter than its copy was damaged.
     if (file.grows === true && bytes > file.bytes) return false
@@ -294,7 +295,7 @@ class Backup {
     try {
       return await this.#withSource(file, (source) =>
         this.#read(path, async (copied) => {
-          const isDamaged = (): Promise<boolean> => this.#isDamaged(file, { file: copied, bytes, gaps })
+          const isDamaged = (): Promise<boolean> => this.#isDamaged(file, last, copied)
           if (!isLog && bytes !== file.bytes) return isDamaged()
           const fileNumber = numberOf(file.name)
           const storeId = Buffer.from(this.#options.held.storeId, 'hex')
@@ -322,18 +323,21 @@ class Backup {
   }
 
   /** Whether a file differs from its copy only where it was damaged since. Then the copy is the better one, too. */
-  async #isDamaged({ name, content }: HeldFile, copy: FileCopy): Promise<boolean> {
+  async #isDamaged({ name, content }: HeldFile, last: CopiedFile, copied: File): Promise<boolean> {
     // It comes from memory.
     if (content !== undefined) return false
+    const copy: FileCopy = { file: copied, bytes: last.bytes, gaps: last.gaps ?? [] }
     const { from, held, onDamage } = this.#options
     const path = `${from}/${name}`
     const fileNumber = numberOf(name)
     const storeId = Buffer.from(held.storeId, 'hex')
-    const isSame = await this.#read(path, async (file) =>
-      fileNumber === undefined
-        ? isDamagedSince(file, copy.file, copy.bytes)
-        : hasSameFrames({ file, storeId, fileNumber, bytes: await file.size() }, copy),
-    )
+    const isSame = await this.#read(path, async (file) => {
+      if (fileNumber === undefined) return isDamagedSince(file, copy.file, copy.bytes)
+      const own = { file, bytes: await file.size(), gaps: [] }
+      if (!(await hasSameFrames({ ...own, storeId, fileNumber }, copy))) return false
+      // Outside of frames only the checksum tells which of the two is damaged. A damaged copy stays if it has frames that the file has lost.
+      return (await this.#isSound(last)) || !(await hasSameFrames({ ...copy, storeId, fileNumber }, own))
+    })
     const message = `${path} is damaged. The backup keeps what it has of it, and a store that is restored has that again`
     if (isSame) onDamage?.(new LogError('damaged', message, { path }))
     return isSame

@@ -633,6 +633,17 @@ for (const [what, bytes] of [
     })
   })
 
+test('a copy that is damaged outside of its frames is made anew, and the store is not blamed', async () => {
+  await withBackup(async (_, { host, disk }, store) => {
+    const { copy } = (await readManifest(host.disk, 'backup'))!.files.find(({ grows }) => grows === false)!
+    disk.flipBit(`backup/${FILES_NAME}/${copy}`, 20, 1)
+    const told: string[] = []
+    await backUp(store, { onDamage: ({ message }) => told.push(message) })
+    deepStrictEqual(told, [])
+    strictEqual(await restoredEvents(host, 'restored'), 40)
+  })
+})
+
 test('a checkpoint that is damaged after a backup does not replace its copies', async () => {
   const cutTo = (bytes: number) => (node: SimNode, path: string) =>
     withFile(node.host.disk, path, 'write', (file) => file.truncate(bytes))
