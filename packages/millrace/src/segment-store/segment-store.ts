@@ -3,6 +3,7 @@
  * of its name decides which container a segment belongs to.
  */
 import type { Host, Lock, Timer } from '../base/host.ts'
+import { pause } from '../base/waiting.ts'
 import { containerOf } from '../protocol/hash.ts'
 import type { BlockCache } from './container/block-cache.ts'
 import { Compaction } from './container/compaction.ts'
@@ -26,6 +27,8 @@ const FREE_FILES_DELAY_MS = 1000
 const DELETED_AT_ONCE = 1000
 /** A quiet store has no other reason to look at the clock. */
 const WATCH_CLOCK_MS = 5 * 60_000
+/** How long a store that closes on a full volume waits for the record of a jump of the clock. The reserve nearly always has room for it. */
+const JUMP_WAIT_MS = 1000
 const KNOWN_NAMES_MAX = 4096
 /** No segment has a longer name: those of the parts of large events are a little longer than the ones that clients may choose. */
 const NAME_LENGTH_MAX: number = 2 * SEGMENT_NAME_BYTES_MAX
@@ -202,13 +205,14 @@ export class SegmentStore {
     this.#closed = true
     this.#timeTimer?.cancel()
     this.#clockTimer?.cancel()
-    this.#keepJump()
+    const hasJumped = this.#keepJump()
     this.#freeFilesTimer?.cancel()
     this.#compaction.stop()
     try {
       // On a full disk, operations may wait for room without end. They are not acknowledged, so the store may close without them.
       if (this.failure === undefined && !this.lacksRoom)
         await Promise.race([this.#durable(), this.#untilFull()])
+      if (hasJumped) await this.#durableWithin(JUMP_WAIT_MS)
       await this.#parts.log.close()
     } finally {
       for (const container of this.containers)
@@ -264,6 +268,12 @@ export class SegmentStore {
     for (const container of this.containers) await durable(container)
   }
 
+  async #durableWithin(ms: number): Promise<void> {
+    const done = new AbortController()
+    void this.#durable().then(() => done.abort())
+    await pause(this.host.clock, ms, done.signal)
+  }
+
   #untilFull(): Promise<void> {
     return new Promise((resolve) => {
       this.#onFull = resolve
@@ -277,9 +287,11 @@ export class SegmentStore {
       ?.keepTime()
   }
 
-  /** The next start would take a jump that is not stored for a pause. */
-  #keepJump(): void {
-    if (this.time.takeJump()) this.#keepTime()
+  /** The next start would take a jump that is not stored for a pause. Returns whether there was one. */
+  #keepJump(): boolean {
+    const hasJumped = this.time.takeJump()
+    if (hasJumped) this.#keepTime()
+    return hasJumped
   }
 
   #watchClock(): void {
