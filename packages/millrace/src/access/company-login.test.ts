@@ -188,6 +188,10 @@ test('a token that is not right in every way is refused, without a question to t
       { ...forged, header: { jwk: forged.key.publicKey.export({ format: 'jwk' }) } },
     ),
     'an unknown extension': tokenOf({}, { header: { crit: ['x'], x: 1 } }),
+    'a header that is nested too deeply': good.replace(
+      /^[^.]*/,
+      Buffer.from(`{"alg":"RS256","x":${'['.repeat(5000)}${']'.repeat(5000)}}`).toString('base64url'),
+    ),
     'another issuer': tokenOf({ iss: 'https://example.org' }),
     'nearly the same issuer': tokenOf({ iss: `${issuer.url}/` }),
     'no issuer': tokenOf({ iss: undefined }),

@@ -123,6 +123,7 @@ export class CompanyLogin implements Directory {
       }
     } catch (error) {
       if (error instanceof errors.JWKSNoMatchingKey) return undefined
+      if (error instanceof RangeError) return { reason: 'wrong', detail: 'the token is nested too deeply' }
       // For a key that is too weak or malformed, the library throws these instead of its own errors.
       if (error instanceof TypeError || error instanceof DOMException)
         return { reason: 'wrong', detail: `the key of the token cannot be used: ${error.message}` }

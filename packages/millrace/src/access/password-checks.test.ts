@@ -95,6 +95,8 @@ test('an address that had to be forgotten, since ten thousand others have guesse
   }
   for (let nth = 0; nth <= 10_000; nth++) await askBriefly(`guess ${nth}`, `host-${nth}`)
   equal(await askBriefly('secret', 'host-0'), 'given up')
+  // Where she has logged in before, and nobody has guessed, she need not wait.
+  equal(await askBriefly('secret', 'home'), hashes.users.get('alice'))
 })
 
 test('a password is not hashed once all calls with it have gone, and they do not wait for it', async () => {

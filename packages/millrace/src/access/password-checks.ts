@@ -39,6 +39,8 @@ export class PasswordChecks {
   readonly #wrong = new Remembered()
   /** The question that was right, by `onConnection`. */
   readonly #proved = new Remembered()
+  /** The question that was right, by `inRegion`, if no other has come from there since. Guesses from elsewhere cannot drive it out. */
+  readonly #unchallenged = new Remembered()
   /** By `inRegion`. Names that nobody has are left out: they could drive out the others. */
   readonly #guessed: FailedAttempts
   /** By `onConnection`. */
@@ -100,7 +102,9 @@ export class PasswordChecks {
     if (this.#proved.get(onConnection) === question) return 'right'
     if (this.#wrong.get(question) !== undefined) return 'wrong'
     this.#proved.delete(onConnection)
-    if (this.#right.get(question) === undefined || this.#guessed.mayHave(inRegion)) return undefined
+    const isTrusted = this.#unchallenged.get(inRegion) === question || !this.#guessed.mayHave(inRegion)
+    if (this.#right.get(question) === undefined || !isTrusted) return undefined
+    this.#unchallenged.set(inRegion, question)
     this.#proved.set(onConnection, question)
     return 'right'
   }
@@ -109,6 +113,7 @@ export class PasswordChecks {
     const { question, onConnection, inRegion } = asked
     // Before anything has failed: whoever gives up each guess before its hash must not have the next one for free.
     if (asked.isKnown) this.#guessed.add(inRegion)
+    this.#unchallenged.delete(inRegion)
     // Those who guess the password of one user have as many chances as connections, and so has the user.
     const own = this.#waiting.get(onConnection) ?? { question, calls: 0 }
     if (own.question !== question) return 'busy'
@@ -119,6 +124,7 @@ export class PasswordChecks {
       if (outcome === 'right') {
         this.#proved.set(onConnection, question)
         this.#guessed.delete(inRegion)
+        this.#unchallenged.set(inRegion, question)
       }
       return outcome
     } finally {
