@@ -47,5 +47,8 @@ export const GROUP_STREAM_ROLLOVER_BYTES: bigint = 4n * 1024n * 1024n
 
 assert(SEGMENTS_MAX * 80 < TABLE_VALUE_BYTES_MAX, 'The record of a stream with the most segments fits')
 
-/** So many bytes of tags or names in a record count as a new segment while they are stored. */
-export const TEXT_BYTES_PER_SEGMENT = 1024
+/**
+ * So many bytes of tags or names in a record count as a new segment while they are stored. Unlike most of what a segment writes they stay, in two
+ * twins: with the log before it, the next checkpoint needs room for seven times as much.
+ */
+export const TEXT_BYTES_PER_SEGMENT = 256
