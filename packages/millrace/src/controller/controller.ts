@@ -328,7 +328,12 @@ const NOT_CAUSED_BY_CALLER: ReadonlySet<string> = new Set([
 ])
 
 const NO_LIMIT: ScopeMemory = { add: () => undefined, shortage: () => undefined }
-const NEVER_FULL: Volume = { lacksRoom: false, mayGrow: () => true, takesSmallChanges: true }
+const NEVER_FULL: Volume = {
+  lacksRoom: false,
+  measure: () => Promise.resolve(),
+  mayGrow: () => true,
+  takesSmallChanges: true,
+}
 
 function assemble(
   options: ControllerOptions & {

@@ -137,6 +137,11 @@ export class SegmentStore {
   }
 
   /** See `DurableLog`. */
+  measure(): Promise<void> {
+    return this.#parts.log.measure()
+  }
+
+  /** See `DurableLog`. */
   mayGrow(bytes: number): boolean {
     return this.#parts.log.mayGrow(this.#promisedBytes, bytes)
   }

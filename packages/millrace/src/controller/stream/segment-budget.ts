@@ -20,6 +20,8 @@ export interface ScopeMemory {
 
 export interface Volume {
   readonly lacksRoom: boolean
+  /** Another program may have taken room while the store was quiet. Resolves when `mayGrow` knows of that. */
+  measure(): Promise<void>
   /** Whether so many more bytes leave room for groups to read on, and for deletions. */
   mayGrow(bytes: number): boolean
   /** Whether groups can still store how far they have read. */
@@ -69,6 +71,7 @@ export class SegmentBudget {
     { scope, id }: { readonly scope: string; readonly id: string },
     grow: (reserve: Reserve) => Promise<R>,
   ): Promise<R> {
+    await this.#volume.measure()
     let reserved = 0
     const count = (segments: number): void => {
       this.#memory.add(scope, (segments - reserved) * NEW_SEGMENT_BYTES)

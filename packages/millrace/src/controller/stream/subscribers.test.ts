@@ -101,7 +101,12 @@ test('a stream scales, however many groups have reported where they are in it', 
 })
 
 test('a volume that has room only for deletions takes no wide cut of a group, unless it replaces one', async () => {
-  const volume = { lacksRoom: false, mayGrow: () => true, takesSmallChanges: true }
+  const volume = {
+    lacksRoom: false,
+    measure: () => Promise.resolve(),
+    mayGrow: () => true,
+    takesSmallChanges: true,
+  }
   const { service } = openController(undefined, undefined, { volume })
   await service.createScope({ scope: 'shop' })
   await service.createStream(streamConfig('shop/orders', { scalingPolicy: fixed(100) }))

@@ -143,6 +143,8 @@ export interface DurableLog {
    * written whatever the answer is, if need be in a reserve: who puts events there leaves none for what frees room.
    */
   admission(pendingBytes: number, newBytes: number): Admission
+  /** Resolves when what `mayGrow` knows of the volume is recent. Otherwise a quiet log does not ask it. */
+  measure(): Promise<void>
   /** Whether the state may grow by so many bytes. That has to leave room for small changes, such as those of reader groups. */
   mayGrow(pendingBytes: number, bytes: number): boolean
   /** The volume has no room for the next file or for the reserve. Small appends may still be taken for a while. */

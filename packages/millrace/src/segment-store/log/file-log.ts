@@ -41,6 +41,8 @@ import { heldTwice } from './files/two-copies.ts'
 const KEPT_FROM_GROWTH = 1 / 8
 /** Records are written in several steps, and only the last stays. That counts while the log still has room to go on. */
 const STATE_PER_WRITTEN = 1 / 4
+/** For the sake of growth, the volume is asked for its room at most once in this time. */
+const MEASURE_MS = 1000
 
 /**
  * However small the states are, a round of checkpoints takes some fifty syncs. So under load, while the volume has plenty of room, it waits for so
@@ -133,6 +135,7 @@ class FileLog implements DurableLog {
   readonly #containers = new Map<number, WriterContainer>()
   #roundTimer: Timer | undefined
   #roundBeganMs = Number.NEGATIVE_INFINITY
+  #measured = { atMs: Number.NEGATIVE_INFINITY, done: Promise.resolve() }
   #closed: LogError | undefined
   #closing: Promise<void> | undefined
 
@@ -212,6 +215,13 @@ class FileLog implements DurableLog {
     this.#checkpoints.lookIfDue(pendingBytes)
     const admission = this.#writer.admission(pendingBytes, newBytes, this.#checkpoints.keepsRoom)
     return admission === 'full' && this.#checkpoints.isScarce ? 'scarce' : admission
+  }
+
+  measure(): Promise<void> {
+    const atMs = this.#clock.monotonicMs()
+    if (atMs - this.#measured.atMs >= MEASURE_MS)
+      this.#measured = { atMs, done: this.#checkpoints.lookAtRoom() }
+    return this.#measured.done
   }
 
   mayGrow(pendingBytes: number, bytes: number): boolean {

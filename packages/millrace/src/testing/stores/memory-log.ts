@@ -61,6 +61,10 @@ export class MemoryLog implements DurableLog {
     return this.full ? 0 : Number.POSITIVE_INFINITY
   }
 
+  measure(): Promise<void> {
+    return Promise.resolve()
+  }
+
   mayGrow(): boolean {
     return true
   }

@@ -15,15 +15,16 @@ test('whatever is asked of a full volume at once, a group reads on, a stream can
     )
 })
 
-test('streams with many tags that are created at once leave room to delete something, also on a volume that was not full', async () => {
+test('streams with many tags that are created at once leave room to delete something, also on a volume that was not full, or that another program has filled', async () => {
   const tags = Object.fromEntries(Array.from({ length: 100 }, (_, nth) => [`${nth}`, 't'.repeat(200)]))
-  const play = async (world: World, capacityBytes: number): Promise<void> => {
+  const play = async (world: World, capacityBytes: number, takenBytes: number): Promise<void> => {
     const node = world.node('server')
-    node.disk.capacityBytes = capacityBytes
+    node.disk.capacityBytes = capacityBytes + takenBytes
     const { server, store } = await openOn(node)
     const old = streamOf(store, 'old')
     for (let events = 0; events < 100; events++) await old.write('x'.repeat(50_000))
     await world.sleep(5000)
+    if (takenBytes > 0) node.disk.capacityBytes = node.disk.usedBytes + capacityBytes - 16 * MB
     const created = Array.from({ length: 200 }, (_, nth) =>
       hasRoom(streamOf(store, `s${nth}`).create({ tags })),
     )
@@ -34,5 +35,6 @@ test('streams with many tags that are created at once leave room to delete somet
     await server.close()
   }
   for (const megabytes of [18, 19, 21, 26])
-    await simulate(megabytes, (world) => play(world, megabytes * MB), { limitMs: 60_000 })
+    for (const taken of [0, 30])
+      await simulate(megabytes, (world) => play(world, megabytes * MB, taken * MB), { limitMs: 60_000 })
 })
