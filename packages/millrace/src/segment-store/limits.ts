@@ -138,8 +138,8 @@ export const DELETED_WRITERS_MAX = 50_000
 /** The least memory for cache, operations under way and replies together. */
 export const MEMORY_BYTES_MIN: number = 16 * 1024 * 1024
 
-/** Segments whose load is measured, about 300 bytes each. When more are busy, the busiest are measured. */
-export const LOADS_MAX = 50_000
+/** Segments whose load is measured, about 300 bytes each. A scope gets a share of them: if more of its own are busy, the busiest are measured. */
+export const LOADS_MAX = 64_000
 
 /** Segments for the parts of large events that one connection has. A writer of Java's has one at a time. */
 export const TRANSIENTS_MAX = 1024

@@ -475,6 +475,26 @@ play('thousands of streams are checked with a limited number of concurrent calls
   ok(runningMax <= 64, `${runningMax} calls at once`)
 })
 
+play(
+  'a stream is split although another scope has traffic on more streams than can be watched',
+  async (scene) => {
+    const crowd = Array.from({ length: 66_000 }, (_, i) => scene.stream(`other/s${i}`))
+    const orders = scene.stream('shop/orders')
+    scene.start()
+    // Their loads are forgotten to make room, but the streams stay watched for an hour.
+    for (const some of [crowd.slice(0, 33_000), crowd.slice(33_000)]) {
+      for (const { segments } of some)
+        scene.loads.appended({ segment: segments[0]!.stored, eventCount: 1, length: 1 })
+      await scene.pass(2 * SECOND)
+      for (const { segments } of some) segments[0]!.stored.sealed = true
+      await scene.pass(SECOND)
+    }
+    orders.rate = 10 * TARGET
+    await scene.pass(10 * SECOND)
+    ok(orders.segments.length > 1)
+  },
+)
+
 test('invalid settings are refused before any call is made', () => {
   const never = (): never => {
     throw new Error('Nothing is called')

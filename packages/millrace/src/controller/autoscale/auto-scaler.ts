@@ -9,6 +9,7 @@
  * after growing pauses. Nothing is thrown: decisions and failures are reported as events.
  */
 import type { Clock, Timer } from '../../base/host.ts'
+import { Shares } from '../../base/sharing/shares.ts'
 import type { SegmentLoad } from '../../protocol/segment-load.ts'
 import {
   parseSegmentName,
@@ -75,8 +76,8 @@ const FORGETTING_MS = 60_000
 /** How long the load history of a stream without traffic is kept. */
 const IDLE_MS_MAX = 3_600_000
 
-/** Streams watched at a time, including those that do not scale but have traffic. */
-const STREAMS_MAX = 50_000
+/** Streams watched at a time, including those that do not scale but have traffic. One scope gets a share of them. */
+const STREAMS_MAX = 64_000
 
 /** Remembered streams without traffic that are watched at a time. Others follow when these have been merged. */
 const REMEMBERED_MAX = 10_000
@@ -110,6 +111,8 @@ export class AutoScaler {
   readonly #clock: Clock
   readonly #settings: AutoScaleSettings
   readonly #watched = new Map<string, WatchedStream>()
+  /** By scope. */
+  readonly #places = new Shares<string>(STREAMS_MAX)
   /** Starts when fewer than `CALLS_AT_ONCE` calls are running. */
   readonly #waiting = new Set<() => Promise<void>>()
   readonly #running = new Set<Promise<void>>()
@@ -173,7 +176,7 @@ export class AutoScaler {
     const end = Math.min(all.length, at.from + CHECKED_PER_TURN)
     for (let i = at.from; i < end; i++) {
       const watched = all[i]!
-      if (isIdle(watched, nowMs)) this.#watched.delete(scopedName(watched.name.scope, watched.name.stream))
+      if (isIdle(watched, nowMs)) this.#forget(watched)
       else this.#check(watched, nowMs)
     }
     if (end < all.length) return this.#clock.defer(() => this.#checkAll(all, { ...at, from: end }))
@@ -210,12 +213,12 @@ export class AutoScaler {
     }
   }
 
-  /** Undefined if too many streams are watched already. */
+  /** Undefined if too many streams of its scope are watched already. */
   #watch(name: StreamName): WatchedStream | undefined {
     const key = scopedName(name.scope, name.stream)
     const known = this.#watched.get(key)
     if (known !== undefined) return known
-    if (this.#watched.size >= STREAMS_MAX) return undefined
+    if (!this.#places.mayTakeMore(name.scope)) return undefined
     const watched: WatchedStream = {
       name,
       loads: new Map(),
@@ -230,7 +233,12 @@ export class AutoScaler {
       nextCheckMs: undefined,
     }
     this.#watched.set(key, watched)
+    this.#places.take(name.scope, 1)
     return watched
+  }
+
+  #forget({ name: { scope, stream } }: WatchedStream): void {
+    if (this.#watched.delete(scopedName(scope, stream))) this.#places.take(scope, -1)
   }
 
   // A single stream.

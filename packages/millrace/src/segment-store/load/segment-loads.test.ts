@@ -255,6 +255,18 @@ test('when there are more segments than can be measured, the busiest ones are', 
   for (const name of busy) about(scene.loadOf(name)?.eventsPerSecond.over10s, 110, 0.2)
 })
 
+test('the segments of one scope neither keep those of another from being measured, nor push them out', () => {
+  const scene = new Scene({ segmentsMax: 10 })
+  const crowd = Array.from({ length: 30 }, (_, i) => `other/crowd/${i}.#epoch.0`)
+  for (const name of [...crowd, ORDERS]) scene.create(name)
+  for (let second = 0; second < 120; second++) {
+    scene.nowMs += 1000
+    for (const name of crowd) scene.append(name, 100, 100)
+    if (second >= 60) scene.append(ORDERS)
+  }
+  strictEqual(scene.loadOf(ORDERS)?.ageMs, 59_000)
+})
+
 test('segments that are not measured take no room from others', () => {
   const scene = new Scene({ segmentsMax: 10 })
   for (let i = 0; i < 50; i++) {

@@ -12,11 +12,13 @@
  * events. After a restart all rates begin at zero.
  */
 import type { Clock } from '../../base/host.ts'
+import { Shares } from '../../base/sharing/shares.ts'
 import type { SegmentLoad } from '../../protocol/segment-load.ts'
 import { userStreamOf } from '../../protocol/names.ts'
 import { eventsIn } from '../state/attributes.ts'
 import { CREATION_TIME } from '../../protocol/segment-attributes.ts'
 import type { Segment } from '../state/segment.ts'
+import { scopeOf } from '../state/state-memory.ts'
 import { GrownSegments } from './growth.ts'
 import { LOADS_MAX } from '../limits.ts'
 import { MovingRates, type TimeStep, timeStep } from './load-rates.ts'
@@ -41,7 +43,8 @@ export class SegmentLoads {
   readonly grown: GrownSegments = new GrownSegments()
   readonly traffic: StreamTraffic = new StreamTraffic()
   readonly #clock: Clock
-  readonly #segmentsMax: number
+  /** By scope. */
+  readonly #places: Shares<string>
   readonly #measures = new Map<Segment, Measure>()
   /** Segments that are not to be measured, so that their names are parsed only once. */
   readonly #ignored = new WeakSet<Segment>()
@@ -54,7 +57,7 @@ export class SegmentLoads {
 
   constructor(clock: Clock, options: { segmentsMax?: number } = {}) {
     this.#clock = clock
-    this.#segmentsMax = options.segmentsMax ?? LOADS_MAX
+    this.#places = new Shares(options.segmentsMax ?? LOADS_MAX)
     this.#updatedAtMs = clock.monotonicMs()
     this.#resumedAtMs = this.#updatedAtMs
   }
@@ -121,8 +124,11 @@ export class SegmentLoads {
       return undefined
     }
     const nowMs = this.#clock.monotonicMs()
-    if (this.#measures.size >= this.#segmentsMax && !this.#makeRoom(nowMs)) return undefined
-    const measure = new Measure(segment.name, nowMs)
+    const scope = scopeOf(segment.name)
+    if (!this.#places.mayTakeMore(scope)) this.#makeRoom(nowMs)
+    if (!this.#places.mayTakeMore(scope)) return undefined
+    const measure = new Measure({ scope, segment: segment.name }, nowMs)
+    this.#places.take(scope, 1)
     this.#measures.set(segment, measure)
     return measure
   }
@@ -143,35 +149,46 @@ export class SegmentLoads {
       if (beganAtMs >= nowMs) continue
       measure.advance(beganAtMs > this.#updatedAtMs ? timeStep(nowMs - beganAtMs) : step, nowMs)
       const isOver = segment.deleted || segment.sealed || nowMs - measure.lastEventAtMs > FORGOTTEN_AFTER_MS
-      if (isOver) this.#measures.delete(segment)
+      if (isOver) this.#forget(segment)
     }
     this.#updatedAtMs = nowMs
   }
 
-  /** Forgets quiet segments; if all are busy, those with less than half of the mean load. Returns whether there is room now. */
-  #makeRoom(nowMs: number): boolean {
-    if (nowMs - this.#roomMadeAtMs < ROOM_PAUSE_MS) return false
+  /** Forgets quiet segments, and then the slow ones of scopes that still have no room. */
+  #makeRoom(nowMs: number): void {
+    if (nowMs - this.#roomMadeAtMs < ROOM_PAUSE_MS) return
     this.#roomMadeAtMs = nowMs
     this.#update(nowMs)
     for (const [segment, measure] of this.#measures)
-      if (nowMs - measure.lastEventAtMs > QUIET_MS) this.#measures.delete(segment)
-    if (this.#measures.size < this.#segmentsMax) return true
+      if (nowMs - measure.lastEventAtMs > QUIET_MS) this.#forget(segment)
+    const crowded = [...this.#measures].filter(([, { scope }]) => !this.#places.mayTakeMore(scope))
+    for (const ofScope of Map.groupBy(crowded, ([, { scope }]) => scope).values())
+      this.#forgetSlow(ofScope, nowMs)
+  }
+
+  /** Those with less than half of the mean load. */
+  #forgetSlow(measures: readonly (readonly [Segment, Measure])[], nowMs: number): void {
     let events = 0
     let bytes = 0
-    for (const { eventRates, byteRates } of this.#measures.values()) {
+    for (const [, { eventRates, byteRates }] of measures) {
       events += eventRates.over10s
       bytes += byteRates.over10s
     }
-    const count = this.#measures.size
-    for (const [segment, { beganAtMs, eventRates, byteRates }] of this.#measures) {
+    const count = measures.length
+    for (const [segment, { beganAtMs, eventRates, byteRates }] of measures) {
       const isLow = eventRates.over10s < events / count / 2 && byteRates.over10s < bytes / count / 2
-      if (isLow && nowMs - beganAtMs > QUIET_MS) this.#measures.delete(segment)
+      if (isLow && nowMs - beganAtMs > QUIET_MS) this.#forget(segment)
     }
-    return this.#measures.size < this.#segmentsMax
+  }
+
+  #forget(segment: Segment): void {
+    this.#places.take(this.#measures.get(segment)!.scope, -1)
+    this.#measures.delete(segment)
   }
 }
 
 class Measure {
+  readonly scope: string
   readonly segment: string
   readonly beganAtMs: number
   readonly eventRates: MovingRates = new MovingRates()
@@ -186,7 +203,8 @@ class Measure {
   #spreadBytes = 0
   #spreadMs = 0
 
-  constructor(segment: string, nowMs: number) {
+  constructor({ scope, segment }: { scope: string; segment: string }, nowMs: number) {
+    this.scope = scope
     this.segment = segment
     this.beganAtMs = nowMs
     this.lastEventAtMs = nowMs
