@@ -3,6 +3,8 @@ import { test } from 'node:test'
 import type { ModelContainer } from '../../testing/models/log.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { failsWith, LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
+import { readWholeFile, withFile } from './files/files.ts'
+import { PAGE_BYTES } from './format/frame.ts'
 import { logName } from './format/names.ts'
 
 test('a missing log file shuts the containers that had frames in it, and no others', async () => {
@@ -58,6 +60,35 @@ for (const end of ['closed', 'killed'] as const) {
     }
   })
 }
+
+test('a log that was closed notices that its newest file is cut short, and loses nothing once the file is put back', async () => {
+  await simulate('cut short', async (world) => {
+    const node = world.node('a')
+    const store = new LogStore(1)
+    await store.open(node.host)
+    const [container] = store.containers as [ModelContainer]
+    const newest = `${LOG_DIRECTORY}/${logName(container.fileOf(await putDurably(container)))}`
+    await world.sleep(1000)
+    for (let frames = 0; frames < 3; frames++) await putDurably(container)
+    await store.log.close()
+
+    const { disk } = node.host
+    const whole = (await readWholeFile(disk, newest, 1024 ** 3))!
+    const put = (bytes: Buffer): Promise<void> =>
+      withFile(disk, newest, 'write', async (file) => {
+        await file.truncate(0)
+        await file.write([bytes], 0)
+      })
+    await put(whole.subarray(0, 3 * PAGE_BYTES))
+    await store.open(node.host)
+    deepStrictEqual(store.damaged, [0])
+    await store.log.close()
+    await put(whole)
+    await store.open(node.host)
+    deepStrictEqual(store.damaged, [])
+    await store.container(0).verify()
+  })
+})
 
 for (const left of ['zeros', 'nothing'] as const)
   test(`a log whose newest file has ${left} in it is refused, and loses nothing once the file is put back`, async () => {

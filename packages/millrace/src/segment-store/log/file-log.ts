@@ -447,6 +447,7 @@ class FileLog implements DurableLog {
     let failure: unknown
     try {
       await this.#writer.close(reason)
+      await this.#checkpoints.noteEnd()
     } catch (error) {
       failure = error
       this.#writer.fail(error)

@@ -93,6 +93,8 @@ export class Checkpoints {
   readonly #entries = new Map<number, Entry>()
   readonly #copies: CheckpointCopies
   #oldestNeeded: FileNumber
+  /** The anchor tells that frames up to this one are durable. Before the first one of this process, 0. */
+  #anchoredThrough = 0
   /** One checkpoint is saved after the other: a full volume may have room for one, but not for all at once. */
   #saving: Promise<unknown> = Promise.resolve()
   readonly #anchor = new SharedRuns(() => this.#writeAnchor())
@@ -303,6 +305,16 @@ export class Checkpoints {
     this.#noting = this.#noting.then(() => noting)
   }
 
+  /**
+   * For a log that closes. Otherwise only the newest file would tell how far it goes, and a start would take the loss of its end for a torn write.
+   * That is worth neither the reserve nor the copy of a checkpoint.
+   */
+  async noteEnd(): Promise<void> {
+    const { durableThrough, failure } = this.#options.writer
+    if (failure !== undefined || durableThrough === this.#anchoredThrough) return
+    await this.#anchor.run().catch((error: unknown) => this.#onFailed(error))
+  }
+
   /** Writes the anchor if there was no room for it after the last checkpoint: without it, the checkpoint frees nothing. */
   retryAnchor(): void {
     // The last checkpoint may end while the log closes, and ask for more.
@@ -511,6 +523,7 @@ export class Checkpoints {
     this.#isAnchorOwed = false
     await writeTwice(run, ANCHOR_NAME, encodeAnchor(anchor, run.storeId))
     this.#oldestNeeded = oldestFile(anchor)
+    this.#anchoredThrough = anchor.durableThrough
     onAnchored()
     for (const { container, checkpoint } of anchor.entries) {
       const entry = this.#entries.get(container)!
