@@ -102,6 +102,7 @@ async function programFor(args: readonly string[], terminal: Terminal): Promise<
     .description('Elastic stream storage: a durable store that speaks Pravega')
     .helpCommand('help [command]', 'explain a command')
     .addHelpText('after', HELP)
+    .hook('preAction', (_program, command) => checkPaths(command))
   if (args[0] === '--version' || args[0] === '-V') program.version(version())
   else program.option('-V, --version', 'print the version')
   const wanted = args[0] === 'help' ? args[1] : args[0]
@@ -114,6 +115,17 @@ async function programFor(args: readonly string[], terminal: Terminal): Promise<
     writeErr: (text) => terminal.note(text.trimEnd()),
   })
   return program
+}
+
+/** A variable that is empty counts as not set. On the command line that is a mistake, after which a server might run without its users. */
+function checkPaths(command: Command): void {
+  for (const option of command.options) {
+    const name = option.attributeName()
+    if (command.getOptionValue(name) !== '' || !/<(?:dir|file)>/i.test(option.flags)) continue
+    if (command.getOptionValueSource(name) === 'cli')
+      throw new CommandError(Exit.usage, `${option.long} is empty. Give it a path, or leave it out`)
+    command.setOptionValueWithSource(name, option.defaultValue, 'default')
+  }
 }
 
 /** Keeps commander from ending the process and from writing to the terminal directly. This must be set for each command. */

@@ -316,9 +316,12 @@ test(
     await run(['stream', 'create', 'shop/sizes', '--retain-bytes', '1KiB'])
     for (const stream of ['shop/clicks', 'shop/sizes']) await run(['write', stream], { input: 'one\ntwo\n' })
     const { stdout } = await run(['stream', 'describe', 'shop/clicks'])
-    match(stdout, /events +2\n +oldest +just now\n(.*\n)+ +deletes +the oldest events in 6 days\n/)
+    match(
+      stdout,
+      /events +2\n +oldest +just now\n(.*\n)+ +deletes +the oldest events in 6 days, unless a group keeps them\n/,
+    )
     const sizes = await run(['stream', 'describe', 'shop/sizes'])
-    match(sizes.stdout, /deletes +the oldest events after 1,002 bytes more\n/)
+    match(sizes.stdout, /deletes +the oldest events after 1,002 bytes more, unless a group keeps them\n/)
   }),
 )
 

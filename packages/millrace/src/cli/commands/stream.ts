@@ -236,18 +236,19 @@ function showInfo(info: StreamInfo): string {
   return [name, showTable(facts, { indent: '  ' }), ...(segments === '' ? [] : [segments])].join('\n')
 }
 
-/** What retention does next, unless a reader group keeps its events for longer. */
+/** What retention does next. */
 function nextDeletion({ policy: { retention }, oldest, bytes }: StreamInfo, nowMs: number): string[][] {
   if (retention === undefined || retention === null || bytes === 0) return []
+  const row = (when: string): string[][] => [
+    ['deletes', `the oldest events ${when}, unless a group keeps them`],
+  ]
   if ('bytes' in retention) {
     const room = retention.bytes - bytes
-    return [
-      ['deletes', room > 0 ? `the oldest events after ${showBytes(room)} more` : 'the oldest events now'],
-    ]
+    return row(room > 0 ? `after ${showBytes(room)} more` : 'now')
   }
   if (oldest === undefined) return []
   const inMs = oldest.getTime() + retention.ageMs - nowMs
-  return [['deletes', `the oldest events ${inMs < 1000 ? 'now' : `in ${showAbout(inMs)}`}`]]
+  return row(inMs < 1000 ? 'now' : `in ${showAbout(inMs)}`)
 }
 
 function segmentRows({ topology, head, tail }: StreamInfo): string {
