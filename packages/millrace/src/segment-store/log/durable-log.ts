@@ -196,6 +196,7 @@ export interface ContainerRecovery {
 }
 
 export interface RecoveredFrame {
+  /** Valid only during the call that gets the frame. */
   readonly metadata: Buffer
   /** The blocks without their bytes. */
   readonly blocks: readonly { readonly extent: number; readonly offset: number; readonly length: number }[]

@@ -18,8 +18,11 @@ import {
 import { FIRST_FRAME_POSITION } from '../files/log-file.ts'
 
 const WINDOW_BYTES = 256 * 1024
-/** After a whole window without a frame, most likely the unused rest of the file follows. */
-const SEARCH_WINDOW_BYTES = 2 * 1024 * 1024
+/** Windows double while each begins where the last one ends, as with small frames, and in the unused rest of a file. */
+const WINDOW_BYTES_MAX = 2 * 1024 * 1024
+
+/** With more bytes between two windows the frames are large, and most of what a larger one reads would be their blocks. */
+const FOLLOWING_BYTES_MAX = 32 * 1024
 
 export interface ScannedFile {
   readonly file: File
@@ -30,7 +33,7 @@ export interface ScannedFile {
 
 export class FrameScanner {
   readonly #of: ScannedFile
-  #window: Buffer
+  #window: Buffer = Buffer.alloc(0)
   #windowStart = 0
   #windowBytes = 0
   #position: number
@@ -46,7 +49,6 @@ export class FrameScanner {
   constructor(of: ScannedFile, position: number = FIRST_FRAME_POSITION) {
     this.#of = of
     this.#position = position
-    this.#window = Buffer.allocUnsafe(Math.min(WINDOW_BYTES, Math.max(of.bytes, PAGE_BYTES)))
   }
 
   /** Where the next frame should begin. */
@@ -74,15 +76,14 @@ export class FrameScanner {
     return undefined
   }
 
-  /** Table and metadata of a frame, which the caller may keep; undefined if they are damaged. */
+  /** Table and metadata of a frame, valid until the next call; undefined if they are damaged. */
   async body(header: FrameHeader): Promise<FrameBody | undefined> {
     const start = header.position + HEADER_BYTES
     const length = bodyBytes(header)
+    if (!this.#holds(start, length) && length <= WINDOW_BYTES) await this.#load(header.position)
+    if (this.#holds(start, length)) return readBody(header, this.#slice(start, length))
     const body = Buffer.allocUnsafeSlow(length)
-    if (!this.#holds(start, length) && length <= this.#window.length) await this.#load(header.position)
-    if (this.#holds(start, length)) this.#slice(start, length).copy(body)
-    else if ((await this.#read(body, start)) < length) return undefined
-    return readBody(header, body)
+    return (await this.#read(body, start)) < length ? undefined : readBody(header, body)
   }
 
   #holds(position: number, length: number): boolean {
@@ -95,12 +96,16 @@ export class FrameScanner {
   }
 
   async #load(position: number): Promise<void> {
-    if (position - this.#position >= WINDOW_BYTES && this.#window.length < SEARCH_WINDOW_BYTES)
-      this.#window = Buffer.allocUnsafe(SEARCH_WINDOW_BYTES)
+    const follows = position <= this.#windowStart + this.#windowBytes + FOLLOWING_BYTES_MAX
+    const wanted = Math.min(Math.max(follows ? 2 * this.#windowBytes : 0, WINDOW_BYTES), WINDOW_BYTES_MAX)
+    const length = Math.min(wanted, Math.max(this.#of.bytes, PAGE_BYTES))
+    if (this.#window.length < length) this.#window = Buffer.allocUnsafe(length)
     this.#windowStart = position
     this.#windowBytes = 0
     this.#unreadable.clear()
-    this.#windowBytes = await this.#read(this.#window, position, (page) => this.#unreadable.add(page))
+    this.#windowBytes = await this.#read(this.#window.subarray(0, length), position, (page) =>
+      this.#unreadable.add(page),
+    )
   }
 
   #read(target: Buffer, position: number, onUnreadable?: (page: number) => void): Promise<number> {

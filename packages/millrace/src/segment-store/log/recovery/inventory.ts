@@ -28,6 +28,8 @@ export interface FoundFile {
   /** From the file's header or, if that is damaged, from its first frame; undefined if there is neither. */
   readonly header: LogHeader | undefined
   readonly hasIndex: boolean
+  /** Set when this start has read all from there on, and found no frame. Otherwise it would search the unused rest twice. */
+  unusedFrom?: number
 }
 
 export interface Inventory {

@@ -168,7 +168,7 @@ class Replay {
     let reached = start
     for (;;) {
       const { position } = scanner
-      const header = await scanner.next()
+      const header = position === file.unusedFrom ? undefined : await scanner.next()
       if (header === undefined || lastSequence(header) >= sequenceAfter) break
       if (scanner.hasSkipped) {
         // What was skipped may have been a frame.

@@ -294,6 +294,7 @@ function readHeaders(
       if (header.kind === 'last-mark') return { frames, end: scanner.position, hiddenPages: 0 }
     }
     const { position: end, hiddenPages } = scanner
+    if (scanner.unreadable === undefined) file.unusedFrom = end
     if (hiddenPages > 0 && frames.length > 0) frames.at(-1)!.isWritten = true
     return { frames, end, hiddenPages }
   })
