@@ -16,6 +16,8 @@ import {
 import type { Long } from '../../protocol/wire/commands.ts'
 import { decodeRecord, encodeRecord, type RecordCodec } from './codec.ts'
 
+export const WRITE_ID_BYTES = 8
+
 export interface RecordKey {
   /** Segment name of the table. */
   readonly table: string
@@ -90,7 +92,7 @@ export class Records<T> {
     expected: StoredRecord<T> | undefined,
   ): Promise<StoredRecord<T> | undefined> {
     const id = idOf(key)
-    const writeId = this.#random.bytes(8).toString('hex')
+    const writeId = this.#random.bytes(WRITE_ID_BYTES).toString('hex')
     const value = encodeRecord(this.#codec, { key: key.key, record, writeId })
     // The cache keeps the previous record: until the write is answered, callers may see either.
     this.#reads.delete(id)

@@ -14,7 +14,7 @@ import { CALLS_AT_ONCE } from '../limits.ts'
 import { firstNumber, type History } from './history.ts'
 import { contentsOf, pageOf, PastContent, type PastPage, UnreadPages } from './past-page.ts'
 import { encodeRecord } from '../records/codec.ts'
-import { type RecordKey, Records, type StoredRecord, untilKnown } from '../records/records.ts'
+import { type RecordKey, Records, type StoredRecord, untilKnown, WRITE_ID_BYTES } from '../records/records.ts'
 import { inTwoSoundTables, unlessDamaged, withSpares } from '../records/spare-tables.ts'
 import type { StreamRecord } from './life.ts'
 import type { Epoch } from './segment.ts'
@@ -84,6 +84,17 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     expected: StoredRecord<StreamRecord> | undefined,
   ): Promise<StoredRecord<StreamRecord> | undefined> {
     return this.#records.put(key, await this.#withPast(key, record), expected)
+  }
+
+  /** Throws as `put` would if the record is too large. */
+  requireFit({ key }: RecordKey, record: StreamRecord): void {
+    const { pages, rest } = splitPast(record, this.limits)
+    const past = [...record.past, ...pages.map((content) => pageOf(pageId(content), content))]
+    encodeRecord(STREAM_CODEC, {
+      key,
+      record: { ...record, ...rest, past },
+      writeId: '0'.repeat(2 * WRITE_ID_BYTES),
+    })
   }
 
   async remove(key: RecordKey, expected: StoredRecord<StreamRecord>): Promise<boolean> {

@@ -494,6 +494,8 @@ export class Streams {
       // A copy lies in the container of its original. That of a damaged segment would stop the readers that have left it behind.
       const replaced = segments.filter(({ number }) => !current.has(number))
       if (!isEnding && this.#mayHaveDamage()) await this.#segments.requireSound(key, replaced)
+      // Once begun, the roll comes before all other changes, also those that would make the record smaller.
+      this.#records.requireFit(key, afterWork(change.record)!)
       reserve(segments.length + current.size)
       return { next: change.record, answerFor: () => 'merged' }
     })

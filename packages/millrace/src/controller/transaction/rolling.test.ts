@@ -3,7 +3,8 @@ import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { UpdateStreamStatus } from '../../protocol/controller/messages.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
-import { openController } from '../../testing/scenes/controller.ts'
+import { byEvents } from '../../testing/models/load.ts'
+import { openController, streamConfig } from '../../testing/scenes/controller.ts'
 import { deferred } from '../../base/deferred.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -249,6 +250,45 @@ test('an abort after a scale deletes the segments of the transaction', async () 
   await abort(fixture, transaction)
   strictEqual(await ended(fixture, transaction), 'ABORTED')
   deepStrictEqual(segmentsOf(fixture.fake), ['(0.0)', '(1.0)', '2.1', '3.1'])
+})
+
+test('a commit whose roll does not fit into the record waits, and leaves the stream free to make room', async () => {
+  const fixture = await openOrders(1)
+  const { service, fake } = fixture
+  const transaction = await begin(fixture)
+  fake.append(transaction.parts[0]!, 5)
+  const current = async (): Promise<bigint[]> =>
+    (await service.getCurrentSegments(orders)).segmentRanges.map(({ segmentId }) => segmentId.segmentId)
+  const border = (nth: number): number => {
+    if (nth % 10_000 === 0) return nth / 10_000
+    let key = 1e-6 + nth * Math.PI * 1e-10
+    while (`${key}`.length < 24) key *= 1 + 3e-16
+    return key
+  }
+  for (const step of [25, 1]) {
+    const ranges = Array.from(
+      { length: 10_000 / step },
+      (_, nth) => [border(nth * step), border(nth * step + step)] as const,
+    )
+    await scale(fixture, await current(), ranges)
+  }
+  await service.truncateStream({
+    streamInfo: orders,
+    cut: new Map((await current()).map((each) => [each, 0])),
+  })
+  const tag = (count: number): Promise<unknown> => {
+    const tags = Array.from({ length: count }, (_, nth) => `${nth}`.padEnd(256, '\u0001'))
+    return service.updateStream(
+      streamConfig('shop/orders', { scalingPolicy: byEvents(100), tags: { tag: tags } }),
+    )
+  }
+  const refusal = await tag(128).catch((error: Error) => error.message)
+  const [, bytes, bytesMax] = /take (\d+) bytes, but at most (\d+)/.exec(String(refusal))!
+  await tag(127 - Math.ceil((Number(bytes) - Number(bytesMax)) / 1500))
+  await commit(fixture, transaction)
+  deepStrictEqual(await tag(0), { status: UpdateStreamStatus.SUCCESS })
+  await service.sealStream(orders)
+  strictEqual(await stateOf(fixture, transaction), 'COMMITTED')
 })
 
 test('sealing a stream waits for a commit that needs a roll', async () => {
