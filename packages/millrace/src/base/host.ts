@@ -68,8 +68,11 @@ export interface Disk {
   lock(directory: string, holder: string): Promise<Lock>
 }
 
-/** The file that `Disk.lock` leaves in a directory. */
+/** The files that `Disk.lock` leaves in a directory. */
 export const LOCK_NAME = 'lock'
+export const HOLDER_NAME = 'lock-holder'
+/** What a new volume has. */
+export const VOLUME_NAME = 'lost+found'
 
 export interface Lock {
   /** Fails with `io` if the directory was deleted, moved or replaced since it was locked. */

@@ -36,7 +36,7 @@ import {
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type * as Sqlite from 'node:sqlite'
-import { DiskError, type Lock, LOCK_NAME } from '../host.ts'
+import { DiskError, HOLDER_NAME, type Lock, LOCK_NAME } from '../host.ts'
 import { nodeClock } from './clock.ts'
 import { noteGone, processName } from './processes.ts'
 import { nodeRandom } from './random.ts'
@@ -87,7 +87,7 @@ function tryLock(directory: string, holder: string): Lock | undefined {
     throw refusal
   }
   const identity = identify(path)
-  const holderPath = join(directory, 'lock-holder')
+  const holderPath = join(directory, HOLDER_NAME)
   const holderFile = openLocked(holderPath)
   if (holderFile === 'locked') {
     database.close()
@@ -250,7 +250,7 @@ function loadSqlite(): typeof Sqlite {
 /** Who has the directory, for people. */
 export function readHolder(directory: string): string {
   try {
-    const [text] = readFileSync(join(directory, 'lock-holder'), 'utf8').split('\n')
+    const [text] = readFileSync(join(directory, HOLDER_NAME), 'utf8').split('\n')
     if (text !== undefined && text !== '') return text
   } catch (error) {
     // The holder may not have written the file yet, or may have just removed it.

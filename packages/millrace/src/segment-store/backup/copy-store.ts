@@ -3,7 +3,15 @@
  * are continued in place, and what changes gets a copy beside the last one. The last backup is complete until the new one is.
  */
 import { crc32 } from 'node:zlib'
-import { type Disk, DiskError, type File, type Host, LOCK_NAME } from '../../base/host.ts'
+import {
+  type Disk,
+  DiskError,
+  type File,
+  HOLDER_NAME,
+  type Host,
+  LOCK_NAME,
+  VOLUME_NAME,
+} from '../../base/host.ts'
 import { type HeldFile, type HeldFiles, LogError } from '../log/durable-log.ts'
 import { isDamagedSince, isWhole } from '../log/checkpoints/checkpoint-file.ts'
 import { noBytesIfUnreadable } from '../log/files/disk-failure.ts'
@@ -52,7 +60,7 @@ export interface CopiedStore {
 /** Files are compared with their copies in pieces of this length. */
 const COMPARED_BYTES = 64 * 1024
 /** What belongs to the volume, and what a first backup may leave that ended at once: that of the lock, and of the manifest. */
-const LEFT_NAMES: readonly string[] = ['lost+found', LOCK_NAME, 'lock-holder', unfinishedName(MANIFEST_NAME)]
+const LEFT_NAMES: readonly string[] = [VOLUME_NAME, LOCK_NAME, HOLDER_NAME, unfinishedName(MANIFEST_NAME)]
 
 /** Matches the name of the first file also in that of the second. */
 const CHECKPOINT = /^log\/checkpoint-\d+-\d+/

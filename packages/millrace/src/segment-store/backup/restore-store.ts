@@ -3,7 +3,7 @@
  * last: until then no Millrace opens the folder.
  */
 import { crc32 } from 'node:zlib'
-import { type Disk, DiskError, type File, type Host } from '../../base/host.ts'
+import { type Disk, DiskError, type File, type Host, VOLUME_NAME } from '../../base/host.ts'
 import {
   BEGUN_NAME,
   IDENTITY_NAME,
@@ -15,6 +15,7 @@ import {
 import { addIndex, addMark, adoptCheckpoints, adoptFrames, type Owners } from '../log/adoption.ts'
 import { LogError } from '../log/durable-log.ts'
 import { noBytesIfUnreadable } from '../log/files/disk-failure.ts'
+import { INDEX_SUFFIX } from '../log/format/names.ts'
 import { INDEX_BYTES_MAX } from '../log/format/block-index.ts'
 import { readWholeFile, removeIfThere, sizeOf, withFile } from '../log/files/files.ts'
 import { readDamaged } from '../read-damaged.ts'
@@ -40,7 +41,6 @@ export interface RestoredStore {
 }
 
 const LOG_NAME = 'log'
-const INDEX_SUFFIX = '.index'
 
 /**
  * Rejects with the reason of the signal; with `DiskError`: `exists` if the folder is not empty, `not-found` if there is no backup, `locked` if one
@@ -172,7 +172,7 @@ function tellDamage({ from, onDamage }: Target, path: string): void {
 
 /** Also if it is missing, or has only what belongs to the volume, and what a failed attempt may leave. */
 async function isEmpty(disk: Disk, directory: string): Promise<boolean> {
-  const names = (await namesIn(disk, directory)).filter((name) => name !== 'lost+found')
+  const names = (await namesIn(disk, directory)).filter((name) => name !== VOLUME_NAME)
   if (names.length === 0) return true
   return names.length === 1 && names[0] === LOG_NAME && isEmpty(disk, `${directory}/${LOG_NAME}`)
 }

@@ -1,6 +1,7 @@
 /** File names in the directory of a log. Files that are not complete end in `.new`; the next start removes them. */
 export const ANCHOR_NAME = 'anchor'
 export const RESERVE_NAME = 'reserve'
+export const INDEX_SUFFIX = '.index'
 
 /** Padding makes names sort by number. */
 const NUMBER_DIGITS = 10
@@ -10,7 +11,7 @@ export function logName(fileNumber: number): string {
 }
 
 export function indexName(fileNumber: number): string {
-  return `${logName(fileNumber)}.index`
+  return `${logName(fileNumber)}${INDEX_SUFFIX}`
 }
 
 /** A user who cannot put a missing log file back creates a file with this name, to go on without its frames. */
@@ -54,7 +55,7 @@ export function parseNames(names: readonly string[]): LogDirectory {
     const log = /^log-(\d{10,15})(\.index|\.lost)?$/.exec(name)
     if (log === null) continue
     if (log[2] === undefined) fileNumbers.push(Number(log[1]))
-    else (log[2] === '.index' ? indexes : givenUp).add(Number(log[1]))
+    else (log[2] === INDEX_SUFFIX ? indexes : givenUp).add(Number(log[1]))
   }
   return {
     fileNumbers: fileNumbers.toSorted((left, right) => left - right),
