@@ -5,7 +5,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import { failsWith, LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
 import { readWholeFile, withFile } from './files/files.ts'
 import { PAGE_BYTES } from './format/frame.ts'
-import { logName } from './format/names.ts'
+import { logName, parseNames } from './format/names.ts'
 
 test('a missing log file shuts the containers that had frames in it, and no others', async () => {
   await simulate(6, async (world) => {
@@ -60,6 +60,32 @@ for (const end of ['closed', 'killed'] as const) {
     }
   })
 }
+
+test('what is left of a torn write does not pass for the frames of the missing files after it', async () => {
+  for (let seed = 0; seed < 40; seed++)
+    await simulate(seed, async (world) => {
+      const node = world.node('a')
+      const store = new LogStore(1)
+      const sizes = { fileBytesFirst: 128 * 1024, fileBytesMax: 128 * 1024 }
+      await store.open(node.host, sizes)
+      const container = store.container(0)
+      const older = container.fileOf(await putDurably(container, { lengths: [100], filler: 70_000 }))
+      await world.sleep(1000)
+      putDurably(container, { lengths: [100], filler: 30_000 }).catch(() => undefined)
+      await world.sleep(world.random.exponential(1))
+      node.crash({ power: true })
+      await store.open(node.restart(), sizes)
+      await putDurably(container)
+      await world.sleep(1000)
+      node.crash()
+
+      const { disk } = node.restart()
+      const { fileNumbers } = parseNames(await disk.list(LOG_DIRECTORY))
+      for (const newer of fileNumbers.filter((number) => number > older))
+        await disk.remove(`${LOG_DIRECTORY}/${logName(newer)}`)
+      match((await failsWith(store.open(node.host, sizes), 'damaged')).message, /is missing/)
+    })
+})
 
 test('a log that was closed notices that its newest file is cut short, and loses nothing once the file is put back', async () => {
   await simulate('cut short', async (world) => {

@@ -43,8 +43,10 @@ export function checkNewestFile(
   const isKnown = (file: FoundFile): boolean =>
     file.header !== undefined && (file.fileNumber === fileNumber || file.header.epoch > epoch)
   if (files.some(isKnown)) return
-  if (anchor.durableThrough === 0 || headers.some((header) => lastSequence(header) >= anchor.durableThrough))
-    return
+  // An earlier epoch may have headers of frames that were cut, and whose sequences were used again.
+  const isLast = (header: FrameHeader): boolean =>
+    header.epoch >= epoch && lastSequence(header) >= anchor.durableThrough
+  if (anchor.durableThrough === 0 || headers.some(isLast)) return
   const path = `${directory}/${logName(fileNumber)}`
   throw new LogError(
     'damaged',
