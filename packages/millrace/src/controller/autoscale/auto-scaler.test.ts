@@ -495,6 +495,39 @@ play(
   },
 )
 
+play(
+  'streams with very many segments are checked in turns of their own, and not at every poll',
+  async (scene) => {
+    const [turns, seconds] = [new Set<number>(), new Set<number>()]
+    let turn = 0
+    const { defer } = scene.clock
+    scene.clock.defer = (callback) =>
+      defer(() => {
+        turn++
+        callback()
+      })
+    scene.start()
+    for (let nth = 0; nth < 3; nth++) {
+      const policy = byEvents(TARGET, { minNumSegments: 10_000 })
+      const stream = scene.stream(`shop/wide${nth}`, { policy })
+      stream.policy = {
+        ...policy,
+        get targetRate() {
+          seconds.add(Math.round(scene.world.nowMs / SECOND))
+          turns.add(turn)
+          return TARGET
+        },
+      }
+      scene.loads.appended({ segment: stream.segments[0]!.stored, eventCount: 1, length: 1 })
+    }
+    await scene.pass(3.5 * SECOND)
+    turns.clear()
+    seconds.clear()
+    await scene.pass(5 * SECOND)
+    deepStrictEqual([seconds.size, turns.size], [1, 3])
+  },
+)
+
 test('invalid settings are refused before any call is made', () => {
   const never = (): never => {
     throw new Error('Nothing is called')

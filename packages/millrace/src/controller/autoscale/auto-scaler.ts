@@ -64,8 +64,11 @@ const DESCRIBED_MS_MAX = 15_000
 /** When the description of a stream that does not scale automatically is read again. */
 const FIXED_MS_MAX = 30_000
 
-/** Streams that are checked in one turn of the event loop. */
-const CHECKED_PER_TURN = 500
+/** What is checked in one turn of the event loop: each stream counts as its segments and some more, so there are 500 at most. */
+const SEGMENTS_PER_TURN = 5000
+const SEGMENTS_PER_STREAM = 10
+/** A check goes through all segments, also the quiet ones. So streams with many more than auto-scaling would make are checked less often. */
+const PAUSE_MS_PER_SEGMENT = 0.5
 
 /** After this time without traffic, the average rates over 2 s are down to zero. */
 const TRAFFIC_MS = 15_000
@@ -101,7 +104,7 @@ interface WatchedStream {
   isBusy: boolean
   isRemembered: boolean
   failures: number
-  retryAtMs: number
+  notBeforeMs: number
   /** When it may be merged even if nothing is appended. */
   nextCheckMs: number | undefined
 }
@@ -173,9 +176,10 @@ export class AutoScaler {
   ): void {
     if (this.#isClosed) return
     const { nowMs, loads } = at
-    const end = Math.min(all.length, at.from + CHECKED_PER_TURN)
-    for (let i = at.from; i < end; i++) {
-      const watched = all[i]!
+    let end = at.from
+    for (let left = SEGMENTS_PER_TURN; left > 0 && end < all.length; end++) {
+      const watched = all[end]!
+      left -= SEGMENTS_PER_STREAM + (watched.history?.segments.length ?? 0)
       if (isIdle(watched, nowMs)) this.#forget(watched)
       else this.#check(watched, nowMs)
     }
@@ -229,7 +233,7 @@ export class AutoScaler {
       isBusy: false,
       isRemembered: false,
       failures: 0,
-      retryAtMs: -Infinity,
+      notBeforeMs: -Infinity,
       nextCheckMs: undefined,
     }
     this.#watched.set(key, watched)
@@ -244,7 +248,7 @@ export class AutoScaler {
   // A single stream.
 
   #check(watched: WatchedStream, nowMs: number): void {
-    if (watched.isBusy || nowMs < watched.retryAtMs) return
+    if (watched.isBusy || nowMs < watched.notBeforeMs) return
     if (!isFresh(watched, nowMs, this.#settings)) {
       this.#run(watched, async () => {
         await this.#describe(watched)
@@ -282,6 +286,7 @@ export class AutoScaler {
     }
     const decision = decide(observe(watched.history, sample, this.#settings), sample, this.#settings)
     watched.history = decision.history
+    watched.notBeforeMs = sample.nowMs + sample.segments.length * PAUSE_MS_PER_SEGMENT
     watched.nextCheckMs = nextCheckMs(decision.history, sample, this.#settings)
     for (const detail of decision.notes) this.#report({ kind: 'left-alone', ...watched.name, detail })
     return decision.scale
@@ -351,7 +356,7 @@ export class AutoScaler {
   }
 
   #retryLater(watched: WatchedStream): void {
-    watched.retryAtMs = this.#clock.monotonicMs() + retryDelayMs(watched.failures++)
+    watched.notBeforeMs = this.#clock.monotonicMs() + retryDelayMs(watched.failures++)
     watched.described = undefined
   }
 
@@ -377,8 +382,8 @@ function isIdle(watched: WatchedStream, nowMs: number): boolean {
 }
 
 /** When the stream must be checked even if nothing is appended. */
-function dueMs({ described, nextCheckMs, retryAtMs }: WatchedStream): number {
-  return Math.max(retryAtMs, described === undefined ? -Infinity : (nextCheckMs ?? Infinity))
+function dueMs({ described, nextCheckMs, notBeforeMs }: WatchedStream): number {
+  return Math.max(notBeforeMs, described === undefined ? -Infinity : (nextCheckMs ?? Infinity))
 }
 
 function isFresh({ described, loads }: WatchedStream, nowMs: number, { pollMs }: AutoScaleSettings): boolean {

@@ -12,6 +12,9 @@ import {
   withHotKey,
 } from '../../testing/models/load.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
+import { decide } from './decide.ts'
+import { observe, type Sample } from './load-history.ts'
+import { autoScaleSettings } from './settings.ts'
 
 const TARGET = 5000
 const MINUTE = 60
@@ -393,3 +396,27 @@ function scaleManually(stream: LoadModel, random: SimRandom, segmentsMax: number
   const into = lows.map((low, i) => ({ low, high: lows[i + 1] ?? 1 }))
   stream.apply({ kind: 'split', seal: stream.sample().segments.map(({ id }) => id), into })
 }
+
+test('a decision about thousands of hot parts of one segment goes through them a few times only', () => {
+  const settings = autoScaleSettings({})
+  const rates = { over2s: 2 * TARGET, over10s: 2 * TARGET, over60s: 2 * TARGET }
+  const sampleOf = (nowMs: number, count: number): Sample => {
+    const segments = Array.from({ length: count }, (_, nth) => {
+      return { id: BigInt(nth), low: nth / count, high: (nth + 1) / count, splitAgeMs: 0 }
+    })
+    const load = { eventsPerSecond: rates, bytesPerSecond: rates, ageMs: nowMs }
+    return { nowMs, policy: byEvents(TARGET), segments, loads: new Map(segments.map(({ id }) => [id, load])) }
+  }
+  let history = observe(undefined, sampleOf(0, 1), settings)
+  for (let second = 1; second <= 10; second++)
+    history = observe(history, sampleOf(second * 1000, 2000), settings)
+  let looks = 0
+  const segments = new Proxy(history.segments, {
+    get(target, name) {
+      looks++
+      return Reflect.get(target, name) as unknown
+    },
+  })
+  strictEqual(decide({ ...history, segments }, sampleOf(10_000, 2000), settings).notes.length, 1)
+  ok(looks < 50 * 2000, `${looks} looks`)
+})

@@ -17,7 +17,7 @@
 import { assert } from '../../base/assert.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
-import { evidenceOf, isSingleKey, restMsFor } from './hot-key.ts'
+import { evidenceIn, isSingleKey, restMsFor } from './hot-key.ts'
 import type { AutoScaleSettings } from './settings.ts'
 import { type Sample, peakOf, type SegmentHistory, type LoadHistory } from './load-history.ts'
 import { showDuration, showNumber, showRate } from './wording.ts'
@@ -98,11 +98,12 @@ function decideSplit(history: LoadHistory, sample: Sample, settings: AutoScaleSe
   const { segments } = history
   if (!segments.some((segment) => splitProgress(segment, sample, settings) >= 1))
     return { history, scale: undefined, notes: [] }
+  const evidenceOf = evidenceIn(history)
   const candidates = segments
     .filter(
       (segment) => splitProgress(segment, sample, settings) >= NEARLY_DUE && !isResting(segment, sample),
     )
-    .map((segment) => candidateOf(segment, history, sample, settings))
+    .map((segment) => candidateOf(segment, evidenceOf(segment), sample, settings))
     .toSorted((a, b) => b.rate - a.rate)
   const notes: string[] = []
   const changed = new Map<SegmentHistory, SegmentHistory>()
@@ -174,7 +175,7 @@ function isResting(segment: SegmentHistory, sample: Sample): boolean {
 
 function candidateOf(
   segment: SegmentHistory,
-  history: LoadHistory,
+  evidence: number,
   sample: Sample,
   settings: AutoScaleSettings,
 ): Candidate {
@@ -184,7 +185,7 @@ function candidateOf(
     segment,
     rate: isFast ? segment.rates.over2s : segment.rates.over60s,
     hotMs: isFast ? segment.hotMs : segment.minuteHotMs,
-    evidence: evidenceOf(segment, history),
+    evidence,
   }
 }
 

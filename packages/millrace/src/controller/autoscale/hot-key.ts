@@ -9,7 +9,7 @@
  * cool down while others heat up, another split is tried after a while. Each useless try doubles the time until the next
  * one.
  */
-import { overlap } from '../../protocol/key-range.ts'
+import { firstIndexWhere } from '../../base/binary-search.ts'
 import type { SegmentHistory, LoadHistory } from './load-history.ts'
 
 /** Share of the load that one part must have for the split to count as useless. */
@@ -18,13 +18,17 @@ const NEARLY_ALL = 0.9
 const EVIDENCE_BITS = 3
 const REST_FACTOR_MAX = 16
 
-/** The evidence for a single key, in bits, now that the segment is hot. */
-export function evidenceOf(segment: SegmentHistory, history: LoadHistory): number {
-  const { parent } = segment
-  if (parent === undefined) return segment.parentEvidence
-  const family = history.segments.filter((each) => overlap(each, parent))
-  const whole = family.reduce((sum, { rates }) => sum + rates.over2s, 0)
-  return segment.rates.over2s >= NEARLY_ALL * whole ? segment.parentEvidence + Math.log2(parent.pieces) : 0
+/** Tells the evidence for a single key, in bits, of segments that are hot now. Thousands of them may have the same parent. */
+export function evidenceIn({ segments }: LoadHistory): (segment: SegmentHistory) => number {
+  const sumBefore = [0]
+  for (const { rates } of segments) sumBefore.push(sumBefore.at(-1)! + rates.over2s)
+  return ({ parent, parentEvidence, rates }) => {
+    if (parent === undefined) return parentEvidence
+    const first = firstIndexWhere(segments.length, (i) => segments[i]!.high > parent.low)
+    const end = firstIndexWhere(segments.length, (i) => segments[i]!.low >= parent.high)
+    const whole = sumBefore[end]! - sumBefore[first]!
+    return rates.over2s >= NEARLY_ALL * whole ? parentEvidence + Math.log2(parent.pieces) : 0
+  }
 }
 
 export function isSingleKey(evidence: number): boolean {

@@ -9,6 +9,7 @@ import { CALLS_AT_ONCE } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
 import {
   cutOf,
+  epochsOf,
   type Frontier,
   frontierOf,
   isBefore,
@@ -17,7 +18,7 @@ import {
   tailFrontier,
   withFinished,
 } from '../stream/cut.ts'
-import { currentSegments, firstNumber, successorsOf } from '../stream/history.ts'
+import { currentSegments, firstNumber, successorsSince } from '../stream/history.ts'
 import { haveSameRetention, headOf, type StreamRecord } from '../stream/life.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
@@ -147,8 +148,8 @@ class RetainedStream {
   readonly #record: StreamRecord
   /** Asks for segments and the index. */
   readonly #searched: Pick<MeasuredStream, 'segments' | 'nameOf' | 'successors'>
-  /** The segments that begin after the head. Asked for once: there may be thousands. */
-  #ahead: Promise<ReadonlySet<bigint>> | undefined
+  /** Asked for once: there may be thousands of segments. */
+  #successors: Promise<ReturnType<typeof successorsAhead>> | undefined
 
   constructor(controlled: Controlled, found: { open: ScopeTable; stream: string; record: StreamRecord }) {
     const { open, stream, record } = found
@@ -159,14 +160,7 @@ class RetainedStream {
     this.#searched = {
       segments: controlled.segments,
       nameOf: (id) => segmentNameOfId(open.scope, stream, id),
-      successors: async (id) => {
-        const ahead = await (this.#ahead ??= this.#ask(segmentsAhead))
-        return this.#ask((known) =>
-          successorsOf(known, id)
-            .filter(({ segment }) => ahead.has(segment.id))
-            .map(({ segment, predecessors }) => ({ id: segment.id, predecessors })),
-        )
-      },
+      successors: async (id) => (await (this.#successors ??= this.#ask(successorsAhead)))(id),
     }
   }
 
@@ -363,11 +357,19 @@ const LOOK_AGAIN = { next: { inMs: AGAIN_MS }, isHeld: true }
 
 const NOTHING: Extent = { start: 0, end: 0 }
 
-function segmentsAhead(known: StreamRecord): ReadonlySet<bigint> {
+/** Only those that begin after the head. */
+function successorsAhead(
+  known: StreamRecord,
+): (id: bigint) => { id: bigint; predecessors: readonly bigint[] }[] {
   const head = headOf(known)
   const named = cutOf(head)
   const after = segmentsBetween(known, { from: head, to: tailFrontier(known) })
-  return new Set(after.flatMap(({ id }) => (named.has(id) ? [] : [id])))
+  const ahead = new Set(after.flatMap(({ id }) => (named.has(id) ? [] : [id])))
+  const successorsOf = successorsSince(known, epochsOf(head).first)
+  return (id) =>
+    successorsOf(id)
+      .filter(({ segment }) => ahead.has(segment.id))
+      .map(({ segment, predecessors }) => ({ id: segment.id, predecessors }))
 }
 
 /** A place that the stream does not know, or has forgotten, is before everything that it has. */

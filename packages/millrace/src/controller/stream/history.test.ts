@@ -1,14 +1,17 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { eachOverlap, overlap, splitEvenly } from '../../protocol/key-range.ts'
-import { scaled } from '../../testing/models/scaled-history.ts'
+import { drawScale, scaled } from '../../testing/models/scaled-history.ts'
+import { SimRandom } from '../../testing/sim/sim-random.ts'
 import {
   currentSegments,
   firstEpoch,
   nextSegmentNumber,
   scaledHistory,
+  segmentsBetweenEpochs,
   segmentsOfEpoch,
   successorsOf,
+  successorsSince,
 } from './history.ts'
 
 test('pravega.md 32: segment ids have the epoch above the number, and numbers grow over epochs', () => {
@@ -99,6 +102,25 @@ test('the successors of all segments of a wide stream are found without looking 
   for (const id of ids)
     strictEqual(successorsOf({ ...after, segments }, id).length, id === 0n || id === 999n ? 1 : 2)
   ok(looks < 20 * count, `${looks} looks`)
+})
+
+test('the successors of many segments are the same as those of each, and found in one pass in whatever order they were sealed', () => {
+  const random = new SimRandom('scales')
+  let history = firstEpoch({ number: 0, count: 30, startedAtMs: 0 })
+  for (let scales = 0; scales < 100; scales++) history = drawScale(history, (bound) => random.integer(bound))
+  let passes = 0
+  const segments = new Proxy(history.segments, {
+    get(target, name) {
+      if (name === Symbol.iterator) passes++
+      return Reflect.get(target, name) as unknown
+    },
+  })
+  for (const first of [0, 50]) {
+    const successors = successorsSince({ ...history, segments }, first)
+    for (const { id } of segmentsBetweenEpochs(history, { first, last: 100 }))
+      deepStrictEqual(successors(id), successorsOf(history, id))
+  }
+  strictEqual(passes, 2)
 })
 
 test('a segment that follows thousands has the list of them only once in memory', () => {

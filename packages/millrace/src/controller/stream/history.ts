@@ -229,7 +229,32 @@ export interface Successor {
 export function successorsOf(history: History, id: bigint): readonly Successor[] {
   const sealed = findSegment(history, id)
   if (sealed?.sealedIn === undefined) return []
-  const { before, after, successors } = changeOf(history, sealed.sealedIn)
+  return successorsIn(changeOf(history, sealed.sealedIn), sealed)
+}
+
+/**
+ * Like `successorsOf`, for whoever asks for many segments of the epochs from `first` on. The history is gone through once, in whatever order they
+ * were sealed.
+ */
+export function successorsSince(history: History, first: number): (id: bigint) => readonly Successor[] {
+  const all = [...segmentsBetweenEpochs(history, { first, last: currentEpoch(history) })].toSorted(byKey)
+  const created = Map.groupBy(all, ({ epoch }) => epoch)
+  const changeBefore = new Map<bigint, { change: EpochChange; sealed: StreamSegment }>()
+  for (const [epoch, before] of Map.groupBy(all, ({ sealedIn }) => sealedIn)) {
+    if (epoch === undefined) continue
+    const change = { epoch, before, after: created.get(epoch) ?? [], successors: new Map() }
+    for (const sealed of before) changeBefore.set(sealed.id, { change, sealed })
+  }
+  return (id) => {
+    const found = changeBefore.get(id)
+    return found === undefined ? [] : successorsIn(found.change, found.sealed)
+  }
+}
+
+function successorsIn(
+  { before, after, successors }: EpochChange,
+  sealed: StreamSegment,
+): readonly Successor[] {
   return overlapping(after, sealed).map((segment) => {
     const known = successors.get(segment)
     const found = known ?? { segment, predecessors: overlapping(before, segment).map((one) => one.id) }
@@ -238,7 +263,7 @@ export function successorsOf(history: History, id: bigint): readonly Successor[]
   })
 }
 
-/** The segments before an epoch and in it. */
+/** The segments before an epoch and in it, sorted by key. Those that are in both may be left out. */
 interface EpochChange {
   readonly epoch: number
   readonly before: readonly StreamSegment[]
