@@ -16,6 +16,8 @@ export interface RecordCodec<T> {
   readonly version: number
   /** Versions that can still be read. */
   readonly olderVersions?: readonly number[]
+  /** What the record has to leave of the limit. */
+  spareBytes?(record: T): number
   toJson(record: T): unknown
   fromJson(json: unknown, version: number): T
 }
@@ -40,10 +42,11 @@ export function encodeRecord<T>(
     JSON.stringify({ v: codec.version, w: writeId, r: codec.toJson(record) }, tagged),
     'utf8',
   )
-  if (value.length > TABLE_VALUE_BYTES_MAX)
+  const bytesMax = TABLE_VALUE_BYTES_MAX - (codec.spareBytes?.(record) ?? 0)
+  if (value.length > bytesMax)
     throw new ControllerError(
       'invalid-argument',
-      `The record of ${codec.what} '${key}' would take ${value.length} bytes, but at most ${TABLE_VALUE_BYTES_MAX} fit`,
+      `The record of ${codec.what} '${key}' would take ${value.length} bytes, but at most ${bytesMax} fit`,
     )
   return value
 }

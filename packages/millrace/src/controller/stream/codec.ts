@@ -31,6 +31,8 @@ export const STREAM_CODEC: RecordCodec<StreamRecord> = {
   what: 'stream',
   version: 4,
   olderVersions: [1, 2, 3],
+  // The names of these states are longer, and a stream must always be able to end.
+  spareBytes: ({ state }) => (['sealing', 'sealed', 'deleting'].includes(state.kind) ? 0 : 16),
   toJson(record): StreamJson {
     const { forgotten, past, segments, epochs, ...rest } = record
     return {

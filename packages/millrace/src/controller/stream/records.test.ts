@@ -4,6 +4,7 @@ import { nodeHost } from '../../base/node/host.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { DeleteStreamStatus, ScaleResponse, UpdateStreamStatus } from '../../protocol/controller/messages.ts'
 import { splitEvenly } from '../../protocol/key-range.ts'
+import { TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
 import { segmentNameOfId } from '../../protocol/names.ts'
 import {
   CONTAINERS,
@@ -323,6 +324,21 @@ test('a question is answered while a truncation removes pages of the past', asyn
   const { record: earlier } = (await records.get(stream.key))!
   strictEqual(await records.ask(stream.key, earlier, (known) => [...everySegment(known)].length), 1)
   ok(removed)
+})
+
+test('a stream with the largest record that is taken can be sealed and deleted', async () => {
+  const stream = await openOrders()
+  const { records, key, fake } = stream
+  const stored = (await records.get(key))!
+  const put = (length: number): Promise<unknown> => {
+    const settings = { ...stored.record.settings, tags: ['t'.repeat(length)] }
+    return records.put(key, { ...stored.record, settings }, stored).catch(() => undefined)
+  }
+  let length = TABLE_VALUE_BYTES_MAX - entryBytes(stream)
+  while ((await put(length)) === undefined) length--
+  const { service } = openController(fake)
+  deepStrictEqual(await service.sealStream(orders), { status: UpdateStreamStatus.SUCCESS })
+  deepStrictEqual(await service.deleteStream(orders), { status: DeleteStreamStatus.SUCCESS })
 })
 
 test('a stream with the most segments can replace all of them in one scale', async () => {
