@@ -189,6 +189,20 @@ test('a program that has joined makes no new store where the folder was deleted'
   })
 })
 
+test('a store whose folder was deleted says so once, with a write or when it closes', async () => {
+  for (const writes of [true, false])
+    await simulate(1, async (world) => {
+      const node = world.node('program')
+      const { store } = await embeddedStore(node.host)
+      const orders = store.stream<number>('shop/orders', { key: null })
+      await orders.write(1)
+      await world.sleep(1000)
+      node.disk.removeTree('data')
+      await rejects(writes ? orders.write(2) : store.close(), { name: 'MillraceError', code: 'unavailable' })
+      if (writes) await store.close()
+    })
+})
+
 test('processes that share a folder are killed at random, and every acknowledged event is there once and in order', async () => {
   for (let seed = 1; seed <= 5; seed++) {
     await simulate(seed, async (world) => {

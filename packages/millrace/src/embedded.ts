@@ -151,7 +151,11 @@ class SharedFolder {
     this.#closed = true
     await this.#holding?.catch(() => undefined)
     await this.#leaving
-    await this.#server?.close()
+    // Calls have told of that failure, and advised to close the store and open it again.
+    const hasFailed = this.#server?.store.failure !== undefined
+    await this.#server?.close().catch((error: unknown) => {
+      if (!hasFailed) throw asPublicError(error)
+    })
   }
 
   async #start(): Promise<void> {
@@ -170,7 +174,7 @@ class SharedFolder {
         void this.#server?.close().catch(() => undefined)
       },
     }).catch((error: unknown) => {
-      throw asStartError(error)
+      throw asPublicError(error)
     })
     this.#server = server
   }
@@ -274,7 +278,7 @@ const CODES: { readonly [C in DiskErrorCode | LogErrorCode]: ErrorCode } = {
   closed: 'unavailable',
 }
 
-function asStartError(error: unknown): unknown {
+function asPublicError(error: unknown): unknown {
   if (error instanceof DiskError || error instanceof LogError)
     return new MillraceError(CODES[error.code], error.message, { cause: error })
   if (error instanceof NetworkError) return new MillraceError('unavailable', error.message, { cause: error })

@@ -354,7 +354,7 @@ test(
     strictEqual((await run(['group', 'list'])).stdout, 'demo/late\n')
     match(
       (await run(['group', 'describe', 'demo/late'])).stdout,
-      /^demo\/late\n +reads +demo\/orders\n +lag +1 event, 13 bytes, the first from just now\n +readers +none\n$/,
+      /^demo\/late\n +reads +demo\/orders\n +lag +about 1 event, 13 bytes, the first from just now\n +readers +none\n$/,
     )
     strictEqual((await run(['read', 'demo/orders', '--group', 'late'])).stdout, 'after\n')
     deepStrictEqual(JSON.parse((await run(['group', 'describe', 'demo/late', '--json'])).stdout), {

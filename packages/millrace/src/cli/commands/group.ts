@@ -160,7 +160,7 @@ async function describe(terminal: Terminal, text: string, options: VerbOptions):
 function showLag({ bytes, events, ms }: Lag): string {
   if (bytes === 0) return 'none'
   const since = Number.isNaN(ms) ? '' : `, the first from ${showAgo(ms)}`
-  return `${showCount(events, 'event')}, ${showBytes(bytes)}${since}`
+  return `about ${showCount(events, 'event')}, ${showBytes(bytes)}${since}`
 }
 
 function showReaders(readers: Lag['readers']): string {
