@@ -94,9 +94,30 @@ interface TailOptions extends Omit<LogRun, 'epoch' | 'epochStart'> {
 
 /** Writes the tail of the log to a new file, and removes files that are of no use then. */
 export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<NewEpoch> {
+  const end = await findTail(options, log)
+  const begun = await moveTail(options, log, end)
+  await begun.file.orClose(removeCut(options.disk, end.found, begun).catch(unlessImpossible))
+  return begun
+}
+
+/** Otherwise only the files of the new epoch would tell that these frames do not count: if those were lost, the frames would pass for theirs. */
+async function removeCut(
+  disk: Disk,
+  found: readonly TailFrame[],
+  { sequenceLast, files }: NewEpoch,
+): Promise<void> {
+  for (const { file, header } of found)
+    if (header.kind === 'frame' && header.sequence > sequenceLast && files.includes(file))
+      await shorten(disk, file, header.position)
+}
+
+async function moveTail(
+  options: TailOptions,
+  log: FoundLog,
+  { lastEpoch, found, tail, lastFile, unused }: FoundTail,
+): Promise<NewEpoch> {
   const { disk, reserve } = options
   const { files, anchor } = log
-  const { lastEpoch, found, tail, lastFile, unused } = await findTail(options, log)
   const left = new Set(files)
   const remove = async (file: FoundFile): Promise<void> => {
     await reserve.lend(() => removeIfThere(disk, file.path))
@@ -149,8 +170,11 @@ async function trimLastFile(
   const last = found.at(-1)
   // Otherwise synced frames are missing, and may be behind it.
   if (last === undefined || lastSequence(last.header) < tail.durableThrough) return false
-  const { file, header } = last
-  const bytes = endOf(header)
+  return shorten(disk, last.file, endOf(last.header))
+}
+
+/** Resolves with false if the file is no longer than that. */
+async function shorten(disk: Disk, file: FoundFile, bytes: number): Promise<boolean> {
   if (bytes >= file.bytes) return false
   await withFile(disk, file.path, 'write', async (opened) => {
     await opened.truncate(bytes)
