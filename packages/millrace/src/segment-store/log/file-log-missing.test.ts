@@ -87,33 +87,42 @@ test('what is left of a torn write does not pass for the frames of the missing f
     })
 })
 
-test('a frame that was cut does not come back when the files of the start that cut it are missing', async () => {
-  for (let seed = 0; seed < 60; seed++)
-    await simulate(seed, async (world) => {
-      const node = world.node('a')
-      const store = new LogStore(1)
-      const sizes = { fileBytesFirst: 256 * 1024, fileBytesMax: 256 * 1024 }
-      const container = store.container(0)
-      container.checkpointDue = () => undefined
-      const putLarge = async (): Promise<number> =>
-        container.fileOf(await putDurably(container, { lengths: [100], filler: 140_000 }))
-      await store.open(node.host, sizes)
-      await putLarge()
-      await world.sleep(1000)
-      putDurably(container, { lengths: [15_000, 15_000] }).catch(() => undefined)
-      await world.sleep(world.random.exponential(1))
-      node.crash({ power: true })
-      await store.open(node.restart(), sizes)
-      const middle = await putLarge()
-      await store.log.close()
-      await store.open(node.host, sizes)
-      await store.log.close()
+for (const [left, lengths] of [
+  ['the frame', [15_000, 15_000]],
+  ['the mark', [100]],
+] as const)
+  test(`${left} of a torn write does not hide whose frames a missing file had, also if the start that cut it was killed`, async () => {
+    for (let seed = 0; seed < 150; seed++)
+      await simulate(seed, async (world) => {
+        const node = world.node('a')
+        const store = new LogStore(2)
+        const sizes = { fileBytesFirst: 256 * 1024, fileBytesMax: 256 * 1024 }
+        const [torn, later] = store.containers as [ModelContainer, ModelContainer]
+        const large = { lengths: [100], filler: 140_000 }
+        await store.open(node.host, sizes)
+        await putDurably(later)
+        await putDurably(torn, large)
+        await world.sleep(1000)
+        putDurably(torn, { lengths }).catch(() => undefined)
+        await world.sleep(world.random.exponential(0.5))
+        node.crash({ power: true })
+        if (seed % 2 === 1) {
+          const { disk } = node.restart()
+          store.open(node.host, sizes).catch(() => undefined)
+          while (!(await disk.list(LOG_DIRECTORY)).includes(logName(2))) await world.sleep(0.01)
+          node.crash()
+        }
+        await store.open(node.restart(), sizes)
+        const middle = later.fileOf(await putDurably(later, large))
+        await store.log.close()
+        await store.open(node.host, sizes)
+        await store.log.close()
 
-      await node.host.disk.remove(`${LOG_DIRECTORY}/${logName(middle)}`)
-      await store.open(node.host, sizes)
-      deepStrictEqual(store.damaged, [0])
-    })
-})
+        await node.host.disk.remove(`${LOG_DIRECTORY}/${logName(middle)}`)
+        await store.open(node.host, sizes)
+        ok(store.damaged.includes(later.id))
+      })
+  })
 
 test('a log that was closed notices that its newest file is cut short, and loses nothing once the file is put back', async () => {
   await simulate('cut short', async (world) => {

@@ -3,7 +3,7 @@
  * torn, and even whole ones may be only in the page cache. So before any container sees them, the frames that are whole and
  * follow without a gap are written again, to a new file of a new epoch. The others are cut.
  *
- * The new file gets its name when it is synced. Before that, a crash changes nothing. After that, the next start finds the frames
+ * The new file gets its name when it is synced. Before that, a crash changes nothing that counts. After that, the next start finds the frames
  * there, and ignores their copies in the old files, because those are of an older epoch.
  *
  * If the last file has few frames, all of them are written again, and the file is removed. Otherwise a program that opens the store
@@ -94,30 +94,9 @@ interface TailOptions extends Omit<LogRun, 'epoch' | 'epochStart'> {
 
 /** Writes the tail of the log to a new file, and removes files that are of no use then. */
 export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<NewEpoch> {
-  const end = await findTail(options, log)
-  const begun = await moveTail(options, log, end)
-  await begun.file.orClose(removeCut(options.disk, end.found, begun).catch(unlessImpossible))
-  return begun
-}
-
-/** Otherwise only the files of the new epoch would tell that these frames do not count: if those were lost, the frames would pass for theirs. */
-async function removeCut(
-  disk: Disk,
-  found: readonly TailFrame[],
-  { sequenceLast, files }: NewEpoch,
-): Promise<void> {
-  for (const { file, header } of found)
-    if (header.kind === 'frame' && header.sequence > sequenceLast && files.includes(file))
-      await shorten(disk, file, header.position)
-}
-
-async function moveTail(
-  options: TailOptions,
-  log: FoundLog,
-  { lastEpoch, found, tail, lastFile, unused }: FoundTail,
-): Promise<NewEpoch> {
   const { disk, reserve } = options
   const { files, anchor } = log
+  const { lastEpoch, found, tail, lastFile, unused } = await findTail(options, log)
   const left = new Set(files)
   const remove = async (file: FoundFile): Promise<void> => {
     await reserve.lend(() => removeIfThere(disk, file.path))
@@ -131,7 +110,7 @@ async function moveTail(
   const epoch = Math.max(lastEpoch, anchor.end.epoch) + 1
   const fileNumber = Math.max(anchor.end.fileNumber, files.at(-1)?.fileNumber ?? 0) + 1
   const copy = (frames: Tail): Promise<Omit<NewEpoch, 'files'>> =>
-    copyTail(options, { tail: frames, epoch, fileNumber })
+    copyTail(options, { tail: frames, found, epoch, fileNumber })
   if (lastFile !== undefined) {
     const copied = await copy(lastFile.tail).catch(unlessImpossible)
     if (copied !== undefined) {
@@ -171,6 +150,15 @@ async function trimLastFile(
   // Otherwise synced frames are missing, and may be behind it.
   if (last === undefined || lastSequence(last.header) < tail.durableThrough) return false
   return shorten(disk, last.file, endOf(last.header))
+}
+
+/**
+ * Removes frames and marks that tell of later frames than the last one that is kept. Otherwise only the files of the new epoch would say that these do not
+ * count, and if those were lost, the frames would pass for theirs. Before the new file has its name, since later starts search only the last epoch.
+ */
+async function removeCut(disk: Disk, found: readonly TailFrame[], sequenceLast: number): Promise<void> {
+  for (const { file, header } of found)
+    if (lastSequence(header) > sequenceLast) await shorten(disk, file, header.position)
 }
 
 /** Resolves with false if the file is no longer than that. */
@@ -327,7 +315,12 @@ function readHeaders(
 /** Rejects with `damaged` if frames that were synced cannot be copied; then nothing has changed. */
 async function copyTail(
   options: TailOptions,
-  { tail, epoch, fileNumber }: { tail: Tail; epoch: number; fileNumber: number },
+  {
+    tail,
+    found,
+    epoch,
+    fileNumber,
+  }: Pick<FoundTail, 'tail' | 'found'> & { epoch: number; fileNumber: number },
 ): Promise<Omit<NewEpoch, 'files'>> {
   const epochStart = tail.durableThrough + 1
   const run: LogRun = { ...options, epoch, epochStart }
@@ -354,6 +347,7 @@ async function copyTail(
     if (kept < tail.synced) throw new LogError('damaged', 'Frames of the last file are damaged')
     // True once the file has its name, and until then no start reads it.
     const durableThrough = tail.durableThrough + kept
+    await removeCut(run.disk, found, durableThrough).catch(unlessImpossible)
     const sequence = durableThrough + 1
     const mark = {
       fileNumber,
