@@ -9,14 +9,28 @@ const LINES_MAX = 1000
 /** The layers that each layer may import, besides itself. See ARCHITECTURE.md. */
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
   base: [],
+  admission: ['base'],
   protocol: ['base'],
   access: ['base', 'protocol'],
-  'segment-store': ['base', 'protocol'],
+  'segment-store': ['base', 'protocol', 'admission'],
   client: ['base', 'protocol'],
   controller: ['base', 'protocol', 'client'],
-  server: ['base', 'protocol', 'access', 'segment-store', 'client', 'controller'],
+  frontends: ['base', 'protocol', 'access', 'admission', 'client'],
+  server: ['base', 'admission', 'frontends', 'protocol', 'access', 'segment-store', 'client', 'controller'],
   cli: ['base', 'protocol', 'access', 'client', 'server', ''],
-  testing: ['base', 'protocol', 'access', 'segment-store', 'client', 'controller', 'server', 'cli', ''],
+  testing: [
+    'base',
+    'admission',
+    'frontends',
+    'protocol',
+    'access',
+    'segment-store',
+    'client',
+    'controller',
+    'server',
+    'cli',
+    '',
+  ],
   '': ['base', 'protocol', 'access', 'segment-store', 'client', 'server'],
 }
 
@@ -25,7 +39,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^@grpc\/|^@bufbuild\//, /\/(grpc[a-z-]*|gen\/.*)\.(test\.)?(ts|js)$/],
   [/^pino$/, /^packages\/millrace\/src\/(server|cli)\//],
   [/^commander$/, /^packages\/millrace\/src\/cli\//],
-  [/^jose$/, /\/access\/(company-login|issuer-keys)\.ts$/],
+  [/^jose$/, /\/access\/(oidc|issuer-keys)\.ts$/],
   [/^rolldown$/, /^scripts\/build\.ts$/],
   [/^fast-check$/, /\.test\.ts$|\/testing\//],
 ]

@@ -2,7 +2,7 @@
 export type { ClientTls, ServerTls } from './base/host.ts'
 export { connect, type ConnectOptions } from './client/connect.ts'
 export type { StreamCut } from './client/read/cuts.ts'
-export type { Place } from './client/read/places.ts'
+export type { Position } from './client/read/positions.ts'
 export type { Diagnostic } from './client/diagnostics.ts'
 export { type ErrorCode, isMillraceError, MillraceError, type ValueIssue } from './client/errors.ts'
 export type { WriteOptions } from './client/write/event-pusher.ts'

@@ -2,7 +2,7 @@ import { equal } from 'node:assert/strict'
 import { test } from 'node:test'
 import { LiveTime } from '../testing/sim/live-time.ts'
 import { World } from '../testing/sim/world.ts'
-import { regionOf } from '../base/sharing/region.ts'
+import { addressPrefix } from '../base/address-prefix.ts'
 import { FailedAttempts } from './failed-attempts.ts'
 
 function attempts() {
@@ -11,8 +11,8 @@ function attempts() {
   const failed = new FailedAttempts(world.node('server').host.clock)
   return {
     time,
-    fail: (host: string) => failed.add(regionOf({ host, port: 2 })),
-    has: (host: string) => failed.has(regionOf({ host, port: 1 })),
+    fail: (host: string) => failed.add(addressPrefix({ host, port: 2 })),
+    has: (host: string) => failed.has(addressPrefix({ host, port: 1 })),
   }
 }
 

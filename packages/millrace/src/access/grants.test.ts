@@ -9,7 +9,7 @@ import {
 } from '../protocol/access/access-list.ts'
 import type { Permission } from '../protocol/access/resources.ts'
 import type { Stream } from '../client/stream.ts'
-import { lockedServer } from '../testing/scenes/locked-server.ts'
+import { lockedServer } from '../testing/scenes/secured-server.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { entriesFor, grant, revoke, showGrants, voidIn } from './grants.ts'
 

@@ -1,6 +1,6 @@
 /** Asks the table of rights before each call to the controller, and gives out tokens for the segment store. */
 import type { Address, Clock } from '../base/host.ts'
-import { nextTurn } from '../base/waiting.ts'
+import { nextLoopIteration } from '../base/waiting.ts'
 import { showRight } from '../protocol/access/access-list.ts'
 import type { AuditedRequest } from '../protocol/access/claims.ts'
 import type { Identity } from '../protocol/access/identity.ts'
@@ -198,6 +198,6 @@ async function visiblePart(
     }
     page = { ...request, continuationToken }
     // There may be hundreds of such pages in memory, and others must not wait for all of them.
-    await nextTurn(clock)
+    await nextLoopIteration(clock)
   }
 }

@@ -3,7 +3,7 @@
  * passwords keeps nobody else out, however many guesses there are, and even if they come from the same address.
  */
 import type { Address, Clock, Host, Random, Timer } from '../base/host.ts'
-import { regionOf } from '../base/sharing/region.ts'
+import { addressPrefix } from '../base/address-prefix.ts'
 import { FailedAttempts } from './failed-attempts.ts'
 
 /** In each of the two queues. */
@@ -50,7 +50,7 @@ export class HashTurns {
 
   /** An attempt that becomes `unwanted` before its turn takes no chance from others. */
   check(attempt: Attempt, unwanted?: AbortSignal): Promise<Outcome> {
-    const region = regionOf(attempt.from)
+    const region = addressPrefix(attempt.from)
     return new Promise((resolve, reject) => {
       const one = { ...attempt, region, resolve, reject }
       unwanted?.addEventListener('abort', () => {

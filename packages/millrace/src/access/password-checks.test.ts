@@ -2,7 +2,7 @@ import { deepEqual, equal, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Deferred, deferred } from '../base/deferred.ts'
 import { World } from '../testing/sim/world.ts'
-import { nextTurn } from '../testing/sim/turns.ts'
+import { nextLoopIteration } from '../testing/sim/turns.ts'
 import { PasswordChecks } from './password-checks.ts'
 import type { User } from './users.ts'
 
@@ -23,10 +23,10 @@ class Hashes {
 
   /** The only hash that runs ends. */
   async end(fits: boolean): Promise<void> {
-    await new Promise<void>((resolve) => nextTurn(resolve))
+    await new Promise<void>((resolve) => nextLoopIteration(resolve))
     equal(this.running.length, 1)
     this.running.pop()?.resolve(fits)
-    await new Promise<void>((resolve) => nextTurn(resolve))
+    await new Promise<void>((resolve) => nextLoopIteration(resolve))
   }
 }
 
@@ -52,7 +52,7 @@ test('a password that is replaced while it is hashed lets nobody in', async () =
   for (const [password, replace] of Object.entries(changes)) {
     hashes.add('alice')
     const asked = hashes.checks.userOf({ name: 'alice', password }, undefined)
-    await new Promise<void>((resolve) => nextTurn(resolve))
+    await new Promise<void>((resolve) => nextLoopIteration(resolve))
     replace()
     await hashes.end(true)
     equal(await asked, 'wrong')

@@ -4,7 +4,7 @@
 import { hash as digestOf } from 'node:crypto'
 import type { Address, Host } from '../base/host.ts'
 import { SharedAnswers } from '../base/sharing/shared-answers.ts'
-import { regionOf } from '../base/sharing/region.ts'
+import { addressPrefix } from '../base/address-prefix.ts'
 import { FailedAttempts } from './failed-attempts.ts'
 import { HashTurns, type Outcome } from './hash-turns.ts'
 import { NO_PASSWORD, type PasswordHash } from './password-hash.ts'
@@ -76,7 +76,7 @@ export class PasswordChecks {
     const asked = {
       question,
       onConnection: `${from?.host} ${from?.port} ${name}`,
-      inRegion: `${regionOf(from)} ${name}`,
+      inRegion: `${addressPrefix(from)} ${name}`,
       isKnown,
     }
     const check = async (unwanted: AbortSignal): Promise<Outcome> => {

@@ -7,7 +7,7 @@ test('connections get their own bytes in order, whatever they leave for later, a
   const step = fc.record({
     connection: fc.nat(2),
     chunk: fc.oneof(fc.nat(5), fc.nat(2000), fc.nat(200_000)),
-    /** Shares of what is there. */
+    /** Fractions of what is there. */
     takes: fc.array(fc.double({ min: 0, max: 1, noNaN: true }), { maxLength: 3 }),
   })
   fc.assert(

@@ -26,7 +26,7 @@ export function sleep(clock: Clock, delayMs: number, ...signals: readonly MaybeS
 }
 
 /** Resolves in the next turn of the event loop, so that others have theirs. */
-export function nextTurn(clock: Pick<Clock, 'defer'>): Promise<void> {
+export function nextLoopIteration(clock: Pick<Clock, 'defer'>): Promise<void> {
   return new Promise((resolve) => clock.defer(resolve))
 }
 

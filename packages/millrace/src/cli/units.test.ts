@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { parsePlace, parseSize, parseSpan, parseWhole } from './units.ts'
+import { parsePosition, parseSize, parseSpan, parseWhole } from './units.ts'
 
 test('a span of time needs a unit', () => {
   strictEqual(parseSpan('250ms'), 250)
@@ -22,14 +22,14 @@ test('sizes have units that are powers of 1024', () => {
 })
 
 test('a place is a word, a time or a cut', () => {
-  strictEqual(parsePlace('tail'), 'tail')
-  throws(() => parsePlace('2026-02-31'))
-  deepStrictEqual(parsePlace('10m'), { agoMs: 600_000 })
-  deepStrictEqual(parsePlace('2026-12-17'), new Date('2026-12-17T00:00'))
-  deepStrictEqual(parsePlace('2026-12-17T12:00'), new Date('2026-12-17T12:00'))
-  deepStrictEqual(parsePlace('2026-12-17T12:00+02:00'), new Date('2026-12-17T10:00Z'))
+  strictEqual(parsePosition('tail'), 'tail')
+  throws(() => parsePosition('2026-02-31'))
+  deepStrictEqual(parsePosition('10m'), { agoMs: 600_000 })
+  deepStrictEqual(parsePosition('2026-12-17'), new Date('2026-12-17T00:00'))
+  deepStrictEqual(parsePosition('2026-12-17T12:00'), new Date('2026-12-17T12:00'))
+  deepStrictEqual(parsePosition('2026-12-17T12:00+02:00'), new Date('2026-12-17T10:00Z'))
   for (const text of ['', '10', '10min', 'yesterday', '12/17/2026', '2026-13-17T12:00'])
-    throws(() => parsePlace(text), /must be head, tail, a time/)
+    throws(() => parsePosition(text), /must be head, tail, a time/)
 })
 
 test('whole numbers start at 1', () => {

@@ -2,7 +2,7 @@
 import { InvalidArgumentError } from 'commander'
 import { readSize, readSpan } from '../base/units.ts'
 import { looksLikeStreamCut } from '../protocol/stream-cut.ts'
-import type { Place } from '../client/read/places.ts'
+import type { Position } from '../client/read/positions.ts'
 
 /** In milliseconds. */
 export function parseSpan(text: string): number {
@@ -15,7 +15,7 @@ export function parseSize(text: string): number {
 }
 
 /** For the help of options that take a place. */
-export const PLACES = 'head, tail, a time (10m for ten minutes ago, or 2026-12-17T12:00) or a stream cut'
+export const POSITIONS = 'head, tail, a time (10m for ten minutes ago, or 2026-12-17T12:00) or a stream cut'
 
 const DATE = /^\d{4}-\d\d-\d\d$/
 const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?$/
@@ -28,13 +28,13 @@ function readTime(text: string): number {
 }
 
 /** A span is taken for a time that long ago, and a time without a zone for one where the command runs. */
-export function parsePlace(text: string): Place {
+export function parsePosition(text: string): Position {
   const agoMs = readSpan(text)
   if (!Number.isNaN(agoMs)) return { agoMs }
   const ms = readTime(text)
   if (!Number.isNaN(ms)) return new Date(ms)
   if (['head', 'tail'].includes(text) || looksLikeStreamCut(text)) return text
-  throw new InvalidArgumentError(`It must be ${PLACES}.`)
+  throw new InvalidArgumentError(`It must be ${POSITIONS}.`)
 }
 
 /** When something ends, in milliseconds since 1970. */

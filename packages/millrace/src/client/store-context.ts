@@ -1,6 +1,6 @@
 /** What all streams, readers, writers and transactions of one store share. */
 import type { Host } from '../base/host.ts'
-import type { KeyedQueue } from '../base/sharing/queues.ts'
+import type { KeyedQueue } from '../base/queues.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
 import type { Report } from './diagnostics.ts'
 import type { EventSink } from './write/event-sink.ts'

@@ -1,6 +1,6 @@
 /** The object that `open` and `connect` return. It reaches its streams through a controller and segment stores. */
 import type { Host } from '../base/host.ts'
-import { KeyedQueue } from '../base/sharing/queues.ts'
+import { KeyedQueue } from '../base/queues.ts'
 import { sleep } from '../base/waiting.ts'
 import type { ControllerClient } from '../protocol/controller/service.ts'
 import {

@@ -19,7 +19,7 @@ import {
   type StreamCut,
   tailOf,
 } from './read/cuts.ts'
-import { type Place, timeOf, writtenPlace } from './read/places.ts'
+import { type Position, timeOf, writtenPosition } from './read/positions.ts'
 import { cutAtTime } from './read/time-cut.ts'
 import {
   asMillraceError,
@@ -123,7 +123,7 @@ export interface Stream<T = Json> {
   /** May be `unknown` from 24 hours after the end of the transaction. */
   transactionStatus(id: string, options?: Wait): Promise<TransactionStatus>
   /** The cut of a word or a time. Pravega's own servers do not know when events have arrived (`unsupported`). */
-  cut(at: Place, options?: Wait): Promise<StreamCut>
+  cut(at: Position, options?: Wait): Promise<StreamCut>
   /**
    * Splits and merges segments while the stream is written and read. Events of one key stay in order. A number asks for that many
    * equal segments, and changes as few as possible. Resolves with the new topology.
@@ -151,7 +151,7 @@ export interface Stream<T = Json> {
   update(policy: StreamPolicy): Promise<void>
   info(options?: Wait): Promise<StreamInfo>
   /** Deletes all events before the place. Has no effect if they are gone already. Rejects `invalid-argument` if the head has passed it for only some keys. */
-  truncate(before: Place): Promise<void>
+  truncate(before: Position): Promise<void>
   /** Ends the stream: it takes no more events, and those in it can still be read. */
   seal(): Promise<void>
   /** Seals the stream, then deletes it. */
@@ -238,7 +238,7 @@ export class StreamHandle<T> implements Stream<T> {
     for (const value of values) {
       // The pool may have closed the sink while it was idle.
       if (sink.closed) sink = this.#sharedSink(completion)
-      const turn = this.#pusher.pushInTurn(sink, value, { signal, awaitsRoom: true }, completion)
+      const turn = this.#pusher.pushInTurn(sink, value, { signal, waitsForDiskSpace: true }, completion)
       if (turn !== undefined) await turn
       if (completion.error !== undefined) break
     }
@@ -279,7 +279,7 @@ export class StreamHandle<T> implements Stream<T> {
     if (options.segments !== undefined) return this.#readParts(options, options.segments)
     const { clock } = this.#context.host
     const askedMs = clock.monotonicMs()
-    const from = writtenPlace(options.from ?? 'head', clock.now())
+    const from = writtenPosition(options.from ?? 'head', clock.now())
     let source: StreamSource | undefined
     const open = async (signal: AbortSignal): Promise<EventSource> => {
       source = await this.#open(options, { signal, askedMs })
@@ -351,7 +351,7 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(() => transactionCalls(this.#transactions.calls, id).status(options))
   }
 
-  cut(at: Place, options: Wait = {}): Promise<StreamCut> {
+  cut(at: Position, options: Wait = {}): Promise<StreamCut> {
     return this.#call(async () => {
       const cut = await this.#orCreateIfAsked(() => this.#cutOf(at, options), options)
       return showCut(this.#metadata.info, cut)
@@ -393,7 +393,7 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(() => describeStream(this.#context.segments, this.#metadata, options))
   }
 
-  truncate(before: Place): Promise<void> {
+  truncate(before: Position): Promise<void> {
     return this.#call(async () => {
       const cut = await this.#cutOf(before, {}, { deletes: true, mayBeBeyond: true })
       await this.#metadata.unlessReplaced(cut, this.#truncateAt(cut), {})
@@ -550,7 +550,7 @@ export class StreamHandle<T> implements Stream<T> {
 
   /** A truncation finds out by itself whether a cut lies beyond the end. */
   async #cutOf(
-    place: Place,
+    place: Position,
     options: CutOptions,
     { deletes = false, mayBeBeyond = false, askedMs = this.#context.host.clock.monotonicMs() } = {},
   ): Promise<Cut> {

@@ -20,7 +20,7 @@ import {
 } from '../testing/scenes/controller.ts'
 import { deferred } from '../base/deferred.ts'
 import { FakeSegments } from '../testing/fakes/segments.ts'
-import { startGrpcServer } from './grpc/grpc-server.ts'
+import { startGrpcServer } from '../frontends/grpc/grpc-server.ts'
 
 const orders = streamInfo('shop/orders')
 

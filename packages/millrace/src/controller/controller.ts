@@ -26,11 +26,11 @@ import { rememberedStreams } from './autoscale/remembered-streams.ts'
 import { scalableStreams } from './autoscale/scalable-streams.ts'
 import { type AutoScaleSettings, autoScaleSettings } from './autoscale/settings.ts'
 import { toControllerError } from './calls/failures.ts'
-import { GROUP_CODEC } from './group-record.ts'
+import { GROUP_CODEC } from './group/record.ts'
 import { groupCalls } from './calls/groups.ts'
 import { KnownCalls } from './calls/known-calls.ts'
-import { Groups } from './groups.ts'
-import { type Caller, KeyedQueue } from '../base/sharing/queues.ts'
+import { Groups } from './group/groups.ts'
+import { type Caller, KeyedQueue } from '../base/queues.ts'
 import { RECORD_CACHE_BYTES } from './limits.ts'
 import { DoubtfulTables } from './records/doubtful-tables.ts'
 import { withPacedWrites } from './records/paced-writes.ts'
@@ -50,7 +50,7 @@ import { type ScopeTable, Streams } from './stream/streams.ts'
 import { Subscribers } from './stream/subscribers.ts'
 import { Tombstones } from './stream/tombstones.ts'
 import { transactionCalls } from './calls/transactions.ts'
-import { TRANSACTION_LIMITS, type TransactionLimits } from './transaction/life.ts'
+import { TRANSACTION_LIMITS, type TransactionLimits } from './transaction/lifecycle.ts'
 import { Transactions } from './transaction/transactions.ts'
 import { unservedCalls } from './calls/unserved.ts'
 
@@ -329,7 +329,7 @@ const NOT_CAUSED_BY_CALLER: ReadonlySet<string> = new Set([
 
 const NO_LIMIT: ScopeMemory = { add: () => undefined, shortage: () => undefined }
 const NEVER_FULL: Volume = {
-  lacksRoom: false,
+  isDiskFull: false,
   measure: () => Promise.resolve(),
   mayGrow: () => true,
   takesSmallChanges: true,
@@ -351,7 +351,7 @@ function assemble(
   const { random, clock } = host
   const time = options.time ?? wallTime(clock)
   const doubtful = new DoubtfulTables({ segments: options.segments, random, containers })
-  const paced = withPacedWrites(options.segments, () => volume.lacksRoom)
+  const paced = withPacedWrites(options.segments, () => volume.isDiskFull)
   const segments = withTwins(paced, { random, containers, doubtful, hasTwin: isNeededByMany })
   const stored = { segments, random, containers }
   const cacheBytesMax = RECORD_CACHE_BYTES

@@ -8,7 +8,7 @@ import type { World } from '../testing/sim/world.ts'
 import type { Container } from './container/container.ts'
 import { openSegmentStore } from './open-store.ts'
 import type { SegmentStore } from './segment-store.ts'
-import { lacksRoom } from './wire/room.ts'
+import { isDiskFull } from './wire/disk-full.ts'
 
 const LOG = { fileBytesFirst: 256 * 1024, fileBytesMax: 256 * 1024 }
 const TARGET = 'shop/orders/0.#epoch.0'
@@ -31,9 +31,9 @@ test('on a full volume small transactions can still be merged, and do not delay 
     }
     await allDurable(container)
     disk.capacityBytes = disk.usedBytes
-    for (let number = 1; !store.lacksRoom; number++) {
+    for (let number = 1; !store.isDiskFull; number++) {
       // As connections do: whether there will be room is not known yet.
-      if (store.admission(1000) !== 'wait') append(TARGET, number, Buffer.alloc(1000, 1))
+      if (store.diskSpace(1000) !== 'wait') append(TARGET, number, Buffer.alloc(1000, 1))
       await world.sleep(10)
     }
     const { length } = container.find(TARGET)!
@@ -63,10 +63,10 @@ test('large appends are taken again after a truncation, also if small ones never
       appendTo(container, 'kept', { eventNumber, data: Buffer.alloc(1000, 1) })
       appendTo(container, 'truncated', { eventNumber, data: Buffer.alloc(19_000, 2) })
     })
-    deepStrictEqual([store.admission(0), store.admission(21_000)], ['open', 'full'])
+    deepStrictEqual([store.diskSpace(0), store.diskSpace(21_000)], ['open', 'full'])
     truncate(container, 'truncated')
     await world.sleep(10_000)
-    deepStrictEqual(store.admission(21_000), 'open')
+    deepStrictEqual(store.diskSpace(21_000), 'open')
     await store.close()
   })
 })
@@ -93,7 +93,7 @@ test('checkpoints that the reserve cannot hold all at once free a full volume on
     })
     for (const container of containers) truncate(container, 'events')
     await world.sleep(10_000)
-    deepStrictEqual(store.admission(8000), 'open')
+    deepStrictEqual(store.diskSpace(8000), 'open')
     await store.close()
   })
 })
@@ -129,7 +129,7 @@ test('a volume with a large table becomes free once events are deleted, and agai
       ] as const) {
         store.containers[index]!.submit({ kind: 'delete', name, type, mustBeEmpty: false })
         await world.sleep(10_000)
-        deepStrictEqual(store.admission(20_000), 'open')
+        deepStrictEqual(store.diskSpace(20_000), 'open')
       }
       await store.close()
     })
@@ -166,7 +166,7 @@ test('a volume with tables in many containers frees its log once events are dele
         const { fileBytes } = store.stats().log
         ok(fileBytes < 1_400_000, `The log has ${fileBytes} bytes without events`)
       }
-      deepStrictEqual(store.admission(20_000), 'open')
+      deepStrictEqual(store.diskSpace(20_000), 'open')
       ok(disk.usedBytes < 2_000_000, `An empty store takes ${disk.usedBytes} bytes`)
       await store.close()
     })
@@ -197,7 +197,7 @@ test('a volume becomes free once events are deleted, whatever has made the state
       await world.sleep(20_000)
       const { fileBytes } = store.stats().log
       ok(fileBytes < 1_400_000, `The log has ${fileBytes} bytes without events`)
-      deepStrictEqual(store.admission(20_000), 'open')
+      deepStrictEqual(store.diskSpace(20_000), 'open')
       await store.close()
     })
 })
@@ -221,7 +221,7 @@ test('a volume becomes free after many small truncations, although a table has g
         else appendTo(container, 'events', { eventNumber: nth, data: entry.value })
       })
       await truncateOftenAndDelete(world, store)
-      deepStrictEqual(store.admission(100), 'open')
+      deepStrictEqual(store.diskSpace(100), 'open')
       await store.close()
     })
 })
@@ -244,13 +244,13 @@ test('it does so, too, if the table grows by changes that are all under way at o
         if (!isLate || container.stateBytes > 1.3 * fileBytes)
           appendTo(container, 'events', { eventNumber, data })
         else
-          while (store.admission(bytes) === 'open') {
+          while (store.diskSpace(bytes) === 'open') {
             const entry = { key: Buffer.from(`${key++}`), value: data, version: LONG_MIN }
             container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
           }
       })
       await truncateOftenAndDelete(world, store)
-      deepStrictEqual(store.admission(100), 'open')
+      deepStrictEqual(store.diskSpace(100), 'open')
       await store.close()
     })
 })
@@ -285,9 +285,9 @@ test('it does so, too, if another program has taken the room while the table had
       disk.capacityBytes = disk.usedBytes
       await fill(world, store, bytes, append)
       // Small changes would make the state larger still.
-      deepStrictEqual(store.admission(100), 'scarce')
+      deepStrictEqual(store.diskSpace(100), 'scarce')
       await truncateOftenAndDelete(world, store)
-      deepStrictEqual(store.admission(100), 'open')
+      deepStrictEqual(store.diskSpace(100), 'open')
       await store.close()
     })
 })
@@ -324,18 +324,18 @@ test('small requests that are all under way at once do not take the room of the 
       })
       // The events stand for those in the stream of a group, which weigh as little.
       const request = { kind: 'update-table-entries', segment: name } as AnyMessage
-      const isTaken = (): boolean => !lacksRoom(store, request, { bytes: 3050, from: 'outside' })
+      const isTaken = (): boolean => !isDiskFull(store, request, { bytes: 3050, from: 'outside' })
       const data = Buffer.alloc(3000)
       for (let round = 0, eventNumber = 1_000_000; round < 1000; round++) {
         while (store.inFlightBytes < 4 * fileBytes && isTaken())
           if (kind === 'entries') put()
-          else if (store.admission(data.length) === 'wait') break
+          else if (store.diskSpace(data.length) === 'wait') break
           else appendTo(container, 'events', { eventNumber: eventNumber++, data })
         await world.sleep(1)
       }
       container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
       await world.sleep(20_000)
-      deepStrictEqual(store.admission(100), 'open')
+      deepStrictEqual(store.diskSpace(100), 'open')
       await store.close()
     })
 })
@@ -348,7 +348,7 @@ test('a file that has no room to grow for a large append does not keep what it h
     const container = store.containers[0]!
     create(container, 'events')
     await world.sleep(3000)
-    deepStrictEqual(store.admission(15 * 1024 * 1024), 'wait')
+    deepStrictEqual(store.diskSpace(15 * 1024 * 1024), 'wait')
     await world.sleep(3000)
     await fill(world, store, 200_000, (eventNumber) => {
       appendTo(container, 'events', { eventNumber, data: Buffer.alloc(200_000) })
@@ -375,7 +375,7 @@ test('spare files of the log are removed while their room is needed for a checkp
     })
     container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
     await world.sleep(20_000)
-    deepStrictEqual(store.admission(100), 'open')
+    deepStrictEqual(store.diskSpace(100), 'open')
     await store.close()
   })
 })
@@ -399,8 +399,8 @@ test('a large file that is ready for events gives way to a checkpoint, since the
     container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
     await world.sleep(20_000)
     // The next file is made when somebody asks for it.
-    if (store.admission(100) === 'wait') await world.sleep(100)
-    deepStrictEqual(store.admission(100), 'open')
+    if (store.diskSpace(100) === 'wait') await world.sleep(100)
+    deepStrictEqual(store.diskSpace(100), 'open')
     await store.close()
   })
 })
@@ -461,7 +461,7 @@ test('an anchor that found no room is written later, so that a full volume becom
     end()
     truncate(container, 'events')
     await world.sleep(10_000)
-    deepStrictEqual(store.admission(1000), 'open')
+    deepStrictEqual(store.diskSpace(1000), 'open')
     await store.close()
   })
 })
@@ -523,7 +523,7 @@ test('a large checkpoint for which there is little room is not written again and
       container.checkpointDue()
       await world.sleep(60_000)
       ok(written < 8 * tableBytes, `${written} bytes were written for a table of ${tableBytes}`)
-      deepStrictEqual(store.admission(1000), 'open')
+      deepStrictEqual(store.diskSpace(1000), 'open')
       await store.close()
     })
 })
@@ -571,7 +571,7 @@ test('a full volume becomes free after truncations that leave much in each file,
       truncate(container, 'truncated')
       const { frameBytes } = store.stats().log
       await world.sleep(5000)
-      deepStrictEqual(store.admission(250_000), 'open')
+      deepStrictEqual(store.diskSpace(250_000), 'open')
       const copied = store.stats().log.frameBytes - frameBytes
       ok(copied < 1.2 * container.find('kept')!.length, `${copied} bytes were copied`)
       await store.close()
@@ -617,8 +617,8 @@ test('a full volume becomes free after a thousand truncations, though another pr
     const container = store.containers[0]!
     create(container, 'events')
     disk.capacityBytes = 60_000_000
-    for (let eventNumber = 1; !store.lacksRoom; eventNumber++) {
-      if (store.admission(20_000) !== 'wait')
+    for (let eventNumber = 1; !store.isDiskFull; eventNumber++) {
+      if (store.diskSpace(20_000) !== 'wait')
         appendTo(container, 'events', { eventNumber, data: Buffer.alloc(20_000, 1) })
       await world.sleep(10)
     }
@@ -631,7 +631,7 @@ test('a full volume becomes free after a thousand truncations, though another pr
     disk.capacityBytes = disk.usedBytes
     container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
     await world.sleep(10_000)
-    deepStrictEqual(store.admission(20_000), 'open')
+    deepStrictEqual(store.diskSpace(20_000), 'open')
     await store.close()
   })
 })
@@ -653,7 +653,7 @@ test('a file that cannot be read for a moment is emptied later', async () => {
     await world.sleep(5000)
     end()
     await world.sleep(5000)
-    deepStrictEqual(store.admission(21_000), 'open')
+    deepStrictEqual(store.diskSpace(21_000), 'open')
     await store.close()
   })
 })
@@ -671,7 +671,7 @@ test('a store whose volume fills up while it closes leaves out what it has not a
       disk.capacityBytes = 0
       for (let eventNumber = 1; eventNumber < 8; eventNumber++)
         appendTo(container, 'events', { eventNumber, data: Buffer.alloc(60_000, 1) })
-      deepStrictEqual(store.lacksRoom, false)
+      deepStrictEqual(store.isDiskFull, false)
       await store.close()
     })
 })
@@ -693,7 +693,7 @@ async function fill(
 ): Promise<void> {
   let eventNumber = 0
   for (let refused = 0; refused < 400; refused++) {
-    if (store.admission(bytes) === 'open') {
+    if (store.diskSpace(bytes) === 'open') {
       append(++eventNumber)
       refused = 0
     }
@@ -703,7 +703,7 @@ async function fill(
 
 async function truncateOftenAndDelete(world: World, store: SegmentStore): Promise<void> {
   const container = store.containers[0]!
-  for (let offset = 1; offset < 400 && store.admission(0) !== 'stuck'; offset++) {
+  for (let offset = 1; offset < 400 && store.diskSpace(0) !== 'stuck'; offset++) {
     container.submit({ kind: 'truncate', name: 'events', offset })
     await world.sleep(300)
   }

@@ -76,7 +76,7 @@ for (const how of ['fails', 'has only zeros'])
         await allDurable(container)
       }
       await world.sleep(5000)
-      strictEqual(store.admission(100), 'open')
+      strictEqual(store.diskSpace(100), 'open')
       await store.close()
     })
   })

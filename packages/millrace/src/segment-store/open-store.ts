@@ -91,7 +91,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
           onBroken: (error) => options.onBroken?.(id, error),
           onCheckpoint: () => store?.freeFiles(),
           onReleased: () => store?.freeFilesSoon(),
-          hasRoom: (bytes) => store?.admission(bytes) === 'open',
+          hasRoom: (bytes) => store?.diskSpace(bytes) === 'open',
         }),
     )
     const log = await openFileLog({

@@ -14,7 +14,7 @@ import type { StoreTime } from './store-time.ts'
 import { heldIdentity, type StoreIdentity } from './identity.ts'
 import { SEGMENT_NAME_BYTES_MAX } from './limits.ts'
 import {
-  type Admission,
+  type DiskSpace,
   type DurableLog,
   type HeldFiles,
   LogError,
@@ -74,7 +74,7 @@ export class SegmentStore {
   /** Bytes of replies that sockets have not taken yet. Beyond `replyBytesMax` replies are short. */
   readonly replies: { bytes: number } = { bytes: 0 }
   readonly replyBytesMax: number
-  /** Called when `admission` may have changed. */
+  /** Called when `diskSpace` may have changed. */
   onRoom: () => void = () => undefined
   readonly #parts: SegmentStoreParts
   /** By the names of segments that were asked for. Each read asks, and the hash of a name takes long. Begins anew after deletions. */
@@ -100,7 +100,7 @@ export class SegmentStore {
       clock: parts.host.clock,
       log: parts.log,
       containers: parts.containers,
-      admission: () => this.admission(0),
+      diskSpace: () => this.diskSpace(0),
       isOver: () => this.#closed || this.failure !== undefined,
       durable: () => this.#durable(),
     })
@@ -127,13 +127,13 @@ export class SegmentStore {
   }
 
   /** Whether the volume has no room for the next file of the log or for the reserve: appends are refused, or will be soon. */
-  get lacksRoom(): boolean {
-    return this.#parts.log.lacksRoom
+  get isDiskFull(): boolean {
+    return this.#parts.log.isDiskFull
   }
 
   /** Whether an append of so many bytes is taken now. `onRoom` tells when that may have changed. */
-  admission(bytes: number): Admission {
-    return this.#parts.log.admission(this.#promisedBytes, bytes)
+  diskSpace(bytes: number): DiskSpace {
+    return this.#parts.log.diskSpace(this.#promisedBytes, bytes)
   }
 
   /** See `DurableLog`. */
@@ -147,13 +147,13 @@ export class SegmentStore {
   }
 
   get takesSmallChanges(): boolean {
-    const admission = this.admission(0)
-    return admission !== 'scarce' && admission !== 'stuck'
+    const diskSpace = this.diskSpace(0)
+    return diskSpace !== 'scarce' && diskSpace !== 'stuck'
   }
 
   /** What the log still has to find room for. On a full volume, a file that is being emptied comes before anything new. */
   get #promisedBytes(): number {
-    return this.inFlightBytes + (this.lacksRoom ? this.#compaction.bytesToCopy : 0)
+    return this.inFlightBytes + (this.isDiskFull ? this.#compaction.bytesToCopy : 0)
   }
 
   /** The failure that stopped the store. */
@@ -215,7 +215,7 @@ export class SegmentStore {
     this.#compaction.stop()
     try {
       // On a full disk, operations may wait for room without end. They are not acknowledged, so the store may close without them.
-      if (this.failure === undefined && !this.lacksRoom)
+      if (this.failure === undefined && !this.isDiskFull)
         await Promise.race([this.#durable(), this.#untilFull()])
       if (hasJumped) await this.#durableWithin(JUMP_WAIT_MS)
       await this.#parts.log.close()
@@ -234,8 +234,8 @@ export class SegmentStore {
   /** On a full volume this is called again and again, until there is room. */
   roomChanged(): void {
     this.onRoom()
-    if (this.lacksRoom) this.#onFull()
-    if (this.lacksRoom && !this.#closed) this.freeFiles()
+    if (this.isDiskFull) this.#onFull()
+    if (this.isDiskFull && !this.#closed) this.freeFiles()
   }
 
   /** Frees files of the log that are kept only for the next start, or for few bytes. */

@@ -101,7 +101,7 @@ test('a backup that compares files for minutes is not taken for one that stands 
       await allDurable(container)
     }
     await backUp({ host: node.host, from: 'data', to: 'backup' })
-    Object.defineProperty(store, 'lacksRoom', { value: true })
+    Object.defineProperty(store, 'isDiskFull', { value: true })
     const open: Disk['open'] = (path, mode) => world.sleep(2000).then(() => node.host.disk.open(path, mode))
     const host = { ...node.host, disk: wrapDisk(node.host.disk, { open }) }
     ok((await backUp({ host, from: 'data', to: 'backup' })).files > 100)

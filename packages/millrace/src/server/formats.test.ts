@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { GROUP_CODEC } from '../controller/group-record.ts'
+import { GROUP_CODEC } from '../controller/group/record.ts'
 import { SCOPE_CODEC } from '../controller/scopes.ts'
 import { PAST_CODEC, STREAM_CODEC } from '../controller/stream/codec.ts'
 import { SUBSCRIBER_CODEC } from '../controller/stream/subscribers.ts'

@@ -49,7 +49,7 @@ function hold(connection: Connection, opening: Promise<SegmentStore>, onClosed: 
     timer = store.host.clock.setTimer(
       STILL_MS_MAX,
       () => {
-        if (store.lacksRoom && !isMoving)
+        if (store.isDiskFull && !isMoving)
           return connection.destroy(new Error('The backup stands still, and the volume is full'))
         isMoving = false
         watch(store)

@@ -23,7 +23,7 @@ import {
   createController,
 } from '../controller/controller.ts'
 import type { RetentionEvent } from '../controller/retention/retainer.ts'
-import { ReaderWatch } from '../controller/reader-watch.ts'
+import { ReaderWatch } from '../controller/group/reader-watch.ts'
 import { startLocalServer } from '../controller/calls/local-server.ts'
 import type { ControllerClient, ControllerService } from '../protocol/controller/service.ts'
 import { openSegmentStore, type SegmentStoreOptions } from '../segment-store/open-store.ts'
@@ -34,9 +34,9 @@ import {
   type SegmentServer,
   startSegmentServer,
 } from '../segment-store/wire/segment-server.ts'
-import { type Front, type FrontOptions, openFront } from './front.ts'
+import { type Listeners, type ListenersOptions, openListeners } from './listeners.ts'
 import { shareFiles } from './held-files.ts'
-import type { Locks, LoginSource } from './locks.ts'
+import type { AccessControl, LoginSource } from './access-control.ts'
 import { locator } from './locate.ts'
 import { listenForRequests, socketFiles, startHolding } from './socket-files.ts'
 
@@ -170,10 +170,10 @@ async function start(options: ServerOptions): Promise<Server> {
     network: overlayNetwork(memoryNetwork(real.clock), real.network),
   }
   const closing: (() => Promise<void>)[] = []
-  let locks: Locks | undefined
-  let front: Front | undefined
+  let locks: AccessControl | undefined
+  let front: Listeners | undefined
   /** Socket files, for other processes in the same directory. */
-  let door: Front | undefined
+  let door: Listeners | undefined
   let interrupt = (): void => undefined
   let closed: Promise<void> | undefined
   const close = (): Promise<void> => (closed ??= closeAll())
@@ -186,20 +186,26 @@ async function start(options: ServerOptions): Promise<Server> {
     for (const step of closing.toReversed()) await step().catch((error: unknown) => failures.push(error))
     if (failures.length > 0) throw failures[0]
   }
-  const onFailure: FrontOptions['onFailure'] = (failure) => onEvent({ kind: 'call-failed', ...failure })
+  const onFailure: ListenersOptions['onFailure'] = (failure) => onEvent({ kind: 'call-failed', ...failure })
   const onHeld = async (): Promise<void> => {
     if (listen?.logins !== undefined) {
       const onAudit = (event: AuditEvent): void => onEvent({ kind: 'audit', event })
       // Loaded only where somebody may be asked who they are.
-      const { Locks } = await import('./locks.ts')
-      const opened = await Locks.open({ host, logins: listen.logins, onAudit, front: () => front })
+      const { AccessControl } = await import('./access-control.ts')
+      const opened = await AccessControl.open({ host, logins: listen.logins, onAudit, front: () => front })
       closing.push(async () => opened.close())
       locks = opened
     }
     if (listen !== undefined)
-      front = await openFront({ ...listen, host, identify: locks?.identify, admit: locks?.admit, onFailure })
+      front = await openListeners({
+        ...listen,
+        host,
+        identify: locks?.identify,
+        admit: locks?.admit,
+        onFailure,
+      })
     // Not every file system has sockets. Without them, other processes find the directory locked.
-    door = await openFront({
+    door = await openListeners({
       ...socketFiles(data),
       host,
       transport: 'local',
@@ -295,7 +301,7 @@ async function closeController(parts: {
   const closed = new AbortController()
   const closing = controller.close().finally(() => closed.abort())
   closing.catch(() => undefined)
-  while (!closed.signal.aborted && store.failure === undefined && !store.lacksRoom)
+  while (!closed.signal.aborted && store.failure === undefined && !store.isDiskFull)
     await pause(clock, LOOK_MS, closed.signal)
   if (!closed.signal.aborted) await segments.close()
   await closing
@@ -313,7 +319,7 @@ function startController(parts: {
   host: Host
   store: SegmentStore
   segments: SegmentCalls
-  front: Front | undefined
+  front: Listeners | undefined
   onEvent: (event: ServerEvent) => void
 }): Controller {
   const { options, host, store, segments, front, onEvent } = parts
@@ -360,7 +366,7 @@ function serverOf(parts: {
   delay: LoopDelay
   autoScales: AutoScaleCounts
   retention: RetentionCounts
-  front: Front | undefined
+  front: Listeners | undefined
   close: () => Promise<void>
 }): Server {
   const { host, store, segmentServer, controller, autoScales, retention, front, close } = parts

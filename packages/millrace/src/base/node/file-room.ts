@@ -9,7 +9,7 @@
 import { closeSync, openSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { devNull } from 'node:os'
-import { Shares } from '../sharing/shares.ts'
+import { FairShare } from '../fair-share.ts'
 
 /** The log and its readers rarely have more files open at a time. */
 const RESERVED_FILES = 64
@@ -23,7 +23,7 @@ type Ends = Pick<Socket, 'localAddress' | 'localPort' | 'remoteAddress' | 'remot
 const strangers = new Map<string, Pick<Socket, 'destroy' | 'once'>>()
 
 /** The connections of users. */
-let connections: Shares<string> | undefined
+let connections: FairShare<string> | undefined
 
 /** Completes the reserve, if possible. Returns false if there is no room for a connection. */
 export function reserveFiles(): boolean {
@@ -61,7 +61,7 @@ export function noteKnown(connection: Ends, user?: string): boolean {
   const socket = strangers.get(name)
   strangers.delete(name)
   if (user === undefined || socket === undefined) return true
-  const shares = (connections ??= new Shares(filesMax() - RESERVED_FILES))
+  const shares = (connections ??= new FairShare(filesMax() - RESERVED_FILES))
   if (!shares.mayTakeMore(user)) return false
   shares.take(user, 1)
   socket.once('close', () => shares.take(user, -1))

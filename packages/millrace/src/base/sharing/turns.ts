@@ -2,16 +2,16 @@
  * Lets so much work run at once, and no more. The rest waits, and everybody has one piece of theirs begun in turn: whoever has a lot of work
  * keeps others waiting for a little of it only. Work may take long, so nobody has more than a share of the places.
  */
-import { Shares } from './shares.ts'
+import { FairShare } from '../fair-share.ts'
 
 export class Turns {
   /** How much runs. */
-  readonly #running: Shares<unknown>
+  readonly #running: FairShare<unknown>
   /** What waits, by whose it is. Whose turn is next is first. */
   readonly #waiting = new Map<unknown, (() => void)[]>()
 
   constructor(atOnce: number) {
-    this.#running = new Shares(atOnce)
+    this.#running = new FairShare(atOnce)
   }
 
   /** Rejects with the reason of the signal if that is aborted before the turn has come. */

@@ -1,7 +1,7 @@
 /** `millrace group`: reader groups, including those of Java clients. */
 import { Command, Option } from 'commander'
 import type { Lag } from '../../client/group/lag.ts'
-import { type Place, writtenPlace } from '../../client/read/places.ts'
+import { type Position, writtenPosition } from '../../client/read/positions.ts'
 import type { Kept } from '../../client/group/state/configuration.ts'
 import {
   DeleteReaderGroupStatus,
@@ -17,7 +17,7 @@ import { handle } from './raw-events.ts'
 import { withController, withStore } from '../session.ts'
 import { showAgo, showBytes, showCount, showTable } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
-import { parsePlace, PLACES } from '../units.ts'
+import { parsePosition, POSITIONS } from '../units.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
 
 const GROUP = '<group>'
@@ -30,18 +30,18 @@ Example:
   millrace group create shop/billing shop/orders --from tail`
 
 interface CreateOptions extends VerbOptions {
-  readonly from?: Place
+  readonly from?: Position
   readonly keeps?: Kept
 }
 
 interface ResetOptions extends VerbOptions {
-  readonly to: Place
+  readonly to: Position
 }
 
 export function groupCommand(terminal: Terminal): Command {
   const command = new Command('group').description('create, list, describe, reset and delete reader groups')
   addVerb(command, 'create', [GROUP, '<stream>'], 'create a group that reads a stream')
-    .option('--from <place>', `where it starts: ${PLACES} (default: head)`, parsePlace)
+    .option('--from <place>', `where it starts: ${POSITIONS} (default: head)`, parsePosition)
     .addOption(
       new Option('--keeps <events>', 'what the retention of the stream keeps for it').choices([
         'unread',
@@ -60,7 +60,7 @@ export function groupCommand(terminal: Terminal): Command {
     (name: string, options: VerbOptions) => describe(terminal, name, options),
   )
   addVerb(command, 'reset', [GROUP], 'make the readers of a group go on elsewhere')
-    .requiredOption('--to <place>', PLACES, parsePlace)
+    .requiredOption('--to <place>', POSITIONS, parsePosition)
     .option('--yes', 'do not ask')
     .action((name: string, options: ResetOptions) => reset(terminal, name, options))
   addVerb(command, 'delete', [GROUP], 'delete a group and its position')
@@ -129,7 +129,7 @@ async function reset(terminal: Terminal, text: string, options: ResetOptions): P
   if (stream === undefined)
     throw new CommandError(Exit.failed, `Only Java can reset ${group}, which reads ${streams.join(', ')}`)
   await terminal.confirm(
-    `Let the readers of ${group} go on at ${writtenPlace(options.to, Date.now())}?`,
+    `Let the readers of ${group} go on at ${writtenPosition(options.to, Date.now())}?`,
     options.yes === true,
   )
   await withStore(options, (store) => handle(store, stream).group(name).reset(options.to))

@@ -2,7 +2,7 @@
 import { isUtf8 } from 'node:buffer'
 import { Command, Option } from 'commander'
 import type { Event } from '../../client/read/events.ts'
-import type { Place } from '../../client/read/places.ts'
+import type { Position } from '../../client/read/positions.ts'
 import type { Reader } from '../../client/read/reader.ts'
 import type { Store } from '../../client/store.ts'
 import { withClientNotes } from '../client-notes.ts'
@@ -11,7 +11,7 @@ import { parseName } from '../names.ts'
 import { handle } from './raw-events.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
 import type { Terminal } from '../terminal.ts'
-import { parsePlace, parseWhole, PLACES } from '../units.ts'
+import { parsePosition, parseWhole, POSITIONS } from '../units.ts'
 
 const HELP = `
 Each event is printed unchanged, followed by a newline; only a terminal gets control characters as
@@ -28,7 +28,7 @@ Examples:
   millrace read shop/orders --group billing --max 100 --json`
 
 interface ReadOptions extends ServerOption, KeyOptions {
-  readonly from?: Place
+  readonly from?: Position
   readonly follow?: boolean
   readonly group?: string
   readonly max?: number
@@ -41,8 +41,8 @@ export function readCommand(terminal: Terminal): Command {
     .argument('<stream>', 'scope/name, or only a name for the scope default')
     .option(
       '--from <place>',
-      `where to start: ${PLACES} (default: head); an existing group keeps its place`,
-      parsePlace,
+      `where to start: ${POSITIONS} (default: head); an existing group keeps its place`,
+      parsePosition,
     )
     .option('-f, --follow', 'wait for new events at the end')
     .option('--group <name>', 'read as a reader of this group')

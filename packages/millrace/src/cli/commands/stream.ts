@@ -2,7 +2,7 @@
 import { Command } from 'commander'
 import type { StreamInfo } from '../../client/metadata/info.ts'
 import { tagsOf } from '../../client/metadata/policy.ts'
-import type { Place } from '../../client/read/places.ts'
+import type { Position } from '../../client/read/positions.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { isInternalName, scopedName, showSegmentId } from '../../protocol/names.ts'
 import { parseStreamCut } from '../../protocol/stream-cut.ts'
@@ -21,7 +21,7 @@ import { handle } from './raw-events.ts'
 import { withController, withStore } from '../session.ts'
 import { showAbout, showAgo, showBytes, showCount, showNumber, showTable } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
-import { parsePlace, parseWhole, PLACES } from '../units.ts'
+import { parsePosition, parseWhole, POSITIONS } from '../units.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
 
 const STREAM = '<stream>'
@@ -72,7 +72,7 @@ Examples:
   millrace stream truncate shop/orders --before 30d`
 
 interface TruncateOptions extends VerbOptions {
-  readonly before: Place
+  readonly before: Position
 }
 
 export function streamCommand(terminal: Terminal): Command {
@@ -110,7 +110,7 @@ export function streamCommand(terminal: Terminal): Command {
     (name: string, options: Options) => watch(terminal, name, options),
   )
   addVerb(command, 'truncate', [STREAM], 'delete the events before a position')
-    .requiredOption('--before <place>', PLACES, parsePlace)
+    .requiredOption('--before <place>', POSITIONS, parsePosition)
     .option('--yes', 'do not ask')
     .addHelpText('after', TRUNCATE_HELP)
     .action((name: string, options: TruncateOptions) => truncate(terminal, name, options))

@@ -1,5 +1,5 @@
 /** Checkpoints: positions in a stream with all events that a group has acknowledged before them, and all others after them. */
-import { mapInParallel } from '../../base/sharing/queues.ts'
+import { mapInParallel } from '../../base/queues.ts'
 import { orAborted, pause } from '../../base/waiting.ts'
 import { GroupRetention, UpdateSubscriberStatus } from '../../protocol/controller/messages.ts'
 import { type KeyRange, shareKeys } from '../../protocol/key-range.ts'

@@ -7,7 +7,7 @@ import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'
 import { asMillraceError, groupMismatch, groupNotFound, invalidArgument, isMillraceError } from '../errors.ts'
 import type { CutOptions } from '../read/cuts.ts'
-import type { Place } from '../read/places.ts'
+import type { Position } from '../read/positions.ts'
 import type { EventForm } from '../read/events.ts'
 import {
   type EventSource,
@@ -43,7 +43,7 @@ export interface GroupOptions {
    * Where a new group starts; the head by default. An existing group continues where it stopped. The `tail` is looked up when the group is
    * made: to get all that is written from now on, `await group.create()` first.
    */
-  readonly from?: Place | undefined
+  readonly from?: Position | undefined
   /**
    * Whether the retention of the stream waits for a new group: with `unread` it keeps what the group had not read at its last checkpoint, which
    * is taken every 30 s, and with `unreleased` what the program has not released. Neither keeps more than the maximum of the policy. This
@@ -78,10 +78,10 @@ export interface Group<T> {
    */
   checkpoint(options?: Wait & { name?: string | undefined }): Promise<Checkpoint>
   /** Moves the group to another position, from which all its readers continue. */
-  reset(to: Checkpoint | Place): Promise<void>
+  reset(to: Checkpoint | Position): Promise<void>
   lag(options?: Wait): Promise<Lag>
   /** For a group that keeps `unreleased` events: those before this place may be deleted, as the policy of the stream says. */
-  release(before: Checkpoint | Place): Promise<void>
+  release(before: Checkpoint | Position): Promise<void>
   /** Deletes the group and what it remembers. Its readers fail with `group-not-found`. Rejects `group-mismatch` if it does not read this stream. */
   delete(): Promise<void>
 }
@@ -90,9 +90,9 @@ export interface Group<T> {
 export interface GroupParts<T> {
   readonly identity: GroupIdentity
   readonly form: EventForm<T>
-  readonly from: Place
+  readonly from: Position
   readonly keeps: Kept | undefined
-  cutOf(position: Place, options: CutOptions, purpose?: { deletes: boolean }): Promise<Cut>
+  cutOf(position: Position, options: CutOptions, purpose?: { deletes: boolean }): Promise<Cut>
   /** Makes a call. If the stream does not exist, creates it and makes the call again. */
   orCreate<R>(call: () => Promise<R>): Promise<R>
 }
@@ -155,7 +155,7 @@ export class GroupHandle<T> implements Group<T> {
     })
   }
 
-  reset(to: Checkpoint | Place): Promise<void> {
+  reset(to: Checkpoint | Position): Promise<void> {
     return this.#call(undefined, async () => {
       const cut = await this.#cutOf(to)
       // Not `#caughtUp`: what the controller has stored may be of no use, and is to be replaced.
@@ -171,7 +171,7 @@ export class GroupHandle<T> implements Group<T> {
     })
   }
 
-  release(before: Checkpoint | Place): Promise<void> {
+  release(before: Checkpoint | Position): Promise<void> {
     return this.#call(undefined, async () => {
       const cut = (await this.#cutOf(before, { deletes: true })) ?? (await this.#parts.cutOf('head', {}))
       await releaseEvents(this.#identity, await this.#caughtUp({ create: false }), cut)
@@ -211,7 +211,7 @@ export class GroupHandle<T> implements Group<T> {
     void publishRest(this.#identity, group)
     while (!(await orAborted(this.#restartIfDone(group, signal), signal)));
     const breaks = whole?.breaks ?? new Map<bigint, number>()
-    const findBounds = async (place: Place): Promise<ReadingBounds> => {
+    const findBounds = async (place: Position): Promise<ReadingBounds> => {
       const cut = await this.#parts.cutOf(place, { signal, breaks })
       return boundsAt(cut, { metadata, state: group.state }, { signal })
     }
@@ -302,7 +302,7 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   /** Undefined for the head. */
-  async #cutOf(to: Checkpoint | Place, purpose?: { deletes: boolean }): Promise<Cut | undefined> {
+  async #cutOf(to: Checkpoint | Position, purpose?: { deletes: boolean }): Promise<Cut | undefined> {
     if (to === 'head') return undefined
     if (typeof to !== 'object' || to === null || !('cuts' in to)) return this.#parts.cutOf(to, {}, purpose)
     const { metadata } = this.#identity

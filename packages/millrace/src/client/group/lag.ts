@@ -1,7 +1,7 @@
 /** How much of its stream a group has still to read. */
 import { dateOf } from '../../base/date.ts'
 import { greatestOf } from '../../base/extremes.ts'
-import { mapInParallel } from '../../base/sharing/queues.ts'
+import { mapInParallel } from '../../base/queues.ts'
 import { segmentIdOfName, showSegmentId } from '../../protocol/names.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, type GroupState } from '../../protocol/reader-group/group-state.ts'

@@ -1,6 +1,6 @@
 /** Asks the controller about the segments of one stream, for readers and writers. */
 import type { Host } from '../../base/host.ts'
-import { SharedRuns } from '../../base/sharing/queues.ts'
+import { CoalescedRuns } from '../../base/queues.ts'
 import { Backoff, orAborted } from '../../base/waiting.ts'
 import type { SegmentRange, StreamConfig } from '../../protocol/controller/messages.ts'
 import {
@@ -76,13 +76,13 @@ export class StreamMetadata {
   readonly info: StreamName
   readonly #controller: ControllerService
   /** The least number of a segment at the head. When a stream with thousands of segments ends, this is asked for each. */
-  readonly #firstNumbers: SharedRuns<number> = new SharedRuns(async () => {
+  readonly #firstNumbers: CoalescedRuns<number> = new CoalescedRuns(async () => {
     const numbers = [...(await this.head()).keys()].map((id) => splitSegmentId(id).number)
     return numbers.reduce((one, other) => Math.min(one, other))
   })
 
   /** Thousands of segments may be forgotten together. */
-  readonly #firstKnown: SharedRuns<FirstKnown> = new SharedRuns(async () => {
+  readonly #firstKnown: CoalescedRuns<FirstKnown> = new CoalescedRuns(async () => {
     const segments = await this.#ofEpochOrLater(0, {})
     const ids = new Set(segments.map(({ id }) => id))
     // Each epoch has a new segment.

@@ -7,7 +7,7 @@ import { epochOf, parseSegmentId } from '../metadata/topology.ts'
 import { knownState, type SegmentCalls, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
 import { cutSegments } from './borders.ts'
-import type { Place } from '../read/places.ts'
+import type { Position } from '../read/positions.ts'
 import { partBetween, readersCut } from '../read/segment-order.ts'
 import type { Gap } from '../read/stream-source.ts'
 
@@ -32,9 +32,9 @@ type Uncounted = Omit<SegmentInfo, 'events'>
 
 export interface SegmentsOptions extends Wait {
   /** `head` by default. */
-  readonly from?: Place | undefined
+  readonly from?: Position | undefined
   /** `tail` by default, which is the tail at the time of the call. */
-  readonly until?: Place | undefined
+  readonly until?: Position | undefined
   /**
    * Divides large segments, so that there are about so many entries of about the same size, up to 10,000: several with one `id`, which together
    * have each event once; segments without events have an entry, too. Pravega's own server does not know where events begin, so there this

@@ -1,8 +1,8 @@
 /** Lets programs iterate over events. Batches come from an `EventSource`, and each event is decoded when it is delivered. */
 import type { StreamCut } from './cuts.ts'
-import type { Place } from './places.ts'
+import type { Position } from './positions.ts'
 import type { Clock, Host } from '../../base/host.ts'
-import { anyOf, nextTurn, orAborted } from '../../base/waiting.ts'
+import { anyOf, nextLoopIteration, orAborted } from '../../base/waiting.ts'
 import {
   asMillraceError,
   invalidArgument,
@@ -52,9 +52,9 @@ export interface ReadOptions extends Wait {
    * Where reading starts; `head` by default. The `tail` is looked up a moment after the loop has begun: to get all that is written from now
    * on, pass `await stream.cut('tail')`.
    */
-  readonly from?: Place | undefined
+  readonly from?: Position | undefined
   /** Where reading ends; `tail` is the tail at the time when reading starts. Without it, the reader waits for new events. */
-  readonly until?: Place | undefined
+  readonly until?: Position | undefined
   /**
    * Reads exactly these segments, or parts of them, and nothing that follows them. Takes the place of `from` and `until`. Of segments that
    * share keys, the earlier one is read first.
@@ -286,7 +286,7 @@ export class EventReader<T> implements Reader<T> {
   /** Lets everything else run, and asks whether the events at hand may still be delivered. */
   async #takeTurn(): Promise<void> {
     // Twice, since the program may have gone on in the middle of what had arrived: the rest comes first, and then what has arrived since.
-    for (let turns = 0; turns < 2; turns++) await nextTurn(this.#clock)
+    for (let turns = 0; turns < 2; turns++) await nextLoopIteration(this.#clock)
     const { signal } = this.#ended
     signal.throwIfAborted()
     if (this.#cursor !== undefined) await (await this.#source)?.confirm?.(signal)

@@ -1,4 +1,4 @@
-import type { Budget } from '../../base/sharing/byte-budget.ts'
+import type { Budget } from '../../base/byte-budget.ts'
 
 /**
  * What one segment's reader holds of the memory that all segments of a reader share. If readers waited for memory while they hold

@@ -6,7 +6,7 @@
  * of both, and C with keys of 1. A reader that has finished 1, but not 0, goes on with C, while B has to wait for 0. A cut at
  * this moment names 0, C, and also 1 at its end, because of B. Comments call this a cut amid a merge.
  */
-import { mapInParallel } from '../../base/sharing/queues.ts'
+import { mapInParallel } from '../../base/queues.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { Cut, FirstKnown, StreamMetadata } from '../metadata/metadata.ts'
 

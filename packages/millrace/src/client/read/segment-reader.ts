@@ -8,7 +8,7 @@
  * Segments share the memory for what they read. A read that may wait at the tail holds none, so that any number of quiet segments can
  * be read. If there is no memory for its reply, the reply is dropped, and the same bytes are read again when there is.
  */
-import type { Budget } from '../../base/sharing/byte-budget.ts'
+import type { Budget } from '../../base/byte-budget.ts'
 import { NetworkError } from '../../base/host.ts'
 import { Backoff } from '../../base/waiting.ts'
 import type { Message } from '../../protocol/wire/commands.ts'
@@ -82,7 +82,7 @@ export class SegmentReader {
   readonly #stopped: AbortController = new AbortController()
   readonly #chunks: Chunk[] = []
   readonly #room: Room
-  #awaitsRoom = false
+  #waitsForDiskSpace = false
   /** Where the next read begins. */
   #offset: number
   /** Where the first event begins that is not in any chunk yet. */
@@ -256,7 +256,7 @@ export class SegmentReader {
 
   /** Asks the store for more, unless a read is under way, enough chunks wait to be taken or there is no memory. */
   #readOn(): void {
-    if (this.#session === undefined || this.#requestId !== undefined || this.#awaitsRoom) return
+    if (this.#session === undefined || this.#requestId !== undefined || this.#waitsForDiskSpace) return
     if (this.#eventOffset >= this.#endOffset) return this.#end({ kind: 'limit' })
     // A session that began here has checked the end already.
     if (this.#isAtBreak && this.#session.from < this.#offset) return this.#endSession('at-break')
@@ -300,14 +300,14 @@ export class SegmentReader {
   /** Drops the event that has begun, and reads it again when there is room for so many bytes. */
   async #awaitRoom(bytes: number): Promise<void> {
     const { signal } = this.#stopped
-    this.#awaitsRoom = true
+    this.#waitsForDiskSpace = true
     this.#skipTo(this.#eventOffset)
     try {
       await this.#room.waitFor(bytes, signal)
     } catch {
       return
     }
-    this.#awaitsRoom = false
+    this.#waitsForDiskSpace = false
     if (signal.aborted) this.#room.shrinkTo(0)
     else this.#readOn()
   }

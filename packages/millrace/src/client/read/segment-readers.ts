@@ -2,7 +2,7 @@
  * Reads several segments at once. Chunks are taken in the order in which they arrive, so no segment holds up another. All segments
  * together have one bound for the memory of events that the program has not taken yet.
  */
-import { ByteBudget } from '../../base/sharing/byte-budget.ts'
+import { ByteBudget } from '../../base/byte-budget.ts'
 import { throwIfAborted } from '../../base/waiting.ts'
 import { type Chunk, SegmentReader, type SegmentReaderOptions } from './segment-reader.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'

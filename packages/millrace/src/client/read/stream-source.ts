@@ -28,7 +28,7 @@ export interface StreamSourceOptions {
 }
 
 /** How far the program has come in a segment. */
-class Place implements Claim {
+class Position implements Claim {
   readonly lost = false
   offset: number
 
@@ -59,7 +59,7 @@ export class StreamSource implements EventSource {
   /** If `from` is a cut amid a merge, the segments that it has passed. Known once a segment of `from` has been read to its end. */
   #passed: ReadonlySet<bigint> | undefined
   /** Segments that are being read, or have been read as far as there is anything for this reader. */
-  readonly #reading = new Map<bigint, Place>()
+  readonly #reading = new Map<bigint, Position>()
   /** Successors of segments that have been read to their ends. They wait for other predecessors. */
   readonly #waiting = new Map<bigint, Waiting>()
   /** From the last answer. Of thousands of forgotten segments, only the first and the last one need to ask. */
@@ -155,14 +155,14 @@ export class StreamSource implements EventSource {
   async #readFrom(cut: Cut, signal: AbortSignal | undefined): Promise<void> {
     for (const [id, offset] of cut)
       if (offset >= 0) this.#read(id, offset)
-      else this.#reading.set(id, new Place(offset))
+      else this.#reading.set(id, new Position(offset))
     // The others have been read to their ends. What follows them may be in the cut, too.
     for (const [id, offset] of cut) if (offset < 0) await this.#readAfter(id, signal)
   }
 
   #read(id: bigint, offset: number): void {
     this.#waiting.delete(id)
-    this.#reading.set(id, new Place(offset))
+    this.#reading.set(id, new Position(offset))
     if (this.#part?.segments.has(id) === false) return
     const segment = this.#metadata.nameOf(id)
     const endOffset = this.#part?.limits.get(id)

@@ -1,6 +1,6 @@
 /** Finds where the events of a stream begin that have arrived at a time or later, by asking the index of each segment. */
 import type { Clock } from '../../base/host.ts'
-import { mapInParallel } from '../../base/sharing/queues.ts'
+import { mapInParallel } from '../../base/queues.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
 import type { IndexQuestion, TimeQuestion } from '../../protocol/segment-index.ts'
 import { MillraceError } from '../errors.ts'

@@ -302,13 +302,13 @@ class TransactionHandle<T> implements Transaction<T> {
     const { signal } = options
     signal?.throwIfAborted()
     const completion = new Completion()
-    const awaitsRoom = !isCollection(values)
+    const waitsForDiskSpace = !isCollection(values)
     try {
       for (const value of values) {
         // A `commit` that was called meanwhile waits for the rest. Only the end of the transaction closes the sink.
         if (this.#sink.closed) throw this.#refusal ?? storeClosed()
         this.#pusher.push(this.#sink, value, undefined, completion)
-        if (awaitsRoom && this.#sink.room !== undefined) await orAborted(this.#sink.room, signal)
+        if (waitsForDiskSpace && this.#sink.room !== undefined) await orAborted(this.#sink.room, signal)
         if (completion.error !== undefined) break
       }
     } catch (error) {

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { constants, createServer as createHttp2Server } from 'node:http2'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
-import { startGrpcServer } from '../../controller/grpc/grpc-server.ts'
+import { startGrpcServer } from '../../frontends/grpc/grpc-server.ts'
 import { type ControllerClient, ControllerError, serviceOf } from '../../protocol/controller/service.ts'
 import { connectGrpcController } from './grpc-controller.ts'
 

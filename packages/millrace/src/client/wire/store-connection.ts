@@ -6,7 +6,7 @@
  * firewall, for example, may have forgotten the connection, and a new one works.
  */
 import { assert } from '../../base/assert.ts'
-import { ByteBudget } from '../../base/sharing/byte-budget.ts'
+import { ByteBudget } from '../../base/byte-budget.ts'
 import { type Deferred, deferred } from '../../base/deferred.ts'
 import {
   type Address,
@@ -473,7 +473,7 @@ export class StoreConnection {
     if (this.closed) return
     const error = new NetworkError('closed', `${this.#name} does not answer any more`)
     this.#patience = this.#hasReturned ? 1 : Math.min(this.#patience * PATIENCE_GROWTH, PATIENCE_MAX)
-    // The server takes an end for that of this process (controller/reader-watch.ts).
+    // The server takes an end for that of this process (controller/group/reader-watch.ts).
     this.#connection.destroy(error, { breaks: true })
     this.#end(error)
   }

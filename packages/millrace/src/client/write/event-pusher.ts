@@ -15,7 +15,7 @@ export interface WriteOptions {
 
 interface TurnOptions extends Wait, WriteOptions {
   /** Whether the call waits for room although it cannot give up: it has more events to push. */
-  readonly awaitsRoom?: boolean
+  readonly waitsForDiskSpace?: boolean
 }
 
 export class EventPusher<T> {
@@ -58,7 +58,7 @@ export class EventPusher<T> {
     completion: Completion,
   ): Promise<void> {
     // Events take more memory while they wait than in their queues, so a call that finds room has it for all.
-    const options = { awaitsRoom: isSignal(signal) && sink.room !== undefined }
+    const options = { waitsForDiskSpace: isSignal(signal) && sink.room !== undefined }
     const all: WaitingEvent[] = []
     try {
       for (const value of values) {

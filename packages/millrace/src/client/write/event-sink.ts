@@ -66,12 +66,13 @@ export class EventSink {
    */
   mustWait(
     hash: number,
-    { signal, awaitsRoom = isSignal(signal) }: Wait & { awaitsRoom?: boolean },
+    { signal, waitsForDiskSpace = isSignal(signal) }: Wait & { waitsForDiskSpace?: boolean },
   ): boolean {
     // Nearly always, and this is asked for every event.
-    if (this.#waiters.size === 0 && (!awaitsRoom || this.#bytes <= this.#options.bytesMax)) return false
+    if (this.#waiters.size === 0 && (!waitsForDiskSpace || this.#bytes <= this.#options.bytesMax))
+      return false
     const queue = this.#queueOf(hash)
-    return this.#waiters.has(queue) || (awaitsRoom && !this.#hasRoom(queue, this.#options.bytesMax))
+    return this.#waiters.has(queue) || (waitsForDiskSpace && !this.#hasRoom(queue, this.#options.bytesMax))
   }
 
   /** Pushes each event when there is room, after those that wait already for the same queue. */

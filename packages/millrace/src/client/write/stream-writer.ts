@@ -7,7 +7,7 @@
  * segments are known, events for the ended one wait in its queue, after those that it did not take.
  */
 import { firstIndexWhere } from '../../base/binary-search.ts'
-import { SharedRuns } from '../../base/sharing/queues.ts'
+import { CoalescedRuns } from '../../base/queues.ts'
 import { Backoff } from '../../base/waiting.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import {
@@ -48,7 +48,7 @@ export class StreamWriter {
   #routes: readonly SegmentRoute[] = []
   readonly #writers = new Map<bigint, SegmentWriter>()
   /** The segments that take events, as the controller knows them. */
-  readonly #segments: SharedRuns<readonly Segment[]>
+  readonly #segments: CoalescedRuns<readonly Segment[]>
   /** Writers whose segments have ended, while the controller is asked which segments come next. */
   readonly #replacing = new Set<SegmentWriter>()
   /** Holds events until the segments are known. */
@@ -60,7 +60,7 @@ export class StreamWriter {
     this.#metadata = metadata
     this.#options = options
     this.#early = new EventQueue(parts.slabs)
-    this.#segments = new SharedRuns(() =>
+    this.#segments = new CoalescedRuns(() =>
       options.orCreate(() => metadata.writable({ signal: this.#closing })),
     )
     this.sink = new EventSink({

@@ -9,7 +9,7 @@
  * after growing pauses. Nothing is thrown: decisions and failures are reported as events.
  */
 import type { Clock, Timer } from '../../base/host.ts'
-import { Shares } from '../../base/sharing/shares.ts'
+import { FairShare } from '../../base/fair-share.ts'
 import type { SegmentLoad } from '../../protocol/segment-load.ts'
 import {
   parseSegmentName,
@@ -115,7 +115,7 @@ export class AutoScaler {
   readonly #settings: AutoScaleSettings
   readonly #watched = new Map<string, WatchedStream>()
   /** By scope. */
-  readonly #places = new Shares<string>(STREAMS_MAX)
+  readonly #places = new FairShare<string>(STREAMS_MAX)
   /** Starts when fewer than `CALLS_AT_ONCE` calls are running. */
   readonly #waiting = new Set<() => Promise<void>>()
   readonly #running = new Set<Promise<void>>()

@@ -4,7 +4,7 @@ import { type ScalingPolicy, ScaleType } from '../../protocol/controller/message
 import { byKey, type KeyRange } from '../../protocol/key-range.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
-import type { StreamRecord } from '../stream/life.ts'
+import type { StreamRecord } from '../stream/lifecycle.ts'
 import {
   currentSegments,
   findEpoch,

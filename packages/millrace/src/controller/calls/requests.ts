@@ -11,7 +11,7 @@ import { SEGMENTS_MAX } from '../../protocol/limits.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { parseUuid, randomUuid, showUuid, UUID_ZERO } from '../../protocol/uuid.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
-import type { StreamSettings } from '../stream/life.ts'
+import type { StreamSettings } from '../stream/lifecycle.ts'
 
 export function settingsOf(config: StreamConfig): StreamSettings {
   const { scaleType, targetRate, scaleFactor, minNumSegments } = config.scalingPolicy

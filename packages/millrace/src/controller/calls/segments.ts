@@ -17,7 +17,7 @@ import {
 import { segmentNameOfId } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
 import { cutOf, type Frontier, frontierOf, segmentsBetween, tailFrontier } from '../stream/cut.ts'
-import { headOf, type StreamRecord } from '../stream/life.ts'
+import { headOf, type StreamRecord } from '../stream/lifecycle.ts'
 import {
   currentSegments,
   findEpoch,

@@ -10,7 +10,7 @@ import { ControllerError, type ControllerService } from '../../protocol/controll
 import { longsOfUuid, uuidOfLongs } from '../../protocol/uuid.ts'
 import type { Scopes } from '../scopes.ts'
 import { rangeOf } from './segments.ts'
-import type { PingAnswer, TransactionState } from '../transaction/life.ts'
+import type { PingAnswer, TransactionState } from '../transaction/lifecycle.ts'
 import type { TransactionName } from '../transaction/record.ts'
 import type { DecisionOutcome, Transactions } from '../transaction/transactions.ts'
 

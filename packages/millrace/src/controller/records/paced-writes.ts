@@ -2,7 +2,7 @@
  * A full volume takes whatever the controller writes, on its reserve. A record that is replaced gives its room back only with the next checkpoint, so
  * hundreds of large ones at once would use it up, although nothing grows.
  */
-import { KeyedQueue } from '../../base/sharing/queues.ts'
+import { KeyedQueue } from '../../base/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 
 /** The records of most streams, groups and transactions are smaller. */

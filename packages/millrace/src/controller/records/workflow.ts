@@ -6,7 +6,7 @@
  * changes the record finishes the work first. Calls on one record queue up; every write compares and sets.
  */
 import { ControllerError } from '../../protocol/controller/service.ts'
-import type { KeyedQueue } from '../../base/sharing/queues.ts'
+import type { KeyedQueue } from '../../base/queues.ts'
 import { CONFLICTS_MAX } from '../limits.ts'
 import { idOf, type RecordKey, type Records, type StoredRecord } from './records.ts'
 

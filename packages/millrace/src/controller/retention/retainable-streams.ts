@@ -1,6 +1,6 @@
 /** Streams as retention sees them: it finds out what they keep, and truncates them. */
 import { greatestOf } from '../../base/extremes.ts'
-import { inParallel, mapInParallel } from '../../base/sharing/queues.ts'
+import { inParallel, mapInParallel } from '../../base/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
 import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire/segment-calls.ts'
@@ -19,7 +19,7 @@ import {
   withFinished,
 } from '../stream/cut.ts'
 import { currentSegments, firstNumber, successorsSince } from '../stream/history.ts'
-import { haveSameRetention, headOf, type StreamRecord } from '../stream/life.ts'
+import { haveSameRetention, headOf, type StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'

@@ -1,6 +1,6 @@
 /** Finds the newest place in a stream after which so many bytes are kept. */
 import { greatestOf, leastOf } from '../../base/extremes.ts'
-import { inParallel, mapInParallel } from '../../base/sharing/queues.ts'
+import { inParallel, mapInParallel } from '../../base/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
 import { cutSince, type SearchedStream } from '../../client/read/time-cut.ts'

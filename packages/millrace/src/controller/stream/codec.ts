@@ -5,7 +5,7 @@
 import { type PageBounds, PastContent, type PastPage } from './past-page.ts'
 import type { RecordCodec } from '../records/codec.ts'
 import type { Forgotten } from './history.ts'
-import type { StreamRecord } from './life.ts'
+import type { StreamRecord } from './lifecycle.ts'
 import { type Epoch, type EpochCause, newSegment, type StreamSegment } from './segment.ts'
 
 type SegmentJson = readonly [number: number, epoch: number, low: number, high: number, sealedIn?: number]

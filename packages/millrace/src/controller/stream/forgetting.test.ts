@@ -25,7 +25,7 @@ import {
   segmentsOfEpoch,
   successorsOf,
 } from './history.ts'
-import { afterWork, changeStream, hasWork, newStream, type StreamEvent, workOf } from './life.ts'
+import { afterWork, changeStream, hasWork, newStream, type StreamEvent, workOf } from './lifecycle.ts'
 import { pageOf } from './past-page.ts'
 import { HISTORIES_TABLES, splitPast, StreamRecords } from './records.ts'
 

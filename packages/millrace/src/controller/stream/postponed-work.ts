@@ -3,7 +3,7 @@
  * file was put back, or when only an error in the program had ended it. Whatever a stream needs there is stored here and carried
  * out by the next controller. Until then the stream goes on without it.
  */
-import { inParallel } from '../../base/sharing/queues.ts'
+import { inParallel } from '../../base/queues.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
@@ -11,7 +11,7 @@ import { CALLS_AT_ONCE } from '../limits.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { type RecordKey, Records, type StoredRecord } from '../records/records.ts'
 import { inTwoSoundTables, withSpares } from '../records/spare-tables.ts'
-import type { SegmentWork, StreamSettings } from './life.ts'
+import type { SegmentWork, StreamSettings } from './lifecycle.ts'
 
 interface Postponed {
   readonly stream: StreamName

@@ -17,7 +17,7 @@ import {
 } from '../../testing/scenes/controller.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { begin, ended, request } from '../../testing/scenes/transaction.ts'
-import type { StreamRecord } from './life.ts'
+import type { StreamRecord } from './lifecycle.ts'
 import { HISTORIES_TABLES, StreamRecords } from './records.ts'
 import {
   currentEpoch,

@@ -5,7 +5,7 @@
  * follows from its content, so it is the same page again, and never overwrites another one. Pages are read when a question needs them
  * (`ask`): clients that only write never do.
  */
-import { inParallel } from '../../base/sharing/queues.ts'
+import { inParallel } from '../../base/queues.ts'
 import type { Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -16,7 +16,7 @@ import { contentsOf, pageOf, PastContent, type PastPage, UnreadPages } from './p
 import { encodeRecord } from '../records/codec.ts'
 import { type RecordKey, Records, type StoredRecord, untilKnown, WRITE_ID_BYTES } from '../records/records.ts'
 import { inTwoSoundTables, unlessDamaged, withSpares } from '../records/spare-tables.ts'
-import type { StreamRecord } from './life.ts'
+import type { StreamRecord } from './lifecycle.ts'
 import type { Epoch } from './segment.ts'
 import { ANY_BOUNDS, PAST_CODEC, STREAM_CODEC } from './codec.ts'
 import type { RecordStore } from '../records/workflow.ts'

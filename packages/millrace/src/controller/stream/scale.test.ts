@@ -20,7 +20,7 @@ import {
 import { deferred } from '../../base/deferred.ts'
 import { FakeSegments, isChange } from '../../testing/fakes/segments.ts'
 import { decodeRecord } from '../records/codec.ts'
-import type { StreamRecord } from './life.ts'
+import type { StreamRecord } from './lifecycle.ts'
 import { STREAM_CODEC } from './codec.ts'
 
 const orders = streamInfo('shop/orders')

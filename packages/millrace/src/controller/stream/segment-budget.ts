@@ -19,7 +19,7 @@ export interface ScopeMemory {
 }
 
 export interface Volume {
-  readonly lacksRoom: boolean
+  readonly isDiskFull: boolean
   /** Another program may have taken room while the store was quiet. Resolves when `mayGrow` knows of that. */
   measure(): Promise<void>
   /** Whether so many more bytes leave room for groups to read on, and for deletions. */
@@ -62,7 +62,7 @@ export class SegmentBudget {
 
   #requireRoom(segments: number): void {
     const all = this.#reservedByAll + segments
-    const areMany = this.#volume.lacksRoom && this.#reservedByAll > 0 && all > AT_ONCE_ON_FULL_VOLUME
+    const areMany = this.#volume.isDiskFull && this.#reservedByAll > 0 && all > AT_ONCE_ON_FULL_VOLUME
     if (areMany || !this.#volume.mayGrow(all * WRITTEN_PER_SEGMENT)) throw noRoom()
   }
 

@@ -1,5 +1,5 @@
 /** Carries out in the segment store what the record of a stream requires. Everything can be repeated after a crash. */
-import { inParallel } from '../../base/sharing/queues.ts'
+import { inParallel } from '../../base/queues.ts'
 import { unreachable } from '../../base/assert.ts'
 import {
   isSegmentError,
@@ -13,7 +13,7 @@ import { CREATION_TIME } from '../../protocol/segment-attributes.ts'
 import { uuidOfHex } from '../../protocol/uuid.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { CALLS_AT_ONCE } from '../limits.ts'
-import type { Merge, SegmentWork, StreamSettings } from './life.ts'
+import type { Merge, SegmentWork, StreamSettings } from './lifecycle.ts'
 import { refuse, type Refused } from './refusal.ts'
 
 export class SegmentWorker {

@@ -13,7 +13,7 @@ import {
   SUBSCRIBERS_SUFFIX,
 } from '../../protocol/names.ts'
 import { Directory, type ListedName } from '../records/directory.ts'
-import { type KeyedQueue, inParallel } from '../../base/sharing/queues.ts'
+import { type KeyedQueue, inParallel } from '../../base/queues.ts'
 import { CALLS_AT_ONCE, LISTED_NAMES_MAX, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
 import { idOf, type RecordKey } from '../records/records.ts'
 import {
@@ -38,7 +38,7 @@ import {
   type StreamSettings,
   type StreamWork,
   workOf,
-} from './life.ts'
+} from './lifecycle.ts'
 import type { PostponedWork } from './postponed-work.ts'
 import type { StreamRecords } from './records.ts'
 import { cutOf, frontierOf, withEndsOf } from './cut.ts'
@@ -201,7 +201,7 @@ export class Streams {
 
   /** A full volume takes no new streams, and so needs no new scopes. */
   refuseIfFull(what: 'scope' | 'stream'): void {
-    if (this.#volume.lacksRoom)
+    if (this.#volume.isDiskFull)
       throw new ControllerError('resource-exhausted', `The store has no room for another ${what}`)
   }
 
@@ -443,7 +443,7 @@ export class Streams {
 
   /**
    * Merges the events of transactions of one epoch, in the given order. Can be repeated. If the stream has scaled since that
-   * epoch, the merge is a roll (see life.ts), which has to wait while its scope has no memory for the copies of the segments. `take` returns the
+   * epoch, the merge is a roll (see lifecycle.ts), which has to wait while its scope has no memory for the copies of the segments. `take` returns the
    * transactions; it is called when no other change of the stream is running.
    */
   commit(

@@ -102,7 +102,7 @@ test('a stream scales, however many groups have reported where they are in it', 
 
 test('a volume that has room only for deletions takes no wide cut of a group, unless it replaces one', async () => {
   const volume = {
-    lacksRoom: false,
+    isDiskFull: false,
     measure: () => Promise.resolve(),
     mayGrow: () => true,
     takesSmallChanges: true,

@@ -4,7 +4,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Clock, Random } from '../../base/host.ts'
-import { nextTurn } from '../../base/waiting.ts'
+import { nextLoopIteration } from '../../base/waiting.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { type StreamName, SUBSCRIBERS_SUFFIX } from '../../protocol/names.ts'
@@ -194,7 +194,7 @@ export class StreamSubscribers {
       const read = this.#frontierOf(cut)
       if (read === undefined) return 'nothing'
       earliest = earliest === undefined ? read : earlierOf(earliest, read)
-      if (earliest.length > SEGMENTS_PER_TURN) await nextTurn(clock)
+      if (earliest.length > SEGMENTS_PER_TURN) await nextLoopIteration(clock)
     }
     return earliest ?? 'no-subscribers'
   }

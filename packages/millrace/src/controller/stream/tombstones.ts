@@ -11,7 +11,7 @@
  * is greater than all of theirs.
  */
 import { greatestOf } from '../../base/extremes.ts'
-import { inParallel } from '../../base/sharing/queues.ts'
+import { inParallel } from '../../base/queues.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { isInternalName, parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'

@@ -21,7 +21,7 @@ import { FINISHED_LISTED_MAX, FINISHED_WRITTEN_MAX, NUMBER_BLOCKS_CACHED_MAX } f
 import { decodeRecord, encodeRecord, type RecordCodec } from '../records/codec.ts'
 import { pagesOf, untilKnown } from '../records/records.ts'
 import { inSoundTable, withSpares } from '../records/spare-tables.ts'
-import type { FinishedState } from './life.ts'
+import type { FinishedState } from './lifecycle.ts'
 import { lifeKey, NUMBERS_PER_BLOCK, numberOf, type StreamLife, transactionId } from './numbers.ts'
 
 export interface FinishedTransaction {

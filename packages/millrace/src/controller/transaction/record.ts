@@ -2,7 +2,7 @@
 import { uuidHex, uuidOfHex } from '../../protocol/uuid.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import type { RecordKey } from '../records/records.ts'
-import type { UnfinishedState } from './life.ts'
+import type { UnfinishedState } from './lifecycle.ts'
 
 export interface TransactionRecord {
   readonly state: UnfinishedState

@@ -10,7 +10,7 @@ import { epochOfTransaction } from '../../protocol/names.ts'
 import { uuidHex } from '../../protocol/uuid.ts'
 import { isSegmentError, type SegmentError } from '../../client/wire/segment-calls.ts'
 import type { Commit, ScopeTable, Streams } from '../stream/streams.ts'
-import type { FinishedState } from './life.ts'
+import type { FinishedState } from './lifecycle.ts'
 import type { CommitBatch, Transaction, StreamTransactions } from './stream-transactions.ts'
 
 type Kind = 'commit' | 'blocked-commit' | 'abort' | 'write-off'

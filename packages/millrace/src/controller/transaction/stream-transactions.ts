@@ -6,7 +6,7 @@ import type { Scheduled } from './deadlines.ts'
 import { STATE_WAIT_MS_MAX, TRANSACTIONS_AT_ONCE } from '../limits.ts'
 import type { StoredRecord } from '../records/records.ts'
 import type { ScopeTable } from '../stream/streams.ts'
-import type { FinishedState, TransactionState } from './life.ts'
+import type { FinishedState, TransactionState } from './lifecycle.ts'
 import type { TransactionRecord } from './record.ts'
 
 /** Scheduled for the end of its lease. */

@@ -19,10 +19,10 @@ import {
 } from '../../protocol/names.ts'
 import { Deadlines } from './deadlines.ts'
 import { type FinishedTransaction, FinishedTransactions, type Time } from './finished.ts'
-import { type KeyedQueue, inParallel } from '../../base/sharing/queues.ts'
+import { type KeyedQueue, inParallel } from '../../base/queues.ts'
 import { CALLS_AT_ONCE, CONFLICTS_MAX } from '../limits.ts'
 import { Records, type StoredRecord, untilKnown } from '../records/records.ts'
-import { isMeant, type StreamEnd, type StreamRecord } from '../stream/life.ts'
+import { isMeant, type StreamEnd, type StreamRecord } from '../stream/lifecycle.ts'
 import { currentEpoch, currentSegments, findSegment, firstNumber, isInEpoch } from '../stream/history.ts'
 import type { StreamSegment } from '../stream/segment.ts'
 import { segmentOptions } from '../stream/segment-worker.ts'
@@ -36,7 +36,7 @@ import {
   type PingAnswer,
   type TransactionLimits,
   type TransactionState,
-} from './life.ts'
+} from './lifecycle.ts'
 import { stateOf, type Transaction, StreamTransactions } from './stream-transactions.ts'
 import { type StreamLife, transactionId, TransactionNumbers } from './numbers.ts'
 import {

@@ -5,7 +5,7 @@ import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { allDurable, appendTo, readAll } from '../../testing/stores/segments.ts'
-import { type Admission, type DurableLog, FILE_BLOCKS_MAX } from '../log/durable-log.ts'
+import { type DiskSpace, type DurableLog, FILE_BLOCKS_MAX } from '../log/durable-log.ts'
 import { logName } from '../log/format/names.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { openSegmentStore } from '../open-store.ts'
@@ -221,10 +221,10 @@ test('a full volume copies no file for the sake of its unused end, which the cop
     const event = Buffer.alloc(1_450_000)
     let events = 0
     for (let second = 0; second < 30; second++) {
-      while (store.admission(event.length) === 'open') await append(store, BUSY, ++events, event)
+      while (store.diskSpace(event.length) === 'open') await append(store, BUSY, ++events, event)
       await world.sleep(1000)
     }
-    ok(store.lacksRoom)
+    ok(store.isDiskFull)
     const copiedBytes = store.stats().log.frameBytes - events * event.length
     ok(copiedBytes < event.length, `${copiedBytes} bytes were written besides ${events} events`)
     await store.close()
@@ -245,7 +245,7 @@ test('compaction comes to rest in the last small files of a full volume', async 
           store.containerOf(BUSY).submit({ kind: 'create', name: BUSY, type: 'stream', attributes: [] })
         for (let fullFor = 0; fullFor < 3; ) {
           const event = Buffer.alloc(world.random.between(1, 16_000))
-          if (store.admission(event.length) === 'open') await append(store, BUSY, ++events, event)
+          if (store.diskSpace(event.length) === 'open') await append(store, BUSY, ++events, event)
           else await world.sleep(1000).then(() => fullFor++)
         }
         await world.sleep(15_000)
@@ -262,7 +262,7 @@ test('a full volume leaves a file of one small frame alone, unless it has an unu
     const files = [3, 4].map((pages) => {
       return { file: pages, bytes: pages * 4096, frameBytes: 4096, unusedBytes: (pages - 3) * 4096 }
     })
-    const log = { lacksRoom: true, room: async () => 200_000, filesOfBlocks: () => files }
+    const log = { isDiskFull: true, room: async () => 200_000, filesOfBlocks: () => files }
     const emptied: number[] = []
     const container = {
       copyBytes: () => 4500,
@@ -282,7 +282,7 @@ test('a copy that begins again with smaller parts does not move what is still on
     let room = 100_000_000
     const files = [{ file: 1, bytes: 4_000_000, frameBytes: 4_000_000, unusedBytes: 0 }]
     const log = {
-      lacksRoom: false,
+      isDiskFull: false,
       stats: { fileBytes: 0 },
       room: async () => room,
       filesOfBlocks: () => files,
@@ -308,7 +308,7 @@ test('a copy that begins again with smaller parts does not move what is still on
 test('the search for the bytes of a file gives others a turn on a full volume, too', async () => {
   await simulate('long search', async (world) => {
     const log = {
-      lacksRoom: true,
+      isDiskFull: true,
       room: async () => 10_000_000,
       stats: { frames: 0, fileBytes: 4_000_000 },
       filesOfBlocks: () => [{ file: 1, bytes: 4_000_000, frameBytes: 4_000_000, unusedBytes: 0 }],
@@ -330,14 +330,14 @@ test('the search for the bytes of a file gives others a turn on a full volume, t
 
 function compactStandIns(
   world: World,
-  parts: { log: { lacksRoom: boolean }; container: object; durable?: () => Promise<void> },
+  parts: { log: { isDiskFull: boolean }; container: object; durable?: () => Promise<void> },
 ): Promise<void> {
-  const admission = (): Admission => (parts.log.lacksRoom ? 'full' : 'open')
+  const diskSpace = (): DiskSpace => (parts.log.isDiskFull ? 'full' : 'open')
   return new Compaction({
     clock: world.node('server').host.clock,
-    log: { ...parts.log, admission } as unknown as DurableLog,
+    log: { ...parts.log, diskSpace } as unknown as DurableLog,
     containers: [{ readToMove: () => [], ...parts.container } as unknown as Container],
-    admission,
+    diskSpace,
     isOver: () => false,
     durable: parts.durable ?? (async (): Promise<void> => undefined),
   }).run()
@@ -357,7 +357,7 @@ test('a copy that a kill has cut short on a full volume is finished, so that sma
       for (const name of [BUSY, QUIET])
         container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
       for (let events = 1, fullFor = 0; fullFor < 3; )
-        if (store.admission(event.length) !== 'open') await world.sleep(1000).then(() => fullFor++)
+        if (store.diskSpace(event.length) !== 'open') await world.sleep(1000).then(() => fullFor++)
         else await append(store, events % 8 === 0 ? QUIET : BUSY, events++, event)
       container.submit({ kind: 'delete', name: QUIET, type: 'stream', mustBeEmpty: false })
       const killAt = store.stats().log.frameBytes + random.between(500_000, 3_400_000)
@@ -382,7 +382,7 @@ test('a full volume spends no room on the copy of a file that is damaged near it
     for (const name of [BUSY, QUIET])
       container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
     for (let events = 1, fullFor = 0; fullFor < 3; )
-      if (store.admission(kept.length) !== 'open') await world.sleep(1000).then(() => fullFor++)
+      if (store.diskSpace(kept.length) !== 'open') await world.sleep(1000).then(() => fullFor++)
       else if (events % 10 < 3) await append(store, QUIET, events++, dropped)
       else await append(store, BUSY, events++, kept)
     const readToMove = container.readToMove.bind(container)
@@ -403,7 +403,7 @@ test('a full volume spends no room on the copy of a file that is damaged near it
     container.submit({ kind: 'delete', name: QUIET, type: 'stream', mustBeEmpty: false })
     await world.sleep(60_000)
     ok(damaged !== undefined)
-    strictEqual(store.admission(1000), 'open')
+    strictEqual(store.diskSpace(1000), 'open')
     await store.close()
   })
 })

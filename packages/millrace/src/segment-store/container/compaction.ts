@@ -6,11 +6,11 @@
  * by itself, also where events are so small that the log needs more room for them than they have bytes.
  */
 import type { Clock, Timer } from '../../base/host.ts'
-import { nextTurn, pause } from '../../base/waiting.ts'
+import { nextLoopIteration, pause } from '../../base/waiting.ts'
 import type { Container } from './container.ts'
 import { MOVE_BYTES_TARGET } from '../limits.ts'
 import {
-  type Admission,
+  type DiskSpace,
   type DurableLog,
   FILE_BLOCKS_MAX,
   type FileNumber,
@@ -47,7 +47,7 @@ interface CompactionParts {
   readonly log: DurableLog
   readonly containers: readonly Container[]
   /** Whether the log has room. */
-  admission(): Admission
+  diskSpace(): DiskSpace
   /** Whether the store was closed or has failed. */
   isOver(): boolean
   /** Resolves when everything that the containers have accepted is durable. */
@@ -117,7 +117,7 @@ export class Compaction {
   /** A copy that needs most of a full volume's room lets the changes end that were begun before it: they cannot be refused any more. */
   async #mayBegin(): Promise<boolean> {
     const { clock, log } = this.#parts
-    if (!log.lacksRoom || this.bytesToCopy <= (await log.room()) / 2) return true
+    if (!log.isDiskFull || this.bytesToCopy <= (await log.room()) / 2) return true
     for (let waits = 0, frames = -1; waits < QUIET_WAITS_MAX && frames !== log.stats.frames; waits++) {
       ;({ frames } = log.stats)
       await pause(clock, QUIET_MS, this.#stopping.signal, { weak: true })
@@ -127,7 +127,7 @@ export class Compaction {
 
   #fits(copyBytes: number, room: number): boolean {
     // Small changes are refused already, as after a copy that a kill has cut short. Caution would only keep reader groups waiting.
-    if (this.#parts.log.admission(0, 0) === 'scarce') return hasRoom(copyBytes, room, PART_BYTES_MIN)
+    if (this.#parts.log.diskSpace(0, 0) === 'scarce') return hasRoom(copyBytes, room, PART_BYTES_MIN)
     return copyBytes <= room * ROOM_SHARE_MAX && hasRoom(copyBytes, room, 2 * partFor(room))
   }
 
@@ -140,7 +140,7 @@ export class Compaction {
   #worthIt(tried: ReadonlySet<FileNumber>, room: number): readonly FileNumber[] {
     const { log } = this.#parts
     if (this.#isStopped) return []
-    const isNearlyFull = log.lacksRoom || room < log.stats.fileBytes * NEARLY_FULL
+    const isNearlyFull = log.isDiskFull || room < log.stats.fileBytes * NEARLY_FULL
     const shareMax = isNearlyFull ? SHARE_MAX_WHEN_FULL : SHARE_MAX
     const found: { file: FileNumber; share: number }[] = []
     for (const { file, bytes, frameBytes, unusedBytes } of log.filesOfBlocks()) {
@@ -162,7 +162,7 @@ export class Compaction {
 
   /** Nothing can be written any more, or not now. */
   get #isStopped(): boolean {
-    return this.#parts.isOver() || this.#parts.admission() === 'stuck'
+    return this.#parts.isOver() || this.#parts.diskSpace() === 'stuck'
   }
 
   #sum(of: (container: Container) => number): number {
@@ -177,7 +177,7 @@ export class Compaction {
   async #readThrough(file: FileNumber): Promise<void> {
     for (const container of this.#parts.containers)
       for await (const moves of container.readToMove(file, () => MOVE_BYTES_TARGET)) {
-        if (moves.length === 0) await nextTurn(this.#parts.clock)
+        if (moves.length === 0) await nextLoopIteration(this.#parts.clock)
         if (this.#isStopped) return
       }
   }
@@ -189,16 +189,16 @@ export class Compaction {
     let began = clock.monotonicMs()
     let roomLeft = await log.room()
     try {
-      if (log.lacksRoom) await this.#readThrough(file)
+      if (log.isDiskFull) await this.#readThrough(file)
       for await (const bytes of this.#evacuate(file, () => partFor(roomLeft))) {
-        if (bytesMoved >= MOVE_BYTES_TARGET || log.lacksRoom) {
+        if (bytesMoved >= MOVE_BYTES_TARGET || log.isDiskFull) {
           await this.#parts.durable()
           await this.#pauseAfter(clock.monotonicMs() - began)
           bytesMoved = 0
           began = clock.monotonicMs()
         }
         // An empty part only ends a long search for the file's bytes. On a full volume nothing else here would let others run.
-        if (bytes === 0) await nextTurn(clock)
+        if (bytes === 0) await nextLoopIteration(clock)
         // Others may have taken the room meanwhile. A copy that waits for some holds up all that comes after it, also what would free some.
         const room = await log.room()
         if (this.#isStopped) break
@@ -230,7 +230,7 @@ export class Compaction {
 
   async #pauseAfter(ms: number): Promise<void> {
     const { clock, log } = this.#parts
-    if (!log.lacksRoom) await pause(clock, ms * this.#pauseFactor, this.#stopping.signal, { weak: true })
+    if (!log.isDiskFull) await pause(clock, ms * this.#pauseFactor, this.#stopping.signal, { weak: true })
   }
 }
 

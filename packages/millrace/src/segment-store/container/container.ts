@@ -8,7 +8,7 @@
  * (4) After a failure the container accepts and answers nothing any more. If it is damaged, readers still get what was durable before.
  */
 import { assert } from '../../base/assert.ts'
-import { Fifo, mapInParallel } from '../../base/sharing/queues.ts'
+import { Fifo, mapInParallel } from '../../base/queues.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
 import { type Background, doAtOnce, type WorkKind } from '../background.ts'

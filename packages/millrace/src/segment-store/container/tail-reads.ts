@@ -1,5 +1,5 @@
 /** The reads of one container that wait at the end of their segments. */
-import { Fifo } from '../../base/sharing/queues.ts'
+import { Fifo } from '../../base/queues.ts'
 import type { Segment } from '../state/segment.ts'
 
 /** In one turn of the event loop: their replies take a few milliseconds, and one client may have tens of thousands waiting. */

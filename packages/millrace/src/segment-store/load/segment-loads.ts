@@ -12,7 +12,7 @@
  * events. After a restart all rates begin at zero.
  */
 import type { Clock } from '../../base/host.ts'
-import { Shares } from '../../base/sharing/shares.ts'
+import { FairShare } from '../../base/fair-share.ts'
 import type { SegmentLoad } from '../../protocol/segment-load.ts'
 import { userStreamOf } from '../../protocol/names.ts'
 import { eventsIn } from '../state/attributes.ts'
@@ -44,7 +44,7 @@ export class SegmentLoads {
   readonly traffic: StreamTraffic = new StreamTraffic()
   readonly #clock: Clock
   /** By scope. */
-  readonly #places: Shares<string>
+  readonly #places: FairShare<string>
   readonly #measures = new Map<Segment, Measure>()
   /** Segments that are not to be measured, so that their names are parsed only once. */
   readonly #ignored = new WeakSet<Segment>()
@@ -57,7 +57,7 @@ export class SegmentLoads {
 
   constructor(clock: Clock, options: { segmentsMax?: number } = {}) {
     this.#clock = clock
-    this.#places = new Shares(options.segmentsMax ?? LOADS_MAX)
+    this.#places = new FairShare(options.segmentsMax ?? LOADS_MAX)
     this.#updatedAtMs = clock.monotonicMs()
     this.#resumedAtMs = this.#updatedAtMs
   }

@@ -2,7 +2,7 @@
  * Reads blocks from log files. Keeps the open files, the stored indexes and the bytes read ahead that were used last, within
  * fixed bounds.
  */
-import { ByteBudget } from '../../base/sharing/byte-budget.ts'
+import { ByteBudget } from '../../base/byte-budget.ts'
 import { type Disk, DiskError, type File } from '../../base/host.ts'
 import { readDamaged } from '../read-damaged.ts'
 import { blockCrc } from './format/block-crc.ts'

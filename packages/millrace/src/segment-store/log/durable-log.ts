@@ -77,7 +77,7 @@ export interface ContainerLog {
   shut(): void
 }
 
-export type Admission =
+export type DiskSpace =
   | 'open'
   /** `onRoom` will tell more soon. */
   | 'wait'
@@ -142,13 +142,13 @@ export interface DurableLog {
    * Whether the log has room for `newBytes` of events besides the `pendingBytes` that were accepted and are not durable yet. Frames are
    * written whatever the answer is, if need be in a reserve: who puts events there leaves none for what frees room.
    */
-  admission(pendingBytes: number, newBytes: number): Admission
+  diskSpace(pendingBytes: number, newBytes: number): DiskSpace
   /** Resolves when what `mayGrow` knows of the volume is recent. Otherwise a quiet log does not ask it. */
   measure(): Promise<void>
   /** Whether the state may grow by so many bytes. That has to leave room for small changes, such as those of reader groups. */
   mayGrow(pendingBytes: number, bytes: number): boolean
   /** The volume has no room for the next file or for the reserve. Small appends may still be taken for a while. */
-  readonly lacksRoom: boolean
+  readonly isDiskFull: boolean
   /** Bytes that the volume still has for the log, with the reserve. */
   room(): Promise<number>
   /** The failed write or sync that ended the log. */

@@ -45,9 +45,9 @@ test('a full volume may refuse any call: the log waits, loses nothing, and goes 
         for (const container of store.containers) await container.verify()
         await world.sleep(2000)
         // The first one who asks may have to wait for a larger file.
-        store.log.admission(0, 0)
+        store.log.diskSpace(0, 0)
         await world.sleep(100)
-        strictEqual(store.log.admission(0, 0), 'open')
+        strictEqual(store.log.diskSpace(0, 0), 'open')
         if (world.random.chance(0.5)) await store.log.close()
         node.crash({ power: world.random.chance(0.5) })
         node.restart()
@@ -141,9 +141,9 @@ test('the next file gives its room to the reserve, so that the log goes on when 
     disk.capacityBytes = disk.usedBytes
     // Takes room of the reserve, and leaves less than there was.
     await store.container(0).checkpoint()
-    strictEqual(store.log.admission(0, 1000), 'full')
+    strictEqual(store.log.diskSpace(0, 1000), 'full')
     await world.sleep(2000)
-    strictEqual(store.log.admission(0, 1000), 'open')
+    strictEqual(store.log.diskSpace(0, 1000), 'open')
     await store.log.close()
   })
 })
@@ -180,7 +180,7 @@ test('a log closes at once while it looks for room', async () => {
         return path.endsWith('.new')
       }
       disk.inject({ action: 'write', code: 'full', path: noteWrite })
-      store.log.admission(0, 1_000_000)
+      store.log.diskSpace(0, 1_000_000)
       await isLooking
       const closedMs = world.nowMs
       await store.log.close()

@@ -259,7 +259,7 @@ test('checkpoints that would share an anchor leave the reserve alone if a quota 
     node.disk.hasQuota = true
     const store = new LogStore(8)
     let wasFull = false
-    await store.open(node.host, { onRoom: () => (wasFull ||= store.log.lacksRoom) })
+    await store.open(node.host, { onRoom: () => (wasFull ||= store.log.isDiskFull) })
     await Promise.all(store.containers.map((container) => putDurably(container)))
     const saveAll = (): Promise<unknown> =>
       Promise.all(store.containers.map(({ log }) => log.beginCheckpoint().save([Buffer.alloc(30_000)])))
@@ -446,7 +446,7 @@ test('on a full volume what was accepted is written in place of the reserve, and
       number = writer.put({ lengths: [3000] })
       waiting = durable(writer, number)
       await Promise.race([waiting, world.sleep(1000)])
-      seen.add(store.log.admission(0, 3000))
+      seen.add(store.log.diskSpace(0, 3000))
     }
     deepStrictEqual([...seen], ['open', 'full', 'scarce', 'stuck'])
     await putDurably(deleter, {})
@@ -456,7 +456,7 @@ test('on a full volume what was accepted is written in place of the reserve, and
     node.disk.capacityBytes += 1_000_000
     await waiting
     await world.sleep(2000)
-    strictEqual(store.log.admission(0, 0), 'open')
+    strictEqual(store.log.diskSpace(0, 0), 'open')
     await writer.verify()
     node.crash({ power: true })
     await store.open(node.restart())
@@ -475,7 +475,7 @@ test('on a full volume small frames between large ones take little more room tha
         putDurably(store.container(blocks % 2), { lengths: Array<number>(blocks).fill(65_000) })
       await world.sleep(1000)
       node.disk.capacityBytes = node.disk.usedBytes
-      while (!store.log.lacksRoom || store.log.stats.files < 3) await put(8)
+      while (!store.log.isDiskFull || store.log.stats.files < 3) await put(8)
       const unusedBytes = (): number => store.log.stats.fileBytes - store.log.stats.frameBytes
       const before = unusedBytes()
       const isRefused = seed >= 10
@@ -528,16 +528,16 @@ test('the reserve is made whole again after a checkpoint has drawn on it while t
       store.containerOf('a').submit({ kind: 'create', name: 'a', type: 'stream', attributes: [] })
       await world.sleep(2000)
       mayGrow = growing.promise
-      strictEqual(store.admission(8 * 1024 * 1024), 'wait')
+      strictEqual(store.diskSpace(8 * 1024 * 1024), 'wait')
       await world.sleep(1000)
       disk.capacityBytes = disk.usedBytes
       store.containerOf('a').checkpointDue()
       await world.sleep(1000)
-      ok(store.lacksRoom)
+      ok(store.isDiskFull)
       disk.capacityBytes = Number.POSITIVE_INFINITY
       growing.resolve()
       await world.sleep(3000)
-      strictEqual(store.admission(100), 'open')
+      strictEqual(store.diskSpace(100), 'open')
     })
 })
 

@@ -10,7 +10,7 @@ import { BlockReader } from './block-reader.ts'
 import { Checkpoints } from './checkpoints/checkpoints.ts'
 import { asLogError, isFull } from './files/disk-failure.ts'
 import {
-  type Admission,
+  type DiskSpace,
   BLOCK_BYTES_MAX,
   type Block,
   type BlockAddress,
@@ -71,7 +71,7 @@ export interface FileLogOptions {
   readonly blockBuffer?: () => Buffer
   /** Called for damage that was repaired from other copies of the same information. */
   readonly onDamage?: (error: LogError) => void
-  /** Called when `admission` may have changed. */
+  /** Called when `diskSpace` may have changed. */
   readonly onRoom?: () => void
   /** Called once, when a write or sync has failed and ended the log. */
   readonly onFailure?: (error: LogError) => void
@@ -211,10 +211,10 @@ class FileLog implements DurableLog {
     if (run.reserve.isShort) this.#preparer.prepare(0)
   }
 
-  admission(pendingBytes: number, newBytes: number): Admission {
+  diskSpace(pendingBytes: number, newBytes: number): DiskSpace {
     this.#checkpoints.lookIfDue(pendingBytes)
-    const admission = this.#writer.admission(pendingBytes, newBytes, this.#checkpoints.keepsRoom)
-    return admission === 'full' && this.#checkpoints.isScarce ? 'scarce' : admission
+    const diskSpace = this.#writer.diskSpace(pendingBytes, newBytes, this.#checkpoints.keepsRoom)
+    return diskSpace === 'full' && this.#checkpoints.isScarce ? 'scarce' : diskSpace
   }
 
   measure(): Promise<void> {
@@ -226,16 +226,16 @@ class FileLog implements DurableLog {
 
   mayGrow(pendingBytes: number, bytes: number): boolean {
     const margin = this.#run.reserve.wantedBytes * KEPT_FROM_GROWTH
-    if (!this.lacksRoom)
+    if (!this.isDiskFull)
       return bytes <= margin || this.#checkpoints.takesChangesAfter(bytes * STATE_PER_WRITTEN)
-    const admission = this.admission(pendingBytes + bytes + margin, 0)
+    const diskSpace = this.diskSpace(pendingBytes + bytes + margin, 0)
     return (
-      admission !== 'scarce' && admission !== 'stuck' && this.#checkpoints.takesChangesAfter(bytes + margin)
+      diskSpace !== 'scarce' && diskSpace !== 'stuck' && this.#checkpoints.takesChangesAfter(bytes + margin)
     )
   }
 
-  get lacksRoom(): boolean {
-    return this.#writer.lacksRoom || this.#checkpoints.keepsRoom
+  get isDiskFull(): boolean {
+    return this.#writer.isDiskFull || this.#checkpoints.keepsRoom
   }
 
   async room(): Promise<number> {

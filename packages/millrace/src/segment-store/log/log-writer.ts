@@ -15,7 +15,7 @@ import { Batch } from './batch.ts'
 import { asLogError, isFull } from './files/disk-failure.ts'
 import {
   FILE_BLOCKS_MAX,
-  type Admission,
+  type DiskSpace,
   type EndMark,
   type Frame,
   type FrameSource,
@@ -143,7 +143,7 @@ export class LogWriter {
   }
 
   /** With `isFull`, what the volume has free is not for the log. */
-  admission(pendingBytes: number, newBytes: number, isFull: boolean): Admission {
+  diskSpace(pendingBytes: number, newBytes: number, isFull: boolean): DiskSpace {
     const { preparer, run } = this.#options
     if (this.#isStuck) return 'stuck'
     const padding = (this.#containers.length + 1) * PAGE_BYTES
@@ -169,7 +169,7 @@ export class LogWriter {
     return file.isSparse ? Math.min(roomIn(file), run.reserve.spareBytes) : roomIn(file)
   }
 
-  get lacksRoom(): boolean {
+  get isDiskFull(): boolean {
     const { preparer, run } = this.#options
     return preparer.noSpace || run.reserve.isShort || this.#writesStuck > 0
   }

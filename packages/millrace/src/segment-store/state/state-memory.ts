@@ -5,14 +5,14 @@
  *
  * It is counted by scope, so that one that takes all it can get leaves something to the others.
  */
-import { Shares } from '../../base/sharing/shares.ts'
+import { FairShare } from '../../base/fair-share.ts'
 import { SUBSCRIBERS_SUFFIX, SYSTEM_SCOPE } from '../../protocol/names.ts'
 
 export class StateMemory {
-  readonly #scopes: Shares<string>
+  readonly #scopes: FairShare<string>
 
   constructor(bytesMax: number = Infinity) {
-    this.#scopes = new Shares(bytesMax)
+    this.#scopes = new FairShare(bytesMax)
   }
 
   get bytesMax(): number {

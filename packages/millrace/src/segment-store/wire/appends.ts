@@ -8,9 +8,9 @@ import { type Append, withOwnData } from '../../protocol/wire/append.ts'
 import { LONG_MIN, type Message, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
 import { attributeOf, deletedSegment, type Segment } from '../state/segment.ts'
 import { APPEND_BYTES_MAX, CREATION_BYTES, WRITER_SESSION_BYTES } from '../limits.ts'
-import type { Admission } from '../log/durable-log.ts'
+import type { DiskSpace } from '../log/durable-log.ts'
 import { errorMessage, fullReply, memoryFullReply, notCreatedReply } from './replies.ts'
-import { isFullFor, weightIn } from './room.ts'
+import { isFullFor, weightIn } from './disk-full.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { type SessionAppend, WriterSession } from './writer-session.ts'
 
@@ -59,14 +59,14 @@ export class Appends {
   get awaitDisk(): boolean {
     return (
       this.#creating.size >= CREATIONS_MAX ||
-      (this.#sessions.size > 0 && this.#connection.store.admission(0) === 'wait') ||
-      (this.#held !== undefined && this.#admission(this.#held.append) === 'wait')
+      (this.#sessions.size > 0 && this.#connection.store.diskSpace(0) === 'wait') ||
+      (this.#held !== undefined && this.#diskSpace(this.#held.append) === 'wait')
     )
   }
 
   /** Whether a writer has to show another token. */
   get needToken(): boolean {
-    for (const session of this.#sessions.values()) if (!session.goesOn()) return true
+    for (const session of this.#sessions.values()) if (!session.stillAuthorized()) return true
     return false
   }
 
@@ -105,7 +105,7 @@ export class Appends {
     else if (last === undefined) shortage = this.#connection.memoryShortage(name)
     if (shortage !== undefined) return this.#connection.reply(memoryFullReply(requestId, name, shortage))
     if (segment === undefined && mayCreate && isTransactionSegment(name))
-      return isFullFor(this.#connection.store.admission(0), weightIn(name, 0))
+      return isFullFor(this.#connection.store.diskSpace(0), weightIn(name, 0))
         ? this.#connection.reply(fullReply(requestId, name))
         : void this.#createAndSetUp(message)
     if (segment === undefined) {
@@ -120,8 +120,8 @@ export class Appends {
       return this.#connection.answer(container, reply, this.#connection.isRust ? MISSING_PAUSE_MS : 0)
     }
     const lastEventNumber = last ?? LONG_MIN
-    const goesOn = this.#connection.goesOn(message.delegationToken)
-    const options = { writerId, segment, container, lastEventNumber, goesOn }
+    const stillAuthorized = this.#connection.stillAuthorized(message.delegationToken)
+    const options = { writerId, segment, container, lastEventNumber, stillAuthorized }
     const session = new WriterSession(this.#connection, options)
     this.#sessions.set(writerId, session)
     if (this.#sessions.size > this.#sessionsMax) this.#forgetSessions()
@@ -191,9 +191,9 @@ export class Appends {
     const shortage = segment.sealed || segment.deleted ? undefined : this.#shortageFor(segment, writerId)
     if (shortage !== undefined)
       return session.refuse(append, memoryFullReply(requestId, segment.name, shortage))
-    const admission = this.#admission(append)
-    if (admission === 'open') return session.append(append)
-    if (admission === 'wait') {
+    const diskSpace = this.#diskSpace(append)
+    if (diskSpace === 'open') return session.append(append)
+    if (diskSpace === 'wait') {
       this.#held = { session, append: withOwnData(append) }
       return
     }
@@ -205,10 +205,10 @@ export class Appends {
     return writers.get(writerId) === undefined ? this.#connection.memoryShortage(name) : undefined
   }
 
-  #admission({ segment, length }: SessionAppend): Admission {
-    const admission = this.#connection.store.admission(length)
-    if (admission === 'open' || admission === 'wait') return admission
-    return isFullFor(admission, weightIn(segment.name, length)) ? admission : 'open'
+  #diskSpace({ segment, length }: SessionAppend): DiskSpace {
+    const diskSpace = this.#connection.store.diskSpace(length)
+    if (diskSpace === 'open' || diskSpace === 'wait') return diskSpace
+    return isFullFor(diskSpace, weightIn(segment.name, length)) ? diskSpace : 'open'
   }
 
   /** Forgets writers whose segment was already deleted at the last call. So late appends still get an answer. */

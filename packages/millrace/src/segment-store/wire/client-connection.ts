@@ -32,7 +32,7 @@ export interface ClientConnection {
   /** Calls `flush` of the session after the current batch of appends has become durable. */
   acknowledgeSoon(session: { flush(): void }): void
   /** Tells a writer or a read whether it may go on with the token that it was admitted with. */
-  goesOn(token: string): () => boolean
+  stillAuthorized(token: string): () => boolean
   /** Counts memory that a request takes until it is answered, and a negative number then. */
   charge(bytes: number): void
   /** Counts the memory of so many writers more or fewer. May close this connection or another one. */

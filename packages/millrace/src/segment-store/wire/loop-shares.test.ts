@@ -15,7 +15,7 @@ const OUTSIDE = { host: 'outside', port: 1 }
 const CHECK_MS = 0.2
 
 const request = { kind: 'get-stream-segment-info', segment: 'a/b/0', delegationToken: 'forged' } as const
-const nextTurn = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve))
+const nextLoopIteration = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve))
 
 function work(): void {
   const endMs = performance.now() + CHECK_MS
@@ -60,7 +60,7 @@ test('strangers with many requests on many connections leave time to others in e
       client.send(...Array.from({ length: count }, (_, id) => ({ ...request, requestId: requestIdOf(id) })))
   }
   send(16)
-  while (checks < 16 * clients.length) await nextTurn()
+  while (checks < 16 * clients.length) await nextLoopIteration()
   checks = 0
   send(50)
   const newcomer = await connect()
@@ -68,7 +68,7 @@ test('strangers with many requests on many connections leave time to others in e
   ok(checks < 50, 'Whoever comes does not wait for them')
   let most = 0
   for (let before = 0; checks < 2001; before = checks) {
-    await nextTurn()
+    await nextLoopIteration()
     most = Math.max(most, checks - before)
   }
   ok(most * CHECK_MS < 30, `${most} requests in one turn`)
@@ -91,7 +91,7 @@ test('where nobody is asked who they are, all clients together leave time to the
     clients.flatMap(({ pending }) => pending).filter(({ kind }) => kind === 'no-such-segment').length
   let most = 0
   for (let before = 0; before < 500; before = answered()) {
-    await nextTurn()
+    await nextLoopIteration()
     most = Math.max(most, answered() - before)
   }
   ok(most < 200, `${most} requests in one turn`)
@@ -119,7 +119,7 @@ test('the first requests of many new connections take the share of the user whos
     client.send({ ...request, segment: 'a/b/0.#epoch.0', requestId: requestIdOf(1) })
   let most = 0
   for (let before = 0; before < 200; before = handled) {
-    await nextTurn()
+    await nextLoopIteration()
     most = Math.max(most, handled - before)
   }
   ok(most < 100, `${most} requests in one turn`)
@@ -148,7 +148,7 @@ test('the transient segments of many connections that close at once are deleted 
   for (const { connection } of clients) connection.destroy()
   let most = 0
   for (let before = 0; before < 200; before = deleted) {
-    await nextTurn()
+    await nextLoopIteration()
     most = Math.max(most, deleted - before)
   }
   ok(most < 100, `${most} segments in one turn`)
@@ -175,7 +175,7 @@ test('short requests that take long, on several connections, leave time to the r
   for (const client of clients) client.send(...Array.from({ length: 8 }, () => truncate))
   const perTurn: number[] = []
   for (let before = 0; before < 80; before = handled) {
-    await nextTurn()
+    await nextLoopIteration()
     perTurn.push(handled - before)
   }
   // At first it is not known what they take.

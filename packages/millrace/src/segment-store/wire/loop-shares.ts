@@ -93,10 +93,10 @@ export class LoopShares {
   #planTurn(): void {
     if (this.#isTurnDue) return
     this.#isTurnDue = true
-    this.#clock.defer(() => this.#nextTurn())
+    this.#clock.defer(() => this.#nextLoopIteration())
   }
 
-  #nextTurn(): void {
+  #nextLoopIteration(): void {
     this.#isTurnDue = false
     const next: WaitingConnection[] = []
     for (const [user, share] of this.#shares) {

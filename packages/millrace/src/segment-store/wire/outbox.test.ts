@@ -14,7 +14,7 @@ const LARGE: AnyMessage = {
   entries: [{ key: Buffer.from('key'), version: 1, value: Buffer.alloc(4 * MIB) }],
 }
 
-const nextTurn = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve))
+const nextLoopIteration = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve))
 
 class Client {
   readonly outbox: Outbox
@@ -54,7 +54,7 @@ test('large replies that have waited for the socket take their share of the even
   ok(client.countedBytes > 80 * MIB)
   client.hasRoom = true
   outbox.drain()
-  for (let before = 1; before < 22; await nextTurn()) {
+  for (let before = 1; before < 22; await nextLoopIteration()) {
     ok(lengths.length - before <= 6, `${lengths.length - before} replies at once`)
     before = lengths.length
   }
@@ -69,7 +69,7 @@ test('a closed outbox keeps nothing and sends nothing', async () => {
   const sent = lengths.length
   outbox.close()
   outbox.send(LARGE)
-  await nextTurn()
+  await nextLoopIteration()
   strictEqual(client.countedBytes, 0)
   strictEqual(lengths.length, sent)
 })

@@ -3,7 +3,7 @@
  * event loop: a short question may have an answer of megabytes. Whatever waits counts as memory, and is encoded only when it is sent.
  */
 import type { Clock, Connection, Timer } from '../../base/host.ts'
-import { Fifo } from '../../base/sharing/queues.ts'
+import { Fifo } from '../../base/queues.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 import { ITEM_BYTES } from '../limits.ts'

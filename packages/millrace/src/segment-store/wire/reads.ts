@@ -3,7 +3,7 @@
  * of replies that are not sent yet. Beyond it, or beyond the share of its user, each connection gets one reply at a time: a short copy that pins
  * no blocks of the cache. So clients that take no replies take little memory, and cannot stop the others.
  */
-import type { Shares } from '../../base/sharing/shares.ts'
+import type { FairShare } from '../../base/fair-share.ts'
 import { encodeSegmentRead, segmentReadBytes, writeSegmentRead } from '../../protocol/wire/bulk.ts'
 import type { Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
@@ -17,9 +17,9 @@ import type { ClientConnection } from './client-connection.ts'
 /** What the reads of all connections share. */
 export interface SharedByReads {
   /** Reads that are not answered yet, also those that wait at the end of a segment, by the users who asked. */
-  readonly reads: Shares<string | undefined>
+  readonly reads: FairShare<string | undefined>
   /** Bytes of replies that clients have not taken yet, by the users who asked. */
-  readonly readReplies: Shares<string | undefined>
+  readonly readReplies: FairShare<string | undefined>
 }
 
 /**
@@ -85,7 +85,7 @@ export class Reads {
         requestId,
       })
     }
-    const goesOn = connection.goesOn(message.delegationToken)
+    const stillAuthorized = connection.stillAuthorized(message.delegationToken)
     const { user } = connection
     const read = new PendingRead(this, {
       segment,
@@ -93,7 +93,7 @@ export class Reads {
       requestId,
       suggested: suggestedLength,
       user,
-      goesOn,
+      stillAuthorized,
     })
     void this.#answer(container, read, isAtTail)
   }
@@ -130,7 +130,7 @@ export class Reads {
 
   /** Whether a read has to show another token. */
   get needToken(): boolean {
-    for (const read of this.#pending) if (!read.goesOn()) return true
+    for (const read of this.#pending) if (!read.stillAuthorized()) return true
     return false
   }
 
@@ -185,7 +185,7 @@ export class Reads {
     return !this.#mayTakeMore(this.#shared.readReplies)
   }
 
-  #mayTakeMore(shares: Shares<string | undefined>): boolean {
+  #mayTakeMore(shares: FairShare<string | undefined>): boolean {
     const { user } = this.#connection
     return user === undefined ? shares.taken < shares.total : shares.mayTakeMore(user)
   }
@@ -240,7 +240,7 @@ class PendingRead implements ReadRequest {
   readonly offset: number
   readonly requestId: string
   /** See `ClientConnection`. */
-  readonly goesOn: () => boolean
+  readonly stillAuthorized: () => boolean
   wake: (() => void) | undefined
   /** Bytes that this read may reply with. */
   granted = 0
@@ -258,7 +258,7 @@ class PendingRead implements ReadRequest {
       requestId: string
       suggested: number
       user: string | undefined
-      goesOn: () => boolean
+      stillAuthorized: () => boolean
     },
   ) {
     this.#reads = reads
@@ -267,7 +267,7 @@ class PendingRead implements ReadRequest {
     this.requestId = options.requestId
     this.suggested = options.suggested
     this.user = options.user
-    this.goesOn = options.goesOn
+    this.stillAuthorized = options.stillAuthorized
   }
 
   room(): number {

@@ -14,7 +14,7 @@ import { WireClient } from '../../testing/scenes/wire-client.ts'
 import { Container } from '../container/container.ts'
 import type { ReadRequest } from '../container/reader.ts'
 import { READS_UNDER_WAY_MAX, WRITER_SESSION_BYTES } from '../limits.ts'
-import type { Admission } from '../log/durable-log.ts'
+import type { DiskSpace } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { type SegmentServer, startSegmentServer } from './segment-server.ts'
 
@@ -122,8 +122,8 @@ function truncate(truncationOffset: number): Message<'truncate-segment'> {
 /** Does not know yet whether there is room for an append or a large request. */
 class SlowLog extends MemoryLog {
   slow = false
-  override admission(_pendingBytes = 0, newBytes = 0): Admission {
-    return this.slow && newBytes > 0 ? 'wait' : super.admission()
+  override diskSpace(_pendingBytes = 0, newBytes = 0): DiskSpace {
+    return this.slow && newBytes > 0 ? 'wait' : super.diskSpace()
   }
 }
 

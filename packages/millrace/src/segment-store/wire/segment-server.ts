@@ -1,11 +1,11 @@
 /** Serves the segment store's protocol. */
 import { ConnectionMemory } from '../../base/sharing/connection-memory.ts'
 import type { Address, Connection, Host } from '../../base/host.ts'
-import { Shares } from '../../base/sharing/shares.ts'
+import { FairShare } from '../../base/fair-share.ts'
 import { READS_OF_ALL_MAX, UNTAKEN_REPLIES_BYTES_MAX, WRITER_SESSIONS_BYTES_MAX } from '../limits.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
 import type { SegmentStore } from '../segment-store.ts'
-import { Admission } from './admission.ts'
+import { Authorizer } from './authorizer.ts'
 import { LoopShares } from './loop-shares.ts'
 import { PausedConnections } from './paused-connections.ts'
 import { type ConnectionGroup, type GroupWriters, ServerConnection } from './server-connection.ts'
@@ -62,8 +62,8 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
   const group: ConnectionGroup = {
     store,
     writers: new Map(),
-    reads: new Shares(READS_OF_ALL_MAX),
-    readReplies: new Shares(store.replyBytesMax),
+    reads: new FairShare(READS_OF_ALL_MAX),
+    readReplies: new FairShare(store.replyBytesMax),
     paused: new PausedConnections(store.host.clock),
     shares: new LoopShares(store.host.clock),
     replyShares: new LoopShares(store.host.clock),
@@ -91,8 +91,8 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
   store.onRoom = () => {
     group.paused.regulateSoon()
   }
-  const serve = (connection: Connection, admission?: Admission): void =>
-    void connections.add(new ServerConnection(group, connection, admission))
+  const serve = (connection: Connection, authorizer?: Authorizer): void =>
+    void connections.add(new ServerConnection(group, connection, authorizer))
   const listener = await host.network.listen(options.inside, (connection) => serve(connection))
   return {
     stats() {
@@ -107,7 +107,7 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
       }
     },
     take: (connection, tokens, onAudit) =>
-      serve(connection, new Admission(tokens, onAudit, (user) => connection.setKnown?.(user))),
+      serve(connection, new Authorizer(tokens, onAudit, (user) => connection.setKnown?.(user))),
     checkTokens(changed = new Set()) {
       for (const connection of connections) connection.checkToken(changed)
     },

@@ -7,7 +7,7 @@
  */
 import type { ConnectionMemory } from '../../base/sharing/connection-memory.ts'
 import type { Connection, Timer } from '../../base/host.ts'
-import { regionOf } from '../../base/sharing/region.ts'
+import { addressPrefix } from '../../base/address-prefix.ts'
 import { totalLength } from '../../base/received-bytes.ts'
 import { needsToken, segmentsOf } from '../../protocol/access/rights.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
@@ -29,7 +29,7 @@ import {
   WRITER_SESSION_BYTES,
 } from '../limits.ts'
 import type { SegmentStore } from '../segment-store.ts'
-import type { Admission } from './admission.ts'
+import type { Authorizer } from './authorizer.ts'
 import { Appends, type SharedByWriters } from './appends.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { ANYBODY, BYTES_PER_MESSAGE, ConnectionTurn, type LoopShares, STRANGERS } from './loop-shares.ts'
@@ -37,7 +37,7 @@ import { Outbox } from './outbox.ts'
 import { type PausedConnections, SHOW_LIFE_MS } from './paused-connections.ts'
 import { Reads, type SharedByReads } from './reads.ts'
 import { damageReply, fullReply, itemsOf, keyBytesOf, memoryFullReply, unsupportedReply } from './replies.ts'
-import { addsToMemory, awaitsRoom, lacksRoom } from './room.ts'
+import { addsToMemory, waitsForDiskSpace, isDiskFull } from './disk-full.ts'
 import { answerSegmentRequest, finalAnswer } from './segment-requests.ts'
 import { answerTableRequest } from './table-requests.ts'
 import type { UnfinishedFrames } from './unfinished-frames.ts'
@@ -96,7 +96,7 @@ export class ServerConnection implements ClientConnection {
   readonly #group: ConnectionGroup
   readonly #connection: Connection
   /** Absent if the client is in this process, as the controller is: then it may do everything. */
-  readonly #admission: Admission | undefined
+  readonly #authorizer: Authorizer | undefined
   readonly #frames = new FrameReader({ beforeHello: true })
   readonly #turn: ConnectionTurn
   readonly #outbox: Outbox
@@ -124,9 +124,9 @@ export class ServerConnection implements ClientConnection {
   /** Closes the connection unless the client says hello, or takes its last replies, in time. */
   #deadline: Timer | undefined
 
-  constructor(group: ConnectionGroup, connection: Connection, admission?: Admission) {
+  constructor(group: ConnectionGroup, connection: Connection, authorizer?: Authorizer) {
     this.#group = group
-    this.#admission = admission
+    this.#authorizer = authorizer
     this.store = group.store
     this.#reads = new Reads(this, group)
     this.#appends = new Appends(this, group)
@@ -173,14 +173,14 @@ export class ServerConnection implements ClientConnection {
   checkToken(changed: ReadonlySet<string>): void {
     if (this.#ending) return
     if (this.#appends.needToken || this.#reads.needToken) return this.dismiss()
-    if (this.#admission === undefined) return
-    if (!this.#admission.isInDoubt) this.#inDoubtSinceMs = undefined
-    this.#admission.review(changed)
-    if (!this.#admission.isInDoubt) return
+    if (this.#authorizer === undefined) return
+    if (!this.#authorizer.isInDoubt) this.#inDoubtSinceMs = undefined
+    this.#authorizer.review(changed)
+    if (!this.#authorizer.isInDoubt) return
     const nowMs = this.store.host.clock.monotonicMs()
     this.#inDoubtSinceMs ??= nowMs
     if (nowMs - this.#inDoubtSinceMs < STRANGER_MS_MAX) return
-    if (this.#admission.isOfStranger) this.fail(new Error(`No valid token within ${STRANGER_MS_MAX} ms`))
+    if (this.#authorizer.isOfStranger) this.fail(new Error(`No valid token within ${STRANGER_MS_MAX} ms`))
     else this.dismiss()
   }
 
@@ -206,8 +206,8 @@ export class ServerConnection implements ClientConnection {
 
   // What sessions, requests and reads need.
 
-  goesOn(token: string): () => boolean {
-    return this.#admission?.goesOn(token) ?? always
+  stillAuthorized(token: string): () => boolean {
+    return this.#authorizer?.stillAuthorized(token) ?? always
   }
 
   get isRust(): boolean {
@@ -215,15 +215,15 @@ export class ServerConnection implements ClientConnection {
   }
 
   get user(): string | undefined {
-    return this.#admission?.user
+    return this.#authorizer?.user
   }
 
   get strangerFrom(): string | undefined {
-    return this.#admission?.isOfStranger === true ? regionOf(this.#connection.remote) : undefined
+    return this.#authorizer?.isOfStranger === true ? addressPrefix(this.#connection.remote) : undefined
   }
 
   get isInside(): boolean {
-    return this.#admission === undefined
+    return this.#authorizer === undefined
   }
 
   get congested(): boolean {
@@ -393,9 +393,9 @@ export class ServerConnection implements ClientConnection {
 
   /** Whose share of the event loop its requests take. Undefined for the controller. */
   get #whose(): string | undefined {
-    const admission = this.#admission
-    if (admission === undefined) return undefined
-    return admission.isOfStranger ? STRANGERS : (admission.user ?? ANYBODY)
+    const authorizer = this.#authorizer
+    if (authorizer === undefined) return undefined
+    return authorizer.isOfStranger ? STRANGERS : (authorizer.user ?? ANYBODY)
   }
 
   /** Handles the frames that have come, until the client has to wait. */
@@ -442,7 +442,7 @@ export class ServerConnection implements ClientConnection {
     this.#meetStranger(frame)
     const { kind } = frame
     const requested = { bytes: this.#requestBytes, from: this.#from }
-    const mustWait = (): boolean => awaitsRoom(this.store, kind, requested)
+    const mustWait = (): boolean => waitsForDiskSpace(this.store, kind, requested)
     if (!this.#turn.waitsAsNew(this.user) && !mustWait()) return decodeMessage(frame)
     // Decoded, it may take ten times the memory.
     const own = { ...frame, payload: [Buffer.concat(frame.payload)] }
@@ -452,21 +452,23 @@ export class ServerConnection implements ClientConnection {
 
   /** Looks at the token before the rest is decoded, so that a request waits for the share of its user as it came. Short ones are not worth it. */
   #meetStranger(frame: WireFrame): void {
-    if (this.#admission?.isOfStranger !== true || this.#requestBytes <= BYTES_PER_MESSAGE) return
+    if (this.#authorizer?.isOfStranger !== true || this.#requestBytes <= BYTES_PER_MESSAGE) return
     const head = decodeHead(frame)
-    if (head !== undefined) this.#admission.admits(head)
+    if (head !== undefined) this.#authorizer.admits(head)
   }
 
   /** The first fields of a large request that is not allowed. Strangers could make the server decode thousands of entries, and find room for them. */
   #refusedHead(frame: WireFrame): AnyMessage | undefined {
-    if (this.#admission === undefined || this.#requestBytes <= LARGE_REQUEST_BYTES) return undefined
+    if (this.#authorizer === undefined || this.#requestBytes <= LARGE_REQUEST_BYTES) return undefined
     const head = decodeHead(frame)
-    const { isOfStranger } = this.#admission
+    const { isOfStranger } = this.#authorizer
     if (head === undefined && isOfStranger)
       throw new ProtocolError('malformed', `${frame.kind} is no request`)
     // Whoever merges many segments shows the token behind their names, but has shown one before.
     const isWhole = frame.kind !== 'merge-segments-batch'
-    return head !== undefined && (isWhole || isOfStranger) && !this.#admission.admits(head) ? head : undefined
+    return head !== undefined && (isWhole || isOfStranger) && !this.#authorizer.admits(head)
+      ? head
+      : undefined
   }
 
   #protocolFailed(error: unknown): void {
@@ -483,7 +485,7 @@ export class ServerConnection implements ClientConnection {
       return
     }
     if (message.kind === 'append') return this.#appends.append(message)
-    const refusal = this.#admission?.refusalOf(message)
+    const refusal = this.#authorizer?.refusalOf(message)
     const mustWait = this.#turn.waitsAsNew(this.user)
     if (refusal !== undefined) return this.reply(refusal)
     if (mustWait) return void (this.#early = { message: () => message, mustWait: () => false })
@@ -538,14 +540,14 @@ export class ServerConnection implements ClientConnection {
       const final = finalAnswer(container, message)
       if (final !== undefined) return this.reply(final)
       if (this.refuseShut(container, requestId, segment)) return
-      if (lacksRoom(this.store, message, { bytes: this.#requestBytes, from: this.#from }))
+      if (isDiskFull(this.store, message, { bytes: this.#requestBytes, from: this.#from }))
         return this.reply(fullReply(requestId, segment))
       const shortage = addsToMemory(container, message) ? this.memoryShortage(segment) : undefined
       if (shortage !== undefined) return this.reply(memoryFullReply(requestId, segment, shortage))
       const answer =
         answerSegmentRequest(this, container, message) ?? answerTableRequest(this, container, message)
       if (answer !== undefined) {
-        this.#admission?.noteAnswer(message, answer)
+        this.#authorizer?.noteAnswer(message, answer)
         return this.answer(container, answer)
       }
     }

@@ -7,7 +7,7 @@
  * limit loses each connection that begins a further frame. Strangers never wait: they have only such a limit, a small one of their own.
  */
 import type { Clock, Timer } from '../../base/host.ts'
-import { Shares } from '../../base/sharing/shares.ts'
+import { FairShare } from '../../base/fair-share.ts'
 
 /** So much is part of what any connection takes. A first request, which shows the token, is rarely longer. */
 const FREE_BYTES = 4 * 1024
@@ -58,7 +58,7 @@ interface Frame {
 
 /** What a connection has, or was granted, of the second limit. */
 interface Holding {
-  readonly shares: Shares<string | undefined>
+  readonly shares: FairShare<string | undefined>
   readonly whose: string | undefined
   readonly bytes: number
 }
@@ -70,10 +70,10 @@ export class UnfinishedFrames {
   readonly #frames = new Map<Sender, Frame>()
   #total = 0
   /** What frames may take beyond the limit, so that they can be completed: as much again. A user leaves some to the others. */
-  readonly #room: Shares<string | undefined>
+  readonly #room: FairShare<string | undefined>
   readonly #holdings = new Map<Sender, Holding>()
-  readonly #ofUsers: Shares<string | undefined>
-  readonly #ofStrangers = new Shares<string | undefined>(STRANGER_BYTES_MAX)
+  readonly #ofUsers: FairShare<string | undefined>
+  readonly #ofStrangers = new FairShare<string | undefined>(STRANGER_BYTES_MAX)
   #isShareDue = false
   /** Set while connections wait. */
   #timer: Timer | undefined
@@ -81,8 +81,8 @@ export class UnfinishedFrames {
   constructor(options: { clock: Clock; bytesMax: number }) {
     this.#clock = options.clock
     this.#bytesMax = options.bytesMax
-    this.#room = new Shares(options.bytesMax)
-    this.#ofUsers = new Shares(2 * options.bytesMax + WAITING_BYTES_MAX)
+    this.#room = new FairShare(options.bytesMax)
+    this.#ofUsers = new FairShare(2 * options.bytesMax + WAITING_BYTES_MAX)
   }
 
   /** What has arrived of large frames, and of those of strangers. */

@@ -2,7 +2,7 @@
  * One writer of one segment on a connection. An acknowledgement covers all events up to its number, so plain appends that become
  * durable together get one acknowledgement. Each conditional append gets an answer of its own.
  */
-import { Fifo } from '../../base/sharing/queues.ts'
+import { Fifo } from '../../base/queues.ts'
 import { encodeDataAppended } from '../../protocol/wire/bulk.ts'
 import { groupOfSegment } from '../../protocol/names.ts'
 import type { AnyMessage, Long } from '../../protocol/wire/commands.ts'
@@ -55,7 +55,7 @@ export class WriterSession implements Waiting {
   /** Whether the connection will call `flush`. */
   #acknowledgesSoon = false
   /** See `ClientConnection`. */
-  readonly goesOn: () => boolean
+  readonly stillAuthorized: () => boolean
   readonly #sealedBefore: boolean
   #wasDeleted = false
   #isReplaced = false
@@ -67,10 +67,10 @@ export class WriterSession implements Waiting {
       segment: Segment
       container: Container
       lastEventNumber: Long
-      goesOn: () => boolean
+      stillAuthorized: () => boolean
     },
   ) {
-    this.goesOn = options.goesOn
+    this.stillAuthorized = options.stillAuthorized
     this.#connection = connection
     this.writerId = options.writerId
     this.segment = options.segment

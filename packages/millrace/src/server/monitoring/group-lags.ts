@@ -3,8 +3,8 @@
  * when somebody asks, and closed when nobody has asked for a while: then it takes neither memory nor time.
  */
 import type { Host, Timer } from '../../base/host.ts'
-import { ByteBudget } from '../../base/sharing/byte-budget.ts'
-import { nextTurn, orAborted } from '../../base/waiting.ts'
+import { ByteBudget } from '../../base/byte-budget.ts'
+import { nextLoopIteration, orAborted } from '../../base/waiting.ts'
 import { unreadOf } from '../../client/group/lag.ts'
 import { GroupLog } from '../../client/group/state/log.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
@@ -109,7 +109,7 @@ export class GroupLags {
 function callAfterCall({ host, controller }: Pick<Server, 'host' | 'controller'>): ControllerService {
   let turn = Promise.resolve()
   return serviceOf(async (rpc, request, context) => {
-    await (turn = turn.then(() => nextTurn(host.clock)))
+    await (turn = turn.then(() => nextLoopIteration(host.clock)))
     context?.signal?.throwIfAborted()
     return callByName(controller, { rpc, request, context })
   })

@@ -124,7 +124,7 @@ function healthy(server: Server, response: ServerResponse): void {
 function ready(server: Server, response: ServerResponse, watch: VolumeWatch | undefined): void {
   const { store } = server
   if (store.failure !== undefined) return answer(response, 503, `${store.failure.message}\n`)
-  if (store.lacksRoom)
+  if (store.isDiskFull)
     return answer(
       response,
       503,

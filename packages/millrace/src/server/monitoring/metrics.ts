@@ -1,5 +1,5 @@
 /** The metrics of a server in the text format of Prometheus. */
-import { visitInSlices } from '../../base/sharing/slices.ts'
+import { visitInSlices } from '../../base/slices.ts'
 import { parseScopedName } from '../../protocol/names.ts'
 import type { Traffic } from '../../segment-store/load/traffic.ts'
 import { type GroupLag, GroupLags } from './group-lags.ts'
@@ -162,7 +162,7 @@ function ofServer(server: Server): Family[] {
     gauge('transactions', taken.transactions, 'Transactions that are not finished'),
     gauge(
       'disk_full',
-      server.store.lacksRoom ? 1 : 0,
+      server.store.isDiskFull ? 1 : 0,
       '1 if the volume has no room for the next file of the log: appends are refused, or will be soon',
     ),
     gauge('resident_bytes', process.memoryUsage.rss(), 'Memory of the process'),

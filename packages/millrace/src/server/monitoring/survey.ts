@@ -2,7 +2,7 @@
  * What a store has of each stream, summed over all of its segments. It is found out when somebody asks, in slices, so that clients are served
  * meanwhile and nothing has to be kept.
  */
-import { visitInSlices } from '../../base/sharing/slices.ts'
+import { visitInSlices } from '../../base/slices.ts'
 import { groupOfSegment, userStreamOf } from '../../protocol/names.ts'
 import { eventsIn } from '../../segment-store/state/attributes.ts'
 import { eventsBefore } from '../../segment-store/state/segment-index.ts'

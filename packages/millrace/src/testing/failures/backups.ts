@@ -119,7 +119,7 @@ class BackedUpStore {
         const number = ++this.#changes
         const change = randomChange({ random, segments, container, number, eventBytesMax: 20 * KB })
         const bytes = change.request.kind === 'append' ? change.request.length : 0
-        if (this.#store.admission(bytes) === 'open') model.submit(container, change)
+        if (this.#store.diskSpace(bytes) === 'open') model.submit(container, change)
       }
       if (random.chance(0.1)) container.checkpointDue()
       await this.#world.sleep(random.exponential(1))

@@ -59,11 +59,11 @@ test(
       }
     })()
     ok(isMillraceError(full) && full.code === 'disk-full', String(full))
-    ok(server.store.lacksRoom)
+    ok(server.store.isDiskFull)
     ok((await readAll(stream)).length > written.length)
     node.disk.capacityBytes = Number.POSITIVE_INFINITY
     await world.sleep(2000)
-    ok(!server.store.lacksRoom)
+    ok(!server.store.isDiskFull)
     await stream.write('last')
     const read = await readAll(stream)
     strictEqual(read.at(-1), 'last')

@@ -70,7 +70,7 @@ function leftInServer(server: Server): string[] {
   const transients = server.store.containers.flatMap((container) => container.transientSegments())
   // The controller keeps its own connection.
   const clients = Math.max(connections - 1, 0)
-  const full = Number(server.store.lacksRoom)
+  const full = Number(server.store.isDiskFull)
   return [...leftIn({ clients, ...taken, inFlightBytes, replyBytes, pinnedBytes, full }), ...transients]
 }
 

@@ -147,10 +147,10 @@ class Lives {
     this.#compareCopies()
     this.#shut = new Set()
     for (const container of this.#store.containers) {
-      const lacksRoom = container.failure?.message.includes('no room for its checkpoint') === true
+      const isDiskFull = container.failure?.message.includes('no room for its checkpoint') === true
       // A start removes a checkpoint that no anchor has named yet.
-      if (container.failure === undefined || lacksRoom) this.#damaged.delete(container.id)
-      if (lacksRoom || this.#damaged.has(container.id)) this.#shut.add(container)
+      if (container.failure === undefined || isDiskFull) this.#damaged.delete(container.id)
+      if (isDiskFull || this.#damaged.has(container.id)) this.#shut.add(container)
     }
     if (this.#heldAtRest !== undefined && this.#shut.size === 0)
       checkLiveBytes(this.#heldAtRest, { containers: this.#store.containers, disk: this.#disk, path: LOG })
@@ -292,8 +292,8 @@ class Lives {
       eventBytesMax: this.#eventBytesMax,
     })
     const { request } = change
-    const admission = this.#store.admission(request.kind === 'append' ? request.length : 0)
-    if (admission === 'open' || FREEING.includes(request.kind)) model.submit(container, change)
+    const diskSpace = this.#store.diskSpace(request.kind === 'append' ? request.length : 0)
+    if (diskSpace === 'open' || FREEING.includes(request.kind)) model.submit(container, change)
   }
 
   #deleteSegments(): void {
@@ -361,7 +361,7 @@ class Lives {
     if (this.#store.stats().inFlightBytes > 0) await this.#world.sleep(1000)
     const { inFlightBytes, pinnedBytes } = this.#store.stats()
     deepStrictEqual({ inFlightBytes, pinnedBytes }, { inFlightBytes: 0, pinnedBytes: 0 })
-    ok(this.#opensNothing || !this.#store.lacksRoom, 'The store has not noticed that there is room')
+    ok(this.#opensNothing || !this.#store.isDiskFull, 'The store has not noticed that there is room')
     await this.#compareBytes()
     if (this.#shut.size === 0 && this.#world.random.chance(0.05)) await this.#loseSector()
     this.#heldAtRest = this.#shut.size === 0 ? this.#bytesHeld() : undefined

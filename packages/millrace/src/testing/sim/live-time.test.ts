@@ -2,7 +2,7 @@ import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Clock } from '../../base/host.ts'
 import { LiveTime } from './live-time.ts'
-import { nextTurn } from './turns.ts'
+import { nextLoopIteration } from './turns.ts'
 import { World } from './world.ts'
 
 function live(): { time: LiveTime; world: World; clock: Clock; heard: string[] } {
@@ -70,5 +70,5 @@ test('time does not skip to a timer that was cancelled or whose process has ende
 })
 
 async function turns(count: number): Promise<void> {
-  for (let turn = 0; turn < count; turn++) await new Promise<void>((resolve) => nextTurn(resolve))
+  for (let turn = 0; turn < count; turn++) await new Promise<void>((resolve) => nextLoopIteration(resolve))
 }

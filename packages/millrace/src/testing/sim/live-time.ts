@@ -8,7 +8,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Timeline } from './sim-clock.ts'
-import { nextTurn } from './turns.ts'
+import { nextLoopIteration } from './turns.ts'
 
 interface Advance {
   readonly targetUs: number
@@ -40,7 +40,7 @@ export class LiveTime {
   #wake(): void {
     if (this.#awake) return
     this.#awake = true
-    nextTurn(() => this.#turn())
+    nextLoopIteration(() => this.#turn())
   }
 
   #turn(): void {

@@ -1,7 +1,7 @@
 import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/host.ts'
 import type { Trace } from './trace.ts'
-import { nextTurn } from './turns.ts'
+import { nextLoopIteration } from './turns.ts'
 
 /** Simulated time starts on a fixed day, so that timestamps are the same in every run. */
 export const START_MS: number = Date.UTC(2026, 0, 1)
@@ -164,7 +164,7 @@ export class Timeline {
       const limitUs = this.#nowUs + limitMs * 1000
       const step = (): void => {
         if (settled) return resolve(main)
-        if (isHeld()) return nextTurn(step)
+        if (isHeld()) return nextLoopIteration(step)
         const event = this.#pop()
         if (event === undefined)
           return reject(new DeadlockError('No event is left, and the scenario is still waiting'))
@@ -177,9 +177,9 @@ export class Timeline {
         } catch (error) {
           return reject(error as Error)
         }
-        nextTurn(step)
+        nextLoopIteration(step)
       }
-      nextTurn(step)
+      nextLoopIteration(step)
     })
   }
 

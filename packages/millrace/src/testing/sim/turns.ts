@@ -11,7 +11,7 @@ let callbacks: (() => void)[] = []
  * Calls back in a later turn, when all promises that can settle have settled. Keeps the process alive until then. An error
  * that the callback throws is an uncaught exception.
  */
-export function nextTurn(callback: () => void): void {
+export function nextLoopIteration(callback: () => void): void {
   ports ??= open()
   // One message serves all callbacks of a turn.
   if (callbacks.push(callback) > 1) return
@@ -33,7 +33,7 @@ function run(receive: MessagePort): void {
   try {
     while (done < batch.length) batch[done++]!()
   } finally {
-    for (const rest of batch.slice(done)) nextTurn(rest)
+    for (const rest of batch.slice(done)) nextLoopIteration(rest)
     if (callbacks.length === 0) receive.unref()
   }
 }

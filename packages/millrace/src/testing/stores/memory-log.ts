@@ -3,7 +3,7 @@
  * checkpoint, and reads blocks only from files that the container has pinned.
  */
 import {
-  type Admission,
+  type DiskSpace,
   type Block,
   type BlockAddress,
   type ContainerLog,
@@ -53,7 +53,7 @@ export class MemoryLog implements DurableLog {
     for (const source of this.#sources.values()) source.checkpointDue()
   }
 
-  admission(): Admission {
+  diskSpace(): DiskSpace {
     return this.full ? 'full' : 'open'
   }
 
@@ -69,7 +69,7 @@ export class MemoryLog implements DurableLog {
     return true
   }
 
-  get lacksRoom(): boolean {
+  get isDiskFull(): boolean {
     return this.full
   }
 

@@ -21,7 +21,7 @@ export type Hardship =
   | 'busyProgram'
   | 'hostileClient'
 
-interface Place {
+interface Position {
   readonly world: World
   readonly server: CrashingServer
   /** Segments that a hostile client asks for. */
@@ -49,7 +49,7 @@ const TAKES_ROOM: readonly DiskAction[] = [
 /** Calls that need a free file descriptor. */
 const TAKES_DESCRIPTOR: readonly DiskAction[] = ['open', 'list', 'sync-directory']
 
-export const HARDSHIPS: Readonly<Record<Hardship, (place: Place) => Promise<void>>> = {
+export const HARDSHIPS: Readonly<Record<Hardship, (place: Position) => Promise<void>>> = {
   /** The volume fills up, and gets room again. */
   fullVolume: ({ world, server, forMs }) =>
     server.endure(async (disk) => {
@@ -154,7 +154,7 @@ export const EXCUSES: Readonly<Partial<Record<Hardship, readonly ErrorCode[]>>> 
   busyProgram: ['txn-aborted'],
 }
 
-async function staySilent(client: string, { world, forMs, onSilent }: Place): Promise<void> {
+async function staySilent(client: string, { world, forMs, onSilent }: Position): Promise<void> {
   await world.sleep(Math.min(forMs, SILENT_MS))
   if (forMs <= SILENT_MS) return
   onSilent(client)

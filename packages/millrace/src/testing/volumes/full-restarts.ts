@@ -48,9 +48,9 @@ export async function fullRestarts(world: World): Promise<number> {
 
   function use(): void {
     for (const container of store.containers) {
-      const admission = store.admission(eventBytes)
+      const diskSpace = store.diskSpace(eventBytes)
       const segment = container.find(NAME)
-      if (admission === 'open') {
+      if (diskSpace === 'open') {
         if (segment === undefined)
           container.submit({ kind: 'create', name: NAME, type: 'stream', attributes: [] })
         for (let count = random.integer(4); count > 0; count--)

@@ -505,7 +505,7 @@ test('a server closes although its full volume does not even let it shorten the 
         .write('2')
         .catch(() => undefined)
       await world.sleep(5000)
-      ok(server.store.lacksRoom)
+      ok(server.store.isDiskFull)
       await server.close()
     })
 })

@@ -32,7 +32,7 @@ export async function slowTruncation(world: World): Promise<number> {
   const eventBytes = random.pick([1000, 10_000, 60_000])
   let events = 0
   for (let refused = 0; refused < REFUSALS; refused++) {
-    if (store.admission(eventBytes) === 'open') {
+    if (store.diskSpace(eventBytes) === 'open') {
       const name = random.chance(share) ? 'truncated' : 'kept'
       appendTo(container, name, { eventNumber: ++events, data: Buffer.alloc(eventBytes, 1) })
       refused = 0
@@ -53,9 +53,9 @@ export async function slowTruncation(world: World): Promise<number> {
   for (const name of ['kept', 'truncated'])
     container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
   await world.sleep(30_000)
-  store.admission(eventBytes)
+  store.diskSpace(eventBytes)
   await world.sleep(1000)
-  strictEqual(store.admission(eventBytes), 'open')
+  strictEqual(store.diskSpace(eventBytes), 'open')
   await store.close()
   return events
 }

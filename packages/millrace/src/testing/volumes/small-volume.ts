@@ -8,7 +8,7 @@ import type { Container } from '../../segment-store/container/container.ts'
 import type { Request } from '../../segment-store/state/requests.ts'
 import { openSegmentStore } from '../../segment-store/open-store.ts'
 
-import { isFullFor, weightIn } from '../../segment-store/wire/room.ts'
+import { isFullFor, weightIn } from '../../segment-store/wire/disk-full.ts'
 import type { World } from '../sim/world.ts'
 import { appendTo } from '../stores/segments.ts'
 
@@ -58,12 +58,12 @@ export async function smallVolume(world: World): Promise<number> {
   for (const container of store.containers)
     for (const { name } of container.describe()) remove(container, name)
   await world.sleep(30_000)
-  store.admission(fileBytesFirst / 4)
+  store.diskSpace(fileBytesFirst / 4)
   await world.sleep(1000)
   const { log, inFlightBytes } = store.stats()
   deepStrictEqual(
-    { admission: store.admission(fileBytesFirst / 4), inFlightBytes, failure: store.failure },
-    { admission: 'open', inFlightBytes: 0, failure: undefined },
+    { diskSpace: store.diskSpace(fileBytesFirst / 4), inFlightBytes, failure: store.failure },
+    { diskSpace: 'open', inFlightBytes: 0, failure: undefined },
   )
   ok(log.fileBytes <= FILES_LEAST * fileBytesMax, `The empty log has ${log.fileBytes} bytes`)
   await store.close()
@@ -109,8 +109,8 @@ export async function smallVolume(world: World): Promise<number> {
 
   /** As connections decide it. */
   function mayTake(name: string, bytes: number): boolean {
-    const admission = store.admission(bytes)
-    return admission !== 'wait' && !isFullFor(admission, weightIn(name, bytes))
+    const diskSpace = store.diskSpace(bytes)
+    return diskSpace !== 'wait' && !isFullFor(diskSpace, weightIn(name, bytes))
   }
 
   function segmentAt(name: string, type: 'stream' | 'table'): Container {

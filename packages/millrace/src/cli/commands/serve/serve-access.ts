@@ -8,7 +8,7 @@ import { nodeHost } from '../../../base/node/host.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
 import type { AuditLine, AuditLog } from '../../../server/audit-log.ts'
 import { ConfigError, type ServerConfig } from '../../../server/config.ts'
-import type { LoginSource } from '../../../server/locks.ts'
+import type { LoginSource } from '../../../server/access-control.ts'
 import type { Server } from '../../../server/server.ts'
 import { mayHaveUsers, isLoopback, lacksUsers } from '../../../server/users.ts'
 import type { Terminal } from '../../terminal.ts'
@@ -82,13 +82,13 @@ async function openDirectory(
   log: ServerLog,
 ): Promise<Directory | undefined> {
   if (issuer === undefined || audience === undefined) return undefined
-  const [{ CompanyLogin }, { fetchJson }] = await Promise.all([
-    import('../../../access/company-login.ts'),
+  const [{ OidcProvider }, { fetchJson }] = await Promise.all([
+    import('../../../access/oidc.ts'),
     import('../../../base/node/fetch-json.ts'),
   ])
   const onFailure = (error: Error): void =>
     log.write('error', { err: error }, `${issuer} cannot be asked for its keys: ${error.message}`)
-  return new CompanyLogin({ host: nodeHost(), issuer, audience, groups, fetchJson, onFailure })
+  return new OidcProvider({ host: nodeHost(), issuer, audience, groups, fetchJson, onFailure })
 }
 
 async function openAudit({

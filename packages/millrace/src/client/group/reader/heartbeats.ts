@@ -4,7 +4,7 @@
  *
  * - A process on the same machine sees whether the other one is gone, because the ids of readers say where they run (reader-id.ts). It
  *   removes them at once, also when it joins.
- * - Millrace's server sees whether the connection of a reader is open, and its machine answers (controller/reader-watch.ts).
+ * - Millrace's server sees whether the connection of a reader is open, and its machine answers (controller/group/reader-watch.ts).
  * - Pravega's server does neither, so all readers of this client watch each other. Each writes to the group's state at least every 2 s. One
  *   that has written nothing for 7 s is removed.
  *

@@ -5,7 +5,7 @@
  * From time to time a reader writes the full state and moves the mark to it. The mark is an attribute of the segment that says
  * where to start reading. Everything before the previous mark is truncated.
  */
-import { type Budget, ByteBudget } from '../../../base/sharing/byte-budget.ts'
+import { type Budget, ByteBudget } from '../../../base/byte-budget.ts'
 import { encodeGroupChange, type GroupChange } from '../../../protocol/reader-group/group-changes.ts'
 import { parseUuid } from '../../../protocol/uuid.ts'
 import { PAYLOAD_BYTES_MAX } from '../../../protocol/wire/commands.ts'

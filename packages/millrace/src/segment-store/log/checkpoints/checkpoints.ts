@@ -5,7 +5,7 @@
  * freed. A container that has logged nothing since its checkpoint needs no new one: each anchor moves its starting point on.
  */
 import { assert } from '../../../base/assert.ts'
-import { SharedRuns } from '../../../base/sharing/queues.ts'
+import { CoalescedRuns } from '../../../base/queues.ts'
 import type { Clock, Timer } from '../../../base/host.ts'
 import { CheckpointCopies, type Copy } from './checkpoint-copies.ts'
 import { lengthOf, removeCheckpoint, writeCheckpoint } from './checkpoint-file.ts'
@@ -97,7 +97,7 @@ export class Checkpoints {
   #anchoredThrough = 0
   /** One checkpoint is saved after the other: a full volume may have room for one, but not for all at once. */
   #saving: Promise<unknown> = Promise.resolve()
-  readonly #anchor = new SharedRuns(() => this.#writeAnchor())
+  readonly #anchor = new CoalescedRuns(() => this.#writeAnchor())
   /** Checkpoints wait for the anchor that they share. */
   #isAnchorOwed = false
   #noting: Promise<unknown> = Promise.resolve()
@@ -248,7 +248,7 @@ export class Checkpoints {
     let bytes = 0
     for (const one of this.#entries.values()) bytes += one.bytes
     return (
-      writer.lacksRoom ||
+      writer.isDiskFull ||
       this.#room.refusesEvents ||
       this.#outgrown.has(entry) ||
       bytesFrom(entry.replay.fileNumber) >= bytes * LOG_PER_CHECKPOINT ||

@@ -1,0 +1,236 @@
+/** Creates, changes and deletes reader groups: their records, their state streams and their subscriptions to streams. */
+import { unreachable } from '../../base/assert.ts'
+import {
+  GroupRetention,
+  type ReaderGroupConfiguration,
+  type StreamCut,
+} from '../../protocol/controller/messages.ts'
+import { groupStreamOf, parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
+import { type GroupRecord, subscriptionsOf, updateGroup } from './record.ts'
+import type { KeyedQueue } from '../../base/queues.ts'
+import { GROUP_STREAM_ROLLOVER_BYTES, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
+import type { RecordKey, Records } from '../records/records.ts'
+import type { ScopeTable, Streams } from '../stream/streams.ts'
+import { isSameId, type StreamSubscribers, type Subscriber } from '../stream/subscribers.ts'
+import type { Transactions } from '../transaction/transactions.ts'
+import { Workflow } from '../records/workflow.ts'
+
+interface GroupKey extends RecordKey {
+  readonly scope: string
+  readonly group: string
+}
+
+export interface ScopeTables {
+  open(scope: string): Promise<ScopeTable | undefined>
+  /** Also finds a scope that is being deleted. */
+  find(scope: string): Promise<ScopeTable | undefined>
+}
+
+export interface RefusedGroup {
+  /** `no-stream` if the group subscribes to a stream that does not exist. */
+  readonly refused: 'other-version' | 'no-stream'
+}
+
+const GROUP_PREFIX = 'g/'
+
+export class Groups {
+  readonly #streams: Streams
+  readonly #transactions: Transactions
+  readonly #scopes: ScopeTables
+  readonly #records: Records<GroupRecord>
+  readonly #workflow: Workflow<GroupRecord, GroupKey>
+
+  constructor(dependencies: {
+    streams: Streams
+    transactions: Transactions
+    scopes: ScopeTables
+    queue: KeyedQueue
+    records: Records<GroupRecord>
+  }) {
+    const { queue, records } = dependencies
+    this.#streams = dependencies.streams
+    this.#transactions = dependencies.transactions
+    this.#scopes = dependencies.scopes
+    this.#records = records
+    this.#workflow = new Workflow(
+      { records, queue },
+      {
+        hasWork: (record) => record.state.kind !== 'active',
+        carryOut: (key, record) => this.#carryOut(key, record),
+      },
+    )
+  }
+
+  async read(scope: ScopeTable, group: string): Promise<ReaderGroupConfiguration | undefined> {
+    return (await this.#workflow.read(keyOf(scope, group)))?.config
+  }
+
+  /** Resolves with the stored configuration. */
+  create(
+    scope: ScopeTable,
+    config: ReaderGroupConfiguration,
+  ): Promise<ReaderGroupConfiguration | RefusedGroup> {
+    const key = keyOf(scope, config.readerGroupName)
+    return this.#streams.reserveWhile(key, (reserve) =>
+      this.#workflow.change<ReaderGroupConfiguration | RefusedGroup>(key, async (record) => {
+        if (record !== undefined) return { answer: record.config }
+        reserve(sizeOf(config))
+        if (!(await this.#maySubscribe(config))) return { answer: { refused: 'no-stream' } }
+        return { next: { state: { kind: 'creating' }, config }, answerFor: () => config }
+      }),
+    )
+  }
+
+  /** Resolves with the new generation. */
+  update(scope: ScopeTable, config: ReaderGroupConfiguration): Promise<bigint | 'missing' | RefusedGroup> {
+    const key = keyOf(scope, config.readerGroupName)
+    return this.#streams.reserveWhile(key, (reserve) =>
+      this.#workflow.change<bigint | 'missing' | RefusedGroup>(key, async (record) => {
+        if (record === undefined) return { answer: 'missing' }
+        const { generation, readerGroupId } = record.config
+        if (generation !== config.generation || !isSameId(readerGroupId, config.readerGroupId))
+          return { answer: { refused: 'other-version' } }
+        reserve(sizeOf(config))
+        if (!(await this.#maySubscribe(config))) return { answer: { refused: 'no-stream' } }
+        await this.#requireMayLeave(record.config)
+        const next = updateGroup(record, config)
+        return { next, answerFor: () => next.config.generation }
+      }),
+    )
+  }
+
+  /** Deletes the group only if it has this id; `undefined` matches any id. */
+  delete(
+    scope: ScopeTable,
+    group: string,
+    readerGroupId: string | undefined,
+  ): Promise<'deleted' | 'missing'> {
+    return this.#workflow.change<'deleted' | 'missing'>(keyOf(scope, group), async (record, interrupted) => {
+      const known = record ?? (interrupted?.state.kind === 'deleting' ? interrupted : undefined)
+      if (known === undefined) return { answer: 'missing' }
+      if (readerGroupId !== undefined && !isSameId(known.config.readerGroupId, readerGroupId))
+        return { answer: 'missing' }
+      if (record === undefined) return { answer: 'deleted' }
+      await this.#requireMayLeave(record.config)
+      return { next: { ...record, state: { kind: 'deleting' } }, answerFor: () => 'deleted' }
+    })
+  }
+
+  /** Finishes the changes that an earlier controller began in the scope. */
+  finishAll(scope: ScopeTable, signal: AbortSignal): Promise<void> {
+    return this.#workflow.finishAll(this.#records.list(scope.table, GROUP_PREFIX), {
+      keyOf: (key) => keyOf(scope, key.slice(GROUP_PREFIX.length)),
+      signal,
+    })
+  }
+
+  /** Names of all groups in the scope, in no order. */
+  async *list(scope: ScopeTable): AsyncGenerator<string> {
+    for await (const page of this.#records.list(scope.table, GROUP_PREFIX))
+      for (const { key } of page) yield key.slice(GROUP_PREFIX.length)
+  }
+
+  /** The groups in the scope that subscribe to streams of this name. */
+  async *subscribersOf({ scope, table }: ScopeTable, stream: StreamName): AsyncGenerator<Subscriber> {
+    const subscribed = scopedName(stream.scope, stream.stream)
+    for await (const page of this.#records.list(table, GROUP_PREFIX))
+      for (const { key, record } of page) {
+        const { state, config } = record
+        if (state.kind === 'deleting' || !subscriptionsOf(config).includes(subscribed)) continue
+        const name = scopedName(scope, key.slice(GROUP_PREFIX.length))
+        yield { name, groupId: config.readerGroupId, generation: config.generation, cut: undefined }
+      }
+  }
+
+  async #carryOut(key: GroupKey, { state, config }: GroupRecord): Promise<GroupRecord | undefined> {
+    const stateStream = groupStreamOf(key.group)
+    switch (state.kind) {
+      case 'active':
+        break
+      case 'creating': {
+        await this.#subscribe(key, config)
+        const rolloverSizeBytes =
+          config.rolloverSizeBytes > 0n ? config.rolloverSizeBytes : GROUP_STREAM_ROLLOVER_BYTES
+        await this.#streams.createInternal(key, stateStream, { rolloverSizeBytes })
+        break
+      }
+      case 'updating':
+        await this.#unsubscribe(key, state.left)
+        await this.#subscribe(key, config)
+        break
+      case 'deleting':
+        await this.#unsubscribe(key, subscriptionsOf(config))
+        await this.#transactions.endStream(key, stateStream, { kind: 'delete', force: true })
+        return undefined
+      default:
+        return unreachable(state)
+    }
+    return { state: { kind: 'active' }, config }
+  }
+
+  /** False if one of the streams does not exist. Rejects as `#requireMayLeave` does. */
+  async #maySubscribe(config: ReaderGroupConfiguration): Promise<boolean> {
+    for (const name of subscriptionsOf(config)) {
+      const { scope, name: stream } = parseScopedName(name)
+      const open = await this.#scopes.open(scope)
+      if (open === undefined || !(await this.#streams.takesSubscribers(open, stream))) return false
+    }
+    return true
+  }
+
+  /** Rejects if a table of subscribers is damaged. A change that had begun could not be finished, and would stop all readers of the group. */
+  async #requireMayLeave(config: ReaderGroupConfiguration): Promise<void> {
+    for (const name of subscriptionsOf(config)) {
+      const { scope, name: stream } = parseScopedName(name)
+      const found = await this.#scopes.find(scope)
+      if (found !== undefined) await this.#streams.takesSubscribers(found, stream)
+    }
+  }
+
+  async #subscribe(key: GroupKey, config: ReaderGroupConfiguration): Promise<void> {
+    const { readerGroupId: groupId, generation } = config
+    const name = scopedName(key.scope, key.group)
+    const releases = config.retentionType === GroupRetention.MANUAL
+    for (const stream of subscriptionsOf(config)) {
+      const isOf = ({ streamInfo }: StreamCut): boolean =>
+        scopedName(streamInfo.scope, streamInfo.stream) === stream
+      const start = config.startingStreamCuts.find(isOf)?.cut
+      const cut = start === undefined || start.size === 0 ? undefined : start
+      await this.#change(key, stream, (subscribers) =>
+        subscribers.add({ name, groupId, generation, cut }, { releases }),
+      )
+    }
+  }
+
+  async #unsubscribe(key: GroupKey, streams: readonly string[]): Promise<void> {
+    const name = scopedName(key.scope, key.group)
+    for (const stream of streams) await this.#change(key, stream, (subscribers) => subscribers.remove(name))
+  }
+
+  /** A stream that was deleted may be created again: its groups wait for that. */
+  async #change(
+    key: GroupKey,
+    name: string,
+    change: (subscribers: StreamSubscribers) => Promise<void>,
+  ): Promise<void> {
+    const { scope, name: stream } = parseScopedName(name)
+    // A scope that is being deleted loses its streams first. Their groups still have to leave, or the table where they wait would stay.
+    const found = await this.#scopes.find(scope)
+    if (found !== undefined) await this.#streams.subscribers(found, { stream, groupScope: key.scope }, change)
+  }
+}
+
+/** The memory that a group is about to take, at most, in that of segments: for its two streams, each subscription and its cuts. */
+function sizeOf(config: ReaderGroupConfiguration): number {
+  const cuts = [...config.startingStreamCuts, ...config.endingStreamCuts]
+  const offsets = cuts.reduce((sum, { cut }) => sum + cut.size, 0)
+  const nameBytes = Buffer.byteLength(
+    JSON.stringify(cuts.map(({ streamInfo }) => [streamInfo.scope, streamInfo.stream])),
+  )
+  const ofCuts = cuts.length / 4 + offsets / 32 + nameBytes / TEXT_BYTES_PER_SEGMENT
+  return 4 + subscriptionsOf(config).length + Math.ceil(ofCuts)
+}
+
+function keyOf({ scope, table }: ScopeTable, group: string): GroupKey {
+  return { table, key: GROUP_PREFIX + group, scope, group }
+}

@@ -1,0 +1,98 @@
+/** A server with users, on a simulated machine of its own, and clients on others. */
+import type { Identity } from '../../access/identity.ts'
+import { createStore, type Store } from '../../client/store.ts'
+import { withCredentials } from '../../client/wire/credentials.ts'
+import { connectLocalController } from '../../client/wire/local-controller.ts'
+import { type AccessList, parseAccessList, permissionOn } from '../../protocol/access/access-list.ts'
+import { type ControllerClient, ControllerError } from '../../protocol/controller/service.ts'
+import type { LoginSource } from '../../server/access-control.ts'
+import { type Server, type ServerEvent, startServer } from '../../server/server.ts'
+import type { World } from '../sim/world.ts'
+
+export const CONTROLLER = { host: 'server', port: 9090 }
+export const SEGMENT_STORE = { host: 'server', port: 12_345 }
+
+export interface LockedServer {
+  readonly server: Server
+  /** What was reported, as `who call outcome`. */
+  readonly audit: readonly string[]
+  /** Gives a user other rights, or none with undefined, while the server runs. */
+  grant(user: string, access: string | undefined): void
+  /** Undefined: without credentials. */
+  controllerFor(user: string | undefined): ControllerClient
+  connect(user: string | undefined): Store
+  close(): Promise<void>
+}
+
+/** The users by name, with their access lists. Each has its name as the password. What proves who they are ends after `loginMs`. */
+export async function lockedServer(
+  world: World,
+  users: Record<string, string>,
+  { loginMs = Number.POSITIVE_INFINITY }: { readonly loginMs?: number | undefined } = {},
+): Promise<LockedServer> {
+  const { host } = world.node('server')
+  const known = new Map<string, AccessList>()
+  let changed = (_names: readonly string[]): void => undefined
+  const grant = (user: string, access: string | undefined): void => {
+    if (access === undefined) known.delete(user)
+    else known.set(user, parseAccessList(access))
+    changed([user])
+  }
+  for (const [user, access] of Object.entries(users)) grant(user, access)
+  const open: LoginSource['open'] = async ({ onChange }) => {
+    changed = onChange
+    return {
+      get isLocked(): boolean {
+        return known.size > 0
+      },
+      async identify(header): Promise<Identity | undefined> {
+        if (header === undefined) return undefined
+        const [name = '', password] = Buffer.from(header.replace('Basic ', ''), 'base64')
+          .toString()
+          .split(':')
+        const access = known.get(name)
+        if (access === undefined || password !== name)
+          throw new ControllerError('unauthenticated', 'Who is that?')
+        const untilMs = host.clock.now() + loginMs
+        return { name, untilMs, permissionOn: (resource) => permissionOn(access, resource) }
+      },
+      refresh: async () => undefined,
+      close: () => undefined,
+    }
+  }
+  const audit: string[] = []
+  const onEvent = (event: ServerEvent): void => {
+    if (event.kind !== 'audit') return
+    const { who, call, outcome } = event.event
+    audit.push(`${who} ${call} ${outcome}`)
+  }
+  const listen = {
+    controller: CONTROLLER,
+    segmentStore: SEGMENT_STORE,
+    transport: 'local',
+    logins: { open },
+  } as const
+  const server = await startServer({ host, data: 'data', containers: 2, listen, onEvent })
+  const stores: Store[] = []
+  const controllerFor = (user: string | undefined): ControllerClient => {
+    const controller = connectLocalController(world.node(user ?? 'stranger').host, CONTROLLER)
+    return user === undefined ? controller : withCredentials(controller, { user, password: user })
+  }
+  return {
+    server,
+    audit,
+    grant,
+    controllerFor,
+    connect(user) {
+      const hasCredentials = user !== undefined
+      const client = world.node(user ?? 'stranger').host
+      const store = createStore({ host: client, controller: controllerFor(user), hasCredentials })
+      stores.push(store)
+      return store
+    },
+    async close() {
+      for (const store of stores) await store.close()
+      await server.close()
+    },
+  }
+}
