@@ -28,20 +28,20 @@ import { type AutoScaleSettings, autoScaleSettings } from './autoscale/settings.
 import { toControllerError } from './calls/failures.ts'
 import { GROUP_CODEC } from './group/record.ts'
 import { groupCalls } from './calls/groups.ts'
-import { KnownCalls } from './calls/known-calls.ts'
+import { ResponseCache } from './calls/response-cache.ts'
 import { Groups } from './group/groups.ts'
 import { type Caller, KeyedQueue } from '../base/queues.ts'
 import { RECORD_CACHE_BYTES } from './limits.ts'
-import { DoubtfulTables } from './records/doubtful-tables.ts'
-import { withPacedWrites } from './records/paced-writes.ts'
+import { StaleTables } from './records/stale-tables.ts'
+import { withThrottledWrites } from './records/throttled-writes.ts'
 import { Records } from './records/records.ts'
 import { scopeCalls } from './calls/scopes.ts'
-import { withTwins } from './records/twin-tables.ts'
+import { withReplication } from './records/replicated-tables.ts'
 import { retainableStreams } from './retention/retainable-streams.ts'
 import { retainedStreams } from './retention/retained-streams.ts'
 import { type GrowthSource, Retainer, type RetentionEvent } from './retention/retainer.ts'
-import { isNeededByMany, SCOPE_CODEC, Scopes } from './scopes.ts'
-import { segmentQueries, type Whereabouts } from './calls/segments.ts'
+import { isSharedTable, SCOPE_CODEC, Scopes } from './scopes.ts'
+import { segmentQueries, type Endpoints } from './calls/segments.ts'
 import { streamCalls } from './calls/streams.ts'
 import { PostponedWork } from './stream/postponed-work.ts'
 import { type HistoryLimits, StreamRecords } from './stream/records.ts'
@@ -52,7 +52,7 @@ import { Tombstones } from './stream/tombstones.ts'
 import { transactionCalls } from './calls/transactions.ts'
 import { TRANSACTION_LIMITS, type TransactionLimits } from './transaction/lifecycle.ts'
 import { Transactions } from './transaction/transactions.ts'
-import { unservedCalls } from './calls/unserved.ts'
+import { unimplementedCalls } from './calls/unimplemented.ts'
 
 interface StoreTime {
   now(): number
@@ -61,7 +61,7 @@ interface StoreTime {
   soonest(inMs: number): number
 }
 
-export interface ControllerOptions extends Whereabouts {
+export interface ControllerOptions extends Endpoints {
   readonly host: Host
   /** Access to the segments and tables of the store. */
   readonly segments: SegmentCalls
@@ -74,7 +74,7 @@ export interface ControllerOptions extends Whereabouts {
   /** If absent, the volume is never full. */
   readonly volume?: Volume
   /** False if no container is damaged, so that no calls are needed to find that out. */
-  readonly mayHaveDamage?: () => boolean
+  readonly mayHaveCorruption?: () => boolean
   /** Deletes the segments of a scope that clients have made without the controller. If absent, there are none. */
   readonly deleteAllIn?: (scope: string) => Promise<void>
   /** If absent, scopes may have any number of streams and transactions. */
@@ -155,13 +155,13 @@ export function createController(options: ControllerOptions): Controller {
     ...segmentQueries(scopes, streams, options),
     ...transactionCalls(scopes, transactions),
     ...groupCalls(scopes, host.random),
-    ...unservedCalls,
+    ...unimplementedCalls,
   }
   const autoScaler = autoScalerOf(options, scopes, streams)
   const running = new Set<Promise<unknown>>()
-  const known = new KnownCalls()
+  const known = new ResponseCache()
   /** Apart, since there may be hundreds in a second: all others would soon be forgotten. */
-  const knownCommits = new KnownCalls()
+  const knownCommits = new ResponseCache()
   let prepared: Promise<void> | undefined
   let caughtUp: Promise<void> | undefined
 
@@ -316,7 +316,7 @@ const WITHOUT_METADATA: ReadonlySet<string> = new Set([
   'getURI',
   'getDelegationToken',
   'getControllerServerList',
-  ...Object.keys(unservedCalls),
+  ...Object.keys(unimplementedCalls),
 ])
 
 /** Codes of failures that the caller did not cause. */
@@ -350,9 +350,9 @@ function assemble(
   const { host, containers, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
   const time = options.time ?? wallTime(clock)
-  const doubtful = new DoubtfulTables({ segments: options.segments, random, containers })
-  const paced = withPacedWrites(options.segments, () => volume.isDiskFull)
-  const segments = withTwins(paced, { random, containers, doubtful, hasTwin: isNeededByMany })
+  const doubtful = new StaleTables({ segments: options.segments, random, containers })
+  const paced = withThrottledWrites(options.segments, () => volume.isDiskFull)
+  const segments = withReplication(paced, { random, containers, doubtful, isReplicated: isSharedTable })
   const stored = { segments, random, containers }
   const cacheBytesMax = RECORD_CACHE_BYTES
   const limits = { ...TRANSACTION_LIMITS, ...options.transactions }
@@ -372,11 +372,11 @@ function assemble(
       findAll: (stream) => scopes.subscribersOf(stream),
     }),
     volume,
-    mayHaveDamage: options.mayHaveDamage,
+    mayHaveCorruption: options.mayHaveCorruption,
     memory,
     retention: options.retention && {
       remember: async (name) => retainer?.remember(name),
-      noteChange: (name, what) => retainer?.noteChange(name, what),
+      onChange: (name, what) => retainer?.onChange(name, what),
     },
   })
   const transactions = new Transactions(

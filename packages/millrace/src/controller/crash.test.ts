@@ -31,8 +31,8 @@ import {
   request,
 } from '../testing/scenes/transaction.ts'
 import { decodeRecord, encodeRecord, type RecordCodec } from './records/codec.ts'
-import { inTwoSoundTables } from './records/spare-tables.ts'
-import { twinOf } from './records/twin-tables.ts'
+import { inTwoHealthyTables } from './records/fallback-tables.ts'
+import { secondCopyOf } from './records/replicated-tables.ts'
 import { GROUP_CODEC, subscriptionsOf } from './group/record.ts'
 import { SCOPE_CODEC } from './scopes.ts'
 import { END, segmentsBefore } from './stream/cut.ts'
@@ -123,7 +123,7 @@ async function givenLongPast(service: ControllerService, fake: FakeSegments): Pr
     const value = encodeRecord(PAST_CODEC, { key: pageKey, record, writeId: '' })
     return { key: Buffer.from(pageKey), value, condition: 'any' } as const
   })
-  await inTwoSoundTables(HISTORIES_TABLES, CONTAINERS, async (histories) => {
+  await inTwoHealthyTables(HISTORIES_TABLES, CONTAINERS, async (histories) => {
     await connection.createTable(histories)
     await connection.updateTable(histories, entries)
   })
@@ -491,7 +491,7 @@ function checkAll(
   const subscriptions = new Set<string>()
   const tables = new Set<string>()
   const addTwins = (table: string): void => {
-    const twin = twinOf(table, CONTAINERS)
+    const twin = secondCopyOf(table, CONTAINERS)
     if (!twinsMayLag) deepStrictEqual(fake.dump(twin), fake.dump(table), `${what}: ${twin}`)
     tables.add(table).add(twin)
   }

@@ -16,16 +16,16 @@ export const TAG_LENGTH_MAX = 256
 export const RECORD_CACHE_BYTES: number = 64 * 1024 * 1024
 
 /** Answers that are kept for calls which may arrive again, about 300 bytes each. */
-export const KNOWN_ANSWER_BYTES: number = 4 * 1024 * 1024
+export const RESPONSE_CACHE_BYTES: number = 4 * 1024 * 1024
 
 /** Names cached for listings, about 100 bytes each. A scope with more names is read again for every page. */
 export const LISTED_NAMES_MAX = 200_000
 
 /** Concurrent calls to segment stores for one task. */
-export const CALLS_AT_ONCE = 64
+export const CALL_CONCURRENCY = 64
 
 /** Transactions that are committed or aborted together. */
-export const TRANSACTIONS_AT_ONCE = 100
+export const TRANSACTION_BATCH_MAX = 100
 
 /** How long a request for the state of a transaction waits for a commit or abort that is being carried out. */
 export const STATE_WAIT_MS_MAX = 100

@@ -270,6 +270,6 @@ function tableOf(scope: string, id: string): string {
 }
 
 /** Whether all streams of a scope, or of the store, need the table. */
-export function isNeededByMany(table: string): boolean {
+export function isSharedTable(table: string): boolean {
   return [SCOPES_TABLE, TRANSACTIONS_TABLE].includes(table) || /\/members\.[0-9a-f]+$/.test(table)
 }

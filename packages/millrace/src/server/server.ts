@@ -337,7 +337,7 @@ function startController(parts: {
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,
     volume: store,
-    mayHaveDamage: () => store.containers.some(({ failure }) => failure !== undefined),
+    mayHaveCorruption: () => store.containers.some(({ failure }) => failure !== undefined),
     deleteAllIn: (scope) => store.deleteAllIn(scope),
     memory: store.stateMemory,
     history: options.history,

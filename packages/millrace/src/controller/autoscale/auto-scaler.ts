@@ -19,10 +19,10 @@ import {
   type StreamName,
 } from '../../protocol/names.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
-import { CALLS_AT_ONCE } from '../limits.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
 import { decide, nextCheckMs, type PlannedScale } from './decide.ts'
 import { RememberedPages, type RememberedStreams } from './remembered-streams.ts'
-import { mayScale, type ScalableStreams, type StreamDescription } from './scalable-streams.ts'
+import { canAutoScale, type ScalableStreams, type StreamDescription } from './scalable-streams.ts'
 import { type AutoScaleSettings, autoScaleSettings, retryDelayMs } from './settings.ts'
 import { type Sample, observe, type LoadHistory } from './load-history.ts'
 
@@ -116,7 +116,7 @@ export class AutoScaler {
   readonly #watched = new Map<string, WatchedStream>()
   /** By scope. */
   readonly #places = new FairShare<string>(STREAMS_MAX)
-  /** Starts when fewer than `CALLS_AT_ONCE` calls are running. */
+  /** Starts when fewer than `CALL_CONCURRENCY` calls are running. */
   readonly #waiting = new Set<() => Promise<void>>()
   readonly #running = new Set<Promise<void>>()
   readonly #rememberedPages: RememberedPages
@@ -264,7 +264,7 @@ export class AutoScaler {
   async #describe(watched: WatchedStream): Promise<void> {
     const atMs = this.#clock.monotonicMs()
     const description = await this.#parts.streams.describe(watched.name)
-    const kept = description !== undefined && mayScale(description) ? description : undefined
+    const kept = description !== undefined && canAutoScale(description) ? description : undefined
     watched.described = { atMs, description: kept, ids: new Set(kept?.segments.map(({ id }) => id)) }
     if (kept === undefined) {
       watched.history = undefined
@@ -345,7 +345,7 @@ export class AutoScaler {
 
   #runWaiting(): void {
     for (const work of this.#waiting) {
-      if (this.#running.size >= CALLS_AT_ONCE) return
+      if (this.#running.size >= CALL_CONCURRENCY) return
       this.#waiting.delete(work)
       const running = work().then(() => {
         this.#running.delete(running)

@@ -20,7 +20,7 @@ import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
 import { evidenceIn, isSingleKey, restMsFor } from './hot-key.ts'
 import type { AutoScaleSettings } from './settings.ts'
 import { type Sample, peakOf, type SegmentHistory, type LoadHistory } from './load-history.ts'
-import { showDuration, showNumber, showRate } from './wording.ts'
+import { formatDuration, formatNumber, formatRate } from './format.ts'
 
 export interface PlannedScale {
   readonly kind: 'split' | 'merge'
@@ -308,7 +308,7 @@ function whySplit(splits: readonly (Candidate & { pieces: number })[], sample: S
   const [hottest] = splits
   assert(hottest !== undefined, 'A split has segments')
   const { targetRate, scaleType } = sample.policy
-  const load = `${showRate(hottest.rate, scaleType)} for ${showDuration(hottest.hotMs)}, target ${showNumber(targetRate)}`
+  const load = `${formatRate(hottest.rate, scaleType)} for ${formatDuration(hottest.hotMs)}, target ${formatNumber(targetRate)}`
   if (splits.length === 1) return `${load}: split in ${hottest.pieces}`
   const pieces = splits.reduce((sum, { pieces }) => sum + pieces, 0)
   return `${splits.length} segments over target, the hottest at ${load}: split into ${pieces} in all`
@@ -323,21 +323,21 @@ function whyMerged(
   const busiest = Math.max(...groups.map((group) => group.reduce((sum, each) => sum + peakOf(each), 0)))
   const { targetRate, scaleType } = sample.policy
   const each = groups.length === 1 ? '' : ' each'
-  const load = `at most ${showRate(busiest, scaleType)} together${each} for ${showDuration(settings.coldMs)}`
-  return `${load}, target ${showNumber(targetRate)}: ${segments.length} segments merged into ${groups.length}`
+  const load = `at most ${formatRate(busiest, scaleType)} together${each} for ${formatDuration(settings.coldMs)}`
+  return `${load}, target ${formatNumber(targetRate)}: ${segments.length} segments merged into ${groups.length}`
 }
 
 function whyLeftAlone(candidate: Candidate, sample: Sample, restMs: number): string {
   const { segment, evidence } = candidate
-  const load = `${showRate(candidate.rate, sample.policy.scaleType)} on keys ${segment.low} to ${segment.high}`
+  const load = `${formatRate(candidate.rate, sample.policy.scaleType)} on keys ${segment.low} to ${segment.high}`
   const why = isSingleKey(evidence)
     ? 'stayed together in every split, as the load of a single key does'
     : 'lie too close together to be split'
-  return `${load} ${why}: left alone for ${showDuration(restMs)}`
+  return `${load} ${why}: left alone for ${formatDuration(restMs)}`
 }
 
 function whyCapped(hottest: Candidate, sample: Sample, { segmentsMax }: AutoScaleSettings): string {
   const { targetRate, scaleType } = sample.policy
-  const load = `${showRate(hottest.rate, scaleType)} for ${showDuration(hottest.hotMs)}, target ${showNumber(targetRate)}`
-  return `${load}: not split as far as that asks for, the stream may have ${showNumber(segmentsMax)} segments`
+  const load = `${formatRate(hottest.rate, scaleType)} for ${formatDuration(hottest.hotMs)}, target ${formatNumber(targetRate)}`
+  return `${load}: not split as far as that asks for, the stream may have ${formatNumber(segmentsMax)} segments`
 }

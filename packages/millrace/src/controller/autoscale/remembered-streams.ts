@@ -8,7 +8,7 @@ import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-cal
 import { parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
 import type { RecordCodec } from '../records/codec.ts'
 import { type RecordKey, Records } from '../records/records.ts'
-import { inSoundTable, unlessDamaged, withSpares } from '../records/spare-tables.ts'
+import { inHealthyTable, unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
 import { retryDelayMs } from './settings.ts'
 
 export interface RememberedStreams {
@@ -22,7 +22,7 @@ export interface RememberedStreams {
   list(): AsyncIterable<readonly StreamName[]>
 }
 
-export const SCALED_STREAMS_TABLES: readonly string[] = withSpares('_system/_tables/scaled-streams')
+export const SCALED_STREAMS_TABLES: readonly string[] = withFallbacks('_system/_tables/scaled-streams')
 
 /** The records are empty: all that matters is in their keys. */
 const CODEC: RecordCodec<object> = {
@@ -40,11 +40,11 @@ export function rememberedStreams(stored: { segments: SegmentCalls; random: Rand
 
   return {
     add: (name) =>
-      inSoundTable(SCALED_STREAMS_TABLES, (table) =>
+      inHealthyTable(SCALED_STREAMS_TABLES, (table) =>
         records.update(keyOf(table, name), (known) => known ?? {}),
       ),
     async remove(name) {
-      for (const table of SCALED_STREAMS_TABLES) await unlessDamaged(records.drop(keyOf(table, name)))
+      for (const table of SCALED_STREAMS_TABLES) await unlessCorrupt(records.drop(keyOf(table, name)))
     },
     async *list() {
       for (const table of SCALED_STREAMS_TABLES)

@@ -11,7 +11,7 @@ import { pageOf } from '../stream/past-page.ts'
 import { splitPast } from '../stream/records.ts'
 import { refuse } from '../stream/refusal.ts'
 import type { Epoch } from '../stream/segment.ts'
-import { describeStream, mayScale, scalableStreams } from './scalable-streams.ts'
+import { describeStream, canAutoScale, scalableStreams } from './scalable-streams.ts'
 
 const MINUTE_MS = 60_000
 const WITHIN = { withinMs: 10 * MINUTE_MS }
@@ -123,12 +123,12 @@ test('only open streams with a scaling policy may scale', () => {
   const time = { nowMs: 0, ...WITHIN }
   const history = begin(2)
   const settings = record(history).settings
-  strictEqual(mayScale(describeStream(record(history), time)), true)
-  strictEqual(mayScale(describeStream(record(history, { state: { kind: 'sealed' } }), time)), false)
+  strictEqual(canAutoScale(describeStream(record(history), time)), true)
+  strictEqual(canAutoScale(describeStream(record(history, { state: { kind: 'sealed' } }), time)), false)
   const none = { ...settings, scalingPolicy: fixed(2) }
-  strictEqual(mayScale(describeStream(record(history, { settings: none }), time)), false)
+  strictEqual(canAutoScale(describeStream(record(history, { settings: none }), time)), false)
   const zero = { ...settings, scalingPolicy: byEvents(0) }
-  strictEqual(mayScale(describeStream(record(history, { settings: zero }), time)), false)
+  strictEqual(canAutoScale(describeStream(record(history, { settings: zero }), time)), false)
   strictEqual(settings.scalingPolicy.scaleType, ScaleType.BY_RATE_IN_EVENTS_PER_SEC)
 })
 

@@ -44,7 +44,7 @@ export interface DescribedSegment extends KeyRange {
   readonly splitAgeMs: number | undefined
 }
 
-export function mayScale({ policy, isOpen }: StreamDescription): boolean {
+export function canAutoScale({ policy, isOpen }: StreamDescription): boolean {
   return isOpen && policy.scaleType !== ScaleType.FIXED_NUM_SEGMENTS && policy.targetRate > 0
 }
 

@@ -46,7 +46,7 @@ type SegmentQueries = Pick<
 >
 
 /** Addresses at which the caller reaches the servers. */
-export interface Whereabouts {
+export interface Endpoints {
   /** The segment store that has the segment. */
   readonly locate: (context: CallContext, segmentName: string) => NodeUri | Promise<NodeUri>
   /** This controller. */
@@ -56,7 +56,7 @@ export interface Whereabouts {
 export function segmentQueries(
   scopes: Scopes,
   streams: Streams,
-  { locate, self }: Whereabouts,
+  { locate, self }: Endpoints,
 ): SegmentQueries {
   async function describe({ scope, stream }: StreamInfo): Promise<StreamRecord> {
     return streams.describe(await scopes.open(scope), { scope, stream })

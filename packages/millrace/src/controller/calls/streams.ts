@@ -24,7 +24,7 @@ import { NoTableError } from '../records/records.ts'
 import { settingsOf } from './requests.ts'
 import type { Scopes } from '../scopes.ts'
 import { rangeOf } from './segments.ts'
-import type { Meant, StreamRecord } from '../stream/lifecycle.ts'
+import type { IncarnationGuard, StreamRecord } from '../stream/lifecycle.ts'
 import type { Refused } from '../stream/refusal.ts'
 import { currentEpoch } from '../stream/history.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
@@ -57,12 +57,12 @@ export function streamCalls(
   async function change<R>(
     { scope, stream }: StreamInfo,
     call: CallContext | undefined,
-    changed: (open: ScopeTable, stream: string, which: Meant) => Promise<R>,
+    changed: (open: ScopeTable, stream: string, which: IncarnationGuard) => Promise<R>,
   ): Promise<R | 'missing'> {
     const open = await scopes.open(scope)
     if (open === undefined) return 'missing'
     const number = call?.metadata?.[SEGMENT_NUMBER]
-    return changed(open, stream, number === undefined ? {} : { meant: Number(number) })
+    return changed(open, stream, number === undefined ? {} : { segmentNumber: Number(number) })
   }
 
   async function read({ scope, stream }: StreamInfo): Promise<StreamRecord | undefined> {
@@ -120,7 +120,7 @@ export function streamCalls(
 
     async truncateStream({ streamInfo, cut }, call) {
       const inUseSince = (): number => transactions.firstEpoch(streamInfo)
-      const truncate = (open: ScopeTable, stream: string, which: Meant): Promise<StreamOutcome> =>
+      const truncate = (open: ScopeTable, stream: string, which: IncarnationGuard): Promise<StreamOutcome> =>
         streams.truncate(open, stream, { ...which, cut, inUseSince })
       return { status: updateStatus(await change(streamInfo, call, truncate)) }
     },
@@ -187,7 +187,7 @@ export function streamCalls(
       const requireRoom = (): void => streams.requireForCut(groupScope)
       return {
         status: subscriberStatus(
-          await withSubscribers(streamInfo, (all) => all.noteCut(noted, requireRoom), groupScope),
+          await withSubscribers(streamInfo, (all) => all.recordCut(noted, requireRoom), groupScope),
         ),
       }
     },

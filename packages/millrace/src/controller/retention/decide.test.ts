@@ -5,7 +5,15 @@ import { cutOf } from '../../testing/scenes/controller.ts'
 import { scaled } from '../../testing/models/scaled-history.ts'
 import { cutOf as cutOfFrontier, earlierOf, type Frontier, frontierOf } from '../stream/cut.ts'
 import { firstEpoch } from '../stream/history.ts'
-import { decide, limitsOf, nextLook, type Limits, type NextLook, pauseOf, type Rest } from './decide.ts'
+import {
+  decide,
+  limitsOf,
+  nextCheck,
+  type Limits,
+  type NextCheck,
+  pauseOf,
+  type Remainder,
+} from './decide.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
 
 /** Segments 0 and 1, of which the second was split into 1.2 and 1.3. */
@@ -130,7 +138,7 @@ test('a stream is looked at again only when it may have crossed a limit', () => 
   const bySize: Limits = { by: 'size', min: 1000, max: Infinity }
   const free = { isHeld: false, keepsRead: false }
   const held = { isHeld: true, keepsRead: false }
-  const cases: [Limits, Rest, NextLook][] = [
+  const cases: [Limits, Remainder, NextCheck][] = [
     [byTime, { ...free, oldestAgeMs: undefined }, { bytes: 0, inMs: day + pause }],
     [byTime, { ...free, oldestAgeMs: day / 4 }, { inMs: (day * 3) / 4 + pause }],
     [byTime, { ...free, oldestAgeMs: day + 10 }, { inMs: pause }],
@@ -145,7 +153,7 @@ test('a stream is looked at again only when it may have crossed a limit', () => 
     [bySize, { ...free, bytes: 1020 }, { bytes: 0, inMs: 0 }],
     [bySize, { ...held, bytes: 5000 }, { bytes: Infinity, inMs: 0 }],
   ]
-  for (const [limits, rest, next] of cases) deepStrictEqual(nextLook(limits, rest), next)
+  for (const [limits, rest, next] of cases) deepStrictEqual(nextCheck(limits, rest), next)
 })
 
 test('a limit of time is exceeded by 10 s or a hundredth, with what the index does not know', () => {

@@ -6,7 +6,7 @@
  * - What is between minimum and maximum stays until all subscribers have read it.
  * - What is beyond the maximum goes.
  *
- * Places are compared for each key. Where Pravega finds that a reader is ahead of a place for some keys and behind it for others, it goes
+ * Positions are compared for each key. Where Pravega finds that a reader is ahead of a place for some keys and behind it for others, it goes
  * back to an earlier place.
  */
 import { type RetentionPolicy, RetentionType } from '../../protocol/controller/messages.ts'
@@ -33,7 +33,7 @@ export function limitsOf({ retentionType, retentionParam, retentionMax }: Retent
 
 const NO_MAXIMUM = 2n ** 63n - 1n
 
-export interface Places {
+export interface Positions {
   /** Where the stream begins. */
   readonly head: Frontier
   /** The newest place after which the minimum is kept. */
@@ -52,20 +52,20 @@ export interface Decision {
   readonly keepsRead: boolean
 }
 
-export function decide({ head, min, max, read }: Places): Decision {
+export function decide({ head, min, max, read }: Positions): Decision {
   const unread = read === 'no-subscribers' ? min : earlierOf(min, read === 'nothing' ? head : read)
   const place = laterOf(head, laterOf(max, unread))
   return { place, isHeld: isBefore(place, min), keepsRead: typeof read !== 'string' && isBefore(place, read) }
 }
 
 /** When a stream may have crossed a limit again: some time after so many bytes have arrived, or whatever arrives if `bytes` is undefined. */
-export interface NextLook {
+export interface NextCheck {
   readonly bytes?: number
   readonly inMs: number
 }
 
 /** What is left after the decision. */
-export type Rest = Omit<Decision, 'place'> &
+export type Remainder = Omit<Decision, 'place'> &
   /** `oldestAgeMs` is undefined if there are no events. */
   ({ readonly oldestAgeMs: number | undefined; readonly bytesPerMs?: number } | { readonly bytes: number })
 
@@ -73,7 +73,7 @@ export type Rest = Omit<Decision, 'place'> &
  * A stream that is held crosses the maximum next, unless it is held for some keys only and has events of others that were read. Whoever reports that a
  * subscriber has read on has to look at once.
  */
-export function nextLook(limits: Limits, rest: Rest): NextLook {
+export function nextCheck(limits: Limits, rest: Remainder): NextCheck {
   const limit = rest.isHeld && !rest.keepsRead ? limits.max : limits.min
   if ('bytes' in rest) return { bytes: Math.max(0, limit * (1 + EXCESS) - rest.bytes), inMs: 0 }
   if (limit === Infinity) return { inMs: limit }

@@ -15,7 +15,7 @@ import {
   streamInfo,
 } from '../../testing/scenes/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { CALLS_AT_ONCE } from '../limits.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
 
 const SEGMENT = 'shop/orders/0.#epoch.0'
 
@@ -131,7 +131,7 @@ test('a scope with a size loses the old events of its other streams, though one 
       retention,
     })
     await service.createScope({ scope: 'shop' })
-    const streams = Array.from({ length: 2 * CALLS_AT_ONCE }, (_, index) => `shop/s${100 + index}`)
+    const streams = Array.from({ length: 2 * CALL_CONCURRENCY }, (_, index) => `shop/s${100 + index}`)
     for (const stream of streams) {
       await service.createStream(streamConfig(stream))
       fake.append(`${stream}/0.#epoch.0`, 100)

@@ -5,7 +5,7 @@ import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
 import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { isInternalName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
-import { CALLS_AT_ONCE } from '../limits.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
 import {
   cutOf,
@@ -23,13 +23,13 @@ import { haveSameRetention, headOf, type StreamRecord } from '../stream/lifecycl
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
-import { askIndex, eventAt } from './borders.ts'
-import { type Decision, decide, type Limits, limitsOf, type NextLook, nextLook } from './decide.ts'
+import { askIndex, eventAt } from './boundaries.ts'
+import { type Decision, decide, type Limits, limitsOf, type NextCheck, nextCheck } from './decide.ts'
 import { cutsKeeping } from './scope-size.ts'
 import { cutKeeping, type Extent, type MeasuredStream } from './size-cut.ts'
 
-export interface Look {
-  readonly next: NextLook
+export interface EnforcementResult {
+  readonly next: NextCheck
   /** Whether something is kept only because a subscriber has not read it. */
   readonly isHeld: boolean
   readonly truncated: boolean
@@ -39,9 +39,9 @@ export interface Look {
 
 export interface RetainableStreams {
   /** Deletes what the policy of the stream does not keep. Undefined if it has none that can be obeyed. */
-  look(name: StreamName, growth: { readonly bytesPerMs: number }): Promise<Look | undefined>
+  enforce(name: StreamName, growth: { readonly bytesPerMs: number }): Promise<EnforcementResult | undefined>
   /** Deletes the oldest events of a scope until it has at most `bytes`. Sealed streams keep theirs, and do not count. */
-  lookAtScope(scope: string, bytes: number): Promise<Look>
+  enforceScope(scope: string, bytes: number): Promise<EnforcementResult>
   /** Calls `forget` if the stream has no policy that can be obeyed. Meanwhile it cannot get one. */
   unlessRetained(name: StreamName, forget: () => Promise<void>): Promise<boolean>
   /** All streams with a policy, page by page. This takes long in a large store. */
@@ -65,7 +65,7 @@ export function retainableStreams(
 ): RetainableStreams {
   const { scopes, streams } = controlled
   return {
-    async look({ scope, stream }, growth) {
+    async enforce({ scope, stream }, growth) {
       const open = await scopes.open(scope)
       const record = open === undefined ? undefined : await streams.read(open, stream)
       if (open === undefined || !isRetained(record)) return undefined
@@ -73,7 +73,7 @@ export function retainableStreams(
       const limits = limitsOf(record.settings.retentionPolicy)
       return limits.by === 'time' ? retained.obeyTime(limits, growth, soonest) : retained.obeySize(limits)
     },
-    async lookAtScope(scope, bytes) {
+    async enforceScope(scope, bytes) {
       const open = await scopes.open(scope)
       const found: RetainedStream[] = []
       if (open !== undefined)
@@ -115,13 +115,13 @@ function canBeTruncated({ state }: StreamRecord): boolean {
   return state.kind !== 'sealed' && state.kind !== 'deleting'
 }
 
-async function shrinkTogether(streams: readonly RetainedStream[], limit: number): Promise<Look> {
-  const measured = await mapInParallel(streams, CALLS_AT_ONCE, (stream) => stream.measure())
+async function shrinkTogether(streams: readonly RetainedStream[], limit: number): Promise<EnforcementResult> {
+  const measured = await mapInParallel(streams, CALL_CONCURRENCY, (stream) => stream.measure())
   const { cuts, bytes } = await cutsKeeping(measured, limit)
   let truncated = false
   // A stream that cannot be truncated must not keep the others from it.
   const failures: unknown[] = []
-  await inParallel([...streams.entries()], CALLS_AT_ONCE, async ([index, stream]) => {
+  await inParallel([...streams.entries()], CALL_CONCURRENCY, async ([index, stream]) => {
     const outcome = await stream.truncateAt(cuts[index]!).catch((error: unknown) => failures.push(error))
     if (outcome === 'done') truncated = true
   })
@@ -132,8 +132,8 @@ async function shrinkTogether(streams: readonly RetainedStream[], limit: number)
 function lookBySize(
   limits: Limits,
   left: Omit<Decision, 'place'> & { bytes: number; truncated: boolean },
-): Look {
-  const next = nextLook(limits, left)
+): EnforcementResult {
+  const next = nextCheck(limits, left)
   const { isHeld, truncated } = left
   // While the clock stands still, the end of a segment is as far as one truncation gets.
   const isDone = !truncated || next.bytes !== 0
@@ -168,7 +168,7 @@ class RetainedStream {
     limits: Limits,
     { bytesPerMs }: { readonly bytesPerMs: number },
     soonest: (inMs: number) => number,
-  ): Promise<Look> {
+  ): Promise<EnforcementResult> {
     const head = await this.#ask((known) => cutOf(headOf(known)))
     const since = async (ageMs: number): Promise<Cut> => {
       const value = Math.min(ageMs, Number.MAX_SAFE_INTEGER)
@@ -179,12 +179,12 @@ class RetainedStream {
     const { isHeld } = decision
     const ages = await this.#agesAfter(decision.place)
     if (ages.length === 0)
-      return { next: nextLook(limits, { ...decision, oldestAgeMs: undefined }), isHeld, truncated }
-    const { inMs } = nextLook(limits, { ...decision, oldestAgeMs: greatestOf(ages), bytesPerMs })
+      return { next: nextCheck(limits, { ...decision, oldestAgeMs: undefined }), isHeld, truncated }
+    const { inMs } = nextCheck(limits, { ...decision, oldestAgeMs: greatestOf(ages), bytesPerMs })
     return { next: { inMs: soonest(inMs) }, isHeld, truncated }
   }
 
-  async obeySize(limits: Limits): Promise<Look> {
+  async obeySize(limits: Limits): Promise<EnforcementResult> {
     const measured = await this.measure()
     const { decision, truncated } = await this.#obey(limits, (bytes) => cutKeeping(measured, bytes))
     if (decision === undefined) return { ...LOOK_AGAIN, truncated }
@@ -244,7 +244,7 @@ class RetainedStream {
     )
     const stream = { ...this.#searched, segments: this.#controlled.segments }
     const checked = new Map(cut)
-    await inParallel(reported, CALLS_AT_ONCE, async ([id, offset]) => {
+    await inParallel(reported, CALL_CONCURRENCY, async ([id, offset]) => {
       checked.set(id, await eventAt(stream, { id, from: head.get(id) ?? 0, offset }))
     })
     return checked
@@ -260,7 +260,7 @@ class RetainedStream {
       return 'refused' in place || isBefore(decided, place) ? undefined : overtakenBy(known, place)
     })
     if (overtaken === undefined) return false
-    const finished = await mapInParallel([...overtaken], CALLS_AT_ONCE, async (id) => {
+    const finished = await mapInParallel([...overtaken], CALL_CONCURRENCY, async (id) => {
       const offset = cut.get(id)
       return offset !== undefined && (offset === -1 || offset >= (await this.#extentOf(id)).end)
     })
@@ -277,7 +277,7 @@ class RetainedStream {
     const { streams, transactions } = this.#controlled
     const { scope } = this.#open
     const outcome = await streams.truncate(this.#open, this.#stream, {
-      meant: firstNumber(this.#record),
+      segmentNumber: firstNumber(this.#record),
       cut,
       inUseSince: () => transactions.firstEpoch({ scope, stream: this.#stream }),
       isKept,
@@ -302,7 +302,7 @@ class RetainedStream {
         live: between.map(({ id }) => id),
       }
     })
-    await inParallel(live, CALLS_AT_ONCE, async (id) => void extents.set(id, await this.#extentOf(id)))
+    await inParallel(live, CALL_CONCURRENCY, async (id) => void extents.set(id, await this.#extentOf(id)))
     return {
       ...this.#searched,
       head,
@@ -336,7 +336,7 @@ class RetainedStream {
     const found: number[] = []
     const offsets = cutOf(place)
     const after = await this.#ask((known) => segmentsBetween(known, { from: place, to: tailFrontier(known) }))
-    await inParallel(after, CALLS_AT_ONCE, async ({ id }) => {
+    await inParallel(after, CALL_CONCURRENCY, async ({ id }) => {
       const answer = await askIndex(this.#searched, id, { about: 'age', value: offsets.get(id) ?? 0 })
       if (answer !== undefined) found.push(answer)
     })

@@ -30,7 +30,7 @@ test('streams with a policy, and that there are no others, are known to the next
     for (const stream of ['a', 'b', 'c', 'd']) await before.add({ scope: 'shop', stream, fromMs: 5 })
     await before.add({ scope: 'shop', stream: 'a' })
     await before.remove({ scope: 'shop', stream: 'b' })
-    await before.noteComplete(7)
+    await before.markComplete(7)
     for (let damaged = -1; damaged < containers; damaged++) {
       const after = open(fake, containers, damaged)
       deepStrictEqual(await listed(after), { a: undefined, c: 5, d: 5 })

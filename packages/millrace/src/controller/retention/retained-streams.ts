@@ -7,7 +7,7 @@ import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-cal
 import { parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
 import { plainCodec } from '../records/codec.ts'
 import { Records } from '../records/records.ts'
-import { inTwoSoundTables, unlessDamaged, withSpares } from '../records/spare-tables.ts'
+import { inTwoHealthyTables, unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
 
 /** A stream whose policy is obeyed from this time on; undefined: at once. */
 export interface RetainedStream extends StreamName {
@@ -22,11 +22,11 @@ export interface RetainedStreams {
   list(): AsyncIterable<readonly RetainedStream[]>
   /** Whether a process has looked through all streams for policies that an earlier version has stored. */
   isComplete(): Promise<boolean>
-  noteComplete(atMs: number): Promise<void>
+  markComplete(atMs: number): Promise<void>
 }
 
-export const RETAINED_STREAMS_TABLES: readonly string[] = withSpares('_system/_tables/retained-streams')
-export const RETENTION_TIME_TABLES: readonly string[] = withSpares('_system/_tables/retention-time')
+export const RETAINED_STREAMS_TABLES: readonly string[] = withFallbacks('_system/_tables/retained-streams')
+export const RETENTION_TIME_TABLES: readonly string[] = withFallbacks('_system/_tables/retention-time')
 
 const TIME_KEY = 'time'
 
@@ -52,14 +52,14 @@ export function retainedStreams(stored: {
 
   return {
     add: ({ scope, stream, fromMs }) =>
-      inTwoSoundTables(RETAINED_STREAMS_TABLES, stored.containers, (table) =>
+      inTwoHealthyTables(RETAINED_STREAMS_TABLES, stored.containers, (table) =>
         streams.update({ table, key: scopedName(scope, stream) }, (known) =>
           known !== undefined && known.fromMs === fromMs ? known : { fromMs },
         ),
       ),
     async remove({ scope, stream }) {
       for (const table of RETAINED_STREAMS_TABLES)
-        await unlessDamaged(streams.drop({ table, key: scopedName(scope, stream) }))
+        await unlessCorrupt(streams.drop({ table, key: scopedName(scope, stream) }))
     },
     async *list() {
       for (const table of RETAINED_STREAMS_TABLES)
@@ -75,11 +75,11 @@ export function retainedStreams(stored: {
     },
     async isComplete() {
       for (const table of RETENTION_TIME_TABLES)
-        if ((await unlessDamaged(times.get({ table, key: TIME_KEY }))) !== undefined) return true
+        if ((await unlessCorrupt(times.get({ table, key: TIME_KEY }))) !== undefined) return true
       return false
     },
-    noteComplete: (knownMs) =>
-      inTwoSoundTables(RETENTION_TIME_TABLES, stored.containers, (table) =>
+    markComplete: (knownMs) =>
+      inTwoHealthyTables(RETENTION_TIME_TABLES, stored.containers, (table) =>
         times.update({ table, key: TIME_KEY }, () => ({ knownMs })),
       ),
   }

@@ -6,7 +6,7 @@ import type { Segment } from '../../segment-store/state/segment.ts'
 import { GrownSegments } from '../../segment-store/load/growth.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import type { Look } from './retainable-streams.ts'
+import type { EnforcementResult } from './retainable-streams.ts'
 import type { RetainedStream } from './retained-streams.ts'
 import { Retainer, type RetentionEvent } from './retainer.ts'
 
@@ -14,7 +14,7 @@ const SECOND = 1000
 const HOUR = 3600 * SECOND
 const DAY = 24 * HOUR
 
-const AT_REST: Look = { next: { inMs: Infinity }, isHeld: false, truncated: false }
+const AT_REST: EnforcementResult = { next: { inMs: Infinity }, isHeld: false, truncated: false }
 
 /** Streams whose looks the test decides, and a retainer that can be restarted. */
 class Scene {
@@ -22,7 +22,7 @@ class Scene {
   readonly clock: Clock
   readonly events: RetentionEvent[] = []
   /** What a look finds, by the name of the stream. Streams without an entry have no policy. */
-  readonly finds = new Map<string, () => Promise<Look>>()
+  readonly finds = new Map<string, () => Promise<EnforcementResult>>()
   readonly looks: { readonly stream: string; readonly atMs: number }[] = []
   /** How fast streams grew when they were last looked at. */
   readonly rates = new Map<string, number>()
@@ -65,12 +65,12 @@ class Scene {
       onEvent,
       scopeSizes: this.scopeSizes,
       streams: {
-        look: async (name, { bytesPerMs }) => {
+        enforce: async (name, { bytesPerMs }) => {
           this.rates.set(name.stream, bytesPerMs)
           this.looks.push({ stream: name.stream, atMs: this.world.nowMs })
           return this.finds.get(name.stream)?.()
         },
-        lookAtScope: async (scope, bytes) => {
+        enforceScope: async (scope, bytes) => {
           this.looks.push({ stream: `${scope} ${bytes}`, atMs: this.world.nowMs })
           return { ...AT_REST, next: { bytes, inMs: 0 } }
         },
@@ -92,7 +92,7 @@ class Scene {
           yield [...this.remembered.values()]
         }.bind(this),
         isComplete: async () => this.isComplete,
-        noteComplete: async () => {
+        markComplete: async () => {
           this.isComplete = true
         },
       },
@@ -100,7 +100,7 @@ class Scene {
     this.retainer.start()
   }
 
-  async add(stream: string, look: () => Promise<Look>): Promise<void> {
+  async add(stream: string, look: () => Promise<EnforcementResult>): Promise<void> {
     await this.retainer.remember(nameOf(stream))
     this.finds.set(stream, look)
   }
@@ -215,7 +215,7 @@ play('a stream that a subscriber holds is looked at as soon as that has read on'
   await scene.add('held', async () => ({ ...AT_REST, isHeld: true }))
   await scene.add('free', async () => AT_REST)
   await scene.world.sleep(DAY)
-  for (const stream of ['held', 'free']) scene.retainer.noteChange(nameOf(stream), 'subscribers')
+  for (const stream of ['held', 'free']) scene.retainer.onChange(nameOf(stream), 'subscribers')
   await scene.world.sleep(10 * SECOND)
   deepStrictEqual([scene.looksAt('held').length, scene.looksAt('free').length], [2, 1])
 })
@@ -230,7 +230,7 @@ play(
     })
     for (let second = 0; second < 3600; second++) {
       await scene.world.sleep(SECOND)
-      scene.retainer.noteChange(nameOf('held'), 'subscribers')
+      scene.retainer.onChange(nameOf('held'), 'subscribers')
     }
     const looks = scene.looksAt('held').length
     ok(looks > 15 && looks < 20, `${looks} looks`)
@@ -242,7 +242,7 @@ play('streams that are deleted or lose their policy are forgotten', async (scene
   await scene.add('orders', async () => AT_REST)
   await scene.world.sleep(DAY)
   scene.finds.delete('orders')
-  scene.retainer.noteChange(nameOf('orders'), 'policy')
+  scene.retainer.onChange(nameOf('orders'), 'policy')
   await scene.world.sleep(10 * SECOND)
   strictEqual(scene.remembered.size, 0)
   strictEqual(scene.looks.length, 2)

@@ -22,9 +22,9 @@ import { ProtocolError } from '../../protocol/protocol-error.ts'
 import type { SegmentGrowth } from '../../protocol/segment-load.ts'
 import { isFast } from './decide.ts'
 import { retryDelayMs } from '../autoscale/settings.ts'
-import { CALLS_AT_ONCE } from '../limits.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
 import { Deadlines, type Scheduled } from '../transaction/deadlines.ts'
-import type { Look, RetainableStreams } from './retainable-streams.ts'
+import type { EnforcementResult, RetainableStreams } from './retainable-streams.ts'
 import type { RetainedStreams } from './retained-streams.ts'
 
 /** What the segment store notes. */
@@ -139,7 +139,7 @@ export class Retainer {
   }
 
   /** What subscribers have read has changed, or the stream has another policy or has ended. */
-  noteChange({ scope, stream }: StreamName, what: 'subscribers' | 'policy'): void {
+  onChange({ scope, stream }: StreamName, what: 'subscribers' | 'policy'): void {
     const watched = this.#watched.get(scopedName(scope, stream))
     if (watched === undefined) return
     if (what === 'policy') this.#lookSoon(watched)
@@ -199,7 +199,7 @@ export class Retainer {
       await this.#giveNotice(page)
     }
     // A store without streams has none of an earlier version, and need not remember that.
-    if (!isEmpty) await retained.noteComplete(clock.now())
+    if (!isEmpty) await retained.markComplete(clock.now())
   }
 
   /** The policies of streams that nobody has remembered are from an earlier version, which did not obey them. */
@@ -310,7 +310,7 @@ export class Retainer {
 
   #lookAtDue(): void {
     for (const watched of this.#due) {
-      if (this.#looksAtOnce >= CALLS_AT_ONCE) return
+      if (this.#looksAtOnce >= CALL_CONCURRENCY) return
       this.#due.delete(watched)
       this.#looksAtOnce++
       let isCounted = true
@@ -354,9 +354,9 @@ export class Retainer {
   async #obey(watched: Watched): Promise<number> {
     const { streams, scopeSizes } = this.#parts
     const { name } = watched
-    let look: Look | undefined
-    if (name.stream === undefined) look = await streams.lookAtScope(name.scope, scopeSizes.get(name.scope)!)
-    else look = await streams.look(name, watched)
+    let look: EnforcementResult | undefined
+    if (name.stream === undefined) look = await streams.enforceScope(name.scope, scopeSizes.get(name.scope)!)
+    else look = await streams.enforce(name, watched)
     if (look === undefined) return (await this.#forget(name)) ? Infinity : SOON_MS
     if (look.truncated) this.#report({ kind: 'truncated', ...name })
     if (look.failure !== undefined) this.#report({ kind: 'failed', name, error: look.failure })

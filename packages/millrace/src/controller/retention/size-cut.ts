@@ -4,7 +4,7 @@ import { inParallel, mapInParallel } from '../../base/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
 import { cutSince, type SearchedStream } from '../../client/read/time-cut.ts'
-import { askIndex, batchAt } from './borders.ts'
+import { askIndex, batchAt } from './boundaries.ts'
 
 export interface Extent {
   readonly start: number

@@ -109,14 +109,14 @@ export interface StreamRecord extends History {
 
 /** Events that end a stream which may still have transactions. */
 export type StreamEnd = ({ readonly kind: 'seal' } | { readonly kind: 'delete'; readonly force: true }) &
-  Meant
+  IncarnationGuard
 
-export type StreamEvent = StreamEnd | (StreamUpdate & Meant)
+export type StreamEvent = StreamEnd | (StreamUpdate & IncarnationGuard)
 
 /** Which stream a call is about: the one that existed when it was made, not one that another program has created since. */
-export interface Meant {
+export interface IncarnationGuard {
   /** A segment of it has this number. Those of later streams of the same name have greater ones. */
-  readonly meant?: number | undefined
+  readonly segmentNumber?: number | undefined
 }
 
 /** With `keepsScaling`, the stream keeps its scaling policy and its segments, whatever the settings say; with `keepsRetention`, its retention. */
@@ -188,8 +188,11 @@ export function newStream(birth: {
   }
 }
 
-export function isMeant(record: StreamRecord, { meant = Infinity }: Meant): boolean {
-  return firstNumber(record) <= meant
+export function matchesIncarnation(
+  record: StreamRecord,
+  { segmentNumber = Infinity }: IncarnationGuard,
+): boolean {
+  return firstNumber(record) <= segmentNumber
 }
 
 export function haveSameRetention(one: StreamRecord, other: StreamRecord): boolean {

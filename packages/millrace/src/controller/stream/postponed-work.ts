@@ -7,10 +7,10 @@ import { inParallel } from '../../base/queues.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
-import { CALLS_AT_ONCE } from '../limits.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { type RecordKey, Records, type StoredRecord } from '../records/records.ts'
-import { inTwoSoundTables, withSpares } from '../records/spare-tables.ts'
+import { inTwoHealthyTables, withFallbacks } from '../records/fallback-tables.ts'
 import type { SegmentWork, StreamSettings } from './lifecycle.ts'
 
 interface Postponed {
@@ -22,7 +22,7 @@ interface Postponed {
 
 const CODEC: RecordCodec<Postponed> = plainCodec('postponed work')
 
-export const POSTPONED_TABLES: readonly string[] = withSpares('_system/_tables/postponed-work')
+export const POSTPONED_TABLES: readonly string[] = withFallbacks('_system/_tables/postponed-work')
 
 /** The order in which the work on one segment is carried out. */
 const KINDS: readonly SegmentWork['kind'][] = [
@@ -51,7 +51,7 @@ export class PostponedWork {
     const { rolloverSizeBytes } = settings
     const atMs = this.#clock.now()
     const postponed = { stream: { scope, stream }, settings: { rolloverSizeBytes }, work, atMs }
-    await inTwoSoundTables(POSTPONED_TABLES, this.#containers, (table) =>
+    await inTwoHealthyTables(POSTPONED_TABLES, this.#containers, (table) =>
       this.#records.update({ table, key }, () => postponed),
     )
   }
@@ -63,7 +63,7 @@ export class PostponedWork {
    */
   async resume(carryOut: (postponed: Postponed) => Promise<void>): Promise<void> {
     const failures: unknown[] = []
-    const unlessDamaged = (error: unknown): void => {
+    const unlessCorrupt = (error: unknown): void => {
       if (!isSegmentError(error, 'data-loss')) failures.push(error)
     }
     const bySegment = new Map<string, Waiting[]>()
@@ -77,9 +77,9 @@ export class PostponedWork {
             waiting.push({ key: { table, key }, stored })
           }
       } catch (error) {
-        unlessDamaged(error)
+        unlessCorrupt(error)
       }
-    await inParallel([...bySegment.values()], CALLS_AT_ONCE, async (waiting) => {
+    await inParallel([...bySegment.values()], CALL_CONCURRENCY, async (waiting) => {
       waiting.sort(({ stored: { record: a } }, { stored: { record: b } }) => {
         return rankOf(a) - rankOf(b) || a.atMs - b.atMs
       })
@@ -89,7 +89,7 @@ export class PostponedWork {
           await this.#records.remove(key, stored)
         }
       } catch (error) {
-        unlessDamaged(error)
+        unlessCorrupt(error)
       }
     })
     if (failures.length > 0) throw failures[0]

@@ -10,18 +10,18 @@ import type { Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
-import { CALLS_AT_ONCE } from '../limits.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
 import { firstNumber, type History } from './history.ts'
 import { contentsOf, pageOf, PastContent, type PastPage, UnreadPages } from './past-page.ts'
 import { encodeRecord } from '../records/codec.ts'
 import { type RecordKey, Records, type StoredRecord, untilKnown, WRITE_ID_BYTES } from '../records/records.ts'
-import { inTwoSoundTables, unlessDamaged, withSpares } from '../records/spare-tables.ts'
+import { inTwoHealthyTables, unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
 import type { StreamRecord } from './lifecycle.ts'
 import type { Epoch } from './segment.ts'
 import { ANY_BOUNDS, PAST_CODEC, STREAM_CODEC } from './codec.ts'
 import type { RecordStore } from '../records/workflow.ts'
 
-export const HISTORIES_TABLES: readonly string[] = withSpares('_system/_tables/stream-histories')
+export const HISTORIES_TABLES: readonly string[] = withFallbacks('_system/_tables/stream-histories')
 
 const PAGES_REMOVED = 500
 
@@ -113,7 +113,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
         const some = keys.slice(i, i + PAGES_REMOVED)
         const removed = untilKnown(() => this.#segments.removeFromTable(table, some))
         // Pages in a damaged container may stay: nothing needs them any more.
-        await unlessDamaged(unlessMissing(removed))
+        await unlessCorrupt(unlessMissing(removed))
       }
   }
 
@@ -127,7 +127,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     const added = pages.map((content) => pageOf(pageId(content), content))
     try {
       for (const [i, { id }] of added.entries())
-        await inTwoSoundTables(HISTORIES_TABLES, this.#containers, (table) =>
+        await inTwoHealthyTables(HISTORIES_TABLES, this.#containers, (table) =>
           this.#pages.putWithTable({ table, key: pageKey(key, id) }, pages[i]!, undefined),
         )
     } catch (error) {
@@ -160,10 +160,10 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     pages: readonly PastPage[],
   ): Promise<ReadonlyMap<string, PastContent>> {
     const contents = new Map<string, PastContent>()
-    await inParallel(pages, CALLS_AT_ONCE, async ({ id }) => {
+    await inParallel(pages, CALL_CONCURRENCY, async ({ id }) => {
       const reading = this.#readPage(pageKey(key, id))
       // A stream can be deleted without them. Segments that only they know stay.
-      const content = await (state.kind === 'deleting' ? unlessDamaged(reading) : reading)
+      const content = await (state.kind === 'deleting' ? unlessCorrupt(reading) : reading)
       if (content !== undefined) contents.set(id, content)
     })
     return contents

@@ -94,7 +94,7 @@ export class SegmentBudget {
   }
 
   /** One of the segments is there. */
-  noteCreated(id: string): void {
+  recordCreated(id: string): void {
     this.#reserved.get(id)?.()
   }
 }

@@ -12,7 +12,7 @@ import { segmentNameOfId, type StreamName, transactionSegmentName } from '../../
 import { CREATION_TIME } from '../../protocol/segment-attributes.ts'
 import { uuidOfHex } from '../../protocol/uuid.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
-import { CALLS_AT_ONCE } from '../limits.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Merge, SegmentWork, StreamSettings } from './lifecycle.ts'
 import { refuse, type Refused } from './refusal.ts'
 
@@ -74,23 +74,23 @@ export class SegmentWorker {
     try {
       return await this.merge(stream, work)
     } catch (error) {
-      if (!isSpoilt(error)) throw error
+      if (!isUnmergeable(error)) throw error
     }
     for (const transaction of work.transactions)
       try {
         await this.merge(stream, { ...work, transactions: [transaction] })
       } catch (error) {
-        if (!isSpoilt(error)) throw error
+        if (!isUnmergeable(error)) throw error
         await this.do(stream, settings, { kind: 'drop-transaction', id: work.from, transaction })
       }
   }
 
   /** Rejects if a damaged container has one of these segments, also if that is sealed or truncated away. */
-  async requireSound(
+  async requireHealthy(
     { scope, stream }: StreamName,
     segments: readonly { readonly id: bigint }[],
   ): Promise<void> {
-    await inParallel(segments, CALLS_AT_ONCE, async ({ id }) => {
+    await inParallel(segments, CALL_CONCURRENCY, async ({ id }) => {
       // Not its length: a damaged container still tells that of a sealed segment.
       await unlessMissing(this.#segments.attribute(segmentNameOfId(scope, stream, id), CREATION_TIME))
     })
@@ -106,7 +106,7 @@ export class SegmentWorker {
     transactionsOf: (id: bigint) => readonly string[],
   ): Promise<boolean> {
     let areMerged = true
-    await inParallel(segments, CALLS_AT_ONCE, async ({ id }) => {
+    await inParallel(segments, CALL_CONCURRENCY, async ({ id }) => {
       for (const part of partsOf(stream, id, transactionsOf(id))) {
         if ((await this.#lengthOf(part)) === undefined) continue
         areMerged = false
@@ -120,7 +120,7 @@ export class SegmentWorker {
   async checkOffsets(stream: StreamName, cut: CutMap): Promise<Refused | undefined> {
     let refused: Refused | undefined
     const offsets = [...cut].filter(([, offset]) => offset > 0)
-    await inParallel(offsets, CALLS_AT_ONCE, async ([id, offset]) => {
+    await inParallel(offsets, CALL_CONCURRENCY, async ([id, offset]) => {
       const name = segmentNameOfId(stream.scope, stream.stream, id)
       const length = (await unlessMissing(knownState(this.#segments, name)))?.writeOffset
       if (length === undefined) refused = refuse('invalid-cut', `Segment ${name} was truncated away`)
@@ -140,7 +140,7 @@ export class SegmentWorker {
  * Whether a merge will always fail, because a client has sealed or deleted a segment by a request to the segment store, or has shortened or replaced
  * what it has written in a transaction.
  */
-export function isSpoilt(error: unknown): boolean {
+export function isUnmergeable(error: unknown): boolean {
   return (['sealed', 'no-such-segment', 'invalid'] as const).some((code) => isSegmentError(error, code))
 }
 

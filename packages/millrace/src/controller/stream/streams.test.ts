@@ -454,7 +454,7 @@ test('a segment that a client has deleted does not keep the others from being tr
 test('a new stream and its mark stream each read their twin records and their tombstone once, and nothing else', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
-  const { service } = openController(fake, connection, { mayHaveDamage: () => false })
+  const { service } = openController(fake, connection, { mayHaveCorruption: () => false })
   await service.createScope({ scope: 'shop' })
   await service.createStream(streamConfig('shop/first'))
   const before = connection.calls.length

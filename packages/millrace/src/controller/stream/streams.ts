@@ -14,17 +14,17 @@ import {
 } from '../../protocol/names.ts'
 import { Directory, type ListedName } from '../records/directory.ts'
 import { type KeyedQueue, inParallel } from '../../base/queues.ts'
-import { CALLS_AT_ONCE, LISTED_NAMES_MAX, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
+import { CALL_CONCURRENCY, LISTED_NAMES_MAX, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
 import { idOf, type RecordKey } from '../records/records.ts'
 import {
   afterWork,
   changeStream,
-  isMeant,
+  matchesIncarnation,
   isReadable,
   hasWork,
   headOf,
   haveSameRetention,
-  type Meant,
+  type IncarnationGuard,
   type Merge,
   newStream,
   renumbered,
@@ -46,7 +46,7 @@ import { currentEpoch, currentSegments, sameSegmentsNow, segmentsOfEpoch } from 
 import { refuse, type Refused } from './refusal.ts'
 import type { StreamSegment } from './segment.ts'
 import { type Reserve, type ScopeMemory, SegmentBudget, type Volume } from './segment-budget.ts'
-import { isSpoilt, SegmentWorker } from './segment-worker.ts'
+import { isUnmergeable, SegmentWorker } from './segment-worker.ts'
 import type { ReadByAll, StreamSubscribers, Subscribers } from './subscribers.ts'
 import type { Tombstones } from './tombstones.ts'
 import { type Change, Workflow } from '../records/workflow.ts'
@@ -85,10 +85,10 @@ export interface Scaled {
 type StreamDecision<R> = Change<StreamRecord, R> | Promise<Change<StreamRecord, R>>
 
 /** Hears of what matters for retention. */
-export interface RetentionNotes {
+export interface RetentionHooks {
   /** Called before a stream gets another retention policy, while nothing else changes it. */
   remember(name: StreamName): Promise<void>
-  noteChange(name: StreamName, what: 'subscribers' | 'policy'): void
+  onChange(name: StreamName, what: 'subscribers' | 'policy'): void
 }
 
 const STREAM_PREFIX = 's/'
@@ -101,10 +101,10 @@ export class Streams {
   readonly #postponed: PostponedWork
   readonly #subscribers: Subscribers
   readonly #volume: Volume
-  readonly #mayHaveDamage: () => boolean
+  readonly #mayHaveCorruption: () => boolean
   readonly #budget: SegmentBudget
   readonly #queue: KeyedQueue
-  readonly #retention: RetentionNotes | undefined
+  readonly #retention: RetentionHooks | undefined
   readonly #workflow: Workflow<StreamRecord, StreamKey>
   readonly #directory: Directory
 
@@ -118,10 +118,10 @@ export class Streams {
     subscribers: Subscribers
     volume: Volume
     /** See `ControllerOptions`. */
-    mayHaveDamage?: (() => boolean) | undefined
+    mayHaveCorruption?: (() => boolean) | undefined
     memory: ScopeMemory
     /** Undefined if nobody obeys retention policies. */
-    retention?: RetentionNotes | undefined
+    retention?: RetentionHooks | undefined
   }) {
     const { segments, clock, queue, records, tombstones } = dependencies
     this.#segments = new SegmentWorker(segments)
@@ -131,7 +131,7 @@ export class Streams {
     this.#postponed = dependencies.postponed
     this.#subscribers = dependencies.subscribers
     this.#volume = dependencies.volume
-    this.#mayHaveDamage = dependencies.mayHaveDamage ?? ((): boolean => true)
+    this.#mayHaveCorruption = dependencies.mayHaveCorruption ?? ((): boolean => true)
     this.#budget = new SegmentBudget(dependencies.memory, dependencies.volume)
     this.#queue = queue
     this.#retention = dependencies.retention
@@ -149,7 +149,7 @@ export class Streams {
           const isListed = record !== undefined && record.state.kind !== 'deleting'
           this.#directory.note(key.table, key.stream, isListed ? record.settings.tags : undefined)
           if (record?.settings.retentionPolicy === undefined || record.state.kind === 'sealed')
-            this.#retention?.noteChange(key, 'policy')
+            this.#retention?.onChange(key, 'policy')
         },
         inDoubt: (key) => this.#directory.forget(key.table),
       },
@@ -223,7 +223,7 @@ export class Streams {
       if (!isPart) reserve(settings.scalingPolicy.minNumSegments + tagsAsSegments(settings))
       const unused = await this.#tombstones.firstNumber({ scope: scope.scope, stream })
       const firstNumber =
-        isInternalName(stream) || !this.#mayHaveDamage()
+        isInternalName(stream) || !this.#mayHaveCorruption()
           ? unused
           : await this.#subscribers.soundNumber(keyOf(scope, stream), unused)
       if (firstNumber + settings.scalingPolicy.minNumSegments > INT32_MAX)
@@ -277,7 +277,7 @@ export class Streams {
   apply(
     scope: ScopeTable,
     stream: string,
-    event: Exclude<StreamUpdate, { kind: 'truncate' }> & Meant,
+    event: Exclude<StreamUpdate, { kind: 'truncate' }> & IncarnationGuard,
   ): Promise<StreamOutcome> {
     return this.#change(scope, stream, () => event)
   }
@@ -293,7 +293,7 @@ export class Streams {
       readonly cut: CutMap
       readonly inUseSince: () => number
       readonly isKept?: ((record: StreamRecord, read: ReadByAll) => boolean) | undefined
-    } & Meant,
+    } & IncarnationGuard,
   ): Promise<StreamOutcome> {
     const { inUseSince, isKept, ...event } = asked
     const eventNow = (): StreamEvent => ({
@@ -331,8 +331,8 @@ export class Streams {
   ): Promise<StreamOutcome> {
     return this.#grow<StreamOutcome>(scope, stream, async (reserve, record, interrupted) => {
       const event = eventNow()
-      if (record === undefined || !isMeant(record, event)) {
-        const wasDeleting = interrupted?.state.kind === 'deleting' && isMeant(interrupted, event)
+      if (record === undefined || !matchesIncarnation(record, event)) {
+        const wasDeleting = interrupted?.state.kind === 'deleting' && matchesIncarnation(interrupted, event)
         return { answer: event.kind === 'delete' && wasDeleting ? 'done' : 'missing' }
       }
       const change = (await problemOf?.(record)) ?? changeStream(record, event)
@@ -349,7 +349,7 @@ export class Streams {
         next: change.record,
         answerFor: () => {
           if (getsOtherRetention(record, change.record))
-            this.#retention?.noteChange(keyOf(scope, stream), 'policy')
+            this.#retention?.onChange(keyOf(scope, stream), 'policy')
           return 'done'
         },
       }
@@ -389,7 +389,7 @@ export class Streams {
   /** False if there is no such stream. Rejects if its subscribers cannot be changed, since their table is damaged. */
   async takesSubscribers(scope: ScopeTable, stream: string): Promise<boolean> {
     const record = await this.read(scope, stream)
-    if (record !== undefined) await this.#subscribers.of(keyOf(scope, stream), record).requireSound()
+    if (record !== undefined) await this.#subscribers.of(keyOf(scope, stream), record).requireHealthy()
     return record !== undefined
   }
 
@@ -410,7 +410,7 @@ export class Streams {
         this.hold(scope, stream, (record) => use(this.#subscribers.of(key, record), record !== undefined)),
       ),
     )
-    this.#retention?.noteChange(key, 'subscribers')
+    this.#retention?.onChange(key, 'subscribers')
     return result
   }
 
@@ -424,9 +424,13 @@ export class Streams {
   }
 
   /** Concurrent scales run one after the other; each is checked against the segments that the previous one left. */
-  scale(scope: ScopeTable, stream: string, asked: Scale & Meant): Promise<Scaled | 'missing' | Refused> {
+  scale(
+    scope: ScopeTable,
+    stream: string,
+    asked: Scale & IncarnationGuard,
+  ): Promise<Scaled | 'missing' | Refused> {
     return this.#grow<Scaled | 'missing' | Refused>(scope, stream, (reserve, record) => {
-      if (record === undefined || !isMeant(record, asked)) return { answer: 'missing' }
+      if (record === undefined || !matchesIncarnation(record, asked)) return { answer: 'missing' }
       const change = changeStream(record, { ...asked, kind: 'scale', nowMs: this.#clock.now() })
       if ('refused' in change) return { answer: change }
       reserve(asked.into.length)
@@ -472,13 +476,14 @@ export class Streams {
           if (isEnding) await this.#postpone(key, record, await this.#doAll(merges, merge))
           else {
             // If damage prevented one of them, the others would make a part of a transaction readable.
-            if (merges.length > 1 && this.#mayHaveDamage()) await this.#segments.requireSound(key, merges)
-            await inParallel(merges, CALLS_AT_ONCE, merge)
+            if (merges.length > 1 && this.#mayHaveCorruption())
+              await this.#segments.requireHealthy(key, merges)
+            await inParallel(merges, CALL_CONCURRENCY, merge)
           }
           return { answer: 'merged' }
         } catch (error) {
           // A roll has segments of its own, and passes over what can never be merged.
-          if (!isSpoilt(error)) throw error
+          if (!isUnmergeable(error)) throw error
         }
       }
       // An earlier attempt may have merged everything before it failed. Then another roll would only add epochs.
@@ -493,7 +498,7 @@ export class Streams {
       const current = new Set(currentSegments(record).map(({ number }) => number))
       // A copy lies in the container of its original. That of a damaged segment would stop the readers that have left it behind.
       const replaced = segments.filter(({ number }) => !current.has(number))
-      if (!isEnding && this.#mayHaveDamage()) await this.#segments.requireSound(key, replaced)
+      if (!isEnding && this.#mayHaveCorruption()) await this.#segments.requireHealthy(key, replaced)
       // Once begun, the roll comes before all other changes, also those that would make the record smaller.
       this.#records.requireFit(key, afterWork(change.record)!)
       reserve(segments.length + current.size)
@@ -576,7 +581,7 @@ export class Streams {
     carryOut: (work: W) => Promise<void>,
   ): Promise<readonly SegmentWork[]> {
     const blocked: SegmentWork[] = []
-    await inParallel(works, CALLS_AT_ONCE, async (work) => {
+    await inParallel(works, CALL_CONCURRENCY, async (work) => {
       try {
         await carryOut(work)
       } catch (error) {
@@ -588,7 +593,7 @@ export class Streams {
   }
 
   async #postpone(key: StreamKey, { settings }: StreamRecord, works: readonly SegmentWork[]): Promise<void> {
-    await inParallel(works, CALLS_AT_ONCE, (work) => this.#postponed.add(key, settings, work))
+    await inParallel(works, CALL_CONCURRENCY, (work) => this.#postponed.add(key, settings, work))
   }
 
   async #do(key: StreamKey, record: StreamRecord, work: StreamWork): Promise<void> {
@@ -614,7 +619,7 @@ export class Streams {
         return this.#tombstones.put(key, work.nextNumber)
       default:
         await this.#segments.do(key, record.settings, work)
-        if (work.kind === 'create-segment') this.#budget.noteCreated(idOf(key))
+        if (work.kind === 'create-segment') this.#budget.recordCreated(idOf(key))
     }
   }
 }

@@ -14,7 +14,7 @@ import {
   streamConfig,
   streamInfo,
 } from '../../testing/scenes/controller.ts'
-import { DoubtfulTables } from '../records/doubtful-tables.ts'
+import { StaleTables } from '../records/stale-tables.ts'
 import { firstEpoch } from './history.ts'
 import { Subscribers, type StreamSubscribers } from './subscribers.ts'
 
@@ -27,7 +27,7 @@ function newSubscribers(segments: SegmentCalls = new FakeSegments().connect()): 
   const stream = firstEpoch({ number: 0, count: 2, startedAtMs: 0 })
   return new Subscribers(stored, {
     cacheBytesMax: 1000,
-    doubtful: new DoubtfulTables(stored),
+    doubtful: new StaleTables(stored),
     findAll: async () => [],
   }).of({ table: 't', key: 's/orders', ...orders }, stream)
 }
@@ -36,7 +36,7 @@ test('each generation of a subscriber begins where its group starts, and so does
   const subscribers = newSubscribers()
   const noted = async (groupId: string, generation: bigint, offset: number): Promise<string> => {
     const cut = cutOf({ 0: offset, 1: offset })
-    const outcome = await subscribers.noteCut({ name: 'a/b', groupId, generation, cut }, () => undefined)
+    const outcome = await subscribers.recordCut({ name: 'a/b', groupId, generation, cut }, () => undefined)
     return outcome === 'done' ? outcome : outcome.refused.code
   }
   strictEqual(await noted('x', 0n, 3), 'no-such-subscriber')

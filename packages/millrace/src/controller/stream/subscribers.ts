@@ -9,9 +9,9 @@ import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/w
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { type StreamName, SUBSCRIBERS_SUFFIX } from '../../protocol/names.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
-import type { DoubtfulTables } from '../records/doubtful-tables.ts'
+import type { StaleTables } from '../records/stale-tables.ts'
 import { type RecordKey, RecordCache, Records } from '../records/records.ts'
-import { unlessDamaged } from '../records/spare-tables.ts'
+import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { cutOf, earlierOf, type Frontier, frontierOf, isBefore, withEndsOf, withFinished } from './cut.ts'
 import { firstNumber, type History } from './history.ts'
 import { refuse, type Refused } from './refusal.ts'
@@ -39,7 +39,7 @@ export const SUBSCRIBER_CODEC: RecordCodec<Subscriber> = plainCodec('subscriber'
 
 export interface SubscribersOptions {
   readonly cacheBytesMax: number
-  readonly doubtful: DoubtfulTables
+  readonly doubtful: StaleTables
   /** Finds out from the records of all groups which of them subscribe to streams of this name. That may take long. */
   readonly findAll: (stream: StreamName) => Promise<readonly Subscriber[]>
 }
@@ -50,7 +50,7 @@ export class Subscribers {
   readonly #records: Records<Subscriber>
   readonly #findAll: SubscribersOptions['findAll']
   readonly #known: KnownTables
-  readonly #doubtful: DoubtfulTables
+  readonly #doubtful: StaleTables
 
   constructor(stored: { segments: SegmentCalls; random: Random }, options: SubscribersOptions) {
     const { cacheBytesMax, findAll } = options
@@ -81,7 +81,7 @@ export class Subscribers {
    */
   async soundNumber(key: RecordKey, number: number): Promise<number> {
     for (let tried = number; tried < number + NUMBERS_TRIED; tried++)
-      if (await unlessDamaged(requireSound(this.#segments, tableOf(key, tried)).then(() => true)))
+      if (await unlessCorrupt(requireHealthy(this.#segments, tableOf(key, tried)).then(() => true)))
         return tried
     return number
   }
@@ -127,7 +127,7 @@ export class StreamSubscribers {
   readonly #segments: SegmentCalls
   readonly #records: Records<Subscriber>
   readonly #known: KnownTables
-  readonly #doubtful: DoubtfulTables
+  readonly #doubtful: StaleTables
   readonly #findAll: () => Promise<readonly Subscriber[]>
   readonly #stream: History | undefined
   readonly #table: string
@@ -136,7 +136,7 @@ export class StreamSubscribers {
     segments: SegmentCalls
     records: Records<Subscriber>
     known: KnownTables
-    doubtful: DoubtfulTables
+    doubtful: StaleTables
     findAll: () => Promise<readonly Subscriber[]>
     key: RecordKey
     stream: History | undefined
@@ -178,12 +178,12 @@ export class StreamSubscribers {
 
   /** Undefined if the table is damaged, or has missed a change while it was. */
   async #ifReliable<T>(read: () => Promise<T>): Promise<T | undefined> {
-    return (await this.#doubtful.has(this.#table)) ? undefined : unlessDamaged(read())
+    return (await this.#doubtful.has(this.#table)) ? undefined : unlessCorrupt(read())
   }
 
   async #hasNoGroups(): Promise<boolean> {
     const look = this.#known.look()
-    const isEmpty = this.#known.isEmpty(this.#table) ?? (await unlessDamaged(this.#findAll()))?.length === 0
+    const isEmpty = this.#known.isEmpty(this.#table) ?? (await unlessCorrupt(this.#findAll()))?.length === 0
     this.#known.add(this.#table, isEmpty, look)
     return isEmpty
   }
@@ -200,8 +200,8 @@ export class StreamSubscribers {
   }
 
   /** Rejects if their table is damaged. */
-  requireSound(): Promise<void> {
-    return requireSound(this.#segments, this.#table)
+  requireHealthy(): Promise<void> {
+    return requireHealthy(this.#segments, this.#table)
   }
 
   async names(): Promise<readonly string[]> {
@@ -250,7 +250,7 @@ export class StreamSubscribers {
     // One call, where there are none, as for most streams: a table without entries is deleted, and there is nothing to move.
     if (await this.#ifReliable(() => this.#clear({ mustBeEmpty: true }))) return
     const known = await this.#ifReliable(() => this.#withoutCuts())
-    const subscribers = known ?? (await unlessDamaged(this.#findAll()))
+    const subscribers = known ?? (await unlessCorrupt(this.#findAll()))
     if (subscribers === undefined) await this.#doubtful.add(to.#table)
     for (const subscriber of subscribers ?? []) {
       await to.#orDoubt(to.add(subscriber))
@@ -264,11 +264,11 @@ export class StreamSubscribers {
   }
 
   async #orDoubt(change: Promise<void>): Promise<void> {
-    if ((await unlessDamaged(change.then(() => true))) === undefined) await this.#doubtful.add(this.#table)
+    if ((await unlessCorrupt(change.then(() => true))) === undefined) await this.#doubtful.add(this.#table)
   }
 
   /** Refuses a cut that is before the previous one. One that is no larger needs no room, so that retention can go on to free some. */
-  async noteCut(noted: NotedCut, requireRoom: () => void): Promise<'done' | Refused> {
+  async recordCut(noted: NotedCut, requireRoom: () => void): Promise<'done' | Refused> {
     const stream = this.#stream
     assert(stream !== undefined, 'Nobody has read a stream that does not exist')
     let outcome: 'done' | Refused = 'done'
@@ -311,7 +311,7 @@ function tableOf({ table, key }: RecordKey, number: number | 'next'): string {
   return `${table}/${key}/${number}${SUBSCRIBERS_SUFFIX}`
 }
 
-async function requireSound(segments: SegmentCalls, table: string): Promise<void> {
+async function requireHealthy(segments: SegmentCalls, table: string): Promise<void> {
   await unlessMissing(segments.readTable(table, []))
 }
 

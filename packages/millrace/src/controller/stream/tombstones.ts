@@ -15,10 +15,10 @@ import { inParallel } from '../../base/queues.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { isInternalName, parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
-import { CALLS_AT_ONCE } from '../limits.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { type RecordKey, Records, type StoredRecord } from '../records/records.ts'
-import { unlessDamaged } from '../records/spare-tables.ts'
+import { unlessCorrupt } from '../records/fallback-tables.ts'
 
 type Listed = StoredRecord<Tombstone> & { readonly key: string }
 
@@ -96,7 +96,7 @@ export class Tombstones {
       // In this order: the number of all streams is raised before a tombstone is removed.
       const own = await this.#records.get(keyOf(stream))
       const floor = await this.#floorOf(stream)
-      const missed = await unlessDamaged(this.#records.get(MISSED))
+      const missed = await unlessCorrupt(this.#records.get(MISSED))
       return Math.max(floor, ...[own, missed].map((found) => found?.record.nextNumber ?? 0))
     } catch (error) {
       const highest = isSegmentError(error, 'data-loss') ? await this.#records.get(HIGHEST) : undefined
@@ -107,7 +107,7 @@ export class Tombstones {
 
   async put(stream: StreamName, nextNumber: number): Promise<void> {
     await this.#compare()
-    await unlessDamaged(
+    await unlessCorrupt(
       // Without this entry it is not known which tombstones there are.
       this.#records.update(HIGHEST, (known) => known && raised(known, nextNumber, this.#clock.now())),
     )
@@ -139,7 +139,7 @@ export class Tombstones {
 
   /** Raises the highest number once, since its table may be new, or may have been damaged when streams were deleted. */
   #compare(): Promise<void> {
-    this.#compared ??= unlessDamaged(this.#raiseHighest()).catch((error: unknown) => {
+    this.#compared ??= unlessCorrupt(this.#raiseHighest()).catch((error: unknown) => {
       this.#compared = undefined
       throw error
     })
@@ -183,7 +183,7 @@ export class Tombstones {
   async #forget(floor: RecordKey, tombstones: readonly Listed[]): Promise<void> {
     if (tombstones.length === 0) return
     await this.#raise(floor, greatestOf(tombstones.map(({ record }) => record.nextNumber)))
-    await inParallel(tombstones, CALLS_AT_ONCE, async ({ key, ...stored }) => {
+    await inParallel(tombstones, CALL_CONCURRENCY, async ({ key, ...stored }) => {
       await this.#records.remove({ table: TOMBSTONES_TABLE, key }, stored)
     })
   }

@@ -7,10 +7,16 @@ import { uuidHex } from '../../protocol/uuid.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { type FinishedTransaction, FinishedTransactions } from './finished.ts'
 import { NUMBER_BLOCKS_CACHED_MAX } from '../limits.ts'
-import { NUMBERS_PER_BLOCK, numberOf, type StreamLife, transactionId, TransactionNumbers } from './numbers.ts'
+import {
+  NUMBERS_PER_BLOCK,
+  numberOf,
+  type StreamIncarnation,
+  transactionId,
+  TransactionNumbers,
+} from './numbers.ts'
 
-const ORDERS: StreamLife = { table: 'members.1', stream: 'orders', firstNumber: 0 }
-const BILLS: StreamLife = { table: 'members.1', stream: 'bills', firstNumber: 3 }
+const ORDERS: StreamIncarnation = { table: 'members.1', stream: 'orders', firstNumber: 0 }
+const BILLS: StreamIncarnation = { table: 'members.1', stream: 'bills', firstNumber: 3 }
 const { clock, random } = nodeHost()
 const DAY_MS = 24 * 3_600_000
 
@@ -20,7 +26,7 @@ function open(segments: ReturnType<FakeSegments['connect']>, wall = clock): Fini
   return new FinishedTransactions({ segments, time }, { keptMs: DAY_MS })
 }
 
-function ended(life: StreamLife, from: number, to: number): FinishedTransaction[] {
+function ended(life: StreamIncarnation, from: number, to: number): FinishedTransaction[] {
   return Array.from({ length: to - from }, (_, index) => {
     const number = from + index
     return { id: transactionId(life, { epoch: number % 7, number }), state: stateOf(number) }

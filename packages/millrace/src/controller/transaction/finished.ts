@@ -20,9 +20,15 @@ import { uuidOfHex } from '../../protocol/uuid.ts'
 import { FINISHED_LISTED_MAX, FINISHED_WRITTEN_MAX, NUMBER_BLOCKS_CACHED_MAX } from '../limits.ts'
 import { decodeRecord, encodeRecord, type RecordCodec } from '../records/codec.ts'
 import { pagesOf, untilKnown } from '../records/records.ts'
-import { inSoundTable, withSpares } from '../records/spare-tables.ts'
+import { inHealthyTable, withFallbacks } from '../records/fallback-tables.ts'
 import type { FinishedState } from './lifecycle.ts'
-import { lifeKey, NUMBERS_PER_BLOCK, numberOf, type StreamLife, transactionId } from './numbers.ts'
+import {
+  incarnationKey,
+  NUMBERS_PER_BLOCK,
+  numberOf,
+  type StreamIncarnation,
+  transactionId,
+} from './numbers.ts'
 
 export interface FinishedTransaction {
   /** Sixteen characters. */
@@ -75,7 +81,7 @@ interface Block {
 }
 
 interface Ended extends FinishedTransaction {
-  readonly life: StreamLife
+  readonly life: StreamIncarnation
   readonly number: number
 }
 
@@ -96,7 +102,7 @@ const PAGE_TRANSACTIONS = 50
 const PAGES = Math.ceil(FINISHED_LISTED_MAX / PAGE_TRANSACTIONS) + 1
 
 const SLICES_TABLE = '_system/_tables/finished-transactions'
-const LISTS = withSpares(SLICES_TABLE)
+const LISTS = withFallbacks(SLICES_TABLE)
 
 /** Slices in the time for which outcomes are kept. */
 const SLICES = 4
@@ -140,7 +146,7 @@ export class FinishedTransactions {
   }
 
   /** May be repeated: that only changes the time of the outcome. */
-  add(life: StreamLife, ended: readonly FinishedTransaction[]): Promise<void> {
+  add(life: StreamIncarnation, ended: readonly FinishedTransaction[]): Promise<void> {
     this.#next ??= this.#beginBatch()
     for (const { id, state } of ended) {
       const number = numberOf(life, id)
@@ -150,7 +156,7 @@ export class FinishedTransactions {
     return this.#next.written
   }
 
-  async find(life: StreamLife, id: string): Promise<FinishedState | undefined> {
+  async find(life: StreamIncarnation, id: string): Promise<FinishedState | undefined> {
     const number = numberOf(life, id)
     if (number === undefined) return undefined
     const { block, at } = placeOf(number)
@@ -163,7 +169,7 @@ export class FinishedTransactions {
   }
 
   /** Looks only in memory, where most recent outcomes are. */
-  known(life: StreamLife, id: string): FinishedState | undefined {
+  known(life: StreamIncarnation, id: string): FinishedState | undefined {
     const number = numberOf(life, id)
     if (number === undefined) return undefined
     const { block, at } = placeOf(number)
@@ -172,7 +178,7 @@ export class FinishedTransactions {
   }
 
   /** Newest first. */
-  async newest(life: StreamLife): Promise<readonly FinishedTransaction[]> {
+  async newest(life: StreamIncarnation): Promise<readonly FinishedTransaction[]> {
     const { entries, failed } = await this.#readAll([...pageKeys(life), ...keysOfVersion1(life)])
     if (failed !== undefined) throw failed.reason
     const newestFirst = entries
@@ -185,8 +191,8 @@ export class FinishedTransactions {
   }
 
   /** For a deleted stream, of whose transactions nobody can ask any more. Of each only its letter stays. */
-  async forget(life: StreamLife): Promise<void> {
-    this.#current?.pages.delete(lifeKey(life))
+  async forget(life: StreamIncarnation): Promise<void> {
+    this.#current?.pages.delete(incarnationKey(life))
     for (const slice of (await this.#knownSlices()).keys()) {
       const pages = await this.#read(slice, pageKeys(life))
       const keys = pages.map(({ key }) => ({ key, condition: 'any' }) as const)
@@ -274,7 +280,7 @@ export class FinishedTransactions {
   ): Promise<ReadonlyMap<string, Page>> {
     const touched = new Map<string, Page>()
     for (const one of ended) {
-      const name = lifeKey(one.life)
+      const name = incarnationKey(one.life)
       const last = current.pages.get(name) ?? (await this.#lastPage(current, one.life))
       const isFull = last.ended.length === PAGE_TRANSACTIONS * PACKED_CHARACTERS
       const { turn, ended: before } = isFull ? { turn: last.turn + PAGE_TRANSACTIONS, ended: '' } : last
@@ -285,7 +291,7 @@ export class FinishedTransactions {
     return touched
   }
 
-  async #lastPage({ slice, isNew }: CurrentSlice, life: StreamLife): Promise<Page> {
+  async #lastPage({ slice, isNew }: CurrentSlice, life: StreamIncarnation): Promise<Page> {
     const entries = isNew ? [] : await this.#read(slice, pageKeys(life))
     const pages = entries.map((entry) => decode(PAGE_CODEC, entry))
     return pages.toSorted((a, b) => b.turn - a.turn)[0] ?? { turn: 0, ended: '' }
@@ -319,7 +325,7 @@ export class FinishedTransactions {
   async #begin(slice: number, slices: Slices): Promise<void> {
     const entry = { key: sliceKey(slice), value: EMPTY_VALUE, condition: 'any' } as const
     // Listed before it is created, so that no table is ever left over.
-    const list = await inSoundTable(LISTS, async (table) => {
+    const list = await inHealthyTable(LISTS, async (table) => {
       await this.#segments.createTable(table)
       await untilKnown(() => this.#segments.updateTable(table, [entry]))
       return table
@@ -423,16 +429,16 @@ function endsKey(block: number): Buffer {
 }
 
 /** `turn` is that of the first transaction in the page. */
-function pageKey(life: StreamLife, turn: number): string {
-  return `${lifeKey(life)}/ended/${(turn / PAGE_TRANSACTIONS) % PAGES}`
+function pageKey(life: StreamIncarnation, turn: number): string {
+  return `${incarnationKey(life)}/ended/${(turn / PAGE_TRANSACTIONS) % PAGES}`
 }
 
-function pageKeys(life: StreamLife): readonly Buffer[] {
+function pageKeys(life: StreamIncarnation): readonly Buffer[] {
   return Array.from({ length: PAGES }, (_, page) => Buffer.from(pageKey(life, page * PAGE_TRANSACTIONS)))
 }
 
-function keysOfVersion1(life: StreamLife): readonly Buffer[] {
-  return Array.from({ length: 500 }, (_, turn) => Buffer.from(`${lifeKey(life)}/newest/${turn}`))
+function keysOfVersion1(life: StreamIncarnation): readonly Buffer[] {
+  return Array.from({ length: 500 }, (_, turn) => Buffer.from(`${incarnationKey(life)}/newest/${turn}`))
 }
 
 /** The id without its check, which follows from the rest; the letter of the state; the time. */
@@ -443,7 +449,7 @@ function pack({ id, state }: FinishedTransaction, endedAtMs: number): string {
   return packed.toString('base64')
 }
 
-function unpack(life: StreamLife, page: Page): Listed[] {
+function unpack(life: StreamIncarnation, page: Page): Listed[] {
   const packed = Buffer.from(page.ended, 'base64')
   return Array.from({ length: packed.length / PACKED_BYTES }, (_, index) => {
     const one = packed.subarray(index * PACKED_BYTES)

@@ -7,10 +7,10 @@ import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { Records } from '../records/records.ts'
-import { inSoundTable, withSpares } from '../records/spare-tables.ts'
+import { inHealthyTable, withFallbacks } from '../records/fallback-tables.ts'
 
 /** Tells a stream from every other one, even from deleted streams of the same name: their segments have other numbers. */
-export interface StreamLife {
+export interface StreamIncarnation {
   /** Table of the scope. Its name contains a random part. */
   readonly table: string
   readonly stream: string
@@ -20,7 +20,7 @@ export interface StreamLife {
 /** Numbers are reserved in blocks, and outcomes are stored in blocks of the same size. */
 export const NUMBERS_PER_BLOCK = 1024
 
-const TABLES = withSpares('_system/_tables/transaction-numbers')
+const TABLES = withFallbacks('_system/_tables/transaction-numbers')
 
 /** Each table has blocks of its own, far more than a store will ever use. */
 const BLOCKS_PER_TABLE = 2 ** 34
@@ -50,7 +50,7 @@ export class TransactionNumbers {
 
   async #takeBlock(): Promise<void> {
     let block = 0
-    await inSoundTable(TABLES, (table) =>
+    await inHealthyTable(TABLES, (table) =>
       this.#records.update({ table, key: 'blocks' }, (found) => {
         block = found?.taken ?? TABLES.indexOf(table) * BLOCKS_PER_TABLE
         return { taken: block + 1 }
@@ -61,7 +61,7 @@ export class TransactionNumbers {
   }
 }
 
-export function lifeKey({ table, stream, firstNumber }: StreamLife): string {
+export function incarnationKey({ table, stream, firstNumber }: StreamIncarnation): string {
   return `${table}/${stream}/${firstNumber}`
 }
 
@@ -70,7 +70,7 @@ export function lifeKey({ table, stream, firstNumber }: StreamLife): string {
  * a hash of number and stream. The hash rejects ids of other streams and of other stores, which use the same numbers.
  */
 export function transactionId(
-  life: StreamLife,
+  life: StreamIncarnation,
   { epoch, number }: { epoch: number; number: number },
 ): string {
   const id = Buffer.alloc(16)
@@ -81,7 +81,7 @@ export function transactionId(
 }
 
 /** Undefined if no transaction of this stream can have the id. */
-export function numberOf(life: StreamLife, id: string): number | undefined {
+export function numberOf(life: StreamIncarnation, id: string): number | undefined {
   const given = Buffer.from(id, 'latin1')
   const number = given.readUIntBE(4, 6)
   const checked = Buffer.from(given)
@@ -89,8 +89,8 @@ export function numberOf(life: StreamLife, id: string): number | undefined {
   return checked.equals(given) ? number : undefined
 }
 
-function writeCheck(id: Buffer, life: StreamLife, number: number): void {
-  const { firstHigh, firstLow } = murmur3OfText(`${lifeKey(life)}/${number}`, 0)
+function writeCheck(id: Buffer, life: StreamIncarnation, number: number): void {
+  const { firstHigh, firstLow } = murmur3OfText(`${incarnationKey(life)}/${number}`, 0)
   id.writeInt32BE(firstHigh, 10)
   id.writeUInt16BE(firstLow & 0xffff, 14)
 }

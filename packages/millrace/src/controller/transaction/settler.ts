@@ -102,7 +102,7 @@ export class TransactionSettler {
   }
 
   /** Why the transaction cannot be committed, if that is because of a damaged container. */
-  damageOf(transaction: Transaction): SegmentError | undefined {
+  corruptionOf(transaction: Transaction): SegmentError | undefined {
     const { stream } = transaction
     if (!stream.isBlocked(transaction)) return undefined
     const error = this.#retries['blocked-commit'].get(stream)?.error

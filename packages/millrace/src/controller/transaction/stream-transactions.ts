@@ -3,7 +3,7 @@ import type { Clock } from '../../base/host.ts'
 import { pause } from '../../base/waiting.ts'
 import { epochOfTransaction } from '../../protocol/names.ts'
 import type { Scheduled } from './deadlines.ts'
-import { STATE_WAIT_MS_MAX, TRANSACTIONS_AT_ONCE } from '../limits.ts'
+import { STATE_WAIT_MS_MAX, TRANSACTION_BATCH_MAX } from '../limits.ts'
 import type { StoredRecord } from '../records/records.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { FinishedState, TransactionState } from './lifecycle.ts'
@@ -86,7 +86,7 @@ export class StreamTransactions {
   }
 
   get hasBatchOfMerged(): boolean {
-    return this.#merged.size >= TRANSACTIONS_AT_ONCE
+    return this.#merged.size >= TRANSACTION_BATCH_MAX
   }
 
   get hasAborts(): boolean {
@@ -167,7 +167,7 @@ export class StreamTransactions {
   }
 
   /** Undefined if nothing is to be committed. */
-  nextCommits(most: number = TRANSACTIONS_AT_ONCE): CommitBatch | undefined {
+  nextCommits(most: number = TRANSACTION_BATCH_MAX): CommitBatch | undefined {
     const inOrder = this.#commits.toSorted(byOrder)
     const first = inOrder[0]
     if (first === undefined) return undefined
@@ -183,11 +183,11 @@ export class StreamTransactions {
   }
 
   nextMerged(): readonly Transaction[] {
-    return [...this.#merged].slice(0, TRANSACTIONS_AT_ONCE)
+    return [...this.#merged].slice(0, TRANSACTION_BATCH_MAX)
   }
 
   nextAborts(): readonly Transaction[] {
-    return [...this.#aborting].slice(0, TRANSACTIONS_AT_ONCE)
+    return [...this.#aborting].slice(0, TRANSACTION_BATCH_MAX)
   }
 
   /** Transactions that a client may know to be committed, from this process or an earlier one, and that wait for no damage. */

@@ -306,16 +306,16 @@ test('a transaction needs four calls, and those that follow each other share two
 test('where no container is damaged, a commit asks nothing about the segments into which it merges', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
-  let mayHaveDamage = false
+  let mayHaveCorruption = false
   const fixture = await openOrders(
     2,
-    openController(fake, connection, { mayHaveDamage: () => mayHaveDamage }),
+    openController(fake, connection, { mayHaveCorruption: () => mayHaveCorruption }),
   )
   const questions = (): number =>
     connection.calls.filter(({ name, segment }) => name === 'attribute' && segment.startsWith('shop/')).length
   await commit(fixture, await begin(fixture))
   strictEqual(questions(), 0)
-  mayHaveDamage = true
+  mayHaveCorruption = true
   await commit(fixture, await begin(fixture))
   strictEqual(questions(), 2)
 })

@@ -20,9 +20,9 @@ import {
 import { Deadlines } from './deadlines.ts'
 import { type FinishedTransaction, FinishedTransactions, type Time } from './finished.ts'
 import { type KeyedQueue, inParallel } from '../../base/queues.ts'
-import { CALLS_AT_ONCE, CONFLICTS_MAX } from '../limits.ts'
+import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import { Records, type StoredRecord, untilKnown } from '../records/records.ts'
-import { isMeant, type StreamEnd, type StreamRecord } from '../stream/lifecycle.ts'
+import { matchesIncarnation, type StreamEnd, type StreamRecord } from '../stream/lifecycle.ts'
 import { currentEpoch, currentSegments, findSegment, firstNumber, isInEpoch } from '../stream/history.ts'
 import type { StreamSegment } from '../stream/segment.ts'
 import { segmentOptions } from '../stream/segment-worker.ts'
@@ -38,7 +38,7 @@ import {
   type TransactionState,
 } from './lifecycle.ts'
 import { stateOf, type Transaction, StreamTransactions } from './stream-transactions.ts'
-import { type StreamLife, transactionId, TransactionNumbers } from './numbers.ts'
+import { type StreamIncarnation, transactionId, TransactionNumbers } from './numbers.ts'
 import {
   parseTransactionKey,
   TRANSACTION_CODEC,
@@ -157,7 +157,7 @@ export class Transactions {
     for (const stream of streams) this.#settler.wake(stream)
     // Failures do no harm: the next sweep and the next call for the stream do the same work.
     this.#finished.sweep().catch(() => undefined)
-    inParallel(streams, CALLS_AT_ONCE, (stream) => this.#settleStream(stream)).catch(() => undefined)
+    inParallel(streams, CALL_CONCURRENCY, (stream) => this.#settleStream(stream)).catch(() => undefined)
   }
 
   async create(scope: ScopeTable, streamName: string, leaseMs: number): Promise<NewTransaction> {
@@ -273,7 +273,7 @@ export class Transactions {
     if (stateOf(found) !== 'open' && this.#settler.isAtWork(stream))
       await stream.untilEnded(found, this.#with.clock)
     const state = stateOf(found)
-    const damage = state === 'committing' ? this.#settler.damageOf(found) : undefined
+    const damage = state === 'committing' ? this.#settler.corruptionOf(found) : undefined
     if (damage !== undefined) throw damage
     return state
   }
@@ -313,10 +313,10 @@ export class Transactions {
     try {
       // The transactions are those of the present stream.
       const record = await this.#with.streams.peek(scope, streamName)
-      if (record !== undefined && !isMeant(record, event)) return 'missing'
+      if (record !== undefined && !matchesIncarnation(record, event)) return 'missing'
       while (stream.unfinished.size > 0) {
         const open = [...stream.unfinished.values()].filter((transaction) => stateOf(transaction) === 'open')
-        await inParallel(open, CALLS_AT_ONCE, async (transaction) => {
+        await inParallel(open, CALL_CONCURRENCY, async (transaction) => {
           await this.abort(nameOf(transaction))
         })
         await this.#settler.settle(stream)
@@ -444,7 +444,7 @@ export class Transactions {
     if (now >= this.#hearsUntilMs) renewable.clear()
     for (const transaction of renewable) this.#deadlines.set(transaction, this.#hearsUntilMs)
     const ended = due.filter((transaction) => !renewable.has(transaction))
-    await inParallel(ended, CALLS_AT_ONCE, async (transaction) => {
+    await inParallel(ended, CALL_CONCURRENCY, async (transaction) => {
       try {
         await this.abort(nameOf(transaction))
       } catch (error) {
@@ -574,6 +574,6 @@ function nameOf({ stream, id }: Transaction): TransactionName {
   return { scope: stream.scope, stream: stream.name, id }
 }
 
-function lifeOf({ table }: ScopeTable, stream: string, record: StreamRecord): StreamLife {
+function lifeOf({ table }: ScopeTable, stream: string, record: StreamRecord): StreamIncarnation {
   return { table, stream, firstNumber: firstNumber(record) }
 }

@@ -76,7 +76,7 @@ export function answerSegmentRequest(
 
 /**
  * What a damaged container can still answer for certain: a sealed segment has its final length and index. Its attributes may have changed; by that
- * refusal the controller's `requireSound` knows of the damage.
+ * refusal the controller's `requireHealthy` knows of the damage.
  */
 export function finalAnswer(container: Container, message: AnyMessage): AnyMessage | undefined {
   if (container.failure?.code !== 'damaged' || !('segment' in message)) return undefined

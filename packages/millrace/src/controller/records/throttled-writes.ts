@@ -9,7 +9,7 @@ import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 const SMALL_BYTES_MAX = 2048
 
 /** The same calls, which write large records one after the other while the volume is full. */
-export function withPacedWrites(segments: SegmentCalls, isFull: () => boolean): SegmentCalls {
+export function withThrottledWrites(segments: SegmentCalls, isFull: () => boolean): SegmentCalls {
   const queue = new KeyedQueue()
   return {
     ...segments,

@@ -19,9 +19,9 @@ import {
 } from '../../client/wire/segment-calls.ts'
 import { containerOf } from '../../protocol/hash.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
-import type { DoubtfulTables } from './doubtful-tables.ts'
+import type { StaleTables } from './stale-tables.ts'
 import { pagesOf, untilKnown } from './records.ts'
-import { unlessDamaged, withSpares } from './spare-tables.ts'
+import { unlessCorrupt, withFallbacks } from './fallback-tables.ts'
 
 interface Twins {
   readonly leader: string
@@ -51,8 +51,8 @@ const FIRST = 1
 
 interface Options {
   readonly random: Random
-  readonly hasTwin: (table: string) => boolean
-  readonly doubtful: DoubtfulTables
+  readonly isReplicated: (table: string) => boolean
+  readonly doubtful: StaleTables
   /** How many containers the store has. */
   readonly containers: number
 }
@@ -61,8 +61,8 @@ interface Options {
  * The same calls, which keep these tables twice. If a container fails during a change, that may be carried out twice: callers have to
  * recognize their own, as after an unknown outcome.
  */
-export function withTwins(segments: SegmentCalls, options: Options): SegmentCalls {
-  const tables = new TwinTables(segments, options)
+export function withReplication(segments: SegmentCalls, options: Options): SegmentCalls {
+  const tables = new ReplicatedTables(segments, options)
   /** The table that a listing has begun with. The other one has other versions. */
   const begun = new WeakMap<Buffer, string>()
   return {
@@ -90,7 +90,7 @@ export function withTwins(segments: SegmentCalls, options: Options): SegmentCall
   }
 }
 
-class TwinTables {
+class ReplicatedTables {
   readonly #segments: SegmentCalls
   readonly #options: Options
   /** By the name that callers use. */
@@ -105,7 +105,7 @@ class TwinTables {
 
   /** Does the work, again if a twin turns out to be damaged or has no room for a copy. */
   async use<T>(name: string, work: (twins: Twins) => Promise<T>): Promise<T> {
-    if (!this.#options.hasTwin(name)) return work({ leader: name, follower: undefined })
+    if (!this.#options.isReplicated(name)) return work({ leader: name, follower: undefined })
     for (;;) {
       const opened = this.#open.get(name) ?? this.#keep(name, this.#start(name))
       const twins = await opened
@@ -180,7 +180,7 @@ class TwinTables {
   async delete<T>(name: string, remove: (table: string) => Promise<T>): Promise<T> {
     const outcome = await this.use(name, ({ leader }) => remove(leader))
     const twins = await this.#open.get(name)
-    if (twins?.follower !== undefined) await unlessDamaged(this.#segments.deleteTable(twins.follower))
+    if (twins?.follower !== undefined) await unlessCorrupt(this.#segments.deleteTable(twins.follower))
     this.#open.delete(name)
     return outcome
   }
@@ -194,11 +194,11 @@ class TwinTables {
   }
 
   async #start(name: string): Promise<Twins> {
-    const second = twinOf(name, this.#options.containers)
+    const second = secondCopyOf(name, this.#options.containers)
     // Undefined if it is damaged.
     const [own, other] = await Promise.all([
-      unlessDamaged(this.#generation(name, FIRST)),
-      unlessDamaged(this.#generation(second, INCOMPLETE)),
+      unlessCorrupt(this.#generation(name, FIRST)),
+      unlessCorrupt(this.#generation(second, INCOMPLETE)),
     ])
     if (own === undefined || other === undefined) {
       const [damaged, sound, generation] = own === undefined ? [name, second, other] : [second, name, own]
@@ -305,8 +305,8 @@ class TwinTables {
 }
 
 /** The first of the spare tables that lies in another container. */
-export function twinOf(table: string, containers: number): string {
-  const [, ...spares] = withSpares(table)
+export function secondCopyOf(table: string, containers: number): string {
+  const [, ...spares] = withFallbacks(table)
   const home = containerOf(table, containers)
   return spares.find((spare) => containerOf(spare, containers) !== home) ?? spares[0]!
 }

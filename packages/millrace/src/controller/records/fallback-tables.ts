@@ -3,12 +3,12 @@ import { isSegmentError } from '../../client/wire/segment-calls.ts'
 import { containerOf } from '../../protocol/hash.ts'
 
 /** The table and seven more. They lie in several containers, and some of those may be damaged too. */
-export function withSpares(table: string): readonly string[] {
+export function withFallbacks(table: string): readonly string[] {
   return ['', '-1', '-2', '-3', '-4', '-5', '-6', '-7'].map((suffix) => `${table}${suffix}`)
 }
 
 /** Does the work in the first table that is not damaged. */
-export async function inSoundTable<T>(
+export async function inHealthyTable<T>(
   tables: readonly string[],
   work: (table: string) => Promise<T>,
 ): Promise<T> {
@@ -24,18 +24,20 @@ export async function inSoundTable<T>(
 }
 
 /** Does the work in two containers of the store's `containers`, if so many are sound: one of them may be damaged later. */
-export async function inTwoSoundTables(
+export async function inTwoHealthyTables(
   tables: readonly string[],
   containers: number,
   work: (table: string) => Promise<unknown>,
 ): Promise<void> {
-  const first = await inSoundTable(tables, (table) => work(table).then(() => containerOf(table, containers)))
+  const first = await inHealthyTable(tables, (table) =>
+    work(table).then(() => containerOf(table, containers)),
+  )
   const others = tables.filter((table) => containerOf(table, containers) !== first)
-  if (others.length > 0) await unlessDamaged(inSoundTable(others.toReversed(), work))
+  if (others.length > 0) await unlessCorrupt(inHealthyTable(others.toReversed(), work))
 }
 
 /** Undefined if the table is damaged. */
-export async function unlessDamaged<T>(call: Promise<T>): Promise<T | undefined> {
+export async function unlessCorrupt<T>(call: Promise<T>): Promise<T | undefined> {
   try {
     return await call
   } catch (error) {

@@ -2,11 +2,11 @@ import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/deferred.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { KNOWN_ANSWER_BYTES } from '../limits.ts'
-import { KnownCalls } from './known-calls.ts'
+import { RESPONSE_CACHE_BYTES } from '../limits.ts'
+import { ResponseCache } from './response-cache.ts'
 
 test('all copies of a call share one answer, and a call that failed is carried out again', async () => {
-  const calls = new KnownCalls()
+  const calls = new ResponseCache()
   const done = deferred<object>()
   let times = 0
   const call = (): Promise<object> => {
@@ -25,7 +25,7 @@ test('all copies of a call share one answer, and a call that failed is carried o
 })
 
 test('a refusal that clients take as final holds for late copies, too', async () => {
-  const calls = new KnownCalls()
+  const calls = new ResponseCache()
   for (const [code, isFinal] of [
     ['resource-exhausted', true],
     ['invalid-argument', true],
@@ -44,8 +44,8 @@ test('a refusal that clients take as final holds for late copies, too', async ()
 })
 
 test('answers take limited memory: the latest are kept', async () => {
-  const calls = new KnownCalls()
-  const answer = { text: 'x'.repeat(KNOWN_ANSWER_BYTES / 10) }
+  const calls = new ResponseCache()
+  const answer = { text: 'x'.repeat(RESPONSE_CACHE_BYTES / 10) }
   let times = 0
   const call = async (): Promise<object> => {
     times++
@@ -59,8 +59,8 @@ test('answers take limited memory: the latest are kept', async () => {
 })
 
 test('the calls of one user do not make it forget those of another, nor get their answers', async () => {
-  const calls = new KnownCalls()
-  const large = { text: 'x'.repeat(KNOWN_ANSWER_BYTES / 10) }
+  const calls = new ResponseCache()
+  const large = { text: 'x'.repeat(RESPONSE_CACHE_BYTES / 10) }
   await calls.answer('0', async () => ({ status: 0 }), 'bob')
   for (let id = 0; id < 30; id++) strictEqual(await calls.answer(String(id), async () => large, 'eve'), large)
   deepStrictEqual(await calls.answer('0', async () => ({ status: 1 }), 'bob'), { status: 0 })

@@ -10,7 +10,7 @@ function unserved(what: string): () => Promise<never> {
 const watermarks = unserved('Watermarks are')
 const tables = unserved('Key-value tables are')
 
-export const unservedCalls: Pick<
+export const unimplementedCalls: Pick<
   ControllerService,
   | 'noteTimestampFromWriter'
   | 'removeWriter'

@@ -5,7 +5,7 @@
  */
 import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
 import { ControllerError, TEMPORARY } from '../../protocol/controller/service.ts'
-import { KNOWN_ANSWER_BYTES } from '../limits.ts'
+import { RESPONSE_CACHE_BYTES } from '../limits.ts'
 
 /** What an answer takes besides its text. */
 const ANSWER_BYTES = 200
@@ -19,7 +19,7 @@ interface Outcomes {
   bytes: number
 }
 
-export class KnownCalls {
+export class ResponseCache {
   readonly #running = new Map<string, Promise<object>>()
   readonly #byAccount = new Map<string | undefined, Outcomes>()
   #bytes = 0
@@ -51,13 +51,13 @@ export class KnownCalls {
   #keep(account: string | undefined, id: string, outcome: Outcome): void {
     const text = textOfMessage(outcome)
     const bytes = bytesOf(id, text)
-    if (bytes > KNOWN_ANSWER_BYTES / 2) return
+    if (bytes > RESPONSE_CACHE_BYTES / 2) return
     const own = this.#byAccount.get(account) ?? { texts: new Map<string, string>(), bytes: 0 }
     this.#byAccount.set(account, own)
     own.texts.set(id, text)
     own.bytes += bytes
     this.#bytes += bytes
-    while (this.#bytes > KNOWN_ANSWER_BYTES) this.#forgetOne()
+    while (this.#bytes > RESPONSE_CACHE_BYTES) this.#forgetOne()
   }
 
   /** Of the account that has the most, so that nobody can make the controller carry out the late calls of others again. */

@@ -6,15 +6,15 @@ import type { Random } from '../../base/host.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { plainCodec, type RecordCodec } from './codec.ts'
 import { Records } from './records.ts'
-import { inTwoSoundTables, unlessDamaged, withSpares } from './spare-tables.ts'
+import { inTwoHealthyTables, unlessCorrupt, withFallbacks } from './fallback-tables.ts'
 
 type Nothing = Record<string, never>
 
 const CODEC: RecordCodec<Nothing> = plainCodec('doubtful table')
 
-const DOUBTFUL_TABLES: readonly string[] = withSpares('_system/_tables/doubtful-tables')
+const STALE_TABLES: readonly string[] = withFallbacks('_system/_tables/doubtful-tables')
 
-export class DoubtfulTables {
+export class StaleTables {
   readonly #records: Records<Nothing>
   readonly #containers: number
   /** Read once: there are none in a store that was never damaged. */
@@ -31,7 +31,7 @@ export class DoubtfulTables {
 
   async add(name: string): Promise<void> {
     const names = await this.#all()
-    await inTwoSoundTables(DOUBTFUL_TABLES, this.#containers, (table) =>
+    await inTwoHealthyTables(STALE_TABLES, this.#containers, (table) =>
       this.#records.update({ table, key: name }, (known) => known ?? {}),
     )
     names.add(name)
@@ -41,7 +41,7 @@ export class DoubtfulTables {
   async remove(name: string): Promise<void> {
     const names = await this.#all()
     if (!names.has(name)) return
-    await Promise.all(DOUBTFUL_TABLES.map((table) => unlessDamaged(this.#records.drop({ table, key: name }))))
+    await Promise.all(STALE_TABLES.map((table) => unlessCorrupt(this.#records.drop({ table, key: name }))))
     names.delete(name)
   }
 
@@ -58,7 +58,7 @@ export class DoubtfulTables {
     const read = async (table: string): Promise<void> => {
       for await (const page of this.#records.list(table, '')) for (const { key } of page) names.add(key)
     }
-    await Promise.all(DOUBTFUL_TABLES.map((table) => unlessDamaged(read(table))))
+    await Promise.all(STALE_TABLES.map((table) => unlessCorrupt(read(table))))
     return names
   }
 }

@@ -32,8 +32,8 @@ import {
   segmentsOf,
   stateOf,
 } from '../testing/scenes/transaction.ts'
-import { DoubtfulTables } from './records/doubtful-tables.ts'
-import { twinOf, withTwins } from './records/twin-tables.ts'
+import { StaleTables } from './records/stale-tables.ts'
+import { secondCopyOf, withReplication } from './records/replicated-tables.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'
 import { POSTPONED_TABLES } from './stream/postponed-work.ts'
 import { HIGHEST_TABLE, TOMBSTONES_TABLE } from './stream/tombstones.ts'
@@ -204,7 +204,7 @@ test('a stream with a segment in a damaged container can be scaled, truncated, s
 test('while both tables of transactions are damaged, streams scale, but are not sealed: there may be commits to carry out', async () => {
   const { fake } = await openOrders()
   const connection = fake.connect(({ segment }) =>
-    segment === TRANSACTIONS_TABLE || segment === twinOf(TRANSACTIONS_TABLE, CONTAINERS)
+    segment === TRANSACTIONS_TABLE || segment === secondCopyOf(TRANSACTIONS_TABLE, CONTAINERS)
       ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
       : undefined,
   )
@@ -239,7 +239,7 @@ test('a commit that is left over from a deleted stream does not keep the next on
   const old = await begin(first)
   strictEqual(await commit(first, old), 'SUCCESS')
   await first.close()
-  const tables = [TRANSACTIONS_TABLE, twinOf(TRANSACTIONS_TABLE, CONTAINERS)]
+  const tables = [TRANSACTIONS_TABLE, secondCopyOf(TRANSACTIONS_TABLE, CONTAINERS)]
   const damaged = without(({ segment }) => tables.includes(segment), 'data-loss')
   await damaged.service.deleteScopeRecursive({ scope: 'shop' })
   await openOrders(1, damaged)
@@ -412,7 +412,7 @@ function twinsOf(fake: FakeSegments): readonly (readonly [string, string])[] {
     /\/(scopes|transactions|shop\/members\.\w+)$/.test(name),
   )
   strictEqual(tables.length, 3)
-  return tables.map((table) => [table, twinOf(table, CONTAINERS)])
+  return tables.map((table) => [table, secondCopyOf(table, CONTAINERS)])
 }
 
 test('while a table that many streams need is damaged, all goes on, and nothing of that is lost when the other one is damaged later', async () => {
@@ -473,7 +473,7 @@ test('a twin that has missed changes does not go on alone if the other one is da
 })
 
 test('a commit that only one twin had at a crash is in both before the next controller carries it out', async () => {
-  const twin = twinOf(TRANSACTIONS_TABLE, CONTAINERS)
+  const twin = secondCopyOf(TRANSACTIONS_TABLE, CONTAINERS)
   const { fake, ...first } = await openOrders(2)
   const transaction = await begin(first)
   await first.close()
@@ -581,7 +581,7 @@ test('a commit that one twin has stored is not refused when the volume takes not
 
 test('a change whose copy finds no room gets to the twin, although another one has just made both equal', async () => {
   const fake = new FakeSegments()
-  const [table, twin] = ['table', twinOf('table', CONTAINERS)]
+  const [table, twin] = ['table', secondCopyOf('table', CONTAINERS)]
   let refusals = 0
   const calls = fake.connect(({ name, segment }) =>
     name === 'updateTable' && segment === twin && refusals-- > 0
@@ -600,10 +600,10 @@ test('a change whose copy finds no room gets to the twin, although another one h
     },
   }
   const stored = { segments, random: new SimRandom('twins'), containers: CONTAINERS }
-  const twins = withTwins(segments, {
+  const twins = withReplication(segments, {
     ...stored,
-    doubtful: new DoubtfulTables(stored),
-    hasTwin: (name) => name === table,
+    doubtful: new StaleTables(stored),
+    isReplicated: (name) => name === table,
   })
   const put = (key: string): Promise<unknown> =>
     twins.updateTable(table, [{ key: Buffer.from(key), value: Buffer.from(key), condition: 'absent' }])
