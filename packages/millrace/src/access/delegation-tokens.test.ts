@@ -103,47 +103,47 @@ test('tokens for what was deleted are worthless, and those of a caller whose rig
     issue('other/stream:x'),
   ]
   const claim = tokens.check(orders!)
-  tokens.endThoseFor('prn::/scope:shop/stream:orders')
+  tokens.revokeForResource('prn::/scope:shop/stream:orders')
   ok(typeof claim === 'object' && !claim.isGood())
   deepEqual(
     [orders, returns, other].map((token) => typeof tokens.check(token!)),
     ['string', 'object', 'object'],
   )
   equal(typeof tokens.check(issue('shop/stream:orders')), 'object')
-  tokens.endThoseFor('prn::/scope:shop')
+  tokens.revokeForResource('prn::/scope:shop')
   deepEqual(
     [returns, other].map((token) => typeof tokens.check(token!)),
     ['string', 'object'],
   )
-  for (let n = 0; n < 10_100; n++) tokens.endThoseFor(`prn::/scope:evil/stream:s${n}`)
+  for (let n = 0; n < 10_100; n++) tokens.revokeForResource(`prn::/scope:evil/stream:s${n}`)
   equal(typeof tokens.check(other!), 'object', 'nobody else is harmed')
   equal(typeof tokens.check(issue('evil/stream:x')), 'object')
-  for (let n = 0; n < 10_100; n++) tokens.endThoseFor(`prn::/scope:s${n}`)
+  for (let n = 0; n < 10_100; n++) tokens.revokeForResource(`prn::/scope:s${n}`)
   equal(tokens.check(other!), 'ended', 'too many to remember')
   const last = issue('other/stream:x')
   notEqual(tokens.check(last), 'ended')
   const program = tokens.issue(ORDERS, { name: 'alice/billing', holder: 'a' })
-  tokens.endThoseOf('bob')
+  tokens.revokeForPrincipal('bob')
   deepEqual(
     [last, program].map((token) => typeof tokens.check(token)),
     ['object', 'object'],
   )
-  tokens.endThoseOf('alice/billing')
+  tokens.revokeForPrincipal('alice/billing')
   deepEqual(
     [last, program].map((token) => typeof tokens.check(token)),
     ['object', 'string'],
   )
-  tokens.endThoseOf('alice')
+  tokens.revokeForPrincipal('alice')
   equal(tokens.check(last), 'ended')
   const ofTeam = ['team/alice/billing', 'oidc:team/alice'].map((name) =>
     tokens.issue(ORDERS, { name, holder: 'a' }),
   )
-  tokens.endThoseOf('team/alice')
+  tokens.revokeForPrincipal('team/alice')
   deepEqual(
     ofTeam.map((token) => typeof tokens.check(token)),
     ['string', 'object'],
   )
-  tokens.endThoseOf('oidc')
+  tokens.revokeForPrincipal('oidc')
   equal(tokens.check(ofTeam[1]!), 'ended')
 })
 
@@ -176,8 +176,8 @@ test('whoever has deleted ten thousand streams ends no tokens of another scope, 
   for (const next of ['prn::/scope:evil', 'prn::/scope:shop/stream:returns']) {
     const tokens = tokensOf()
     const token = tokens.issue(ORDERS, alice)
-    for (let nth = 0; nth < 10_000; nth++) tokens.endThoseFor(`prn::/scope:evil/stream:${nth}`)
-    tokens.endThoseFor(next)
+    for (let nth = 0; nth < 10_000; nth++) tokens.revokeForResource(`prn::/scope:evil/stream:${nth}`)
+    tokens.revokeForResource(next)
     equal(typeof tokens.check(token), 'object')
   }
 })

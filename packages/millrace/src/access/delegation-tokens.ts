@@ -164,12 +164,12 @@ export class DelegationTokens implements TokenCheck {
    * Makes the tokens of a caller worthless, since they may have lost rights. Whoever still has theirs gets another token. With the owner of a token,
    * such as `alice` of `alice/billing`, all tokens of that owner are meant, and with `oidc` all people of the company's login.
    */
-  endThoseOf(name: string): void {
+  revokeForPrincipal(name: string): void {
     this.#end(`of ${name}`)
   }
 
   /** Makes the tokens for a stream or a scope worthless, since another one may get its name. */
-  endThoseFor(resource: string): void {
+  revokeForResource(resource: string): void {
     this.#end(resource)
   }
 

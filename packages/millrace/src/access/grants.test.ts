@@ -11,7 +11,7 @@ import type { Permission } from '../protocol/access/resources.ts'
 import type { Stream } from '../client/stream.ts'
 import { lockedServer } from '../testing/scenes/secured-server.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import { entriesFor, grant, revoke, showGrants, voidIn } from './grants.ts'
+import { entriesFor, grant, revoke, showGrants, shadowedEntries } from './grants.ts'
 
 const ORDERS = 'prn::/scope:shop/stream:orders'
 const TEAM = 'prn::/scope:shop/reader-group:team'
@@ -169,9 +169,12 @@ test('lists of Pravega are shown as people grant them where they could have', ()
     'prn::/scope:b/*,READ',
   ])
   const more = entriesFor('shop/se*', 'read')
-  deepEqual(voidIn(grant(list, more), more), [])
+  deepEqual(shadowedEntries(grant(list, more), more), [])
   const secret = entriesFor('prn::/scope:shop/stream:secre*', 'read')
-  deepEqual(voidIn([{ pattern: 'prn::/scope:shop/*', permission: undefined }, ...secret], secret), secret)
+  deepEqual(
+    shadowedEntries([{ pattern: 'prn::/scope:shop/*', permission: undefined }, ...secret], secret),
+    secret,
+  )
 })
 
 test('what is granted is enough to read in a group, to write, and to make streams', async () => {

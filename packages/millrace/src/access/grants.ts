@@ -85,7 +85,7 @@ export function revoke(list: AccessList, place: string): AccessList {
 }
 
 /** The entries that an earlier one makes void. */
-export function voidIn(list: AccessList, entries: AccessList): AccessList {
+export function shadowedEntries(list: AccessList, entries: AccessList): AccessList {
   return entries.filter(
     ({ pattern, permission }) =>
       permission !== undefined && !includes(permissionOn(list, pattern), permission),

@@ -173,7 +173,7 @@ test('whoever loses their rights during a call gets no good token by it', async 
   const [owner, reader] = ['owner', 'reader'].map((name) =>
     calls.getCurrentSegments(streamInfo, { identity: PEOPLE[name] }),
   )
-  tokens.endThoseOf('owner')
+  tokens.revokeForPrincipal('owner')
   waiting.resolve({ segmentRanges: [], delegationToken: '' })
   equal(tokens.check((await owner!).delegationToken), 'ended')
   equal(typeof tokens.check((await reader!).delegationToken), 'object')

@@ -5,7 +5,7 @@ export type { Identity } from '../protocol/access/identity.ts'
 
 export interface Logins {
   /** False while there are no users: then nobody is asked who they are, and everybody may do everything. */
-  readonly isLocked: boolean
+  readonly isAuthEnabled: boolean
   /**
    * `authorization` is the header of a call, such as `Basic YWxpY2U6c2VjcmV0`, and `from` the other end of its connection. Without a header, the name in the
    * client's certificate tells who it is. Resolves with undefined if there is no such user. Rejects with a `ControllerError` `unauthenticated` if the header is
@@ -22,7 +22,7 @@ export interface OpenLogins extends Logins {
 }
 
 /** Whom the company's login knows. */
-export interface Person {
+export interface OidcUser {
   /** For people to read. Somebody else may have it, too. */
   readonly name: string
   /** Only theirs, and never another one. */
@@ -33,7 +33,7 @@ export interface Person {
 }
 
 /** Why somebody is not known. */
-export interface Distrust {
+export interface TokenRejection {
   /** `unreachable`: the issuer does not answer, and without it nobody can tell. */
   readonly reason: 'wrong' | 'ended' | 'unreachable'
   /** For the operator. */
@@ -41,8 +41,8 @@ export interface Distrust {
 }
 
 /** A company's login. */
-export interface Directory {
+export interface IdentityProvider {
   /** Whose token this is. */
-  find(token: string): Promise<Person | Distrust>
+  find(token: string): Promise<OidcUser | TokenRejection>
   close(): void
 }

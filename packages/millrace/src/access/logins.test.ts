@@ -92,20 +92,20 @@ test('a wrong name or password and a header of another form are refused alike, a
 
 test('without a file everybody may do everything, until there is one; then nobody gets in without a password until a restart', async () => {
   const { open, logins, change, changes } = await scene()
-  equal(logins.isLocked, false)
+  equal(logins.isAuthEnabled, false)
   equal(await logins.identify(basic('alice', 'old clients send one'), FROM), undefined)
   await change(userLine('alice', 'secret'))
-  equal(logins.isLocked, true)
+  equal(logins.isAuthEnabled, true)
   equal((await logins.identify(basic('alice', 'secret'), FROM))?.name, 'alice')
   for (const text of ['', undefined]) {
     await change(text)
-    equal(logins.isLocked, true)
+    equal(logins.isAuthEnabled, true)
     await rejects(logins.identify(basic('alice', 'secret'), FROM), isRefused)
   }
   equal(changes(), 3)
-  equal((await open()).isLocked, false)
+  equal((await open()).isAuthEnabled, false)
   await change('')
-  equal((await open()).isLocked, true)
+  equal((await open()).isAuthEnabled, true)
 })
 
 test('who is removed, or has another password or other rights, is so at the next call', async () => {

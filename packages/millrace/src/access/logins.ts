@@ -1,14 +1,14 @@
 /** Knows who calls, by the file of users. */
 import type { Address, Host } from '../base/host.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
-import type { Directory, Identity, OpenLogins } from './identity.ts'
+import type { IdentityProvider, Identity, OpenLogins } from './identity.ts'
 import { type Claim, PasswordChecks } from './password-checks.ts'
 import { NO_PASSWORD } from './password-hash.ts'
 import { digestOfToken } from './tokens.ts'
 import {
   changedBetween,
   identityOf,
-  identityOfPerson,
+  identityOfOidcUser,
   identityOfToken,
   NO_USERS,
   ownerOf,
@@ -42,7 +42,7 @@ export interface LoginsOptions {
   /** The path of the file of users. */
   readonly file: string
   /** The company's login. With it everybody is asked who they are, even if there are no users. */
-  readonly directory?: Directory | undefined
+  readonly provider?: IdentityProvider | undefined
   /** Called after every change that took effect, so that those who are gone lose what they were given. */
   readonly onChange?: (names: readonly string[]) => void
   readonly onEvent?: (event: LoginEvent) => void
@@ -62,12 +62,12 @@ class FileLogins implements OpenLogins {
   readonly #file: WatchedFile
   readonly #checks: PasswordChecks
   #users = NO_USERS
-  #isLocked = false
+  #isAuthEnabled = false
 
   constructor(options: LoginsOptions) {
     const { host, file: path, onEvent } = options
     this.#options = options
-    this.#isLocked = options.directory !== undefined
+    this.#isAuthEnabled = options.provider !== undefined
     this.#checks = new PasswordChecks(host, () => this.#users.byName)
     this.#file = new WatchedFile({
       host,
@@ -77,8 +77,8 @@ class FileLogins implements OpenLogins {
     })
   }
 
-  get isLocked(): boolean {
-    return this.#isLocked
+  get isAuthEnabled(): boolean {
+    return this.#isAuthEnabled
   }
 
   async open(): Promise<void> {
@@ -95,7 +95,7 @@ class FileLogins implements OpenLogins {
   close(): void {
     this.#file.close()
     this.#checks.close()
-    this.#options.directory?.close()
+    this.#options.provider?.close()
   }
 
   async refresh(): Promise<void> {
@@ -108,7 +108,7 @@ class FileLogins implements OpenLogins {
     peer?: string,
     signal?: AbortSignal,
   ): Promise<Identity | undefined> {
-    if (!this.#isLocked) return undefined
+    if (!this.#isAuthEnabled) return undefined
     if (authorization === undefined) {
       const user = this.#users.byName.get(peer ?? '')
       // The authority may not know who has a password here, and give somebody else the same name.
@@ -116,12 +116,12 @@ class FileLogins implements OpenLogins {
     }
     const token = BEARER.exec(authorization)?.[1]
     if (token !== undefined) return this.#identifyToken(token, from)
-    const { directory } = this.#options
+    const { provider } = this.#options
     const webToken = WEB_TOKEN.exec(authorization)?.[1]
-    if (directory !== undefined && webToken !== undefined) {
-      const person = await directory.find(webToken)
-      if ('reason' in person) return this.#refuse({ user: undefined, from, ...person })
-      return identityOfPerson(person, this.#users)
+    if (provider !== undefined && webToken !== undefined) {
+      const oidcUser = await provider.find(webToken)
+      if ('reason' in oidcUser) return this.#refuse({ user: undefined, from, ...oidcUser })
+      return identityOfOidcUser(oidcUser, this.#users)
     }
     const claim = parseBasic(authorization)
     const user = claim === undefined ? 'wrong' : await this.#checks.userOf(claim, from, signal)
@@ -161,7 +161,7 @@ class FileLogins implements OpenLogins {
   /** Once there has been a file, nobody gets in without a password, whatever becomes of the file: only a restart can open the server again. */
   #use(text: string | undefined): void {
     this.#users = text === undefined ? NO_USERS : parseUsers(text, this.#options.file)
-    this.#isLocked ||= text !== undefined
+    this.#isAuthEnabled ||= text !== undefined
   }
 }
 

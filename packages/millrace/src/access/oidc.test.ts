@@ -44,7 +44,7 @@ async function scene(t: TestContext, { groups = 'groups', isDown = false }: Opti
   /** How often the server has taken the keys. */
   let taken = 0
   const failures: string[] = []
-  const directory = new OidcProvider({
+  const provider = new OidcProvider({
     host,
     issuer: issuer.url,
     audience: 'millrace',
@@ -60,7 +60,7 @@ async function scene(t: TestContext, { groups = 'groups', isDown = false }: Opti
   const logins = await openLogins({
     host,
     file: '/users',
-    directory,
+    provider,
     onEvent: (event) => events.push(event),
   })
   t.after(() => logins.close())

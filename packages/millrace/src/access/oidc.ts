@@ -3,7 +3,7 @@ import { hash } from 'node:crypto'
 import { decodeJwt, errors, type JWTPayload, jwtVerify } from 'jose'
 import { dateOf } from '../base/date.ts'
 import type { Host } from '../base/host.ts'
-import type { Directory, Distrust, Person } from './identity.ts'
+import type { IdentityProvider, TokenRejection, OidcUser } from './identity.ts'
 import { IssuerKeys, type IssuerKeysOptions, type KeySet } from './issuer-keys.ts'
 
 /** With a key that everybody knows, only these prove anything. */
@@ -29,13 +29,13 @@ export interface OidcProviderOptions extends Omit<IssuerKeysOptions, 'clock'> {
   readonly groups: string
 }
 
-export class OidcProvider implements Directory {
+export class OidcProvider implements IdentityProvider {
   readonly #options: OidcProviderOptions
   readonly #keys: IssuerKeys
   /** Begins whatever is digested. */
   readonly #secret: string
   /** By the digests of tokens that were right, according to these keys. The one that was asked for last is last. */
-  readonly #people = new Map<string, Person>()
+  readonly #people = new Map<string, OidcUser>()
   #peopleKeys: KeySet | undefined
   #waiting = 0
 
@@ -52,7 +52,7 @@ export class OidcProvider implements Directory {
     this.#keys.close()
   }
 
-  async find(token: string): Promise<Person | Distrust> {
+  async find(token: string): Promise<OidcUser | TokenRejection> {
     if (token.length > TOKEN_LENGTH_MAX) return { reason: 'wrong', detail: 'the token is too long' }
     const keys = this.#keys.known()
     if (keys !== this.#peopleKeys) this.#people.clear()
@@ -72,9 +72,9 @@ export class OidcProvider implements Directory {
     return this.#options.host.clock.now()
   }
 
-  async #check(token: string, known: KeySet | undefined): Promise<Person | Distrust> {
-    const distrust = this.#atSight(token)
-    if (distrust !== undefined) return distrust
+  async #check(token: string, known: KeySet | undefined): Promise<OidcUser | TokenRejection> {
+    const rejection = this.#atSight(token)
+    if (rejection !== undefined) return rejection
     const first = known === undefined ? undefined : await this.#checkWith(known, token)
     if (first !== undefined) return first
     // The key may be new.
@@ -88,7 +88,7 @@ export class OidcProvider implements Directory {
   }
 
   /** What needs no key comes first: nobody should have to ask the issuer because of it. */
-  #atSight(token: string): Distrust | undefined {
+  #atSight(token: string): TokenRejection | undefined {
     // Several texts stand for the same signature, of which an issuer writes one.
     const signature = token.slice(token.lastIndexOf('.') + 1)
     if (Buffer.from(signature, 'base64url').toString('base64url') !== signature)
@@ -99,12 +99,12 @@ export class OidcProvider implements Directory {
       if (typeof exp !== 'number') return { reason: 'wrong', detail: 'the end of the token is no number' }
       return exp * 1000 + TOLERANCE_MS <= this.#nowMs ? { reason: 'ended' } : undefined
     } catch (error) {
-      return distrustBy(error)
+      return rejectionOf(error)
     }
   }
 
   /** Undefined if the key of the token is not among these. */
-  async #checkWith({ find }: KeySet, token: string): Promise<Person | Distrust | undefined> {
+  async #checkWith({ find }: KeySet, token: string): Promise<OidcUser | TokenRejection | undefined> {
     const { issuer, audience, groups } = this.#options
     try {
       const { payload } = await jwtVerify(token, find, {
@@ -127,13 +127,13 @@ export class OidcProvider implements Directory {
       // For a key that is too weak or malformed, the library throws these instead of its own errors.
       if (error instanceof TypeError || error instanceof DOMException)
         return { reason: 'wrong', detail: `the key of the token cannot be used: ${error.message}` }
-      return distrustBy(error)
+      return rejectionOf(error)
     }
   }
 }
 
 /** Throws whatever is not the fault of the token. */
-function distrustBy(error: unknown): Distrust {
+function rejectionOf(error: unknown): TokenRejection {
   if (!(error instanceof errors.JOSEError)) throw error
   return error instanceof errors.JWTExpired ? { reason: 'ended' } : { reason: 'wrong', detail: error.message }
 }

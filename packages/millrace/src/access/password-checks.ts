@@ -5,8 +5,8 @@ import { hash as digestOf } from 'node:crypto'
 import type { Address, Host } from '../base/host.ts'
 import { SharedAnswers } from '../base/sharing/shared-answers.ts'
 import { addressPrefix } from '../base/address-prefix.ts'
-import { FailedAttempts } from './failed-attempts.ts'
-import { HashTurns, type Outcome } from './hash-turns.ts'
+import { RecentKeys } from './recent-keys.ts'
+import { HashQueue, type Outcome } from './hash-queue.ts'
 import { NO_PASSWORD, type PasswordHash } from './password-hash.ts'
 import type { User } from './users.ts'
 
@@ -30,7 +30,7 @@ interface Asked {
 type Check = (unwanted: AbortSignal) => Promise<Outcome>
 
 export class PasswordChecks {
-  readonly #turns: HashTurns
+  readonly #turns: HashQueue
   readonly #users: () => ReadonlyMap<string, User>
   /** Begins whatever is digested, so that nobody who can see a digest could guess passwords by it. */
   readonly #key: string
@@ -42,7 +42,7 @@ export class PasswordChecks {
   /** The question that was right, by `inRegion`, if no other has come from there since. Guesses from elsewhere cannot drive it out. */
   readonly #unchallenged = new Remembered()
   /** By `inRegion`. Names that nobody has are left out: they could drive out the others. */
-  readonly #guessed: FailedAttempts
+  readonly #guessed: RecentKeys
   /** By `onConnection`. */
   readonly #waiting = new Map<string, { readonly question: string; calls: number }>()
   /** A program that starts makes many connections with the same password. */
@@ -50,8 +50,8 @@ export class PasswordChecks {
 
   /** `users` returns those that there are now, by their names. */
   constructor(host: Pick<Host, 'clock' | 'random'>, users: () => ReadonlyMap<string, User>) {
-    this.#turns = new HashTurns(host)
-    this.#guessed = new FailedAttempts(host.clock)
+    this.#turns = new HashQueue(host)
+    this.#guessed = new RecentKeys(host.clock)
     this.#key = host.random.bytes(32).toString('base64')
     this.#users = users
   }

@@ -9,7 +9,7 @@ import {
   permissionOn,
   showAccessList,
 } from '../protocol/access/access-list.ts'
-import type { Identity, Person } from './identity.ts'
+import type { Identity, OidcUser } from './identity.ts'
 import { type PasswordHash, parsePasswordHash } from './password-hash.ts'
 import { parseTokenKey, showTokenKey, type TokenKey } from './tokens.ts'
 
@@ -135,7 +135,7 @@ const NO_GROUP_KNOWN = 'none of the groups in the token was granted anything her
 const NO_GROUPS = 'the token has no groups in the claim that --oidc-groups names'
 
 /** Whoever has several groups may do what any of them may. */
-export function identityOfPerson({ name, subject, groups, untilMs }: Person, users: Users): Identity {
+export function identityOfOidcUser({ name, subject, groups, untilMs }: OidcUser, users: Users): Identity {
   const lists = groups.flatMap((group) => {
     const known = users.groups.get(`@${group}`)
     return known === undefined ? [] : [known.access]

@@ -10,7 +10,7 @@ import type { Embedded } from '../embedded.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
 import { withCredentials } from '../client/wire/credentials.ts'
 import { CommandError, codeOf, Exit } from './exit.ts'
-import { credentialsFor } from './commands/access/kept-logins.ts'
+import { credentialsFor } from './commands/access/saved-logins.ts'
 import { onSuspend } from './signals.ts'
 
 export interface ServerOption {
@@ -124,7 +124,7 @@ async function withFolder<T>(
     try {
       if (folder.server === undefined) {
         const controller = folder.connectController()
-        await tellOfSilence(data, controller.getControllerServerList({}), note).catch(() => undefined)
+        await warnIfUnresponsive(data, controller.getControllerServerList({}), note).catch(() => undefined)
         await controller.close()
       }
       return await run(folder)
@@ -137,7 +137,7 @@ async function withFolder<T>(
 }
 
 /** Waits for an answer of the process that has the folder open. One that computes, or stands in a debugger, answers nobody. */
-export async function tellOfSilence<T>(
+export async function warnIfUnresponsive<T>(
   data: string,
   answer: Promise<T>,
   note: ServerOption['note'],

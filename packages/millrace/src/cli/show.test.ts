@@ -1,6 +1,6 @@
 import { strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { showAgo, showBytes, showCount, showNumber, showSafely, showSpan, showTable } from './show.ts'
+import { showAgo, showBytes, showCount, showNumber, showSafely, showDuration, showTable } from './show.ts'
 
 test('numbers have separators, and nouns agree with them', () => {
   strictEqual(showNumber(7), '7')
@@ -18,10 +18,10 @@ test('sizes are shown in a suitable unit', () => {
 })
 
 test('spans are shown in the largest unit without a fraction', () => {
-  strictEqual(showSpan(7 * 86_400_000), '7 days')
-  strictEqual(showSpan(90_000), '90 seconds')
-  strictEqual(showSpan(3_600_000), '1 hour')
-  strictEqual(showSpan(1), '1 millisecond')
+  strictEqual(showDuration(7 * 86_400_000), '7 days')
+  strictEqual(showDuration(90_000), '90 seconds')
+  strictEqual(showDuration(3_600_000), '1 hour')
+  strictEqual(showDuration(1), '1 millisecond')
 })
 
 test('how long ago something was is rounded down', () => {

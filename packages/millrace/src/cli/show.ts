@@ -34,7 +34,7 @@ const SPANS: readonly (readonly [ms: number, name: string])[] = [
 ]
 
 /** Uses the largest unit that needs no fraction. */
-export function showSpan(ms: number): string {
+export function showDuration(ms: number): string {
   for (const [unitMs, name] of SPANS) if (ms % unitMs === 0) return showCount(ms / unitMs, name)
   return `${ms} ms`
 }

@@ -1,14 +1,14 @@
 import { deepStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { parsePosition, parseSize, parseSpan, parseWhole } from './units.ts'
+import { parsePosition, parseSize, parseDuration, parsePositiveInteger } from './units.ts'
 
 test('a span of time needs a unit', () => {
-  strictEqual(parseSpan('250ms'), 250)
-  strictEqual(parseSpan('90s'), 90_000)
-  strictEqual(parseSpan('1.5h'), 5_400_000)
-  strictEqual(parseSpan('7d'), 604_800_000)
+  strictEqual(parseDuration('250ms'), 250)
+  strictEqual(parseDuration('90s'), 90_000)
+  strictEqual(parseDuration('1.5h'), 5_400_000)
+  strictEqual(parseDuration('7d'), 604_800_000)
   for (const text of ['', '7', 'd', '-1s', '1w', '0s', '99999999999999d'])
-    throws(() => parseSpan(text), /such as 90s/)
+    throws(() => parseDuration(text), /such as 90s/)
 })
 
 test('sizes have units that are powers of 1024', () => {
@@ -33,7 +33,7 @@ test('a place is a word, a time or a cut', () => {
 })
 
 test('whole numbers start at 1', () => {
-  strictEqual(parseWhole('12'), 12)
+  strictEqual(parsePositiveInteger('12'), 12)
   for (const text of ['0', '-1', '1.5', 'x', '', '99999999999999999'])
-    throws(() => parseWhole(text), /whole number/)
+    throws(() => parsePositiveInteger(text), /whole number/)
 })

@@ -5,7 +5,7 @@ import { looksLikeStreamCut } from '../protocol/stream-cut.ts'
 import type { Position } from '../client/read/positions.ts'
 
 /** In milliseconds. */
-export function parseSpan(text: string): number {
+export function parseDuration(text: string): number {
   return checked(readSpan(text), 'It must be a span of time with its unit, such as 90s, 30m, 12h or 7d.')
 }
 
@@ -38,7 +38,7 @@ export function parsePosition(text: string): Position {
 }
 
 /** When something ends, in milliseconds since 1970. */
-export function parseEnd(text: string): number {
+export function parseExpiry(text: string): number {
   const spanMs = readSpan(text)
   const endMs = Number.isNaN(spanMs) ? readTime(text) : Date.now() + spanMs
   if (endMs > Date.now()) return endMs
@@ -47,7 +47,7 @@ export function parseEnd(text: string): number {
   )
 }
 
-export function parseWhole(text: string): number {
+export function parsePositiveInteger(text: string): number {
   return checked(/^\d+$/.test(text) ? Number(text) : Number.NaN, 'It must be a whole number from 1 on.')
 }
 

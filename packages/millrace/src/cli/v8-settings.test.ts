@@ -2,7 +2,12 @@ import { notStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { setTimeout } from 'node:timers/promises'
 import { test } from 'node:test'
 import { GCProfiler, getHeapSpaceStatistics } from 'node:v8'
-import { giveBackMemory, keepYoungGenerationSmall, shrinkBufferPool, tuneCollector } from './v8-settings.ts'
+import {
+  releaseStartupMemory,
+  keepYoungGenerationSmall,
+  shrinkBufferPool,
+  tuneCollector,
+} from './v8-settings.ts'
 
 test('the young generation grows only once it may', () => {
   const kept: object[] = []
@@ -23,7 +28,7 @@ test('giving back memory frees garbage at once', async () => {
   const [dropped, kept] = [new WeakRef({ bytes: Buffer.alloc(1000) }), new WeakRef(held)]
   // A weak reference keeps its object alive until the end of the turn that created it.
   await setTimeout(1)
-  giveBackMemory({ utilization: 0.01 })
+  releaseStartupMemory({ utilization: 0.01 })
   strictEqual(dropped.deref(), undefined)
   notStrictEqual(kept.deref(), undefined)
   strictEqual(held.bytes.length, 1000)
@@ -32,7 +37,7 @@ test('giving back memory frees garbage at once', async () => {
 test('a busy process is not held up by a collection', () => {
   const profiler = new GCProfiler()
   profiler.start()
-  giveBackMemory({ utilization: 0.6 })
+  releaseStartupMemory({ utilization: 0.6 })
   ok(profiler.stop().statistics.every(({ gcType }) => gcType !== 'MarkSweepCompact'))
 })
 

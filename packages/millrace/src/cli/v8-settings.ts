@@ -47,7 +47,7 @@ const QUIET_SHARE_MAX = 0.25
  * Frees memory that only the start of the process needed, 11 of 93 MiB; V8 would keep it for long. That takes about 25 ms. A busy process is left
  * alone: its clients would have to wait, for memory that it needs again at once.
  */
-export function giveBackMemory({ utilization }: { readonly utilization: number }): void {
+export function releaseStartupMemory({ utilization }: { readonly utilization: number }): void {
   if (utilization > QUIET_SHARE_MAX) return
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as (options: { type: 'major'; flavor: 'last-resort' }) => void

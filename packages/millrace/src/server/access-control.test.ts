@@ -354,7 +354,7 @@ test('a call that waits for the start is not carried out with rights that its ca
       async open({ onChange }) {
         remove = () => onChange(['eve'])
         const identify = async (): Promise<Identity> => ({ name: 'eve', permissionOn: () => 'update' })
-        return { isLocked: true, identify, refresh: async () => undefined, close: () => undefined }
+        return { isAuthEnabled: true, identify, refresh: async () => undefined, close: () => undefined }
       },
     }
     const disk = wrapDisk(host.disk, {
@@ -402,7 +402,7 @@ test('a server whose first users cannot be loaded lets nobody in until they can'
       async open() {
         if (!hasFiles) throw new Error('EMFILE')
         return {
-          isLocked: true,
+          isAuthEnabled: true,
           identify: async () => undefined,
           refresh: async () => undefined,
           close: () => undefined,

@@ -23,7 +23,7 @@ export interface LoginSource {
   /** Asked every second; the logins are opened only when it says so. Absent: at the start. */
   readonly isWanted?: (() => boolean) | undefined
   open(options: {
-    /** Called whenever callers may have got or lost rights, with their names: see `DelegationTokens.endThoseOf`. */
+    /** Called whenever callers may have got or lost rights, with their names: see `DelegationTokens.revokeForPrincipal`. */
     readonly onChange: (names: readonly string[]) => void
     /** The server runs already, so whatever is wrong with the users must not end it. */
     readonly isLate: boolean
@@ -61,7 +61,7 @@ export class AccessControl {
   #timer: Timer | undefined
   /** The logins are wanted: nobody gets in until they are loaded, and decide that. A first file with a wrong line leaves the server open. */
   #isShut = false
-  #wasLocked = false
+  #wasAuthEnabled = false
   #hasFailed = false
   #closed = false
 
@@ -112,7 +112,7 @@ export class AccessControl {
 
   /** The same calls, but tokens end for whatever they delete. */
   watchDeletions(service: ControllerService): ControllerService {
-    return watchDeletions(service, (resource) => this.#loaded?.tokens.endThoseFor(resource))
+    return watchDeletions(service, (resource) => this.#loaded?.tokens.revokeForResource(resource))
   }
 
   /** Serves a connection to the port of the segment store. */
@@ -131,7 +131,7 @@ export class AccessControl {
 
   /** From now on, clients of the segment server whose tokens end have to show others. */
   watch(segmentServer: SegmentServer): void {
-    this.#wasLocked = this.#tokens.areNeeded
+    this.#wasAuthEnabled = this.#tokens.areNeeded
     this.#segmentServer = segmentServer
     this.#check()
   }
@@ -163,7 +163,7 @@ export class AccessControl {
     const { admitCallers, guardCalls } = await import('../access/guarded-calls.ts')
     const logins = await source.open({ onChange: (names) => this.#renew(names), isLate })
     if (this.#closed) return logins.close()
-    const tokens = new DelegationTokens(host, () => logins.isLocked)
+    const tokens = new DelegationTokens(host, () => logins.isAuthEnabled)
     this.#loaded = {
       logins,
       tokens,
@@ -174,10 +174,10 @@ export class AccessControl {
 
   /** These callers have to show new tokens, and get them if they still have the rights. */
   #renew(names: readonly string[]): void {
-    for (const name of names) this.#loaded?.tokens.endThoseOf(name)
+    for (const name of names) this.#loaded?.tokens.revokeForPrincipal(name)
     // Whoever has connected so far counts for no user, and could keep all the connections that there are.
-    if (!this.#wasLocked && this.#tokens.areNeeded) this.#disconnectAll()
-    this.#wasLocked = this.#tokens.areNeeded
+    if (!this.#wasAuthEnabled && this.#tokens.areNeeded) this.#disconnectAll()
+    this.#wasAuthEnabled = this.#tokens.areNeeded
     const changed = new Set(names)
     this.#options.front()?.noteChanged(changed)
     this.#check(changed)

@@ -5,7 +5,7 @@ import { deferred } from '../base/deferred.ts'
 import { anyOf, sleep } from '../base/waiting.ts'
 import { LogError } from '../segment-store/log/durable-log.ts'
 import { type CopiedStore, copyStore, type CopyStoreOptions } from '../segment-store/backup/copy-store.ts'
-import { heldElsewhere } from './held-files.ts'
+import { requestHold } from './held-files.ts'
 import { type ServerOptions, startServer } from './server.ts'
 import { JOIN_MS_MAX, RETRY_MS } from './socket-files.ts'
 
@@ -35,7 +35,7 @@ export async function backUp(options: BackupOptions): Promise<CopiedStore> {
   for (let tries = 1; ; ) {
     signal?.throwIfAborted()
     try {
-      const answer = heldElsewhere(host, from, signal)
+      const answer = requestHold(host, from, signal)
       const elsewhere = await (options.whileAsking?.(answer) ?? answer)
       if (elsewhere === undefined) return await backUpAlone(options)
       const { held, lost, noteProgress } = elsewhere

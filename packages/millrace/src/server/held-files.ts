@@ -80,7 +80,7 @@ function hold(connection: Connection, opening: Promise<SegmentStore>, onClosed: 
   })
 }
 
-export interface HeldElsewhere {
+export interface RemoteHold {
   readonly held: HeldFiles
   /** Aborted when the files may not be held any more. */
   readonly lost: AbortSignal
@@ -89,11 +89,11 @@ export interface HeldElsewhere {
 }
 
 /** Resolves with undefined if no process shares the files. */
-export async function heldElsewhere(
+export async function requestHold(
   { network, clock }: Pick<Host, 'network' | 'clock'>,
   data: string,
   signal?: AbortSignal,
-): Promise<HeldElsewhere | undefined> {
+): Promise<RemoteHold | undefined> {
   const connection = await network.connect(socketFiles(data).backup, { signal }).catch(() => undefined)
   signal?.throwIfAborted()
   if (connection === undefined) return undefined

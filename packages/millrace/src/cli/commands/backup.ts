@@ -3,7 +3,7 @@ import { Command } from 'commander'
 import { nodeHost } from '../../base/node/host.ts'
 import { addDataOption } from '../data-option.ts'
 import { CommandError, Exit } from '../exit.ts'
-import { checkStore, tellOfSilence } from '../session.ts'
+import { checkStore, warnIfUnresponsive } from '../session.ts'
 import { showBytes } from '../show.ts'
 import { onSuspend } from '../signals.ts'
 import type { Terminal } from '../terminal.ts'
@@ -41,9 +41,9 @@ export function backupCommand(terminal: Terminal): Command {
       const { backUp } = await import('../../server/backup.ts')
       const onDamage = (error: Error): void => terminal.note(`Warning: ${error.message}`)
       const whileAsking = <T>(answer: Promise<T>): Promise<T> =>
-        tellOfSilence(from, answer, (text) => terminal.note(text))
+        warnIfUnresponsive(from, answer, (text) => terminal.note(text))
       const copied = await copying(terminal, (shown) =>
-        anewIfSuspended(shown.signal, (signal) =>
+        restartIfSuspended(shown.signal, (signal) =>
           backUp({ host: nodeHost(), from, to, onDamage, whileAsking, ...shown, signal }),
         ),
       )
@@ -79,7 +79,7 @@ export function restoreCommand(terminal: Terminal): Command {
 }
 
 /** A backup that is stopped with Ctrl-Z must not keep the folder from the programs that use it. */
-async function anewIfSuspended<T>(
+async function restartIfSuspended<T>(
   signal: AbortSignal,
   copy: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {

@@ -2,8 +2,8 @@
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { type Retention, type Scaling, type StreamPolicy, tagsFrom } from '../../client/metadata/policy.ts'
 import { CommandError, Exit } from '../exit.ts'
-import { showBytes, showCount, showSpan } from '../show.ts'
-import { parseSize, parseSpan, parseWhole } from '../units.ts'
+import { showBytes, showCount, showDuration } from '../show.ts'
+import { parseSize, parseDuration, parsePositiveInteger } from '../units.ts'
 
 export interface PolicyOptions {
   readonly segments?: number
@@ -21,12 +21,14 @@ export function addPolicyOptions(command: Command): Command {
   const option = (flags: string, help: string, parse: (text: string) => unknown): Option =>
     new Option(flags, help).argParser(parse)
   return command
-    .addOption(option('--segments <n>', 'a fixed number of segments, without automatic scaling', parseWhole))
+    .addOption(
+      option('--segments <n>', 'a fixed number of segments, without automatic scaling', parsePositiveInteger),
+    )
     .addOption(
       option(
         '--events-per-second <n>',
         'scale automatically to about n events per second and segment',
-        parseWhole,
+        parsePositiveInteger,
       ),
     )
     .addOption(
@@ -37,20 +39,24 @@ export function addPolicyOptions(command: Command): Command {
       ),
     )
     .addOption(
-      option('--segments-min <n>', 'the fewest segments that automatic scaling may leave', parseWhole),
+      option(
+        '--segments-min <n>',
+        'the fewest segments that automatic scaling may leave',
+        parsePositiveInteger,
+      ),
     )
     .addOption(
       option(
         '--retain-for <span>',
         'events older than this may be deleted, such as 7d; or none',
-        orNone(parseSpan),
+        orNone(parseDuration),
       ),
     )
     .addOption(
       option(
         '--retain-for-max <span>',
         'events older than this are deleted even if a group has not read them',
-        parseSpan,
+        parseDuration,
       ),
     )
     .addOption(
@@ -157,8 +163,8 @@ export function showScaling(scaling: Scaling | undefined): string {
 export function showRetention(retention: StreamPolicy['retention']): string {
   if (retention === undefined || retention === null) return 'everything'
   if ('ageMs' in retention) {
-    const most = retention.ageMsMax === undefined ? '' : `, at most ${showSpan(retention.ageMsMax)}`
-    return `events of the last ${showSpan(retention.ageMs)}${most}`
+    const most = retention.ageMsMax === undefined ? '' : `, at most ${showDuration(retention.ageMsMax)}`
+    return `events of the last ${showDuration(retention.ageMs)}${most}`
   }
   const most = retention.bytesMax === undefined ? '' : `, at most ${showBytes(retention.bytesMax)}`
   return `the last ${showBytes(retention.bytes)}${most}`

@@ -11,7 +11,7 @@ import { parseName } from '../names.ts'
 import { handle } from './raw-events.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
 import type { Terminal } from '../terminal.ts'
-import { parsePosition, parseWhole, POSITIONS } from '../units.ts'
+import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
 
 const HELP = `
 Each event is printed unchanged, followed by a newline; only a terminal gets control characters as
@@ -46,7 +46,7 @@ export function readCommand(terminal: Terminal): Command {
     )
     .option('-f, --follow', 'wait for new events at the end')
     .option('--group <name>', 'read as a reader of this group')
-    .addOption(new Option('--max <n>', 'end after n events').argParser(parseWhole))
+    .addOption(new Option('--max <n>', 'end after n events').argParser(parsePositiveInteger))
     .option('--json', 'print each event as a JSON object')
   return addServerOption(addKeyOptions(command))
     .addHelpText('after', HELP)

@@ -21,7 +21,7 @@ import { handle } from './raw-events.ts'
 import { withController, withStore } from '../session.ts'
 import { showAbout, showAgo, showBytes, showCount, showNumber, showTable } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
-import { parsePosition, parseWhole, POSITIONS } from '../units.ts'
+import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
 
 const STREAM = '<stream>'
@@ -92,7 +92,7 @@ export function streamCommand(terminal: Terminal): Command {
     .option(
       '--epochs [n]',
       `show when and why the stream scaled, the last n times (default: ${EPOCHS_SHOWN})`,
-      parseWhole,
+      parsePositiveInteger,
     )
     .action((name: string, options: DescribeOptions) => describe(terminal, name, options))
   addPolicyOptions(addVerb(command, 'update', [STREAM], 'change the policy of a stream'))

@@ -42,7 +42,7 @@ export async function lockedServer(
   const open: LoginSource['open'] = async ({ onChange }) => {
     changed = onChange
     return {
-      get isLocked(): boolean {
+      get isAuthEnabled(): boolean {
         return known.size > 0
       },
       async identify(header): Promise<Identity | undefined> {

@@ -3,7 +3,7 @@ import { Command } from 'commander'
 import { connect } from '../../../client/connect.ts'
 import type { Credentials } from '../../../client/wire/credentials.ts'
 import { CommandError, Exit } from '../../exit.ts'
-import { keepLogin, pathOfLogins } from './kept-logins.ts'
+import { saveLogin, pathOfLogins } from './saved-logins.ts'
 import { addServerOption, readTls, type ServerOption } from '../../session.ts'
 import { readSecret } from '../../secrets.ts'
 import type { Terminal } from '../../terminal.ts'
@@ -33,7 +33,7 @@ export function loginCommand(terminal: Terminal): Command {
 export function logoutCommand(terminal: Terminal): Command {
   const command = new Command('logout').description('forget who you are to a server')
   return addServerOption(command).action(async ({ server }: ServerOption) => {
-    if (!keepLogin(server, undefined))
+    if (!saveLogin(server, undefined))
       throw new CommandError(Exit.notFound, `There was no login for ${server}`)
     terminal.note(`Forgot the login for ${server}`)
   })
@@ -50,7 +50,7 @@ async function login(terminal: Terminal, name: string | undefined, options: Logi
   const credentials: Credentials = name === undefined ? { token: secret } : { user: name, password: secret }
   const store = await connect(server, { tls: readTls(options), credentials })
   await store.close()
-  keepLogin(server, credentials)
+  saveLogin(server, credentials)
   terminal.note(`Logged in to ${server}; ${pathOfLogins()} keeps it.`)
   if (/^tcp:\/\/(?!127\.|localhost|\[::1\])/i.test(server))
     terminal.note(

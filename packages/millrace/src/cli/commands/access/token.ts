@@ -7,7 +7,7 @@ import { nodeRandom } from '../../../base/node/random.ts'
 import { showAccessList } from '../../../protocol/access/access-list.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import type { Terminal } from '../../terminal.ts'
-import { parseEnd } from '../../units.ts'
+import { parseExpiry } from '../../units.ts'
 import { addUsersVerb, changeUsers, entryOf, pathOf, readUsers, type UsersOptions } from './users-file.ts'
 import { rightsOf, showEntries } from './user.ts'
 
@@ -35,7 +35,7 @@ export function tokenCommand(terminal: Terminal): Command {
   )
     .addOption(
       new Option('--until <time>', 'when it ends: a span from now, such as 90d, or a date').argParser(
-        parseEnd,
+        parseExpiry,
       ),
     )
     .action((name: string, right: string | undefined, places: readonly string[], options: AddOptions) =>

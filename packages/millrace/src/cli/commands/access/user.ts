@@ -1,6 +1,6 @@
 /** `millrace user`: who may use a server, and for what. */
 import { Command } from 'commander'
-import { entriesFor, grant, revoke, showGrants, voidIn } from '../../../access/grants.ts'
+import { entriesFor, grant, revoke, showGrants, shadowedEntries } from '../../../access/grants.ts'
 import { hashPassword, NO_PASSWORD, parsePasswordHash } from '../../../access/password-hash.ts'
 import { type Entry, ownerOf, withEntry, withoutEntry } from '../../../access/users.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
@@ -218,7 +218,7 @@ async function change(
 
 function granted(name: string, before: AccessList, more: AccessList): AccessList {
   const after = grant(before, more)
-  const [forbidden] = voidIn(after, more)
+  const [forbidden] = shadowedEntries(after, more)
   if (forbidden === undefined) return after
   throw new CommandError(
     Exit.failed,

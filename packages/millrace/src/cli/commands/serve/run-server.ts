@@ -12,12 +12,12 @@ import { type Server, type ServerEvent, type ServerOptions, startServer } from '
 import type { TlsEvent, TlsFiles } from '../../../server/tls-files.ts'
 import { showVolume, VolumeWatch } from '../../../server/monitoring/volume-watch.ts'
 import { CommandError, Exit } from '../../exit.ts'
-import { giveBackMemory, shrinkBufferPool, tuneCompilers } from '../../v8-settings.ts'
-import { LimitedLines } from './limited-lines.ts'
+import { releaseStartupMemory, shrinkBufferPool, tuneCompilers } from '../../v8-settings.ts'
+import { LimitedLines } from '../../../server/log-limiter.ts'
 import { showRetention } from '../policy-options.ts'
 import { openAccess } from './serve-access.ts'
 import { ServerLog } from './server-log.ts'
-import { showBytes, showSpan } from '../../show.ts'
+import { showBytes, showDuration } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 
 /** By then the clients that waited for the server have reconnected. */
@@ -104,7 +104,7 @@ export async function serve(
     flushCompileCache()
     tuneCompilers()
     const atStart = performance.eventLoopUtilization()
-    setTimeout(() => giveBackMemory(performance.eventLoopUtilization(atStart)), TRIM_AFTER_MS).unref()
+    setTimeout(() => releaseStartupMemory(performance.eventLoopUtilization(atStart)), TRIM_AFTER_MS).unref()
     const end = stopping.aborted ? undefined : await Promise.race([once(stopping, 'abort'), failure])
     if (end instanceof Error)
       throw new CommandError(Exit.failed, `The store has failed: ${end.message}`, { cause: end })
@@ -330,14 +330,14 @@ function logClock(log: ServerLog, event: ClockEvent): void {
     )
   const { waitMs } = event
   const gap = `the clock is ${roughly(byMs)} ahead of the last known time`
-  const effect = `if it is wrong, correct it within ${showSpan(waitMs)}; only then events grow old by that`
+  const effect = `if it is wrong, correct it within ${showDuration(waitMs)}; only then events grow old by that`
   log.write('warn', { byMs, waitMs }, `${gap}: ${effect}`)
 }
 
 /** In whole days or minutes. */
 function roughly(ms: number): string {
   const unitMs = ms >= 2 * 86_400_000 ? 86_400_000 : 60_000
-  return showSpan(Math.round(ms / unitMs) * unitMs)
+  return showDuration(Math.round(ms / unitMs) * unitMs)
 }
 
 function nameOf({ scope, stream }: { scope: string; stream: string }): string {

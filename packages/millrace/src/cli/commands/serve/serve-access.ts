@@ -2,7 +2,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { AuditEvent } from '../../../access/guarded-calls.ts'
-import type { Directory } from '../../../access/identity.ts'
+import type { IdentityProvider } from '../../../access/identity.ts'
 import type { LoginEvent } from '../../../access/logins.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
@@ -64,8 +64,8 @@ export async function openAccess(options: {
       const resource = detail === undefined ? reason : `${reason}: ${detail}`
       audit?.add({ who, from, call: 'login', resource, outcome: 'refused' })
     }
-    const directory = await openDirectory(config, log)
-    return openLogins({ host: nodeHost(), file, directory, onEvent, ...opening })
+    const provider = await openProvider(config, log)
+    return openLogins({ host: nodeHost(), file, provider, onEvent, ...opening })
   }
   const isWanted = (): boolean =>
     config.oidcIssuer !== undefined || config.auditLog !== undefined || mayHaveUsers(file)
@@ -77,10 +77,10 @@ export async function openAccess(options: {
 }
 
 /** Undefined without a company's login. */
-async function openDirectory(
+async function openProvider(
   { oidcIssuer: issuer, oidcAudience: audience, oidcGroups: groups }: ServerConfig,
   log: ServerLog,
-): Promise<Directory | undefined> {
+): Promise<IdentityProvider | undefined> {
   if (issuer === undefined || audience === undefined) return undefined
   const [{ OidcProvider }, { fetchJson }] = await Promise.all([
     import('../../../access/oidc.ts'),

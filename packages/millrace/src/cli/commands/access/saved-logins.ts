@@ -14,7 +14,7 @@ export function credentialsFor(server: string): Credentials | undefined {
 }
 
 /** Without credentials, those that are kept for the server are forgotten. Returns false if there were none. */
-export function keepLogin(server: string, credentials: Credentials | undefined): boolean {
+export function saveLogin(server: string, credentials: Credentials | undefined): boolean {
   const { [keyOf(server)]: before, ...others } = readLogins()
   const logins = credentials === undefined ? others : { ...others, [keyOf(server)]: credentials }
   const path = pathOfLogins()

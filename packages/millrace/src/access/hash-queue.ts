@@ -4,7 +4,7 @@
  */
 import type { Address, Clock, Host, Random, Timer } from '../base/host.ts'
 import { addressPrefix } from '../base/address-prefix.ts'
-import { FailedAttempts } from './failed-attempts.ts'
+import { RecentKeys } from './recent-keys.ts'
 
 /** In each of the two queues. */
 const WAITING_MAX = 1000
@@ -31,9 +31,9 @@ interface Waiting extends Attempt {
   reject(error: unknown): void
 }
 
-export class HashTurns {
+export class HashQueue {
   readonly #clock: Clock
-  readonly #failed: FailedAttempts
+  readonly #failed: RecentKeys
   readonly #random: Random
   readonly #waiting = new Set<Waiting>()
   /** They are from where others have failed lately. They take little of the time, but nobody can take that from them. */
@@ -45,7 +45,7 @@ export class HashTurns {
   constructor({ clock, random }: Pick<Host, 'clock' | 'random'>) {
     this.#clock = clock
     this.#random = random
-    this.#failed = new FailedAttempts(clock)
+    this.#failed = new RecentKeys(clock)
   }
 
   /** An attempt that becomes `unwanted` before its turn takes no chance from others. */

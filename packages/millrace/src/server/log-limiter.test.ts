@@ -1,7 +1,7 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { simulate } from '../../../testing/sim/simulate.ts'
-import { LimitedLines } from './limited-lines.ts'
+import { simulate } from '../testing/sim/simulate.ts'
+import { LimitedLines } from './log-limiter.ts'
 
 test('what happens thousands of times, such as connections that are cut, takes a few lines of the log', async () => {
   await simulate('cuts', async (world) => {

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { Address } from '../base/host.ts'
 import { sleep } from '../base/waiting.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import { type Attempt, HashTurns, type Outcome } from './hash-turns.ts'
+import { type Attempt, HashQueue, type Outcome } from './hash-queue.ts'
 
 const HASH_MS = 50
 const ATTACK_MS = 30_000
@@ -21,7 +21,7 @@ async function attack({ perSecond, from, victims }: Attack) {
   const outcomes = new Map<Outcome, number>()
   const { value: waitedMs } = await simulate('attack', async (world) => {
     const { host: server } = world.node('server')
-    const turns = new HashTurns(server)
+    const turns = new HashQueue(server)
     const ask = (attempt: Omit<Attempt, 'hash'>, isRight: boolean): Promise<Outcome> =>
       turns.check({
         ...attempt,
@@ -92,7 +92,7 @@ test('whoever knows the name as well has no more chances than the user elsewhere
   const from = (attempt: number): Address => ({ host: '10.0.0.7', port: attempt })
   await simulate('typo', async (world) => {
     const { host } = world.node('server')
-    const turns = new HashTurns(host)
+    const turns = new HashQueue(host)
     const ask = (address: Address, isRight: boolean): Promise<Outcome> =>
       turns.check({
         from: address,
@@ -114,7 +114,7 @@ test('in a crowd, a name that nobody has waits for as long as one that somebody 
   const waitMsOf = async (isKnown: boolean): Promise<number> => {
     const { value } = await simulate('names', async (world) => {
       const { host } = world.node('server')
-      const turns = new HashTurns(host)
+      const turns = new HashQueue(host)
       let sumMs = 0
       for (let round = 0; round < 500; round++) {
         const ask = (name: string, hasUser: boolean): Promise<Outcome> => {
@@ -141,7 +141,7 @@ test('in a crowd, a name that nobody has waits for as long as one that somebody 
 test('a server that stops hashes nothing more for those who wait', async () => {
   await simulate('stop', async (world) => {
     const { host } = world.node('server')
-    const turns = new HashTurns(host)
+    const turns = new HashQueue(host)
     let hashes = 0
     const hash = async (): Promise<boolean> => {
       hashes++
@@ -162,7 +162,7 @@ test('a server that stops hashes nothing more for those who wait', async () => {
 test('whoever guesses the password of a user on hundreds of connections at once does not delay that user elsewhere', async () => {
   await simulate('at once', async (world) => {
     const { host } = world.node('server')
-    const turns = new HashTurns(host)
+    const turns = new HashQueue(host)
     const ask = (from: Address, isRight: boolean): Promise<Outcome> => {
       const hash = async (): Promise<boolean> => {
         await sleep(host.clock, HASH_MS)

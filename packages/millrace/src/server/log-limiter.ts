@@ -1,6 +1,6 @@
 /** Reports what clients can cause thousands of times, such as connections that are cut. Only the first ones have a line of their own, so that nobody fills the disk. */
-import type { Clock, Timer } from '../../../base/host.ts'
-import type { ServerLog } from './server-log.ts'
+import type { Clock, Timer } from '../base/host.ts'
+import type { ServerLog } from '../cli/commands/serve/server-log.ts'
 
 const PERIOD_MS = 60_000
 /** So many lines in each period; then one for all others. */

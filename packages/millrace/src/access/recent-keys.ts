@@ -4,7 +4,7 @@ import type { Clock } from '../base/host.ts'
 const REMEMBERED_MS = 10 * 60_000
 const REMEMBERED_MAX = 10_000
 
-export class FailedAttempts {
+export class RecentKeys {
   readonly #clock: Clock
   /** When each source has failed; the last one to fail is last. */
   readonly #failedAtMs = new Map<string, number>()

@@ -3,12 +3,12 @@ import { test } from 'node:test'
 import { LiveTime } from '../testing/sim/live-time.ts'
 import { World } from '../testing/sim/world.ts'
 import { addressPrefix } from '../base/address-prefix.ts'
-import { FailedAttempts } from './failed-attempts.ts'
+import { RecentKeys } from './recent-keys.ts'
 
 function attempts() {
   const world = new World('attempts')
   const time = new LiveTime(world.timeline)
-  const failed = new FailedAttempts(world.node('server').host.clock)
+  const failed = new RecentKeys(world.node('server').host.clock)
   return {
     time,
     fail: (host: string) => failed.add(addressPrefix({ host, port: 2 })),
