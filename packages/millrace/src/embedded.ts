@@ -47,29 +47,29 @@ export interface Embedded {
  * fails, every call of this process rejects with `unavailable`, since the server will not answer again.
  */
 export async function embed(options: EmbedOptions, report: Report | undefined): Promise<Embedded> {
-  const folder = new SharedFolder(options, report)
-  if (options.join === true) await folder.enter()
-  else await folder.hold()
+  const directory = new SharedDirectory(options, report)
+  if (options.join === true) await directory.enter()
+  else await directory.hold()
   const connectController = (): ControllerClient =>
-    folder.gate.controller(connectLocalController(folder.host, CONTROLLER_ADDRESS))
+    directory.gate.controller(connectLocalController(directory.host, CONTROLLER_ADDRESS))
   const store = createStore({
-    host: folder.host,
+    host: directory.host,
     controller: connectController(),
     report,
-    engineStats: () => folder.stats(),
-    onClose: () => folder.close(),
+    engineStats: () => directory.stats(),
+    onClose: () => directory.close(),
   })
   return {
     store,
     connectController,
-    stepBack: (during) => folder.stepBack(during),
+    stepBack: (during) => directory.stepBack(during),
     get server(): Server | undefined {
-      return folder.server
+      return directory.server
     },
   }
 }
 
-class SharedFolder {
+class SharedDirectory {
   /** Its names that end in `.millrace` lead to the process that holds the folder. */
   readonly host: Host
   readonly gate: Gate = new Gate()

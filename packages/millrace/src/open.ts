@@ -65,12 +65,12 @@ const MEMORY_BYTES = 64 * 1024 * 1024
  * `data-loss` if they are so damaged that nothing can be read, `unsupported` if a later version has written them, and `unavailable` or `disk-full` if the disk refuses an operation.
  */
 export async function open(path: string, options: OpenOptions = {}): Promise<Store> {
-  const { store } = await openFolder(path, options)
+  const { store } = await openDirectory(path, options)
   return store
 }
 
 /** The same, for the command line. */
-export async function openFolder(path: string, options: OpenOptions = {}): Promise<Embedded> {
+export async function openDirectory(path: string, options: OpenOptions = {}): Promise<Embedded> {
   checkNode()
   // An empty path is most likely a variable that is not set.
   if (typeof path !== 'string' || path === '') throw invalidArgument('`open` takes the path of a folder')

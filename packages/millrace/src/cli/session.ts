@@ -115,8 +115,8 @@ async function withFolder<T>(
   run: (folder: Embedded) => Promise<T>,
 ): Promise<T> {
   checkStore(data)
-  const { openFolder } = await import('../open.ts')
-  const opening = openFolder(data)
+  const { openDirectory } = await import('../open.ts')
+  const opening = openDirectory(data)
   // A command that is stopped while it holds the folder would stop every program that uses it.
   const end = onSuspend((suspend) => void opening.then((folder) => folder.stepBack(suspend), suspend))
   try {

@@ -5,7 +5,7 @@ import { NetworkError, TlsError } from '../base/host.ts'
 import { ControllerError, type ControllerErrorCode } from '../protocol/controller/service.ts'
 import { failsWith, withClient } from '../testing/scenes/client.ts'
 import {
-  afterLostAnswer,
+  afterLostResponse,
   asMillraceError,
   decodeFailed,
   encodeFailed,
@@ -190,7 +190,7 @@ test('an error from another copy of the package is recognised', () => {
 test('after a lost answer, only errors that would invite a second write become unknown-outcome', () => {
   const codeAfter = (code: SegmentError['code']): unknown =>
     (
-      afterLostAnswer(new SegmentError(code, 'shop/orders/0.#epoch.0', 'refused'), 'shop/orders') as {
+      afterLostResponse(new SegmentError(code, 'shop/orders/0.#epoch.0', 'refused'), 'shop/orders') as {
         code?: string
       }
     ).code

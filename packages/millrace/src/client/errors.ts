@@ -221,13 +221,13 @@ export function txnOutcomeUnknown({ stream, transaction }: TransactionName, caus
   return new MillraceError('unknown-outcome', problem + why, { stream, transaction, cause })
 }
 
-export function eventsInDoubt(stream: string, segment: string): MillraceError {
+export function eventsOutcomeUnknown(stream: string, segment: string): MillraceError {
   const problem = `It is not known whether the events were stored: the connection broke, and ${segment} has been deleted since`
   return new MillraceError('unknown-outcome', problem, { stream })
 }
 
 /** For events that may be stored although the writer has failed. An error that invites a retry, or has no code, would lead to doubles. */
-export function afterLostAnswer(error: unknown, stream: string): unknown {
+export function afterLostResponse(error: unknown, stream: string): unknown {
   const cause = asMillraceError(error, stream)
   // A store that has failed says so, and that leaves open what it has stored.
   if (isMillraceError(cause) && (!cause.retryable || cause.code === 'unavailable')) return cause
@@ -255,7 +255,7 @@ export function groupTooLarge(group: string, bytes: number, bytesMax: number): M
   return new MillraceError('event-too-large', problem, { group, bytesMax })
 }
 
-export function groupKeepsOtherwise(group: string, keeps: string): MillraceError {
+export function groupRetentionMismatch(group: string, keeps: string): MillraceError {
   const problem = `The reader group ${group} was not created with { keeps: '${keeps}' }, and that cannot be changed. Leave it out, or make a new group from a checkpoint of this one`
   return new MillraceError('group-mismatch', problem, { group })
 }

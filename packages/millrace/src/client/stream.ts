@@ -37,7 +37,7 @@ import { checkPolicy, configOf, isInForce, type StreamPolicy } from './metadata/
 import {
   type EventSource,
   type ReadOptions,
-  skipsDamage,
+  skipsCorrupt,
   StreamEventReader,
   type StreamReader,
 } from './read/reader.ts'
@@ -49,8 +49,8 @@ import type { ConnectionParts } from './wire/segment-connection.ts'
 import { openPool, type StoreContext } from './store-context.ts'
 import { describeStream, type StreamInfo } from './metadata/info.ts'
 import { listSegments, PARTS_MAX, type SegmentInfo, type SegmentsOptions } from './parts/segments.ts'
-import { findShares, parseParts } from './parts/shares.ts'
-import { SharesSource } from './parts/shares-source.ts'
+import { findSplits, parseParts } from './parts/splits.ts'
+import { SplitsSource } from './parts/splits-source.ts'
 import { type Gap, StreamSource } from './read/stream-source.ts'
 import type { EventSink } from './write/event-sink.ts'
 import type { Source } from './write/segment-writer.ts'
@@ -204,7 +204,7 @@ export class StreamHandle<T> implements Stream<T> {
       if (options.key === undefined) checkOptions('write()', options, { key: true, signal: true })
       options.signal?.throwIfAborted()
       const completion = new Completion()
-      const turn = this.#pusher.pushInTurn(this.#sharedSink(completion), value, options, completion)
+      const turn = this.#pusher.pushInOrder(this.#sharedSink(completion), value, options, completion)
       if (turn !== undefined) await turn
       await orAborted(completion.done(), options.signal)
     })
@@ -218,7 +218,7 @@ export class StreamHandle<T> implements Stream<T> {
       const completion = new Completion()
       try {
         if (isCollection(values))
-          await this.#pusher.pushAllInTurn(this.#sharedSink(completion), values, { signal }, completion)
+          await this.#pusher.pushAllInOrder(this.#sharedSink(completion), values, { signal }, completion)
         else await this.#pushOneByOne(values, { signal }, completion)
         await orAborted(completion.done(), signal)
       } catch (error) {
@@ -238,7 +238,7 @@ export class StreamHandle<T> implements Stream<T> {
     for (const value of values) {
       // The pool may have closed the sink while it was idle.
       if (sink.closed) sink = this.#sharedSink(completion)
-      const turn = this.#pusher.pushInTurn(sink, value, { signal, waitsForDiskSpace: true }, completion)
+      const turn = this.#pusher.pushInOrder(sink, value, { signal, waitsForDiskSpace: true }, completion)
       if (turn !== undefined) await turn
       if (completion.error !== undefined) break
     }
@@ -259,7 +259,7 @@ export class StreamHandle<T> implements Stream<T> {
       push: (value, options, completion) => this.#pusher.push(sink, value, options, completion),
       onClosed: () => {
         open.delete(made)
-        sharedSinks.giveBackSource(source)
+        sharedSinks.releaseSource(source)
       },
     })
     open.add(made)
@@ -286,8 +286,8 @@ export class StreamHandle<T> implements Stream<T> {
       return source
     }
     return new StreamEventReader({ context: this.#context, form: this.#form, options, open }, () => {
-      const place = source?.place
-      if (place !== undefined) return showCut(this.#metadata.info, place)
+      const position = source?.position
+      if (position !== undefined) return showCut(this.#metadata.info, position)
       if (from !== 'tail') return from
       throw invalidArgument(
         `This reader has not found the tail of ${this.name} yet. To know where it begins, give it from: await stream.cut('tail')`,
@@ -520,7 +520,7 @@ export class StreamHandle<T> implements Stream<T> {
     return new StreamSource(this.#connections(), this.#metadata, {
       from,
       until,
-      skipDamage: skipsDamage(options),
+      skipCorrupt: skipsCorrupt(options),
       onGap: this.#onGap,
     })
   }
@@ -528,14 +528,14 @@ export class StreamHandle<T> implements Stream<T> {
   #readParts(options: ReadOptions, segments: NonNullable<ReadOptions['segments']>): StreamReader<T> {
     if (options.from !== undefined || options.until !== undefined)
       throw invalidArgument(
-        'read() takes either `segments` or places. Give `from` and `until` to stream.segments(), which lists what is between them',
+        'read() takes either `segments` or positions. Give `from` and `until` to stream.segments(), which lists what is between them',
       )
     const asked = parseParts(segments)
     const open = async (signal: AbortSignal): Promise<EventSource> => {
       const metadata = this.#metadata
-      const shares = await findShares({ metadata, segments: this.#context.segments }, asked, { signal })
-      const skipDamage = skipsDamage(options)
-      return new SharesSource(this.#connections(), metadata, { shares, skipDamage, onGap: this.#onGap })
+      const splits = await findSplits({ metadata, segments: this.#context.segments }, asked, { signal })
+      const skipCorrupt = skipsCorrupt(options)
+      return new SplitsSource(this.#connections(), metadata, { splits, skipCorrupt, onGap: this.#onGap })
     }
     return new StreamEventReader({ context: this.#context, form: this.#form, options, open }, () => {
       throw invalidArgument('Only a reader of the whole stream has a cut, not one of single segments')
@@ -550,17 +550,17 @@ export class StreamHandle<T> implements Stream<T> {
 
   /** A truncation finds out by itself whether a cut lies beyond the end. */
   async #cutOf(
-    place: Position,
+    position: Position,
     options: CutOptions,
     { deletes = false, mayBeBeyond = false, askedMs = this.#context.host.clock.monotonicMs() } = {},
   ): Promise<Cut> {
     const { segments, host } = this.#context
-    const time = timeOf(place, host.clock.now())
+    const time = timeOf(position, host.clock.now())
     if (time === 'head') return this.#metadata.head(options)
     if (time === 'tail') return tailOf(this.#metadata, segments, options)
     if (typeof time === 'number') {
-      const isAge = typeof place === 'object' && 'agoMs' in place
-      const when = isAge ? { agoMs: place.agoMs, askedMs, deletes } : time
+      const isAge = typeof position === 'object' && 'agoMs' in position
+      const when = isAge ? { agoMs: position.agoMs, askedMs, deletes } : time
       return cutAtTime(this.#metadata, { segments, clock: host.clock }, { when, wait: options })
     }
     const cut = parseCut(this.#metadata.info, time)

@@ -70,7 +70,7 @@ test(
 )
 
 test(
-  'the checkpoint of a group that has read nothing is a place in the stream, also if that begins at the end of a segment',
+  'the checkpoint of a group that has read nothing is a position in the stream, also if that begins at the end of a segment',
   groupScene(1, async ({ orders }) => {
     await orders.create({ scaling: { segments: 2 } })
     const early = await orders.cut('tail')

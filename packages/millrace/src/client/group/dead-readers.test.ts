@@ -474,7 +474,7 @@ test(
 )
 
 test(
-  'a lone worker keeps its place, however slowly it works, while others ask for the lag and take checkpoints',
+  'a lone worker keeps its position, however slowly it works, while others ask for the lag and take checkpoints',
   groupScene(1, async ({ orders, world, client, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 8))
     const { node } = client('worker')

@@ -14,7 +14,7 @@ import {
   GroupEventReader,
   type GroupReader,
   type ReadOptions,
-  skipsDamage,
+  skipsCorrupt,
 } from '../read/reader.ts'
 import { type Cut, StreamMetadata } from '../metadata/metadata.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -211,8 +211,8 @@ export class GroupHandle<T> implements Group<T> {
     void publishRest(this.#identity, group)
     while (!(await orAborted(this.#restartIfDone(group, signal), signal)));
     const breaks = whole?.breaks ?? new Map<bigint, number>()
-    const findBounds = async (place: Position): Promise<ReadingBounds> => {
-      const cut = await this.#parts.cutOf(place, { signal, breaks })
+    const findBounds = async (position: Position): Promise<ReadingBounds> => {
+      const cut = await this.#parts.cutOf(position, { signal, breaks })
       return boundsAt(cut, { metadata, state: group.state }, { signal })
     }
     const bounds =
@@ -226,7 +226,7 @@ export class GroupHandle<T> implements Group<T> {
       reader: markedReader(reader, run.name),
       run,
       bounds,
-      skipDamage: skipsDamage(options),
+      skipCorrupt: skipsCorrupt(options),
       whole,
       afterRound: this.#maintenanceOf(group),
       onLeft: () => publishRest(this.#identity, group),
@@ -238,7 +238,7 @@ export class GroupHandle<T> implements Group<T> {
     const { clock } = this.#identity.context.host
     let finishResetMs: number | undefined
     let publishing: Promise<void> | undefined
-    let lookMs = clock.monotonicMs() + LATE_RESET_MS
+    let checkMs = clock.monotonicMs() + LATE_RESET_MS
     return async ({ reported }) => {
       this.#reportSegments(group)
       // The reader must not wait for the controller. If this fails, the next checkpoint will do.
@@ -248,11 +248,11 @@ export class GroupHandle<T> implements Group<T> {
           .finally(() => {
             publishing = undefined
           })
-      if (clock.monotonicMs() >= lookMs) {
-        lookMs = Number.POSITIVE_INFINITY
+      if (clock.monotonicMs() >= checkMs) {
+        checkMs = Number.POSITIVE_INFINITY
         void catchUp(this.#identity, group)
           .catch(() => undefined)
-          .finally(() => (lookMs = clock.monotonicMs() + LATE_RESET_MS))
+          .finally(() => (checkMs = clock.monotonicMs() + LATE_RESET_MS))
       }
       if (!group.state.updatingConfig) {
         finishResetMs = undefined

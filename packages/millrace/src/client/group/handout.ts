@@ -8,7 +8,7 @@ import type { SegmentPart } from '../read/reader.ts'
 import type { Closeable } from '../store-context.ts'
 import type { KnownState, Wait } from '../wire/segment-calls.ts'
 import type { GroupIdentity } from './state/access.ts'
-import { Holding } from './reader/holding.ts'
+import { Assignment } from './reader/assignment.ts'
 import { ackedTooLate, type GroupSource } from './reader/source.ts'
 import { WholeSegments } from './reader/whole-segments.ts'
 
@@ -88,14 +88,14 @@ export class HandedSegment implements GroupSegment {
   from: number
   until: number | undefined
   readonly #parts: HandedParts
-  readonly #holding: Holding
+  readonly #assignment: Assignment
   /** Where the segment was acknowledged. */
   #end: number | undefined
 
   constructor(parts: HandedParts, { offset, claim }: EventBatch) {
-    assert(claim instanceof Holding, 'A reader of a group holds its segments')
+    assert(claim instanceof Assignment, 'A reader of a group holds its segments')
     this.#parts = parts
-    this.#holding = claim
+    this.#assignment = claim
     this.id = showSegmentId(claim.id)
     this.from = offset
   }
@@ -105,19 +105,19 @@ export class HandedSegment implements GroupSegment {
     const { whole } = this.#parts
     const state = await this.#state(wait)
     if (state === undefined) {
-      whole.put(this.#holding, { kind: 'missing', from: this.from })
+      whole.put(this.#assignment, { kind: 'missing', from: this.from })
       return false
     }
-    const { startOffset, writeOffset, sealed, isDamaged } = state
+    const { startOffset, writeOffset, sealed, isCorrupt } = state
     if (startOffset > this.from) {
-      whole.put(this.#holding, { kind: 'gap', from: this.from, to: startOffset })
+      whole.put(this.#assignment, { kind: 'gap', from: this.from, to: startOffset })
       this.from = startOffset
     }
-    const end = whole.endOf(this.#holding)
+    const end = whole.endOf(this.#assignment)
     // The end of a damaged segment is behind the damage. If it is whole by now, an event may begin there, which is not recorded.
-    if (end !== undefined) this.until = isDamaged ? end : whole.doneAt(this.#holding)
+    if (end !== undefined) this.until = isCorrupt ? end : whole.doneAt(this.#assignment)
     else if (sealed) this.until = writeOffset
-    if (this.from < (this.until ?? Number.POSITIVE_INFINITY)) return !this.#holding.lost
+    if (this.from < (this.until ?? Number.POSITIVE_INFINITY)) return !this.#assignment.lost
     await this.#finish(wait)
     return false
   }
@@ -134,7 +134,7 @@ export class HandedSegment implements GroupSegment {
         failure = error
       })
       // Or the failure was that of another segment.
-      if (this.#holding.recorded < this.#end) throw failure ?? ackedTooLate(identity.name)
+      if (this.#assignment.recorded < this.#end) throw failure ?? ackedTooLate(identity.name)
     } catch (error) {
       throw asMillraceError(error, identity.metadata.stream)
     }
@@ -143,24 +143,24 @@ export class HandedSegment implements GroupSegment {
   /** Tells the reader of the group that the segment is read. Resolves with its end, or with undefined if others have the segment by now. */
   async #finish(wait: Wait): Promise<number | undefined> {
     const { whole } = this.#parts
-    const holding = this.#holding
+    const assignment = this.#assignment
     const state = await this.#state(wait)
     // The iteration has ended, or another call was faster.
-    if (!whole.has(holding)) return this.#end
-    const end = whole.endOf(holding)
-    if (end === undefined && state !== undefined && !holding.lost) await this.#checkEnded(state, wait)
-    if (holding.lost) return undefined
+    if (!whole.has(assignment)) return this.#end
+    const end = whole.endOf(assignment)
+    if (end === undefined && state !== undefined && !assignment.lost) await this.#checkEnded(state, wait)
+    if (assignment.lost) return undefined
     // A damaged container may be whole again later: then the group goes on where it broke off.
-    const done = Math.min(whole.doneAt(holding), state?.writeOffset ?? holding.position)
-    holding.ack(done)
-    const kind = end === undefined || state === undefined ? 'ended' : done < end ? 'shut' : 'limit'
-    whole.put(holding, { kind })
+    const done = Math.min(whole.doneAt(assignment), state?.writeOffset ?? assignment.position)
+    assignment.ack(done)
+    const kind = end === undefined || state === undefined ? 'ended' : done < end ? 'quarantined' : 'limit'
+    whole.put(assignment, { kind })
     return done
   }
 
-  async #checkEnded({ sealed, isDamaged }: KnownState, wait: Wait): Promise<void> {
+  async #checkEnded({ sealed, isCorrupt }: KnownState, wait: Wait): Promise<void> {
     const { metadata } = this.#parts.identity
-    if (sealed || (isDamaged && (await metadata.isLeft(this.#holding.id, wait)))) return
+    if (sealed || (isCorrupt && (await metadata.isLeft(this.#assignment.id, wait)))) return
     throw invalidArgument(
       `Segment ${this.id} of ${metadata.stream} still takes events. Acknowledge it when it was read to its end, or ask for segments until the tail`,
     )
@@ -168,6 +168,6 @@ export class HandedSegment implements GroupSegment {
 
   #state(wait: Wait): Promise<KnownState | undefined> {
     const { context, metadata } = this.#parts.identity
-    return metadata.stateOf(context.segments, this.#holding.id, wait)
+    return metadata.stateOf(context.segments, this.#assignment.id, wait)
   }
 }

@@ -78,7 +78,7 @@ export async function unreadOf(
       greatestOf(found.map(({ events, sinceMs = Number.NaN }) => (events > 0 ? nowMs - sinceMs : 0))),
     ),
     damaged: found
-      .filter(({ isDamaged }) => isDamaged)
+      .filter(({ isCorrupt }) => isCorrupt)
       .map(({ segment }) => showSegmentId(segmentIdOfName(segment))),
   }
 }
@@ -115,12 +115,12 @@ async function unreadPart(
   { context: { segments }, metadata }: LagParts,
   { segment, offset, end }: { segment: string; offset: number; end: number },
   wait: Wait,
-): Promise<Counted & { segment: string; bytes: number; isDamaged: boolean }> {
+): Promise<Counted & { segment: string; bytes: number; isCorrupt: boolean }> {
   // Without a state, the segment was truncated away.
   const found = offset < 0 ? undefined : await metadata.stateOf(segments, segmentIdOfName(segment), wait)
   const from = Math.max(offset, found?.startOffset ?? 0)
   const to = Math.max(from, Math.min(found?.writeOffset ?? 0, end))
-  const isDamaged = found?.isDamaged === true && end > found.writeOffset
+  const isCorrupt = found?.isCorrupt === true && end > found.writeOffset
   const counted = await countEvents(segments, { segment, from, to }, wait)
-  return { segment, bytes: to - from, isDamaged, ...counted }
+  return { segment, bytes: to - from, isCorrupt, ...counted }
 }

@@ -85,10 +85,10 @@ test('a cut that the stream never had is refused before it can harm a group', as
     'Invalid Date': new Date(''),
     '{ agoMs: NaN }': { agoMs: Number.NaN },
   }
-  for (const [shown, place] of Object.entries(wrong))
-    await rejects(group.reset(place as never), {
+  for (const [shown, position] of Object.entries(wrong))
+    await rejects(group.reset(position as never), {
       code: 'invalid-argument',
-      message: `A place in a stream is 'head', 'tail', a stream cut, a Date or { agoMs }, not ${shown}`,
+      message: `A position in a stream is 'head', 'tail', a stream cut, a Date or { agoMs }, not ${shown}`,
     })
   for (const cut of [partlyKnown, await later!.cut('tail')]) {
     await rejects(group.reset(cut), { code: 'invalid-argument' })

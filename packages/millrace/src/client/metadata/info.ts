@@ -67,7 +67,7 @@ async function describeOnce(
     bytes: found.reduce((sum, { bytes }) => sum + bytes, 0),
     events: found.reduce((sum, { events }) => sum + events, 0),
     oldest: oldestMs === Infinity ? undefined : dateOf(oldestMs),
-    damaged: found.filter(({ isDamaged }) => isDamaged).map(({ id }) => showSegmentId(id)),
+    damaged: found.filter(({ isCorrupt }) => isCorrupt).map(({ id }) => showSegmentId(id)),
     policy: policyOf(config),
     topology,
   }
@@ -75,7 +75,7 @@ async function describeOnce(
 
 interface Content extends Counted {
   readonly bytes: number
-  readonly isDamaged: boolean
+  readonly isCorrupt: boolean
 }
 
 async function contentOf(
@@ -85,8 +85,8 @@ async function contentOf(
 ): Promise<Content> {
   // The segment may have been truncated away after the segments were listed.
   const state = await unlessMissing(knownState(segments, segment, wait))
-  const { startOffset = 0, writeOffset: to = 0, isDamaged = false } = state ?? {}
+  const { startOffset = 0, writeOffset: to = 0, isCorrupt = false } = state ?? {}
   // A damaged container is truncated only when it is whole again.
   const from = Math.min(Math.max(startOffset, head), to)
-  return { bytes: to - from, isDamaged, ...(await countEvents(segments, { segment, from, to }, wait)) }
+  return { bytes: to - from, isCorrupt, ...(await countEvents(segments, { segment, from, to }, wait)) }
 }

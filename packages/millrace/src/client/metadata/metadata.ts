@@ -276,7 +276,7 @@ export class StreamMetadata {
   /** Undefined if the stream no longer has the segment, whatever a damaged container has left of it. */
   async stateOf(segments: SegmentCalls, id: bigint, wait: Wait): Promise<KnownState | undefined> {
     const state = await unlessMissing(knownState(segments, this.nameOf(id), wait))
-    return state?.isDamaged === true && (await this.isGone(id, wait)) ? undefined : state
+    return state?.isCorrupt === true && (await this.isGone(id, wait)) ? undefined : state
   }
 
   /** The segments between two cuts; an empty `to` is the tail. Rejects `invalid-argument` for cuts of another stream. */

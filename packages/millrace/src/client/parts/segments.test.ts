@@ -29,7 +29,7 @@ async function readByWorkers(orders: Stream<Order>, list: readonly SegmentInfo[]
 }
 
 test(
-  'workers that divide the shares of one segment read each event once',
+  'workers that divide the splits of one segment read each event once',
   groupScene(1, async ({ orders, world }) => {
     for (let written = 0; written < 200; written += 10) {
       await orders.writeAll(numbered(written, written + 10))
@@ -50,21 +50,21 @@ test(
       events,
     })
     for (const parts of [1, 7, 16, 200, 3000]) {
-      const shares = await orders.segments({ parts })
-      ok(shares.length <= parts && shares.length > Math.min(parts, 200) / 2, `${shares.length} of ${parts}`)
+      const splits = await orders.segments({ parts })
+      ok(splits.length <= parts && splits.length > Math.min(parts, 200) / 2, `${splits.length} of ${parts}`)
       strictEqual(
-        shares.reduce((sum, share) => sum + share.bytes, 0),
+        splits.reduce((sum, split) => sum + split.bytes, 0),
         bytes,
       )
       if (parts <= 16) {
-        strictEqual(shares.length, parts)
+        strictEqual(splits.length, parts)
         strictEqual(
-          shares.reduce((sum, share) => sum + share.events, 0),
+          splits.reduce((sum, split) => sum + split.events, 0),
           200,
         )
-        ok(shares.every((share) => Math.abs(share.bytes - bytes / parts) < 100))
+        ok(splits.every((split) => Math.abs(split.bytes - bytes / parts) < 100))
       }
-      deepStrictEqual(sorted(await readByWorkers(orders, shares)), idRange(0, 200))
+      deepStrictEqual(sorted(await readByWorkers(orders, splits)), idRange(0, 200))
     }
   }),
 )
@@ -109,9 +109,9 @@ test(
         ok(predecessors.every((each) => done.has(each)))
         done.add(id)
       }
-      const shares = await orders.segments({ ...between, parts: world.random.integer(12) + 1 })
-      deepStrictEqual(sorted(await readByWorkers(orders, shares)), sorted(expected))
-      deepStrictEqual(perCustomer(await idsOf(orders.read({ segments: shares }))), perCustomer(expected))
+      const splits = await orders.segments({ ...between, parts: world.random.integer(12) + 1 })
+      deepStrictEqual(sorted(await readByWorkers(orders, splits)), sorted(expected))
+      deepStrictEqual(perCustomer(await idsOf(orders.read({ segments: splits }))), perCustomer(expected))
     }
     await writing
   }),
@@ -212,26 +212,26 @@ test(
 )
 
 test(
-  'damage costs only the events that it hit, and the share in which they are',
+  'damage costs only the events that it hit, and the split in which they are',
   withClient(async ({ orders, segments }) => {
     await orders.writeAll(numbered(0, 100))
     const segment = segments.segment('shop/orders/0.#epoch.0')
     const bytes = segment.data.length
     segment.damaged.push({ from: bytes / 2, to: bytes / 2 + 10 })
-    const shares = await orders.segments({ parts: 10 })
+    const splits = await orders.segments({ parts: 10 })
     // Where the events behind the damage begin is not certain.
-    strictEqual(shares.length, 5)
+    strictEqual(splits.length, 5)
     const failed: SegmentInfo[] = []
     const seen: number[] = []
-    for (const share of shares) {
-      const read = { segments: [share] }
+    for (const split of splits) {
+      const read = { segments: [split] }
       await idsOf(orders.read(read)).catch((error: unknown) => {
         ok(failsWith('data-loss')(error))
-        failed.push(share)
+        failed.push(split)
       })
       seen.push(...(await idsOf(orders.read({ ...read, onDamage: 'skip' }))))
     }
-    deepStrictEqual(failed, shares.slice(-1))
+    deepStrictEqual(failed, splits.slice(-1))
     ok(seen.length >= 98)
     deepStrictEqual(seen, sorted([...new Set(seen)]))
   }),

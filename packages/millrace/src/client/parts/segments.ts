@@ -6,7 +6,7 @@ import type { Cut, StreamMetadata, Successor } from '../metadata/metadata.ts'
 import { epochOf, parseSegmentId } from '../metadata/topology.ts'
 import { knownState, type SegmentCalls, unlessMissing, type Wait } from '../wire/segment-calls.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
-import { cutSegments } from './borders.ts'
+import { findBoundaries } from './boundaries.ts'
 import type { Position } from '../read/positions.ts'
 import { partBetween, readersCut } from '../read/segment-order.ts'
 import type { Gap } from '../read/stream-source.ts'
@@ -101,9 +101,9 @@ async function wholeSegments(
       onGap({ segment: metadata.nameOf(id), from: begin, to: undefined })
       continue
     }
-    const { startOffset, writeOffset, isDamaged } = state
+    const { startOffset, writeOffset, isCorrupt } = state
     // Whoever reads up to there comes upon the damage.
-    const until = Math.max(begin, limits.get(id) ?? (isDamaged ? writeOffset + 1 : writeOffset))
+    const until = Math.max(begin, limits.get(id) ?? (isCorrupt ? writeOffset + 1 : writeOffset))
     const start = Math.min(Math.max(begin, startOffset), until)
     if (start > begin) onGap({ segment: metadata.nameOf(id), from: begin, to: start })
     found.set(id, {
@@ -126,18 +126,18 @@ async function dividedInto(
   wait: Wait,
 ): Promise<readonly Uncounted[]> {
   const bytes = list.reduce((sum, segment) => sum + segment.bytes, 0)
-  const sharesOf = (segment: Uncounted): number => Math.round((count * segment.bytes) / bytes)
-  const large = list.filter((segment) => segment.bytes > 0 && sharesOf(segment) > 1)
-  const uncut = large.map((segment) => {
+  const splitsOf = (segment: Uncounted): number => Math.round((count * segment.bytes) / bytes)
+  const large = list.filter((segment) => segment.bytes > 0 && splitsOf(segment) > 1)
+  const toSplit = large.map((segment) => {
     const { id, from, until } = segment
-    return { segment: metadata.nameOf(parseSegmentId(id)), from, until, shares: sharesOf(segment) }
+    return { segment: metadata.nameOf(parseSegmentId(id)), from, until, splits: splitsOf(segment) }
   })
-  const cuts = await cutSegments(parts, uncut, wait)
+  const cuts = await findBoundaries(parts, toSplit, wait)
   const cutsOf = new Map(large.map((segment, index) => [segment, cuts[index]!]))
   return list.flatMap((segment) => {
-    const borders = [segment.from, ...(cutsOf.get(segment) ?? []), segment.until]
-    return borders.slice(1).map((until, index) => {
-      const from = borders[index]!
+    const boundaries = [segment.from, ...(cutsOf.get(segment) ?? []), segment.until]
+    return boundaries.slice(1).map((until, index) => {
+      const from = boundaries[index]!
       return { ...segment, from, until, bytes: Math.min(until, segment.from + segment.bytes) - from }
     })
   })

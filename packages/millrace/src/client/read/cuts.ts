@@ -84,8 +84,8 @@ export async function tailOf(
   { breaks, ...wait }: CutOptions,
 ): Promise<Cut> {
   const tail = new Map<bigint, number>()
-  for (const [id, { writeOffset, isDamaged }] of await lastStates(metadata, segments, wait)) {
-    const isBroken = isDamaged && breaks !== undefined
+  for (const [id, { writeOffset, isCorrupt }] of await lastStates(metadata, segments, wait)) {
+    const isBroken = isCorrupt && breaks !== undefined
     if (isBroken) breaks.set(id, writeOffset)
     tail.set(id, isBroken ? writeOffset + 1 : writeOffset)
   }

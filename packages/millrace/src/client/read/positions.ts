@@ -20,7 +20,7 @@ export function timeOf(place: Position, nowMs: number): number | StreamCut {
   const ms = msOf(place, nowMs)
   if (!Number.isFinite(ms))
     throw invalidArgument(
-      `A place in a stream is 'head', 'tail', a stream cut, a Date or { agoMs }, not ${shown(place)}`,
+      `A position in a stream is 'head', 'tail', a stream cut, a Date or { agoMs }, not ${shown(place)}`,
     )
   if (ms <= nowMs) return Math.max(ms, 0)
   throw invalidArgument(

@@ -72,7 +72,7 @@ export interface ReadOptions extends Wait {
   readonly onDamage?: 'throw' | 'skip' | undefined
 }
 
-export function skipsDamage({
+export function skipsCorrupt({
   onDecodeError,
   onDamage = onDecodeError,
 }: Pick<ReadOptions, 'onDecodeError' | 'onDamage'>): boolean {
@@ -284,7 +284,7 @@ export class EventReader<T> implements Reader<T> {
   }
 
   /** Lets everything else run, and asks whether the events at hand may still be delivered. */
-  async #takeTurn(): Promise<void> {
+  async #whenWritable(): Promise<void> {
     // Twice, since the program may have gone on in the middle of what had arrived: the rest comes first, and then what has arrived since.
     for (let turns = 0; turns < 2; turns++) await nextLoopIteration(this.#clock)
     const { signal } = this.#ended
@@ -301,7 +301,7 @@ export class EventReader<T> implements Reader<T> {
       try {
         this.#last?.ack()
         this.#ended.signal.throwIfAborted()
-        if (this.#isTurnDue) await this.#takeTurn()
+        if (this.#isTurnDue) await this.#whenWritable()
         return await step()
       } catch (error) {
         const { signal } = this.#ended

@@ -23,7 +23,7 @@ interface ReadingOptions {
   readonly offset?: number
   readonly endOffset?: number
   readonly readBytes?: number
-  readonly skipDamage?: boolean
+  readonly skipCorrupt?: boolean
   readonly budget?: ByteBudget
 }
 
@@ -55,7 +55,7 @@ function reading(host: Host, address: Address, options: ReadingOptions): Reading
     segment: options.segment ?? S,
     offset: options.offset ?? 0,
     endOffset: options.endOffset,
-    skipDamage: options.skipDamage === true,
+    skipCorrupt: options.skipCorrupt === true,
     budget: options.budget ?? new ByteBudget({ bytesMax: 1_000_000 }),
     readBytes: () => options.readBytes ?? 1000,
     onReady: () => ready(),
@@ -235,7 +235,7 @@ test(
     deepStrictEqual(events, ['good'])
     ok(last.kind === 'failed')
     match(String(last.error), /0\.#epoch\.0:12 cannot be decoded: no event, its header is -1, 4/)
-    const skipping = read({ skipDamage: true })
+    const skipping = read({ skipCorrupt: true })
     await skipping.next()
     const gap = await skipping.next()
     ok(gap.kind === 'gap' && gap.from === 12 && gap.to === 24)
@@ -281,7 +281,7 @@ test(
       segment.damaged.push({ from, to })
       for (const [index, text] of texts.entries())
         if (ends[index]! <= from || (ends[index - 1] ?? 0) >= to) whole.push(text)
-      const { next } = read({ skipDamage: true, readBytes: 1 + random.integer(10_000) })
+      const { next } = read({ skipCorrupt: true, readBytes: 1 + random.integer(10_000) })
       const events: string[] = []
       const gaps: Chunk[] = []
       let chunk = await next()

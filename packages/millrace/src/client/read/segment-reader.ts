@@ -18,8 +18,8 @@ import { SegmentError, type Wait } from '../wire/segment-calls.ts'
 import { type ConnectionParts, connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { Listener, Reply, StoreConnection } from '../wire/store-connection.ts'
-import { eventAfterDamage, eventBytesAt } from './damage.ts'
-import { Room } from './room.ts'
+import { eventAfterCorruption, eventBytesAt } from './corruption.ts'
+import { Credit } from './credit.ts'
 
 const CHUNKS_MAX = 2
 
@@ -40,11 +40,11 @@ export type Chunk =
    * The container is damaged and has nothing more of the segment. Comes again after each attempt to read on: the container may be
    * whole after a restart. With `isLeft`, nothing was written to the segment since that attempt, or will be.
    */
-  | { readonly kind: 'shut'; readonly isLeft?: boolean }
+  | { readonly kind: 'quarantined'; readonly isLeft?: boolean }
   /** The segment is sealed and has been read to its end. */
   | { readonly kind: 'ended' }
   /** Everything before `endOffset` has been read, or before `mendedAt`: the segment broke off there, and has turned out to end there. */
-  | { readonly kind: 'limit'; readonly mendedAt?: number }
+  | { readonly kind: 'limit'; readonly repairedAt?: number }
   /** The segment does not exist: it was deleted, with all its events from this offset on. */
   | { readonly kind: 'missing'; readonly from: number }
   | { readonly kind: 'failed'; readonly error: unknown }
@@ -57,7 +57,7 @@ export interface SegmentReaderOptions {
   /** For bytes that anybody may have invented: what claims to be a larger event, or to reach beyond `endOffset`, is none, and is not waited for. */
   readonly eventBytesMax?: number
   /** Whether to go on after damage. Otherwise it ends reading with a `failed` chunk. */
-  readonly skipDamage?: boolean
+  readonly skipCorrupt?: boolean
   /** Whether the stream writes to other segments now. Asked before each further attempt to read from a damaged container. */
   readonly isLeft?: ((wait: Wait) => Promise<boolean>) | undefined
   /** Bounds what is in memory and has not been taken. Several readers may share it. */
@@ -81,7 +81,7 @@ export class SegmentReader {
   readonly #endOffset: number
   readonly #stopped: AbortController = new AbortController()
   readonly #chunks: Chunk[] = []
-  readonly #room: Room
+  readonly #credit: Credit
   #waitsForDiskSpace = false
   /** Where the next read begins. */
   #offset: number
@@ -98,9 +98,9 @@ export class SegmentReader {
   /** Identifies the read that is under way. */
   #requestId: string | undefined
   /** The damage that has ended the last session. */
-  #damage: unknown
+  #corruption: unknown
   /** Where the segment broke off because its container is damaged, once that was reported. */
-  #shutAt: number | undefined
+  #quarantinedAt: number | undefined
   #isLeft = false
   readonly #backoff: Backoff
   readonly #listener: Listener = {
@@ -118,7 +118,7 @@ export class SegmentReader {
     this.segment = options.segment
     this.#parts = parts
     this.#options = options
-    this.#room = new Room(options.budget)
+    this.#credit = new Credit(options.budget)
     this.#offset = options.offset
     this.#eventOffset = options.offset
     this.#endOffset = options.endOffset ?? Number.POSITIVE_INFINITY
@@ -137,7 +137,7 @@ export class SegmentReader {
   /** The next chunk, if there is one. `ended`, `limit`, `missing` and `failed` are the last. */
   take(): Chunk | undefined {
     const chunk = this.#chunks.shift()
-    if (chunk?.kind === 'events') this.#room.freeChunk(chunk.data.length)
+    if (chunk?.kind === 'events') this.#credit.freeChunk(chunk.data.length)
     this.#readOn()
     return chunk
   }
@@ -146,7 +146,7 @@ export class SegmentReader {
     this.#stopped.abort()
     this.#endSession('over')
     for (const chunk of this.#chunks.splice(0))
-      if (chunk.kind === 'events') this.#room.freeChunk(chunk.data.length)
+      if (chunk.kind === 'events') this.#credit.freeChunk(chunk.data.length)
   }
 
   /** Begins one session after the other until everything has been read. */
@@ -161,7 +161,7 @@ export class SegmentReader {
         if (mayBeRestored || this.#isAtBreak) {
           const found = await this.#checkEnd(connection)
           if (found === 'broken') continue
-          if (found === 'mended') return this.#put({ kind: 'limit', mendedAt: this.#offset })
+          if (found === 'mended') return this.#put({ kind: 'limit', repairedAt: this.#offset })
         }
         mayBeRestored = false
         const end = await new Promise<SessionEnd>((resolve) => {
@@ -169,7 +169,7 @@ export class SegmentReader {
           this.#readOn()
         })
         if (end === 'over') return
-        if (end === 'damaged') await this.#passDamage(connection)
+        if (end === 'damaged') await this.#passCorruption(connection)
         else if (end === 'broken') {
           this.#parts.locations.forget(this.segment)
           mayBeRestored = true
@@ -184,7 +184,7 @@ export class SegmentReader {
   async #pause(): Promise<void> {
     const { signal } = this.#stopped
     await this.#backoff.wait(signal)
-    if (this.#shutAt === this.#eventOffset)
+    if (this.#quarantinedAt === this.#eventOffset)
       this.#isLeft ||= (await this.#options.isLeft?.({ signal })) === true
   }
 
@@ -215,7 +215,7 @@ export class SegmentReader {
     }
   }
 
-  async #passDamage(connection: StoreConnection): Promise<void> {
+  async #passCorruption(connection: StoreConnection): Promise<void> {
     const { signal } = this.#stopped
     const from = this.#eventOffset
     // The header of an event that has begun tells where the next one is.
@@ -223,9 +223,13 @@ export class SegmentReader {
     const offset = isEvent ? this.#offset + this.#missingBytes() : this.#offset
     this.#skipTo(from)
     try {
-      const to = await eventAfterDamage(connection, { segment: this.segment, offset, isEvent }, { signal })
+      const to = await eventAfterCorruption(
+        connection,
+        { segment: this.segment, offset, isEvent },
+        { signal },
+      )
       this.#skipTo(to)
-      this.#put({ kind: 'gap', from, to, error: this.#damage })
+      this.#put({ kind: 'gap', from, to, error: this.#corruption })
     } catch (error) {
       const mayPass = error instanceof SegmentError && error.code !== 'data-loss'
       if (!mayPass && !(error instanceof NetworkError)) throw error
@@ -238,7 +242,7 @@ export class SegmentReader {
     this.#pieces = []
     this.#eventOffset = offset
     this.#offset = offset
-    this.#room.shrinkTo(0)
+    this.#credit.shrinkTo(0)
   }
 
   /** Undefined if the attempt failed and another one may succeed. */
@@ -262,8 +266,8 @@ export class SegmentReader {
     if (this.#isAtBreak && this.#session.from < this.#offset) return this.#endSession('at-break')
     if (this.#isTooLong()) return this.#endInvalid(this.#invalid(this.#eventOffset, 'it is too long'))
     if (this.#chunks.length >= CHUNKS_MAX) return
-    const wantedBytes = this.#roomToReadOn()
-    if (!this.#room.growTo(wantedBytes)) return void this.#awaitRoom(wantedBytes)
+    const wantedBytes = this.#creditToReadOn()
+    if (!this.#credit.growTo(wantedBytes)) return void this.#awaitCredit(wantedBytes)
     const { connection } = this.#session
     this.#requestId = connection.open(
       {
@@ -288,27 +292,27 @@ export class SegmentReader {
    * How much room the next read needs. The rest of an event that has begun is in the segment, so there has to be room for all of it.
    * Only damage ends a segment within an event. The rest may never come then, so the read holds no room while it waits.
    */
-  #roomToReadOn(): number {
+  #creditToReadOn(): number {
     const begunBytes = this.#offset - this.#eventOffset
     if (begunBytes === 0 || this.#atTail) return 0
     const eventBytes = begunBytes + this.#missingBytes()
     // Later reads of an event make do with the room that the first one got.
-    if (this.#room.has(eventBytes)) return eventBytes
+    if (this.#credit.has(eventBytes)) return eventBytes
     return Math.max(eventBytes, begunBytes + this.#options.readBytes({ mayWait: false }))
   }
 
   /** Drops the event that has begun, and reads it again when there is room for so many bytes. */
-  async #awaitRoom(bytes: number): Promise<void> {
+  async #awaitCredit(bytes: number): Promise<void> {
     const { signal } = this.#stopped
     this.#waitsForDiskSpace = true
     this.#skipTo(this.#eventOffset)
     try {
-      await this.#room.waitFor(bytes, signal)
+      await this.#credit.waitFor(bytes, signal)
     } catch {
       return
     }
     this.#waitsForDiskSpace = false
-    if (signal.aborted) this.#room.shrinkTo(0)
+    if (signal.aborted) this.#credit.shrinkTo(0)
     else this.#readOn()
   }
 
@@ -329,8 +333,8 @@ export class SegmentReader {
 
   /** As much as there is room for, and enough for the rest of an event that has begun. Otherwise no further than `endOffset`. */
   #lengthToAskFor(): number {
-    const roomBytes = this.#room.bytes - (this.#offset - this.#eventOffset)
-    const length = Math.max(roomBytes, this.#missingBytes())
+    const creditBytes = this.#credit.bytes - (this.#offset - this.#eventOffset)
+    const length = Math.max(creditBytes, this.#missingBytes())
     if (length > 0) return length
     return Math.min(this.#options.readBytes({ mayWait: true }), this.#endOffset - this.#offset)
   }
@@ -356,7 +360,7 @@ export class SegmentReader {
     }
     if (reply.kind !== 'wrong-host') {
       const error = failureOf(reply, this.segment)
-      return error.code === 'data-loss' ? this.#endDamaged(error) : this.#end({ kind: 'failed', error })
+      return error.code === 'data-loss' ? this.#endCorrupt(error) : this.#end({ kind: 'failed', error })
     }
     this.#parts.locations.forget(this.segment)
     this.#endSession('pause')
@@ -373,7 +377,7 @@ export class SegmentReader {
     this.#atTail = atTail
     if (data.length > 0) {
       const wantedBytes = this.#offset - this.#eventOffset + data.length
-      if (!this.#room.growTo(wantedBytes)) return void this.#awaitRoom(wantedBytes)
+      if (!this.#credit.growTo(wantedBytes)) return void this.#awaitCredit(wantedBytes)
       const error = this.#addData(data)
       if (error !== undefined) return this.#endInvalid(error)
     }
@@ -385,7 +389,7 @@ export class SegmentReader {
     // A store that stops answers waiting reads without data. The same read is made again after a pause.
     if (data.length === 0) return this.#endSession('pause')
     this.#backoff.reset()
-    if (atTail) this.#room.shrinkTo(0)
+    if (atTail) this.#credit.shrinkTo(0)
     this.#readOn()
     // The program gets these events before the turn ends, and the store would wait for it.
     if (!atTail) this.#session?.connection.flush()
@@ -405,8 +409,8 @@ export class SegmentReader {
     const hasRest = end < whole.length && this.#eventOffset < this.#endOffset
     this.#pieces = hasRest ? [whole.subarray(end)] : []
     if (end > 0) {
-      this.#room.keepChunk(end)
-      this.#room.shrinkTo(whole.length - end)
+      this.#credit.keepChunk(end)
+      this.#credit.shrinkTo(whole.length - end)
       this.#put({ kind: 'events', data: whole.subarray(0, end), offset })
     }
     return error
@@ -436,22 +440,22 @@ export class SegmentReader {
   /** The bytes from `#eventOffset` on can be read, but are no event. */
   #endInvalid(error: MillraceError): void {
     this.#skipTo(this.#eventOffset)
-    this.#endDamaged(error)
+    this.#endCorrupt(error)
   }
 
-  #endDamaged(error: unknown): void {
-    if (this.#options.skipDamage !== true) return this.#end({ kind: 'failed', error })
-    if (error instanceof SegmentError && error.intact !== undefined) return this.#endShut(error)
-    this.#damage = error
+  #endCorrupt(error: unknown): void {
+    if (this.#options.skipCorrupt !== true) return this.#end({ kind: 'failed', error })
+    if (error instanceof SegmentError && error.intact !== undefined) return this.#endQuarantined(error)
+    this.#corruption = error
     this.#endSession('damaged')
   }
 
-  #endShut(error: SegmentError): void {
+  #endQuarantined(error: SegmentError): void {
     this.#endSession('pause')
     const from = this.#eventOffset
-    if (this.#shutAt !== from) this.#put({ kind: 'gap', from, to: undefined, error })
-    this.#shutAt = from
-    this.#put({ kind: 'shut', isLeft: this.#isLeft })
+    if (this.#quarantinedAt !== from) this.#put({ kind: 'gap', from, to: undefined, error })
+    this.#quarantinedAt = from
+    this.#put({ kind: 'quarantined', isLeft: this.#isLeft })
   }
 
   #end(chunk: Chunk): void {

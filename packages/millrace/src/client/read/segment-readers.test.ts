@@ -23,7 +23,7 @@ async function bench(world: World): Promise<Bench> {
   const { address } = await store.listen(world.node('store').host.network, { host: 'store', port: 1 })
   const { host } = world.node('client')
   const parts = { host, locations: new Locations(async () => address), pool: new StorePool(host) }
-  const readers = new SegmentReaders(parts, { skipDamage: false, onReady: () => undefined })
+  const readers = new SegmentReaders(parts, { skipCorrupt: false, onReady: () => undefined })
   return {
     store,
     readers,

@@ -24,7 +24,7 @@ export interface SegmentChunk {
 }
 
 export interface SegmentReadersOptions {
-  readonly skipDamage: boolean
+  readonly skipCorrupt: boolean
   /** Called when there may be a chunk to take. Callers of `next` need not know. */
   readonly onReady?: () => void
 }
@@ -56,7 +56,7 @@ export class SegmentReaders {
   add(id: bigint, from: SegmentPart): void {
     const reader = new SegmentReader(this.#parts, {
       ...from,
-      skipDamage: this.#options.skipDamage,
+      skipCorrupt: this.#options.skipCorrupt,
       budget: this.#budget,
       readBytes: ({ mayWait }) => this.#readBytes(mayWait ? WAITING_READ_BYTES_MIN : READ_BYTES_MIN),
       onReady: () => {

@@ -58,7 +58,7 @@ async function bench(world: World, segments: number): Promise<Bench> {
       return new StreamSource(parts, metadata, {
         from,
         until,
-        skipDamage: false,
+        skipCorrupt: false,
         onGap: (gap) => gaps.push(gap),
       })
     },

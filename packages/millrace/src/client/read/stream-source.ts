@@ -23,7 +23,7 @@ export interface Gap {
 export interface StreamSourceOptions {
   readonly from: Cut
   readonly until?: Cut | undefined
-  readonly skipDamage: boolean
+  readonly skipCorrupt: boolean
   readonly onGap: (gap: Gap) => void
 }
 
@@ -69,11 +69,11 @@ export class StreamSource implements EventSource {
     this.#parts = parts
     this.#metadata = metadata
     this.#options = options
-    this.#readers = new SegmentReaders(parts, { skipDamage: options.skipDamage })
+    this.#readers = new SegmentReaders(parts, { skipCorrupt: options.skipCorrupt })
   }
 
   /** The cut behind all acknowledged events; undefined before the first call of `next` has found where to begin. */
-  get place(): Cut | undefined {
+  get position(): Cut | undefined {
     if (this.#reading.size === 0) return undefined
     const cut = new Map([...this.#reading].map(([id, { offset }]) => [id, offset]))
     // A segment that waits for others takes over keys of those that have been read to their ends.
@@ -102,7 +102,7 @@ export class StreamSource implements EventSource {
           this.#options.onGap({ ...gap, segment })
           break
         }
-        case 'shut':
+        case 'quarantined':
           if (chunk.isLeft === true || this.#part?.limits.has(id) === true) await this.#leave(id, signal)
           break
         case 'limit':

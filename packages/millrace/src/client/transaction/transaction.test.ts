@@ -270,7 +270,7 @@ test(
     segments.intercept = (message, peer) => {
       if (message.kind !== 'append-block-end') return false
       const { requestId } = message
-      const failure = { segment: '', serverStackTrace: '', errorCode: -1, message: 'disk-full: no room' }
+      const failure = { segment: '', serverStackTrace: '', errorCode: -1, message: 'disk-full: no space' }
       peer.send({ kind: 'error-message', requestId, ...failure })
       return true
     }
@@ -295,7 +295,7 @@ test(
 )
 
 test(
-  'writeAll waits for room, and flush for the events that writeAll has passed on',
+  'writeAll waits for capacity, and flush for the events that writeAll has passed on',
   withClient(async ({ orders, controller }) => {
     const transaction = await orders.transaction()
     const long = 'x'.repeat(1024 * 1024)

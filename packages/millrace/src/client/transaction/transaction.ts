@@ -308,7 +308,8 @@ class TransactionHandle<T> implements Transaction<T> {
         // A `commit` that was called meanwhile waits for the rest. Only the end of the transaction closes the sink.
         if (this.#sink.closed) throw this.#refusal ?? storeClosed()
         this.#pusher.push(this.#sink, value, undefined, completion)
-        if (waitsForDiskSpace && this.#sink.room !== undefined) await orAborted(this.#sink.room, signal)
+        if (waitsForDiskSpace && this.#sink.capacity !== undefined)
+          await orAborted(this.#sink.capacity, signal)
         if (completion.error !== undefined) break
       }
     } catch (error) {

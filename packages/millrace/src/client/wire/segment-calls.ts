@@ -142,7 +142,7 @@ export interface SegmentCalls {
 
 export interface KnownState extends SegmentState {
   /** Whether the container of the segment is damaged: the segment may have been longer, and takes no events. */
-  readonly isDamaged: boolean
+  readonly isCorrupt: boolean
 }
 
 /** Like `segmentState`, but also tells what a damaged container still has of the segment. */
@@ -152,10 +152,10 @@ export async function knownState(
   options?: Wait,
 ): Promise<KnownState> {
   try {
-    return { ...(await segments.segmentState(segment, options)), isDamaged: false }
+    return { ...(await segments.segmentState(segment, options)), isCorrupt: false }
   } catch (error) {
     if (!isSegmentError(error, 'data-loss') || error.intact === undefined) throw error
-    return { ...error.intact, sealed: false, isDamaged: true }
+    return { ...error.intact, sealed: false, isCorrupt: true }
   }
 }
 

@@ -41,7 +41,7 @@ export function createSegmentCalls(options: SegmentClientOptions): SegmentCalls 
 export function segmentCalls(parts: ConnectionParts): SegmentCalls {
   const call: Call = (segment, request, expected, options = {}) =>
     callUntilAnswered(parts, { segment, request, ...options }, expected)
-  return { ...lifeCalls(call), ...attributeCalls(call), ...tableCalls(call) }
+  return { ...lifecycleCalls(call), ...attributeCalls(call), ...tableCalls(call) }
 }
 
 interface CallOptions extends Wait {
@@ -114,7 +114,7 @@ async function tryOnce(parts: ConnectionParts, one: OneCall): Promise<Reply | un
   }
 }
 
-type LifeCalls = Pick<
+type LifecycleCalls = Pick<
   SegmentCalls,
   | 'createSegment'
   | 'segmentState'
@@ -125,7 +125,7 @@ type LifeCalls = Pick<
   | 'mergeAll'
 >
 
-function lifeCalls(call: Call): LifeCalls {
+function lifecycleCalls(call: Call): LifecycleCalls {
   return {
     async createSegment(segment, { signal, rolloverBytes = 0 } = {}) {
       // Stores only record these values: the controller decides how a stream scales.

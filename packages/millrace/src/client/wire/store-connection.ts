@@ -148,7 +148,7 @@ export class StoreConnection {
   readonly #onClosed = new Set<(reason: NetworkError) => void>()
   #bulkBytes = 0
   /** Called when the connection is no longer congested, with the bytes that each had to send. The one that has waited longest comes first. */
-  readonly #turns = new Map<() => void, number>()
+  readonly #sendWaiters = new Map<() => void, number>()
   /** How much more was sent by those with the least to send than by those who had waited longest. */
   #leadBytes = 0
   readonly #hello: Deferred<void> = deferred()
@@ -287,7 +287,7 @@ export class StoreConnection {
     this.sendPiece(piece, () => {
       this.#bulkBytes -= piece.length
       release()
-      this.#giveTurns()
+      this.#wakeSendWaiters()
     })
   }
 
@@ -296,8 +296,8 @@ export class StoreConnection {
    * for those with the least to send, who would else wait for many large events. The other half is for those who have waited longest, so that
    * large events get their turn however many others are always busy.
    */
-  takeTurn(bytes: number, callback: () => void): void {
-    if (!this.#turns.has(callback)) this.#turns.set(callback, bytes)
+  whenWritable(bytes: number, callback: () => void): void {
+    if (!this.#sendWaiters.has(callback)) this.#sendWaiters.set(callback, bytes)
   }
 
   /** The connection keeps the process alive until `unref` has been called as often as `ref`. */
@@ -341,13 +341,14 @@ export class StoreConnection {
     return true
   }
 
-  #giveTurns(): void {
-    while (this.#turns.size > 0 && !this.congested) {
+  #wakeSendWaiters(): void {
+    while (this.#sendWaiters.size > 0 && !this.congested) {
       const isForLeast = this.#leadBytes < 0
-      let [next, least] = this.#turns.entries().next().value!
+      let [next, least] = this.#sendWaiters.entries().next().value!
       if (isForLeast)
-        for (const [callback, bytes] of this.#turns) if (bytes < least) [next, least] = [callback, bytes]
-      this.#turns.delete(next)
+        for (const [callback, bytes] of this.#sendWaiters)
+          if (bytes < least) [next, least] = [callback, bytes]
+      this.#sendWaiters.delete(next)
       const bytesBefore = this.#bulkBytes
       next()
       // Not what it had to send when it began to wait: there may be much more by now.

@@ -38,7 +38,7 @@ export class Completion {
   }
 
   /** An event was added once more, by another queue. */
-  noteMoved(): void {
+  markMoved(): void {
     this.#settle(1)
   }
 

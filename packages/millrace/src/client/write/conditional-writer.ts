@@ -39,7 +39,7 @@ export class ConditionalWriter {
   /** The connection on which this writer is set up. */
   #setUpOn: StoreConnection | undefined
   /** The last connection on which it was set up, also after a refusal, and how many there were. */
-  #line: { readonly connection: StoreConnection; readonly number: number } | undefined
+  #current: { readonly connection: StoreConnection; readonly number: number } | undefined
   #busy = false
   #onLost: (() => void) | undefined
   #stopListening: (() => void) | undefined
@@ -51,8 +51,8 @@ export class ConditionalWriter {
   }
 
   /** A number for the connection on which this writer has written; undefined if that has closed. */
-  get line(): number | undefined {
-    return this.#line?.connection.closed === false ? this.#line.number : undefined
+  get connectionNumber(): number | undefined {
+    return this.#current?.connection.closed === false ? this.#current.number : undefined
   }
 
   /** Called when the store can no longer hear this writer, because its connection broke. As long as it is set, the connection keeps the writer. */
@@ -104,7 +104,7 @@ export class ConditionalWriter {
         const setup = await connection.request(request)
         if (setup.kind !== 'append-setup') return this.#refused(setup)
         this.#setUpOn = connection
-        this.#noteLine(connection)
+        this.#recordConnection(connection)
         if (setup.lastEventNumber >= eventNumber) return 'stored'
       }
       const reply = await connection.request({ kind: 'conditional-append', writerId, eventNumber, ...append })
@@ -116,9 +116,9 @@ export class ConditionalWriter {
     }
   }
 
-  #noteLine(connection: StoreConnection): void {
-    if (this.#line?.connection === connection) return
-    this.#line = { connection, number: (this.#line?.number ?? 0) + 1 }
+  #recordConnection(connection: StoreConnection): void {
+    if (this.#current?.connection === connection) return
+    this.#current = { connection, number: (this.#current?.number ?? 0) + 1 }
     this.#listen()
   }
 
@@ -126,8 +126,8 @@ export class ConditionalWriter {
     this.#stopListening?.()
     this.#stopListening = undefined
     const onLost = this.#onLost
-    if (onLost !== undefined && this.line !== undefined)
-      this.#stopListening = this.#line?.connection.onClosed(onLost)
+    if (onLost !== undefined && this.connectionNumber !== undefined)
+      this.#stopListening = this.#current?.connection.onClosed(onLost)
   }
 
   /** The writer must be set up again after any such reply. Throws unless that may help, perhaps at another store. */

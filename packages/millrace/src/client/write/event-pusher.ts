@@ -13,7 +13,7 @@ export interface WriteOptions {
   readonly key?: string | undefined
 }
 
-interface TurnOptions extends Wait, WriteOptions {
+interface PushOptions extends Wait, WriteOptions {
   /** Whether the call waits for room although it cannot give up: it has more events to push. */
   readonly waitsForDiskSpace?: boolean
 }
@@ -40,25 +40,25 @@ export class EventPusher<T> {
    * Like `push`, but returns a promise if it has to wait for its turn. The value may change meanwhile. It is not pushed any more once another
    * event of the completion has failed.
    */
-  pushInTurn(
+  pushInOrder(
     sink: EventSink,
     value: T,
-    options: TurnOptions,
+    options: PushOptions,
     completion: Completion,
   ): undefined | Promise<void> {
     const waiting = this.#pushOrDefer(sink, value, options, completion)
-    return waiting && sink.inTurn([waiting], options.signal)
+    return waiting && sink.enqueue([waiting], options.signal)
   }
 
   /** Like `pushInTurn` for each value, without waiting in between. If one is not valid, it rejects when those before it are pushed. */
-  async pushAllInTurn(
+  async pushAllInOrder(
     sink: EventSink,
     values: Iterable<T>,
     { signal }: Wait,
     completion: Completion,
   ): Promise<void> {
     // Events take more memory while they wait than in their queues, so a call that finds room has it for all.
-    const options = { waitsForDiskSpace: isSignal(signal) && sink.room !== undefined }
+    const options = { waitsForDiskSpace: isSignal(signal) && sink.capacity !== undefined }
     const all: WaitingEvent[] = []
     try {
       for (const value of values) {
@@ -66,14 +66,14 @@ export class EventPusher<T> {
         if (waiting !== undefined) all.push(waiting)
       }
     } finally {
-      if (all.length > 0) await sink.inTurn(all, signal)
+      if (all.length > 0) await sink.enqueue(all, signal)
     }
   }
 
   #pushOrDefer(
     sink: EventSink,
     value: T,
-    options: TurnOptions,
+    options: PushOptions,
     completion: Completion,
   ): WaitingEvent | undefined {
     const { encoded, hash } = this.#encode(value, options)

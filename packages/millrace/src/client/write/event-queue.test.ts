@@ -100,10 +100,10 @@ test('a queue that failed its events can be used again', async () => {
   const [one, two, three] = [new Completion(), new Completion(), new Completion()]
   queue.pushText('a', 0, one)
   queue.pushText('b', 0, two)
-  const waiting = rejects(one.done(), /no room/)
-  strictEqual(queue.fail(new Error('no room')), 18)
+  const waiting = rejects(one.done(), /no space/)
+  strictEqual(queue.fail(new Error('no space')), 18)
   await waiting
-  await rejects(two.done(), /no room/)
+  await rejects(two.done(), /no space/)
   queue.pushText('c', 0, three)
   strictEqual(queue.send().lastEventNumber, 2)
   queue.acknowledge(2)

@@ -23,7 +23,7 @@ const BATCH_BYTES_MAX = 512 * 1024
 const SLAB_BYTES_MIN = 16 * 1024
 const SLAB_BYTES_MAX = 1024 * 1024
 /** A slab takes further batches only while it is at most so many times as large as what is in the queue. */
-const SLAB_SHARE_MAX = 4
+const SLAB_FRACTION_MAX = 4
 const RING_LENGTH_MIN = 64
 /** Longer rings shrink when they are this many times as long as they have to be. */
 const RING_LENGTH_KEPT = 1024
@@ -179,7 +179,7 @@ export class EventQueue {
         at = eventStart + slab.bytes.readInt32BE(at + 4)
         const completion = this.#completions[number & mask]!
         each(slab.bytes.subarray(eventStart, at), this.#hashes[number & mask]!, completion)
-        completion.noteMoved()
+        completion.markMoved()
       }
       slab.unpin()
     }
@@ -220,7 +220,7 @@ export class EventQueue {
     // Slabs are about as large as what is in the queue: a stream may have a thousand segments with a few events each. In the slab of a large
     // event, the small ones after it would keep all of it until the queue runs empty, which may never happen.
     const queued = this.#bytes + bytes
-    const isShared = fits && last.slab.bytes.length <= Math.max(SLAB_BYTES_MIN, SLAB_SHARE_MAX * queued)
+    const isShared = fits && last.slab.bytes.length <= Math.max(SLAB_BYTES_MIN, SLAB_FRACTION_MAX * queued)
     const slab = isShared
       ? last.slab.pin()
       : this.#slabs.take(Math.max(bytes, SLAB_BYTES_MIN, Math.min(queued, SLAB_BYTES_MAX)))

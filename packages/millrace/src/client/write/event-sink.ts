@@ -8,7 +8,7 @@ import type { EventQueue } from './event-queue.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
 /** Producers that wait may go on when no more than this share of `bytesMax` is in use. */
-const RESUME_SHARE = 0.75
+const RESUME_FRACTION = 0.75
 /** A queue with fewer bytes takes more, however much is in the others: their stores may not answer. */
 const QUEUE_BYTES_MIN = 64 * 1024
 
@@ -40,7 +40,7 @@ export class EventSink {
   #admitsSoon = false
   #bytes = 0
   #closed = false
-  #room: Deferred<void> | undefined
+  #capacity: Deferred<void> | undefined
 
   constructor(options: EventSinkOptions) {
     this.#options = options
@@ -72,11 +72,13 @@ export class EventSink {
     if (this.#waiters.size === 0 && (!waitsForDiskSpace || this.#bytes <= this.#options.bytesMax))
       return false
     const queue = this.#queueOf(hash)
-    return this.#waiters.has(queue) || (waitsForDiskSpace && !this.#hasRoom(queue, this.#options.bytesMax))
+    return (
+      this.#waiters.has(queue) || (waitsForDiskSpace && !this.#hasCapacity(queue, this.#options.bytesMax))
+    )
   }
 
   /** Pushes each event when there is room, after those that wait already for the same queue. */
-  inTurn(events: readonly WaitingEvent[], signal: AbortSignal | undefined): Promise<void> {
+  enqueue(events: readonly WaitingEvent[], signal: AbortSignal | undefined): Promise<void> {
     return untilAborted(
       (resolve, reject) => {
         let left = events.length
@@ -116,10 +118,10 @@ export class EventSink {
   }
 
   /** Undefined while there is room; otherwise resolves when there is room again. Never rejects. */
-  get room(): Promise<void> | undefined {
+  get capacity(): Promise<void> | undefined {
     if (this.#bytes <= this.#options.bytesMax) return undefined
-    this.#room ??= deferred()
-    return this.#room.promise
+    this.#capacity ??= deferred()
+    return this.#capacity.promise
   }
 
   /** The completion is told when the event is durable or has failed. */
@@ -139,9 +141,9 @@ export class EventSink {
     this.#bytes -= bytes
     assert(this.#bytes >= 0, 'Only bytes that were pushed are freed')
     if (this.#waiters.size > 0) this.#admitSoon()
-    if (this.#room === undefined || this.#bytes > this.#options.bytesMax * RESUME_SHARE) return
-    this.#room.resolve()
-    this.#room = undefined
+    if (this.#capacity === undefined || this.#bytes > this.#options.bytesMax * RESUME_FRACTION) return
+    this.#capacity.resolve()
+    this.#capacity = undefined
   }
 
   /** Events that are not durable fail with this error. */
@@ -158,7 +160,7 @@ export class EventSink {
     this.#waiters.set(waiter.queue, waiters.add(waiter))
   }
 
-  #hasRoom(queue: EventQueue, bytesMax: number): boolean {
+  #hasCapacity(queue: EventQueue, bytesMax: number): boolean {
     return this.#bytes <= bytesMax || queue.bytes < QUEUE_BYTES_MIN
   }
 
@@ -174,11 +176,11 @@ export class EventSink {
 
   #admit(): void {
     const { bytesMax } = this.#options
-    const sharedMax = this.#bytes <= bytesMax * RESUME_SHARE ? bytesMax : 0
+    const sharedMax = this.#bytes <= bytesMax * RESUME_FRACTION ? bytesMax : 0
     for (const [queue, waiters] of this.#waiters) {
       const waiting = waiters.size
       for (const waiter of waiters) {
-        if (!this.#hasRoom(queue, sharedMax)) break
+        if (!this.#hasCapacity(queue, sharedMax)) break
         waiters.delete(waiter)
         waiter.push()
       }

@@ -282,13 +282,13 @@ test(
         kind: 'error-message',
         requestId,
         segment: S,
-        message: 'disk-full: no room',
+        message: 'disk-full: no space',
         errorCode: -1,
       })
       return true
     }
     const failing = write('a').catch((error: Error) => error.message)
-    match(String(await failing), /no room/)
+    match(String(await failing), /no space/)
     await write('b')
     deepStrictEqual(segment.events, ['b'])
   }),

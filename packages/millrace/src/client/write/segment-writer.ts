@@ -56,13 +56,13 @@ export interface SegmentWriterOwner {
    * The segment takes no more events. The owner moves those that are in the queue, and those still to come. `isInDoubt`: the segment is gone, and nobody
    * knows whether it had some of them.
    */
-  onEnded(writer: SegmentWriter, outcome: { readonly isInDoubt: boolean }): void
+  onEnded(writer: SegmentWriter, outcome: { readonly isOutcomeUnknown: boolean }): void
   /** The events in the queue will not be sent any more. The owner fails them. `isInDoubt`: an earlier session has sent some, and got no answer. */
-  onFailed(writer: SegmentWriter, error: Error, outcome: { readonly isInDoubt: boolean }): void
+  onFailed(writer: SegmentWriter, error: Error, outcome: { readonly isOutcomeUnknown: boolean }): void
 }
 
 /** Why a session ended. After `moved` another store may have the segment, or a new setup tells which event comes next. */
-type SessionEnd = 'broken' | 'moved' | 'ended' | 'in-doubt' | Error
+type SessionEnd = 'broken' | 'moved' | 'ended' | 'unknown-outcome' | Error
 
 export class SegmentWriter {
   readonly segment: string
@@ -127,9 +127,9 @@ export class SegmentWriter {
       while (!this.#ended && this.queue.events > 0) {
         const end = await this.#attempt()
         if (this.#ended) return
-        if (end === 'ended' || end === 'in-doubt') {
+        if (end === 'ended' || end === 'unknown-outcome') {
           this.#end()
-          this.#owner.onEnded(this, { isInDoubt: end === 'in-doubt' })
+          this.#owner.onEnded(this, { isOutcomeUnknown: end === 'unknown-outcome' })
         } else if (end instanceof Error) this.#fail(end)
         else {
           this.#parts.locations.forget(this.segment)
@@ -146,7 +146,7 @@ export class SegmentWriter {
   }
 
   #fail(error: Error): void {
-    this.#owner.onFailed(this, error, { isInDoubt: !this.#isSetUp && this.queue.batchesInFlight > 0 })
+    this.#owner.onFailed(this, error, { isOutcomeUnknown: !this.#isSetUp && this.queue.batchesInFlight > 0 })
   }
 
   async #attempt(): Promise<SessionEnd> {
@@ -203,7 +203,7 @@ class Session {
    * when an append follows one that failed, so with two in flight every session might end before the failure is read.
    */
   #proven = false
-  readonly #onTurn = (): void => this.sendOn()
+  readonly #onWritable = (): void => this.sendOn()
 
   constructor(parts: SessionParts) {
     this.#parts = parts
@@ -232,7 +232,7 @@ class Session {
       if (inFlight > 0 && (!this.#proven || queue.bytesInFlight + next.bytes > WINDOW_BYTES)) return
       // On a slow link a few events of one segment would else wait until all that others have is sent.
       const isBulk = inFlight > 0 || next.bytes > PROMPT_BYTES_MAX
-      if (isBulk && connection.congested) return connection.takeTurn(next.bytes, this.#onTurn)
+      if (isBulk && connection.congested) return connection.whenWritable(next.bytes, this.#onWritable)
       this.#send(isBulk)
     }
   }
@@ -272,7 +272,7 @@ class Session {
   #onMissing(remark: string): void {
     // Before the setup is answered, what is in flight was sent by an earlier session.
     const hasLostAnswers = this.#state === 'setup' && this.#parts.queue.batchesInFlight > 0
-    this.end(hasLostAnswers && remark !== NEVER_APPENDED ? 'in-doubt' : 'ended')
+    this.end(hasLostAnswers && remark !== NEVER_APPENDED ? 'unknown-outcome' : 'ended')
   }
 
   #onSetup(lastEventNumber: Long): void {

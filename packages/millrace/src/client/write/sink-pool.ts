@@ -39,7 +39,7 @@ export class SinkPool {
   }
 
   /** Its sink is closed. */
-  giveBackSource(source: Source): void {
+  releaseSource(source: Source): void {
     this.#free.push(source)
   }
 

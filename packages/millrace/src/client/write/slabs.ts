@@ -37,7 +37,7 @@ export class Slab {
 
   unpin(): void {
     assert(this.#pins > 0, 'Only a pinned slab is unpinned')
-    if (--this.#pins === 0) this.#pool.giveBack(this)
+    if (--this.#pins === 0) this.#pool.release(this)
   }
 }
 
@@ -62,7 +62,7 @@ export class SlabPool {
   }
 
   /** Only for a slab that nothing pins. */
-  giveBack(slab: Slab): void {
+  release(slab: Slab): void {
     const size = slab.bytes.length
     this.#pinnedBytes -= size
     const free = this.#free[SIZES.indexOf(size)]

@@ -104,18 +104,18 @@ test(
 )
 
 test(
-  'a sink above its limit tells when there is room again',
+  'a sink above its limit tells when there is capacity again',
   inWorld(async (world) => {
     const { create, sink, write } = await bench(world, { bytesMax: 1000 })
     await create(1)
     const small = write('a', 'x'.repeat(500))
-    const roomBefore = sink.room
-    strictEqual(roomBefore, undefined)
+    const capacityBefore = sink.capacity
+    strictEqual(capacityBefore, undefined)
     const large = write('a', 'x'.repeat(500))
-    const { room } = sink
-    ok(room !== undefined)
-    strictEqual(sink.room, room)
-    await room
+    const { capacity } = sink
+    ok(capacity !== undefined)
+    strictEqual(sink.capacity, capacity)
+    await capacity
     ok(sink.bytes <= 750)
     await Promise.all([small, large])
     strictEqual(sink.bytes, 0)

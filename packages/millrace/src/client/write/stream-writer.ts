@@ -11,9 +11,9 @@ import { CoalescedRuns } from '../../base/queues.ts'
 import { Backoff } from '../../base/waiting.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import {
-  afterLostAnswer,
+  afterLostResponse,
   asMillraceError,
-  eventsInDoubt,
+  eventsOutcomeUnknown,
   isMillraceError,
   MillraceError,
   storeClosed,
@@ -119,13 +119,17 @@ export class StreamWriter {
     if (writer === undefined) {
       writer = new SegmentWriter(this.#parts, segment.name, {
         onDurable: (bytes) => this.sink.free(bytes),
-        onEnded: (ended, { isInDoubt }) => {
-          if (isInDoubt) this.#failQueue(ended.queue, eventsInDoubt(this.#metadata.stream, segment.name))
+        onEnded: (ended, { isOutcomeUnknown }) => {
+          if (isOutcomeUnknown)
+            this.#failQueue(ended.queue, eventsOutcomeUnknown(this.#metadata.stream, segment.name))
           void this.#replace(ended, segment)
         },
-        onFailed: (failed, error, { isInDoubt }) => {
-          this.#failQueue(failed.queue, isInDoubt ? afterLostAnswer(error, this.#metadata.stream) : error)
-          if (isSegmentError(error, 'data-loss')) void this.#leaveDamaged(failed, segment)
+        onFailed: (failed, error, { isOutcomeUnknown }) => {
+          this.#failQueue(
+            failed.queue,
+            isOutcomeUnknown ? afterLostResponse(error, this.#metadata.stream) : error,
+          )
+          if (isSegmentError(error, 'data-loss')) void this.#leaveCorrupt(failed, segment)
         },
       })
       this.#writers.set(segment.id, writer)
@@ -137,7 +141,7 @@ export class StreamWriter {
    * A segment in a damaged container cannot tell that the stream has scaled away from it, or was deleted and perhaps created again. The
    * controller can.
    */
-  async #leaveDamaged(writer: SegmentWriter, segment: Segment): Promise<void> {
+  async #leaveCorrupt(writer: SegmentWriter, segment: Segment): Promise<void> {
     const isLeft = await this.#metadata.isLeft(segment.id, { signal: this.#closing }).catch(
       // After any other failure the next event that the segment refuses makes another attempt.
       (error: unknown) => isMillraceError(error) && error.code === 'stream-not-found',
@@ -155,7 +159,7 @@ export class StreamWriter {
       if (this.sink.closed) return
       // Only what has its keys is looked at: thousands of segments may end at once.
       const routes = this.#routes
-      const { first, end } = placeOf(segment, routes)
+      const { first, end } = indexRangeOf(segment, routes)
       const replaced = routes
         .slice(first, end)
         .flatMap((route) => (route.segment.id === segment.id ? this.#split(route, segments) : [route]))
@@ -177,7 +181,7 @@ export class StreamWriter {
     const backoff = new Backoff(this.#parts.host)
     for (;;) {
       const all = await this.#segments.run()
-      const { first, end } = placeOf(ended, all)
+      const { first, end } = indexRangeOf(ended, all)
       const segments = all.slice(first, end)
       if (segments.every(({ id }) => id !== ended.id)) return segments
       await backoff.wait(this.#closing)
@@ -186,7 +190,7 @@ export class StreamWriter {
 
   /** Divides a route among the segments that take over its keys. */
   #split(route: SegmentRoute, segments: readonly Segment[]): readonly SegmentRoute[] {
-    const { first, end } = placeOf(route, segments)
+    const { first, end } = indexRangeOf(route, segments)
     const routes = segments.slice(first, end).map((segment) => routeTo(segment, route))
     if (routes.at(-1)?.high === route.high) return routes
     const names = segments.map(({ name }) => name).join(', ')
@@ -217,7 +221,7 @@ function routeTo(segment: Segment, { low, high }: KeyRange): SegmentRoute {
 }
 
 /** Where those are that have keys of the range. They are sorted by key, and do not overlap. */
-function placeOf(
+function indexRangeOf(
   range: KeyRange,
   sorted: readonly KeyRange[],
 ): { readonly first: number; readonly end: number } {

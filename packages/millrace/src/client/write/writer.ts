@@ -52,7 +52,7 @@ export class EventWriter<T> implements Writer<T> {
     if (this.#failure !== undefined) return quietly(this.#failure)
     if (options !== undefined && options.key === undefined) checkOptions('push()', options, { key: true })
     this.#parts.push(value, options, this.#pushed)
-    return this.#parts.sink.room
+    return this.#parts.sink.capacity
   }
 
   async flush(options?: Wait): Promise<void> {

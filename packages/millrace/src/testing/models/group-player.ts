@@ -9,7 +9,7 @@ import { newGroupConfig } from '../../client/group/state/configuration.ts'
 import { decide, leave, type ReaderDecision } from '../../client/group/reader/decisions.ts'
 import type { Following } from '../../client/group/reader/following.ts'
 import { Heartbeats } from '../../client/group/reader/heartbeats.ts'
-import { Holding } from '../../client/group/reader/holding.ts'
+import { Assignment } from '../../client/group/reader/assignment.ts'
 import { firstTimers, NO_OFFERS, type Timers } from '../../client/group/reader/member.ts'
 import type { ReadingBounds } from '../../client/group/reader/reading-bounds.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
@@ -64,13 +64,13 @@ export interface PlayerOptions {
 }
 
 export class Player {
-  readonly holdings: Map<string, Holding> = new Map()
+  readonly assignments: Map<string, Assignment> = new Map()
   readonly reader: string
   readonly #options: PlayerOptions
   readonly #heartbeats: Heartbeats
   timers: Timers = firstTimers(0)
   heartbeat: Long | undefined
-  delivering: Holding | undefined
+  delivering: Assignment | undefined
   #joinedMs = Number.POSITIVE_INFINITY
 
   constructor(reader: string, options: PlayerOptions = {}) {
@@ -87,7 +87,7 @@ export class Player {
       const { updates, result } = decide(state, {
         reader: this.reader,
         heartbeat: this.heartbeat,
-        holdings: this.holdings,
+        assignments: this.assignments,
         delivering: new Set(this.delivering === undefined ? [] : [this.delivering]),
         bounds: this.#options.bounds,
         timers: this.timers,
@@ -107,10 +107,10 @@ export class Player {
       if (this.heartbeat === undefined) this.#joinedMs = nowMs
       this.heartbeat = result.heartbeat ?? this.heartbeat
       this.timers = result.timers
-      for (const { holding, offset } of result.recorded) holding.recorded = offset
-      for (const { segment } of [...result.completed, ...result.released]) this.holdings.delete(segment)
+      for (const { assignment, offset } of result.recorded) assignment.recorded = offset
+      for (const { segment } of [...result.completed, ...result.released]) this.assignments.delete(segment)
       for (const { segment, offset } of result.acquired)
-        this.holdings.set(segment, new Holding(segment, offset))
+        this.assignments.set(segment, new Assignment(segment, offset))
       if (!result.again) return { last: result, kinds }
     }
   }
@@ -122,7 +122,7 @@ export class Player {
 
   /** The player was removed from the group, and joins again when it plays next. */
   lose(): void {
-    this.holdings.clear()
+    this.assignments.clear()
     this.heartbeat = undefined
   }
 }

@@ -26,7 +26,7 @@ import { StreamMetadata } from '../../metadata/metadata.ts'
 import { newGroupConfig } from '../state/configuration.ts'
 import { complete } from './completions.ts'
 import { followingOf, isOutdated } from './following.ts'
-import { Holding } from './holding.ts'
+import { Assignment } from './assignment.ts'
 
 const READER = 'anna'
 const CHANGES = 20
@@ -38,7 +38,7 @@ class Race {
   readonly #state: GroupState
   readonly #completed = new Set<bigint>()
   /** Each with whether its answer is still good. */
-  readonly #answered = new Map<Holding, () => boolean>()
+  readonly #answered = new Map<Assignment, () => boolean>()
   /** What may happen next. */
   readonly #steps: { readonly isDue: () => boolean; readonly resume: () => void }[] = []
   readonly #failures: unknown[] = []
@@ -127,26 +127,26 @@ class Race {
     for (;;) {
       const asked = state.lastJump
       const following = await followingOf({ metadata: this.#metadata(), group: { state } }, segment, { host })
-      const holding = new Holding(segment, 0)
-      holding.end = { kind: 'ended', following }
+      const assignment = new Assignment(segment, 0)
+      assignment.end = { kind: 'ended', following }
       const isGood = (): boolean => !isOutdated(following, { asked, now: state.lastJump })
-      this.#answered.set(holding, isGood)
-      while (this.#answered.has(holding) && isGood())
-        await this.#turn().then(() => this.#completeSome(holding))
-      if (!this.#answered.delete(holding)) return
+      this.#answered.set(assignment, isGood)
+      while (this.#answered.has(assignment) && isGood())
+        await this.#turn().then(() => this.#completeSome(assignment))
+      if (!this.#answered.delete(assignment)) return
     }
   }
 
   /** One reader may have other segments, too. */
-  #completeSome(own: Holding): void {
-    const holdings = [...this.#answered].flatMap(([holding, isGood]) =>
-      isGood() && (holding === own || this.#random.chance(0.2)) ? [holding] : [],
+  #completeSome(own: Assignment): void {
+    const assignments = [...this.#answered].flatMap(([assignment, isGood]) =>
+      isGood() && (assignment === own || this.#random.chance(0.2)) ? [assignment] : [],
     )
-    const { completed, updates } = complete(this.#state, READER, holdings)
+    const { completed, updates } = complete(this.#state, READER, assignments)
     for (const update of updates) this.#state.apply(update)
-    for (const holding of completed) {
-      this.#answered.delete(holding)
-      this.#completed.add(holding.id)
+    for (const assignment of completed) {
+      this.#answered.delete(assignment)
+      this.#completed.add(assignment.id)
     }
   }
 

@@ -10,7 +10,7 @@ import type { FirstKnown, Segment } from '../../metadata/metadata.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
 import type { Following, FollowingSegment } from './following.ts'
-import type { Holding } from './holding.ts'
+import type { Assignment } from './assignment.ts'
 
 /**
  * Completes those that have ended; after a scale of the whole stream there may be thousands. A jump makes other answers outdated, so it is written only
@@ -19,9 +19,9 @@ import type { Holding } from './holding.ts'
 export function complete(
   state: GroupState,
   reader: string,
-  holdings: readonly Holding[],
-): { readonly completed: readonly Holding[]; readonly updates: GroupUpdate[] } {
-  const ended = holdings.filter((one) => one.end?.kind === 'at-group-end' || answerOf(one) !== undefined)
+  assignments: readonly Assignment[],
+): { readonly completed: readonly Assignment[]; readonly updates: GroupUpdate[] } {
+  const ended = assignments.filter((one) => one.end?.kind === 'at-group-end' || answerOf(one) !== undefined)
   if (ended.length === 0) return { completed: [], updates: [] }
   const target = ended.some((one) => targetOf(one) === undefined) ? undefined : targetOf(ended[0]!)
   const completed = ended.filter((one) => targetOf(one) === target)
@@ -29,13 +29,13 @@ export function complete(
   return { completed, updates: completed.map((one) => completions.add(one)) }
 }
 
-function answerOf({ end }: Holding): Following | undefined {
+function answerOf({ end }: Assignment): Following | undefined {
   return end?.kind === 'ended' ? end.following : undefined
 }
 
 /** The epoch to which the group jumps after it, if it does. */
-function targetOf(holding: Holding): bigint | undefined {
-  const following = answerOf(holding)
+function targetOf(assignment: Assignment): bigint | undefined {
+  const following = answerOf(assignment)
   return following?.kind === 'successors' ? undefined : following?.first.id
 }
 
@@ -59,9 +59,9 @@ class Completions {
       for (const id of ids) if (!known.has(id)) this.#awaited.set(id, name)
   }
 
-  add(holding: Holding): GroupUpdate {
-    const { segment } = holding
-    const following = answerOf(holding)
+  add(assignment: Assignment): GroupUpdate {
+    const { segment } = assignment
+    const following = answerOf(assignment)
     // First, since no segment of a jump may wait for it.
     this.#completed.add(segment)
     const isLast = this.#state.endSegments.has(segment) || following === undefined

@@ -57,11 +57,11 @@ class Game {
 
   read(player: Player | JavaPlayer, bytes: number): void {
     if (player instanceof Player) {
-      for (const holding of player.holdings.values()) {
-        if (holding.end !== undefined) continue
-        const { to, ended } = this.model.read(holding.segment, holding.position, bytes)
-        holding.ack(to)
-        if (ended) holding.end = { kind: 'ended', following: this.model.following(holding.segment) }
+      for (const assignment of player.assignments.values()) {
+        if (assignment.end !== undefined) continue
+        const { to, ended } = this.model.read(assignment.segment, assignment.position, bytes)
+        assignment.ack(to)
+        if (ended) assignment.end = { kind: 'ended', following: this.model.following(assignment.segment) }
       }
       return
     }

@@ -21,7 +21,7 @@ test('the first reader acquires all segments, and later ones get their share wit
   const state = newGroupState(9)
   const anna = new Player('anna')
   deepStrictEqual(anna.play(state, 0).kinds.slice(0, 2), ['add-reader', 'acquire-segment'])
-  strictEqual(anna.holdings.size, 9)
+  strictEqual(anna.assignments.size, 9)
   const bert = new Player('bert')
   const cleo = new Player('cleo')
   for (let nowMs = 100; nowMs < 20_000; nowMs += 100)
@@ -33,7 +33,7 @@ test('acknowledged positions are recorded within 5 s, without giving up the segm
   const state = newGroupState(2)
   const anna = new Player('anna')
   anna.play(state, 0)
-  const [first] = anna.holdings.values()
+  const [first] = anna.assignments.values()
   first?.ack(100)
   deepStrictEqual(anna.play(state, 1000).kinds, [])
   deepStrictEqual(anna.play(state, 4500).kinds, [
@@ -52,7 +52,7 @@ test('while a checkpoint waits for a reader, the reader only reports', () => {
   anna.play(state, 0)
   state.apply({ kind: 'add-reader', reader: 'bert' })
   state.apply({ kind: 'create-checkpoint', checkpoint: 'x' })
-  for (const holding of anna.holdings.values()) holding.ack(7)
+  for (const assignment of anna.assignments.values()) assignment.ack(7)
   // The report contains the acknowledged positions, so there is nothing else to record.
   const { kinds } = anna.play(state, 5000)
   strictEqual(kinds[0], 'report-checkpoint')
@@ -66,7 +66,7 @@ test('positions are recorded after a silent checkpoint, because it does not reco
   const anna = new Player('anna')
   anna.play(state, 0)
   state.apply({ kind: 'create-checkpoint', checkpoint: 'x_SILENT_' })
-  for (const holding of anna.holdings.values()) holding.ack(7)
+  for (const assignment of anna.assignments.values()) assignment.ack(7)
   anna.play(state, 5000)
   strictEqual(state.segmentsOf('anna')?.get(segmentOf(0)), 7)
 })
@@ -75,11 +75,11 @@ test('a reader does not release the segment whose events its program is processi
   const state = newGroupState(2)
   const anna = new Player('anna')
   anna.play(state, 0)
-  const held = [...anna.holdings.values()].at(-1)
+  const held = [...anna.assignments.values()].at(-1)
   anna.delivering = held
   state.apply({ kind: 'add-reader', reader: 'bert' })
   for (let nowMs = 0; nowMs < 3000; nowMs += 500) anna.play(state, nowMs)
-  deepStrictEqual([...anna.holdings.values()], [held])
+  deepStrictEqual([...anna.assignments.values()], [held])
 })
 
 test('a reader notices that it was removed, or replaced by another one with its id', () => {
@@ -101,7 +101,7 @@ test('a reader that was replaced at the same millisecond, by one with the same s
     const [old, next] = [new Player('anna', { wallMs }), new Player('anna', { wallMs })]
     old.play(state, 0)
     next.play(state, 0)
-    deepStrictEqual([...next.holdings.keys()], [...old.holdings.keys()])
+    deepStrictEqual([...next.assignments.keys()], [...old.assignments.keys()])
     strictEqual(next.play(state, 5000).last.kind, 'progress')
     strictEqual(old.play(state, 5000).last.kind, 'replaced')
   }
@@ -112,14 +112,14 @@ test('a reader looks through the segments of its group once, however many of its
     const state = newGroupState(count)
     const anna = new Player('anna')
     anna.play(state, 0)
-    for (const [index, holding] of [...anna.holdings.values()].entries()) {
-      const successor = { segment: segmentOf(count + index), range: undefined, predecessors: [holding.id] }
-      holding.end = { kind: 'ended', following: { kind: 'successors', successors: [successor] } }
+    for (const [index, assignment] of [...anna.assignments.values()].entries()) {
+      const successor = { segment: segmentOf(count + index), range: undefined, predecessors: [assignment.id] }
+      assignment.end = { kind: 'ended', following: { kind: 'successors', successors: [successor] } }
     }
     const { mock } = t.mock.method(state, 'positions')
     anna.play(state, 100)
     deepStrictEqual(
-      [...anna.holdings.keys()],
+      [...anna.assignments.keys()],
       Array.from({ length: count }, (_, index) => segmentOf(count + index)),
     )
     return mock.callCount()
@@ -143,10 +143,11 @@ test('when a stream was created anew, its segments are added once, however many 
   })
   anna.play(state, 0)
   const names = Array.from({ length: count }, (_, index) => segmentOf(count + index))
-  for (const holding of anna.holdings.values()) holding.end = { kind: 'ended', following: replacedBy(names) }
+  for (const assignment of anna.assignments.values())
+    assignment.end = { kind: 'ended', following: replacedBy(names) }
   anna.play(state, 100)
   deepStrictEqual(added, names)
-  deepStrictEqual([...anna.holdings.keys()], names)
+  deepStrictEqual([...anna.assignments.keys()], names)
 })
 
 test('when many segments were merged into one, the group is told once which ones that follows', () => {
@@ -155,49 +156,49 @@ test('when many segments were merged into one, the group is told once which ones
   const updates: GroupUpdate[] = []
   const anna = new Player('anna', { onUpdate: (update) => updates.push(update) })
   anna.play(state, 0)
-  const predecessors = [...anna.holdings.values()].map(({ id }) => id)
+  const predecessors = [...anna.assignments.values()].map(({ id }) => id)
   const successors = [{ segment: 'shop/orders/300.#epoch.1', range: undefined, predecessors }]
-  for (const holding of anna.holdings.values())
-    holding.end = { kind: 'ended', following: { kind: 'successors', successors } }
+  for (const assignment of anna.assignments.values())
+    assignment.end = { kind: 'ended', following: { kind: 'successors', successors } }
   anna.play(state, 1)
   const named = updates.flatMap((update) =>
     update.kind === 'complete-segment' ? [...update.successors.values()].flat() : [],
   )
   strictEqual(named.length, count)
-  strictEqual(state.unassigned.size + anna.holdings.size, 1)
+  strictEqual(state.unassigned.size + anna.assignments.size, 1)
 })
 
 test('a new stream does not wait for a segment of the old one that was completed in the same decision', () => {
   const state = newGroupState(2)
   const anna = new Player('anna')
   anna.play(state, 0)
-  const [first, second] = [...anna.holdings.values()]
+  const [first, second] = [...anna.assignments.values()]
   // When the first one ended, the old stream was only sealed.
   first!.end = { kind: 'ended', following: { kind: 'successors', successors: [] } }
   const next = segmentOf(2)
   const following = replacedBy([next])
   second!.end = { kind: 'ended', following }
   anna.play(state, 100)
-  deepStrictEqual([...anna.holdings.keys()], [next])
+  deepStrictEqual([...anna.assignments.keys()], [next])
 })
 
 test('a new stream does not wait for ever for segments of the old one that nobody has found in time', () => {
   const state = newGroupState(2)
   const anna = new Player('anna')
   anna.play(state, 0)
-  const [first, second] = [...anna.holdings.values()]
+  const [first, second] = [...anna.assignments.values()]
   const [unfound, waiting, next] = [segmentOf(2), segmentOf(3), segmentOf(4)]
   // What follows both comes after something that only the first one would have led to.
   const merged = { segment: waiting, range: undefined, predecessors: [segmentIdOfName(unfound)] }
   second!.end = { kind: 'ended', following: { kind: 'successors', successors: [merged] } }
   anna.play(state, 100)
   const following = replacedBy([next])
-  let holding = first!
+  let assignment = first!
   for (const expected of [unfound, waiting, next]) {
-    holding.end = { kind: 'ended', following }
+    assignment.end = { kind: 'ended', following }
     anna.play(state, 200)
-    deepStrictEqual([...anna.holdings.keys()], [expected])
-    holding = anna.holdings.get(expected)!
+    deepStrictEqual([...anna.assignments.keys()], [expected])
+    assignment = anna.assignments.get(expected)!
   }
 })
 
@@ -210,10 +211,10 @@ test('a reader that stops at a cut acquires only segments before it, and then le
   }
   const anna = new Player('anna', { bounds })
   anna.play(state, 0)
-  deepStrictEqual([...anna.holdings.keys()], [segmentOf(0), segmentOf(1)])
-  for (const holding of anna.holdings.values()) {
-    holding.ack(100)
-    holding.end = { kind: 'at-cut' }
+  deepStrictEqual([...anna.assignments.keys()], [segmentOf(0), segmentOf(1)])
+  for (const assignment of anna.assignments.values()) {
+    assignment.ack(100)
+    assignment.end = { kind: 'at-cut' }
   }
   const { last, kinds } = anna.play(state, 100)
   strictEqual(last.kind, 'finished')
@@ -227,14 +228,14 @@ test('a segment that has ended is completed once its successors are known, and t
   const state = newGroupState(2)
   const anna = new Player('anna')
   anna.play(state, 0)
-  const holding = anna.holdings.get(segmentOf(0))!
-  holding.end = { kind: 'ended', following: undefined }
+  const assignment = anna.assignments.get(segmentOf(0))!
+  assignment.end = { kind: 'ended', following: undefined }
   deepStrictEqual(anna.play(state, 100).kinds, [])
   const range = { low: 0, high: 0.5 }
   const successors = [{ segment: 'shop/orders/2.#epoch.1', range, predecessors: [0n] }]
-  holding.end = { kind: 'ended', following: { kind: 'successors', successors } }
+  assignment.end = { kind: 'ended', following: { kind: 'successors', successors } }
   ok(anna.play(state, 200).kinds.includes('complete-segment'))
-  deepStrictEqual([...anna.holdings.keys()].toSorted(), [segmentOf(1), 'shop/orders/2.#epoch.1'])
+  deepStrictEqual([...anna.assignments.keys()].toSorted(), [segmentOf(1), 'shop/orders/2.#epoch.1'])
   deepStrictEqual(state.rangeOf('shop/orders/2.#epoch.1'), range)
 })
 
@@ -272,7 +273,7 @@ test('however readers come and go, no update is illegal, no segment is lost, and
         nowMs += afterMs
         const player = playerOf(slot)
         if (kind === 'play') player.play(state, nowMs)
-        else if (kind === 'ack') for (const holding of player.holdings.values()) holding.ack(nowMs)
+        else if (kind === 'ack') for (const assignment of player.assignments.values()) assignment.ack(nowMs)
         else if (kind === 'checkpoint')
           state.apply({ kind: 'create-checkpoint', checkpoint: `at-${nowMs}-${slot}` })
         else if (player.heartbeat !== undefined) {
@@ -353,7 +354,7 @@ test('everything that a reader writes contains a heartbeat', () => {
 test('a dead reader is removed, and its segments are acquired', () => {
   const { state, heartbeats, anna, bert } = pair(markedReader('anna', 'here'), markedReader('bert'))
   strictEqual(state.segmentsOf(bert.reader)?.size, 2)
-  bert.holdings.get(segmentOf(0))?.ack(70)
+  bert.assignments.get(segmentOf(0))?.ack(70)
   waitInVain(heartbeats)
   const { kinds } = anna.play(state, 30_000)
   deepStrictEqual(kinds.slice(0, 4), [
@@ -362,7 +363,7 @@ test('a dead reader is removed, and its segments are acquired', () => {
     'acquire-segment',
     'acquire-segment',
   ])
-  strictEqual(anna.holdings.get(segmentOf(0))?.position, 0)
+  strictEqual(anna.assignments.get(segmentOf(0))?.position, 0)
   // The silent reader was only paused, and now notices.
   strictEqual(bert.play(state, 31_000).last.kind, 'removed')
   const other = pair(markedReader('anna', 'here'), 'java')
@@ -397,12 +398,12 @@ test('a reader that stops at a cut waits for one that may be dead and has someth
   const anna = new Player(markedReader('anna'), { bounds, heartbeats })
   deepStrictEqual(anna.play(state, 0).kinds[0], 'add-reader')
   strictEqual(anna.play(state, 1000).last.kind, 'progress')
-  bert.holdings.get(segmentOf(0))?.ack(10)
+  bert.assignments.get(segmentOf(0))?.ack(10)
   ok(bert.play(state, 5000).kinds.includes('update-distance-to-tail'))
   heartbeats.applied({ kind: 'acquire-segment', reader: bert.reader, segment: segmentOf(0) }, state, 5000)
   strictEqual(anna.play(state, 5000).last.kind, 'finished')
   // It does not wait once the other has nothing left to read before the cut.
-  bert.holdings.get(segmentOf(0))?.ack(100)
+  bert.assignments.get(segmentOf(0))?.ack(100)
   bert.play(state, 10_000)
   strictEqual(
     new Player(markedReader('cleo'), { bounds, heartbeats }).play(state, 10_000).last.kind,

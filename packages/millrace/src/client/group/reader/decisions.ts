@@ -15,11 +15,11 @@ import type { GroupUpdate, RangedOffset } from '../../../protocol/reader-group/g
 import type { Long } from '../../../protocol/wire/commands.ts'
 import { complete } from './completions.ts'
 import { HEARTBEAT_MS, needsHeartbeats, removalOf } from './heartbeats.ts'
-import type { Holding } from './holding.ts'
+import type { Assignment } from './assignment.ts'
 import { type Member, RECORD_MS, type Timers } from './member.ts'
 import { isMarked, isNamesake } from './reader-id.ts'
 import type { ReadingBounds } from './reading-bounds.ts'
-import { availableTo, type SegmentPosition, shareOf, toAcquire, toRelease } from './sharing.ts'
+import { availableTo, type SegmentPosition, fairShareOf, toAcquire, toRelease } from './balancing.ts'
 import type { Proposal } from '../state/synchronizer.ts'
 
 export type ReaderDecision =
@@ -36,10 +36,10 @@ export interface Progress {
   readonly kind: 'progress'
   /** The new value of `Member.heartbeat`, if the updates contain one. */
   readonly heartbeat: Long | undefined
-  readonly completed: readonly Holding[]
-  readonly released: readonly Holding[]
+  readonly completed: readonly Assignment[]
+  readonly released: readonly Assignment[]
   readonly acquired: readonly SegmentPosition[]
-  readonly recorded: readonly { readonly holding: Holding; readonly offset: number }[]
+  readonly recorded: readonly { readonly assignment: Assignment; readonly offset: number }[]
   /** Whether the reader has reported for a checkpoint. */
   readonly reported: boolean
   /** The dead readers that were removed. */
@@ -91,22 +91,22 @@ export function isMember(
  */
 export function recordNow(
   state: GroupState,
-  { reader, holdings }: Pick<Member, 'reader' | 'holdings'>,
+  { reader, assignments }: Pick<Member, 'reader' | 'assignments'>,
 ): (Pick<Progress, 'recorded'> & { readonly updates: readonly GroupUpdate[] }) | undefined {
   if (state.checkpoints.pendingFor(reader) !== undefined) return undefined
   const owned = state.segmentsOf(reader)
-  const changed = [...holdings.values()].filter(
+  const changed = [...assignments.values()].filter(
     ({ segment, position }) => owned?.has(segment) === true && owned.get(segment) !== position,
   )
   return {
     updates: changed.flatMap(({ segment, position }) => record(reader, segment, position)),
-    recorded: changed.map((holding) => ({ holding, offset: holding.position })),
+    recorded: changed.map((assignment) => ({ assignment, offset: assignment.position })),
   }
 }
 
 /** Removes a reader that closes. Others continue from its acknowledged positions. */
-export function leave({ reader, holdings }: Pick<Member, 'reader' | 'holdings'>): GroupUpdate {
-  return { kind: 'remove-reader', reader, owned: positionsOf(holdings) }
+export function leave({ reader, assignments }: Pick<Member, 'reader' | 'assignments'>): GroupUpdate {
+  return { kind: 'remove-reader', reader, owned: positionsOf(assignments) }
 }
 
 function join(state: GroupState, member: Member): Proposal<ReaderDecision> {
@@ -120,7 +120,7 @@ function join(state: GroupState, member: Member): Proposal<ReaderDecision> {
   if (isFinished(left, member)) return { updates, result: { kind: 'finished' } }
   updates.push({ kind: 'add-reader', reader })
   const readers = left.readers.length + 1
-  const acquired = availableTo(left, member).slice(0, shareOf(left, { owned: 0, readers }))
+  const acquired = availableTo(left, member).slice(0, fairShareOf(left, { owned: 0, readers }))
   for (const { segment } of acquired) updates.push({ kind: 'acquire-segment', reader, segment })
   const beat = heartbeat(state, member, new Map())
   updates.push(beat)
@@ -147,7 +147,7 @@ function join(state: GroupState, member: Member): Proposal<ReaderDecision> {
 function isFinished(state: GroupState, member: Member): boolean {
   if (state.isEndOfData) return true
   if (member.bounds === undefined || availableTo(state, member).length > 0) return false
-  if ([...member.holdings.values()].some(({ end }) => end?.kind !== 'at-cut')) return false
+  if ([...member.assignments.values()].some(({ end }) => end?.kind !== 'at-cut')) return false
   return !mayInherit(state, member.bounds, member)
 }
 
@@ -180,12 +180,15 @@ function removeDead(state: GroupState, member: Member): Proposal<ReaderDecision>
 }
 
 function report(state: GroupState, member: Member, checkpoint: string): Proposal<ReaderDecision> {
-  const { reader, holdings, nowMs, timers } = member
+  const { reader, assignments, nowMs, timers } = member
   // The group records the reported positions, except for a silent checkpoint.
   const records = !isSilentCheckpoint(checkpoint)
-  const recorded = [...holdings.values()].map((holding) => ({ holding, offset: holding.position }))
+  const recorded = [...assignments.values()].map((assignment) => ({
+    assignment,
+    offset: assignment.position,
+  }))
   return {
-    updates: [{ kind: 'report-checkpoint', checkpoint, reader, positions: positionsOf(holdings) }],
+    updates: [{ kind: 'report-checkpoint', checkpoint, reader, positions: positionsOf(assignments) }],
     result: {
       ...NO_PROGRESS,
       recorded: records ? recorded : [],
@@ -202,21 +205,21 @@ function report(state: GroupState, member: Member, checkpoint: string): Proposal
 }
 
 function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecision> {
-  const { reader, holdings, nowMs, timers } = member
-  const { completed, updates } = complete(state, reader, [...holdings.values()])
+  const { reader, assignments, nowMs, timers } = member
+  const { completed, updates } = complete(state, reader, [...assignments.values()])
   const { released, releaseMs, offeredUntilMs } = toRelease(state, member)
   for (const { segment, position } of released)
     updates.push({ kind: 'release-segment', reader, segment, offset: position })
   const { acquired, acquireMs } = toAcquire(state, member)
   for (const { segment } of acquired) updates.push({ kind: 'acquire-segment', reader, segment })
 
-  const kept = [...holdings.values()].filter(
-    (holding) => !completed.includes(holding) && !released.includes(holding),
+  const kept = [...assignments.values()].filter(
+    (assignment) => !completed.includes(assignment) && !released.includes(assignment),
   )
   const changed = kept.filter(({ position, recorded }) => position !== recorded)
   const records = changed.length > 0 && (updates.length > 0 || nowMs >= timers.recordMs)
-  const recorded = records ? changed.map((holding) => ({ holding, offset: holding.position })) : []
-  for (const { holding, offset } of recorded) updates.push(...record(reader, holding.segment, offset))
+  const recorded = records ? changed.map((assignment) => ({ assignment, offset: assignment.position })) : []
+  for (const { assignment, offset } of recorded) updates.push(...record(reader, assignment.segment, offset))
   const startsCheckpoint = nowMs >= timers.checkpointMs && !state.checkpoints.ongoing
   const beats = !member.isHeard || (nowMs >= timers.heartbeatMs && needsHeartbeats(state, reader))
   // Starting a checkpoint does not name the reader, so it would not count as a heartbeat by itself.
@@ -290,12 +293,18 @@ function checkpointDueMs({ config }: GroupState, nowMs: number): number {
   return intervalMs > 0 ? nowMs + intervalMs : Number.POSITIVE_INFINITY
 }
 
-function positionsOf(holdings: ReadonlyMap<string, Holding>): ReadonlyMap<string, number> {
-  return new Map([...holdings.values()].map(({ segment, position }) => [segment, position]))
+function positionsOf(assignments: ReadonlyMap<string, Assignment>): ReadonlyMap<string, number> {
+  return new Map([...assignments.values()].map(({ segment, position }) => [segment, position]))
 }
 
-function rangedPositions(state: GroupState, holdings: readonly Holding[]): ReadonlyMap<string, RangedOffset> {
+function rangedPositions(
+  state: GroupState,
+  assignments: readonly Assignment[],
+): ReadonlyMap<string, RangedOffset> {
   return new Map(
-    holdings.map(({ segment, position }) => [segment, { offset: position, range: state.rangeOf(segment) }]),
+    assignments.map(({ segment, position }) => [
+      segment,
+      { offset: position, range: state.rangeOf(segment) },
+    ]),
   )
 }

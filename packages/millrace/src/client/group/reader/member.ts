@@ -1,6 +1,6 @@
 /** What a reader of a group knows when it decides what to do next. */
 import type { Long } from '../../../protocol/wire/commands.ts'
-import type { Holding } from './holding.ts'
+import type { Assignment } from './assignment.ts'
 import type { ReadingBounds } from './reading-bounds.ts'
 
 /** Acknowledged positions reach the group's state within 5 s, including the time to write them. */
@@ -10,9 +10,9 @@ export interface Member {
   readonly reader: string
   /** The last heartbeat that this reader has written; undefined while it has not joined. */
   readonly heartbeat: Long | undefined
-  readonly holdings: ReadonlyMap<string, Holding>
+  readonly assignments: ReadonlyMap<string, Assignment>
   /** The segments whose events the program is processing: the reader cannot release them. */
-  readonly delivering: ReadonlySet<Holding>
+  readonly delivering: ReadonlySet<Assignment>
   readonly bounds: ReadingBounds | undefined
   readonly timers: Timers
   /** Whether the connection is open on which the last heartbeat was written. */

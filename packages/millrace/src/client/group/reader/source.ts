@@ -8,8 +8,8 @@
  * 3. A segment is not read from before its release is written until the outcome is known.
  * 4. Nothing is delivered while other readers may have removed this one.
  */
+import { ByteBudget } from '../../../base/byte-budget.ts'
 import type { Host, Run } from '../../../base/host.ts'
-import { Turns } from '../../../base/sharing/turns.ts'
 import { orAborted, sleep } from '../../../base/waiting.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../../protocol/uuid.ts'
@@ -28,7 +28,7 @@ import { Alarm } from './alarm.ts'
 import { decide, isMember, leave, type Progress, type ReaderDecision, recordNow } from './decisions.ts'
 import { followingOf, isOutdated } from './following.ts'
 import { LEASE_MS, needsHeartbeats, WATCH_MS } from './heartbeats.ts'
-import { Holding } from './holding.ts'
+import { Assignment } from './assignment.ts'
 import { firstTimers, type IgnoredOffers, nextDueMs, NO_OFFERS, type Timers } from './member.ts'
 import { shownReader } from './reader-id.ts'
 import type { ReadingBounds } from './reading-bounds.ts'
@@ -54,7 +54,7 @@ export interface GroupSourceParts {
   /** Ends with the reader, which others then may remove. */
   readonly run: Run
   readonly bounds: ReadingBounds | undefined
-  readonly skipDamage: boolean
+  readonly skipCorrupt: boolean
   /** For a program that has whole segments read elsewhere. */
   readonly whole?: WholeSegments | undefined
   /** Called after each round of the background loop. `reported` says whether the reader has reported for a checkpoint. */
@@ -74,11 +74,11 @@ export class GroupSource implements EventSource {
   readonly #pool: StorePool
   readonly #readers: Pick<SegmentReaders, 'add' | 'remove' | 'take' | 'close'>
   /** The segments that this reader owns, by name. */
-  readonly #holdings = new Map<string, Holding>()
+  readonly #assignments = new Map<string, Assignment>()
   /** Segments that this reader has released and no other reader has acquired yet. */
   readonly #offered = new Set<string>()
-  /** About what follows segments. After thousands were merged into one, each answer names all of them. */
-  readonly #questions = new Turns(SEGMENTS_AT_ONCE)
+  /** A semaphore for successor lookups. After thousands of segments are merged, each response lists all of them. */
+  readonly #successorLookups = new ByteBudget({ bytesMax: SEGMENTS_AT_ONCE })
   readonly #closing = new AbortController()
   readonly #stopListening: () => void
   readonly #alarm: Alarm
@@ -89,10 +89,10 @@ export class GroupSource implements EventSource {
   /** From this time on the reader may deliver events for `LEASE_MS`. */
   #leaseStartMs = Number.NEGATIVE_INFINITY
   /** The connection of the last heartbeat (`GroupSynchronizer.line`). */
-  #line: number | undefined
+  #connectionNumber: number | undefined
   #timers: Timers
   #ignored: IgnoredOffers = NO_OFFERS
-  readonly #delivering = new Set<Holding>()
+  readonly #delivering = new Set<Assignment>()
   #finished = false
   #failure: { readonly error: unknown } | undefined
   /**
@@ -101,10 +101,10 @@ export class GroupSource implements EventSource {
    */
   #lostAcks: 'new' | 'old' | undefined
   /** How often a commit has told of them. All that are under way then fail with it. */
-  #lossesTold = 0
+  #lossesReported = 0
   /** Whether the program has been told of the failure. */
-  #told = false
-  #wakeProgram: (() => void) | undefined
+  #failureReported = false
+  #wakeConsumer: (() => void) | undefined
 
   constructor(parts: GroupSourceParts) {
     const { context } = parts.identity
@@ -112,11 +112,11 @@ export class GroupSource implements EventSource {
     this.#parts = parts
     this.#host = host
     this.#pool = openPool(context)
-    const onReady = (): void => this.#wakeProgram?.()
-    const { skipDamage, whole } = parts
+    const onReady = (): void => this.#wakeConsumer?.()
+    const { skipCorrupt, whole } = parts
     this.#readers =
       whole?.start(onReady) ??
-      new SegmentReaders({ host, locations, pool: this.#pool }, { skipDamage, onReady })
+      new SegmentReaders({ host, locations, pool: this.#pool }, { skipCorrupt, onReady })
     this.#timers = firstTimers(host.clock.monotonicMs())
     this.#alarm = new Alarm(host.clock)
     this.#stopListening = parts.group.onChange(() => {
@@ -128,7 +128,7 @@ export class GroupSource implements EventSource {
 
   next(signal: AbortSignal): Promise<EventBatch | undefined> {
     if (this.#parts.whole === undefined) this.#delivering.clear()
-    if (this.#heartbeat !== undefined) this.#goOn()
+    if (this.#heartbeat !== undefined) this.#markResumed()
     this.#running ??= this.#run()
     return this.#awaitChange(() => this.#take(), signal)
   }
@@ -139,14 +139,15 @@ export class GroupSource implements EventSource {
 
   async commit(signal: AbortSignal | undefined): Promise<void> {
     const { group, identity, reader } = this.#parts
-    const lossesBefore = this.#lossesTold
+    const lossesBefore = this.#lossesReported
     const checkAcks = (): void => {
       // Later commits tell of later events, unless there are none, or nobody hears of this one.
       if (this.#lostAcks !== undefined && signal?.aborted !== true) {
         this.#lostAcks = undefined
-        this.#lossesTold++
+        this.#lossesReported++
       }
-      if (this.#lostAcks !== undefined || this.#lossesTold !== lossesBefore) throw ackedTooLate(identity.name)
+      if (this.#lostAcks !== undefined || this.#lossesReported !== lossesBefore)
+        throw ackedTooLate(identity.name)
     }
     for (;;) {
       if (this.#failure !== undefined) throw this.#failure.error
@@ -154,10 +155,10 @@ export class GroupSource implements EventSource {
       if (this.#heartbeat === undefined || this.#finished || this.#closing.signal.aborted) return
       const written = await group.update((state) => {
         const isStill = isMember(state, { reader, heartbeat: this.#heartbeat })
-        const now = isStill ? recordNow(state, { reader, holdings: this.#holdings }) : undefined
+        const now = isStill ? recordNow(state, { reader, assignments: this.#assignments }) : undefined
         return { updates: now?.updates ?? [], result: now }
       })
-      for (const { holding, offset } of written?.recorded ?? []) holding.recorded = offset
+      for (const { assignment, offset } of written?.recorded ?? []) assignment.recorded = offset
       if (written !== undefined) return checkAcks()
       this.#alarm.ring()
       await sleep(this.#host.clock, COMMIT_RETRY_MS, signal)
@@ -171,7 +172,7 @@ export class GroupSource implements EventSource {
     try {
       for (;;) {
         if (this.#failure !== undefined) {
-          this.#told = true
+          this.#failureReported = true
           throw this.#failure.error
         }
         if (!this.#hasLease) this.#alarm.ring()
@@ -179,12 +180,12 @@ export class GroupSource implements EventSource {
         if (result !== undefined) return result
         if (this.#finished) return undefined
         const woken = new Promise<void>((resolve) => {
-          this.#wakeProgram = resolve
+          this.#wakeConsumer = resolve
         })
         await orAborted(woken, signal)
       }
     } finally {
-      this.#wakeProgram = undefined
+      this.#wakeConsumer = undefined
       this.#alarm.setWeak(true)
     }
   }
@@ -205,7 +206,7 @@ export class GroupSource implements EventSource {
       // The group knows by now where the reader stopped, whatever becomes of this.
       await Promise.race([this.#parts.onLeft(), timeout.catch(() => undefined)])
     } catch (error) {
-      if (!this.#told) throw error
+      if (!this.#failureReported) throw error
     } finally {
       left.abort()
       this.#parts.run.end()
@@ -223,33 +224,35 @@ export class GroupSource implements EventSource {
         const stopListening = group.onChange(() => {
           if (group.state.isReaderOnline(reader)) return
           stopListening()
-          this.#noteLeft()
+          this.#recordLeft()
         })
         // This changes nothing if the reader is gone already, so nobody can overtake it.
-        await group.writeAnyway(() => [leave({ reader, holdings: this.#holdings })]).finally(stopListening)
+        await group
+          .writeAnyway(() => [leave({ reader, assignments: this.#assignments })])
+          .finally(stopListening)
       }
       // Or the program has acknowledged events meanwhile.
-      this.#noteRemoval()
+      this.#recordRemoval()
     }
     if (this.#lostAcks === 'new') throw ackedTooLate(this.#parts.identity.name)
   }
 
   /** Others go on from here. If somebody has removed this reader before it could leave, these are earlier positions. */
-  #noteLeft(): void {
+  #recordLeft(): void {
     const { group, identity } = this.#parts
     const positions = group.state.positions().get(identity.metadata.stream)
-    for (const holding of this.#holdings.values())
-      holding.recorded = positions?.get(holding.segment) ?? holding.recorded
+    for (const assignment of this.#assignments.values())
+      assignment.recorded = positions?.get(assignment.segment) ?? assignment.recorded
   }
 
   /** Other readers go on from the recorded positions. */
-  #noteRemoval(): void {
-    const isAhead = [...this.#holdings.values()].some(({ position, recorded }) => position > recorded)
+  #recordRemoval(): void {
+    const isAhead = [...this.#assignments.values()].some(({ position, recorded }) => position > recorded)
     if (isAhead) this.#lostAcks = 'new'
   }
 
   /** The program wants more events, and this reader is in its group. */
-  #goOn(): void {
+  #markResumed(): void {
     if (this.#lostAcks !== undefined) this.#lostAcks = 'old'
   }
 
@@ -257,36 +260,36 @@ export class GroupSource implements EventSource {
     if (!this.#hasLease) return undefined
     for (let taken = this.#readers.take(); taken !== undefined; taken = this.#readers.take()) {
       const { id, segment, chunk } = taken
-      const holding = this.#holdings.get(segment)
-      if (holding === undefined) continue
+      const assignment = this.#assignments.get(segment)
+      if (assignment === undefined) continue
       switch (chunk.kind) {
         case 'events':
-          this.#delivering.add(holding)
-          return { segment, offset: chunk.offset, data: chunk.data, claim: holding }
+          this.#delivering.add(assignment)
+          return { segment, offset: chunk.offset, data: chunk.data, claim: assignment }
         case 'gap': {
           const { kind: _kind, ...gap } = chunk
-          if (gap.to !== undefined) holding.ack(gap.to)
+          if (gap.to !== undefined) assignment.ack(gap.to)
           this.#reportMissed({ ...gap, segment })
           break
         }
-        case 'shut':
-          this.#passShut(holding, chunk)
+        case 'quarantined':
+          this.#passQuarantined(assignment, chunk)
           break
         case 'limit':
-          if (chunk.mendedAt !== undefined) this.#parts.bounds?.endAt(segment, chunk.mendedAt)
+          if (chunk.repairedAt !== undefined) this.#parts.bounds?.endAt(segment, chunk.repairedAt)
           this.#readers.remove(id)
-          this.#setEnd(holding)
+          this.#setEnd(assignment)
           this.#alarm.ring()
           break
         case 'ended':
         case 'missing':
           if (chunk.kind === 'missing') this.#reportMissed({ segment, from: chunk.from, to: undefined })
           this.#readers.remove(id)
-          this.#findFollowing(holding)
+          this.#findFollowing(assignment)
           break
         case 'failed':
           if (!isSegmentError(chunk.error, 'data-loss')) throw chunk.error
-          void this.#failUnlessGone(holding, chunk.error)
+          void this.#failUnlessGone(assignment, chunk.error)
           break
       }
     }
@@ -302,7 +305,7 @@ export class GroupSource implements EventSource {
     const { group } = this.#parts
     try {
       while (!this.#closing.signal.aborted && !this.#finished) {
-        const retryMs = await this.#roundIfRoom()
+        const retryMs = await this.#roundUnlessDiskFull()
         if (this.#closing.signal.aborted || this.#finished) break
         const dueMs = nextDueMs(this.#timers, this.#host.clock.monotonicMs())
         await this.#alarm.wait(retryMs ?? Math.min(dueMs, group.fetchedMs + this.#refreshMs))
@@ -313,7 +316,7 @@ export class GroupSource implements EventSource {
     } finally {
       // A reader that closes tells the group first where it stopped.
       if (!this.#closing.signal.aborted) this.#parts.run.end()
-      this.#wakeProgram?.()
+      this.#wakeConsumer?.()
     }
   }
 
@@ -321,7 +324,7 @@ export class GroupSource implements EventSource {
    * Returns when to try again if the volume of the store is full. Until then the reader delivers what it has the lease for, and records
    * nothing.
    */
-  async #roundIfRoom(): Promise<number | undefined> {
+  async #roundUnlessDiskFull(): Promise<number | undefined> {
     const startMs = this.#host.clock.monotonicMs()
     try {
       await this.#round()
@@ -356,7 +359,7 @@ export class GroupSource implements EventSource {
         return proposal
       })
       if (decision === undefined) break
-      again = this.#carryOut(decision)
+      again = this.#apply(decision)
       this.#renewLease(writes ? startMs : undefined)
       // The reader joins again, and decides on the latest state.
       if (decision.kind === 'removed') await group.fetch()
@@ -368,12 +371,12 @@ export class GroupSource implements EventSource {
   #decide(state: GroupState): Proposal<ReaderDecision> {
     const { group, reader, bounds } = this.#parts
     const { clock, random } = this.#host
-    this.#askAgain(state)
+    this.#refreshFollowing(state)
     const heartbeatMs = Math.max(this.#timers.heartbeatMs, group.heartbeats.sparedUntilMs(reader))
     const proposal = decide(state, {
       reader,
       heartbeat: this.#heartbeat,
-      holdings: this.#holdings,
+      assignments: this.#assignments,
       delivering: this.#delivering,
       bounds,
       timers: { ...this.#timers, heartbeatMs },
@@ -387,18 +390,18 @@ export class GroupSource implements EventSource {
     })
     // Other readers may own these segments as soon as the proposal is written, which is before this reader hears of it.
     if (proposal.result.kind === 'progress')
-      for (const holding of proposal.result.released) {
-        holding.paused = true
-        this.#readers.remove(holding.id)
+      for (const assignment of proposal.result.released) {
+        assignment.paused = true
+        this.#readers.remove(assignment.id)
       }
     return proposal
   }
 
   /** Follows a decision that has been written. Returns whether to decide again at once. */
-  #carryOut(decision: ReaderDecision): boolean {
+  #apply(decision: ReaderDecision): boolean {
     switch (decision.kind) {
       case 'removed':
-        this.#noteRemoval()
+        this.#recordRemoval()
         this.#dropAll()
         this.#heartbeat = undefined
         this.#joinedMs = Number.POSITIVE_INFINITY
@@ -408,7 +411,7 @@ export class GroupSource implements EventSource {
         this.#heartbeat = undefined
         throw readerReplaced(this.#parts.identity.name, shownReader(this.#parts.reader))
       case 'finished':
-        for (const holding of this.#holdings.values()) holding.recorded = holding.position
+        for (const assignment of this.#assignments.values()) assignment.recorded = assignment.position
         this.#dropAll()
         this.#finished = true
         return false
@@ -421,34 +424,34 @@ export class GroupSource implements EventSource {
   #makeProgress(progress: Progress): void {
     if (this.#heartbeat === undefined) {
       this.#joinedMs = this.#host.clock.monotonicMs()
-      if (this.#wakeProgram !== undefined) this.#goOn()
+      if (this.#wakeConsumer !== undefined) this.#markResumed()
     }
     this.#heartbeat = progress.heartbeat ?? this.#heartbeat
     const { context, metadata, name } = this.#parts.identity
     for (const reader of progress.removed)
       context.report({ kind: 'reader-silent', group: name, reader: shownReader(reader) })
     this.#timers = progress.timers
-    for (const { holding, offset } of progress.recorded) holding.recorded = offset
-    for (const holding of [...progress.completed, ...progress.released]) {
-      holding.recorded = holding.position
-      this.#drop(holding)
+    for (const { assignment, offset } of progress.recorded) assignment.recorded = offset
+    for (const assignment of [...progress.completed, ...progress.released]) {
+      assignment.recorded = assignment.position
+      this.#drop(assignment)
     }
     for (const { segment } of progress.released) this.#offered.add(segment)
     // An earlier proposal released these, but was not written.
-    for (const holding of this.#holdings.values()) if (holding.paused) this.#read(holding)
+    for (const assignment of this.#assignments.values()) if (assignment.paused) this.#read(assignment)
     for (const { segment, offset } of progress.acquired) {
-      const holding = new Holding(segment, offset, () => {
+      const assignment = new Assignment(segment, offset, () => {
         this.#lostAcks = 'new'
       })
       // Any member of the group may have put it into the state, and it would be read with the rights of this one.
-      if (segment !== metadata.nameOf(holding.id)) throw groupMismatch(name, metadata.stream, [segment])
-      this.#holdings.set(segment, holding)
-      this.#read(holding)
+      if (segment !== metadata.nameOf(assignment.id)) throw groupMismatch(name, metadata.stream, [segment])
+      this.#assignments.set(segment, assignment)
+      this.#read(assignment)
     }
-    this.#noteOffers(progress)
+    this.#recordOffers(progress)
   }
 
-  #noteOffers({ acquired }: Progress): void {
+  #recordOffers({ acquired }: Progress): void {
     const { readers, unassigned } = this.#parts.group.state
     for (const { segment } of acquired)
       if (this.#offered.delete(segment)) {
@@ -464,7 +467,9 @@ export class GroupSource implements EventSource {
 
   /** Whether the connection is open on which this reader has written its last heartbeat. */
   get #isHeard(): boolean {
-    return this.#line !== undefined && this.#line === this.#parts.group.line
+    return (
+      this.#connectionNumber !== undefined && this.#connectionNumber === this.#parts.group.connectionNumber
+    )
   }
 
   get #hasLease(): boolean {
@@ -476,21 +481,21 @@ export class GroupSource implements EventSource {
   #renewLease(writtenMs: number | undefined): void {
     if (this.#heartbeat === undefined) return
     const { group, reader } = this.#parts
-    if (writtenMs !== undefined) this.#line = group.line
+    if (writtenMs !== undefined) this.#connectionNumber = group.connectionNumber
     if (writtenMs !== undefined) this.#prolongLease(writtenMs)
     else if (!needsHeartbeats(group.state, reader)) this.#prolongLease(group.heartbeats.knownMs)
   }
 
   #prolongLease(startMs: number): void {
     this.#leaseStartMs = Math.max(this.#leaseStartMs, startMs)
-    if (this.#hasLease) this.#wakeProgram?.()
+    if (this.#hasLease) this.#wakeConsumer?.()
   }
 
-  #read(holding: Holding): void {
-    holding.paused = false
-    if (holding.position < 0) return this.#findFollowing(holding)
-    if (this.#setEnd(holding)) return this.#alarm.ring()
-    const { id, segment, position } = holding
+  #read(assignment: Assignment): void {
+    assignment.paused = false
+    if (assignment.position < 0) return this.#findFollowing(assignment)
+    if (this.#setEnd(assignment)) return this.#alarm.ring()
+    const { id, segment, position } = assignment
     const { groupEnd, cut } = this.#limitsOf(segment)
     const isLeft = (wait: Wait): Promise<boolean> =>
       this.#parts.identity.metadata.isLeft(id, wait).catch(saysLeft)
@@ -498,11 +503,11 @@ export class GroupSource implements EventSource {
   }
 
   /** Returns whether the holding has reached a limit. */
-  #setEnd(holding: Holding): boolean {
-    const { groupEnd, cut } = this.#limitsOf(holding.segment)
-    if (holding.position >= groupEnd) holding.end = { kind: 'at-group-end' }
-    else if (holding.position >= cut) holding.end = { kind: 'at-cut' }
-    return holding.end !== undefined
+  #setEnd(assignment: Assignment): boolean {
+    const { groupEnd, cut } = this.#limitsOf(assignment.segment)
+    if (assignment.position >= groupEnd) assignment.end = { kind: 'at-group-end' }
+    else if (assignment.position >= cut) assignment.end = { kind: 'at-cut' }
+    return assignment.end !== undefined
   }
 
   /** Where the group and this reader stop in the segment; infinite if they read all of it. */
@@ -518,65 +523,70 @@ export class GroupSource implements EventSource {
    * Passes a segment whose container is damaged once the stream has left the segment. Until then the container may become whole again,
    * and the segment grow.
    */
-  #passShut(holding: Holding, { isLeft = false }: { readonly isLeft?: boolean }): void {
-    this.#parts.bounds?.endAt(holding.segment, holding.position)
-    if (this.#setEnd(holding) || isLeft) this.#readers.remove(holding.id)
-    if (holding.end !== undefined) this.#alarm.ring()
-    else if (isLeft) this.#findFollowing(holding)
+  #passQuarantined(assignment: Assignment, { isLeft = false }: { readonly isLeft?: boolean }): void {
+    this.#parts.bounds?.endAt(assignment.segment, assignment.position)
+    if (this.#setEnd(assignment) || isLeft) this.#readers.remove(assignment.id)
+    if (assignment.end !== undefined) this.#alarm.ring()
+    else if (isLeft) this.#findFollowing(assignment)
   }
 
   /** Damage is no loss in a segment that its stream no longer has: that counts as missing. */
-  async #failUnlessGone(holding: Holding, error: unknown): Promise<void> {
+  async #failUnlessGone(assignment: Assignment, error: unknown): Promise<void> {
     const { signal } = this.#closing
-    const isGone = await this.#parts.identity.metadata.isGone(holding.id, { signal })
-    if (signal.aborted || holding.lost) return
+    const isGone = await this.#parts.identity.metadata.isGone(assignment.id, { signal })
+    if (signal.aborted || assignment.lost) return
     if (!isGone) return this.#fail(error)
-    this.#reportMissed({ segment: holding.segment, from: holding.position, to: undefined })
-    this.#readers.remove(holding.id)
-    this.#findFollowing(holding)
+    this.#reportMissed({ segment: assignment.segment, from: assignment.position, to: undefined })
+    this.#readers.remove(assignment.id)
+    this.#findFollowing(assignment)
   }
 
-  #askAgain(state: GroupState): void {
-    for (const holding of this.#holdings.values()) {
-      const { end } = holding
+  #refreshFollowing(state: GroupState): void {
+    for (const assignment of this.#assignments.values()) {
+      const { end } = assignment
       if (end?.kind !== 'ended' || end.following === undefined || end.asked === undefined) continue
-      if (isOutdated(end.following, { asked: end.asked, now: state.lastJump })) this.#findFollowing(holding)
+      if (isOutdated(end.following, { asked: end.asked, now: state.lastJump }))
+        this.#findFollowing(assignment)
     }
   }
 
-  #findFollowing(holding: Holding): void {
-    holding.end = { kind: 'ended', following: undefined }
+  #findFollowing(assignment: Assignment): void {
+    assignment.end = { kind: 'ended', following: undefined }
     const { signal } = this.#closing
     const { identity, group } = this.#parts
     const find = async (): Promise<void> => {
-      if (signal.aborted || holding.lost) return
+      if (signal.aborted || assignment.lost) return
       const asked = group.state.lastJump
-      const following = await followingOf({ metadata: identity.metadata, group }, holding.segment, {
+      const following = await followingOf({ metadata: identity.metadata, group }, assignment.segment, {
         host: this.#host,
         signal,
       })
-      holding.end = { kind: 'ended', following, asked }
+      assignment.end = { kind: 'ended', following, asked }
       this.#alarm.ring()
     }
-    this.#questions.run(this, find).catch((error: unknown) => {
-      if (!signal.aborted && !holding.lost) this.#fail(error)
-    })
+    this.#successorLookups
+      .acquire(1)
+      .then(find)
+      .finally(() => this.#successorLookups.release(1))
+      .catch((error: unknown) => {
+        if (!signal.aborted && !assignment.lost) this.#fail(error)
+      })
   }
 
   #fail(error: unknown): void {
     this.#failure ??= { error }
-    this.#wakeProgram?.()
+    this.#wakeConsumer?.()
   }
 
-  #drop(holding: Holding): void {
-    holding.lost = true
-    this.#delivering.delete(holding)
-    this.#readers.remove(holding.id)
-    this.#holdings.delete(holding.segment)
+  #drop(assignment: Assignment): void {
+    assignment.lost = true
+    this.#delivering.delete(assignment)
+    this.#readers.remove(assignment.id)
+    this.#assignments.delete(assignment.segment)
   }
 
   #dropAll(): void {
-    for (const holding of this.#holdings.values()) this.#drop(holding)
+    for (const assignment of this.#assignments.values()) this.#drop(assignment)
   }
 
   get #refreshMs(): number {

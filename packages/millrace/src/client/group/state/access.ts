@@ -8,7 +8,7 @@ import { groupStreamOf, parseScopedName, segmentNameOfId } from '../../../protoc
 import type { GroupConfig } from '../../../protocol/reader-group/group-config.ts'
 import { randomUuid } from '../../../protocol/uuid.ts'
 import {
-  groupKeepsOtherwise,
+  groupRetentionMismatch,
   groupMismatch,
   groupNotFound,
   invalidArgument,
@@ -79,7 +79,7 @@ export class GroupAccess {
     if (config === undefined) throw groupNotFound(name)
     checkStreams(this.#identity, config)
     if (this.#keeps !== undefined && config.retention !== RETENTION[this.#keeps])
-      throw groupKeepsOtherwise(name, this.#keeps)
+      throw groupRetentionMismatch(name, this.#keeps)
     const synchronizer = await this.#fetch()
     if (synchronizer.isInitialized) return synchronizer
     // This may be the state of a new group of the same name.

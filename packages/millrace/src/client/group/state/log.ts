@@ -51,8 +51,8 @@ export class GroupLog {
   }
 
   /** A number for the connection on which this process has written; undefined if that has closed. */
-  get line(): number | undefined {
-    return this.#writer.line
+  get connectionNumber(): number | undefined {
+    return this.#writer.connectionNumber
   }
 
   /** Called when the connection breaks on which this process has written. */

@@ -87,8 +87,8 @@ export class GroupSynchronizer {
   }
 
   /** A number for the connection on which this process has written; undefined if that has closed. */
-  get line(): number | undefined {
-    return this.#log.line
+  get connectionNumber(): number | undefined {
+    return this.#log.connectionNumber
   }
 
   /** Calls the listener after each change of the state, and when the connection of `line` closes, until the returned function is called. */
@@ -191,7 +191,7 @@ export class GroupSynchronizer {
       // Another process has written in the meantime. A later compaction will do.
       if (end === undefined) return this.#fetch()
       this.#end = end
-      this.#noteFullState({ start, end })
+      this.#recordFullState({ start, end })
       await this.#log.moveMark(start)
     })
   }
@@ -291,13 +291,13 @@ export class GroupSynchronizer {
       this.#state = new GroupState(change.init)
       this.heartbeats.loaded(this.#state, this.#host.clock.monotonicMs())
       this.#skipping = false
-      this.#noteFullState({ start, end })
+      this.#recordFullState({ start, end })
     } else if (!this.#skipping) for (const update of change.updates) this.#applyUpdate(update)
     this.#end = end
     this.#notify()
   }
 
-  #noteFullState({ start, end }: ChangeRange): void {
+  #recordFullState({ start, end }: ChangeRange): void {
     this.#compactsAfter = end + Math.max(this.#compactionBytesMin, end - start)
   }
 

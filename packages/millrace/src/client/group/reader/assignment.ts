@@ -4,7 +4,7 @@ import type { Jump } from '../../../protocol/reader-group/group-state.ts'
 import type { Claim } from '../../read/events.ts'
 import type { Following } from './following.ts'
 
-export type HoldingEnd =
+export type AssignmentEnd =
   /** The reader was asked to stop at this offset. */
   | { readonly kind: 'at-cut' }
   /** The group is configured to stop at this offset. */
@@ -15,24 +15,24 @@ export type HoldingEnd =
    */
   | { readonly kind: 'ended'; readonly following: Following | undefined; readonly asked?: Jump }
 
-export class Holding implements Claim {
+export class Assignment implements Claim {
   readonly segment: string
   readonly id: bigint
   /** The position that the group's state holds. */
   recorded: number
   /** Why there is nothing more to read; undefined while there may be. */
-  end: HoldingEnd | undefined
+  end: AssignmentEnd | undefined
   /** The segment no longer belongs to the reader: acknowledgements have no effect. */
   lost = false
   /** The segment is not being read, because the reader may be about to release it. */
   paused = false
   #position: number
 
-  readonly #onVainAck: () => void
+  readonly #onLateAck: () => void
 
   /** `onVainAck` is called when events are acknowledged after the segment was lost. */
-  constructor(segment: string, offset: number, onVainAck: () => void = () => undefined) {
-    this.#onVainAck = onVainAck
+  constructor(segment: string, offset: number, onLateAck: () => void = () => undefined) {
+    this.#onLateAck = onLateAck
     this.segment = segment
     this.id = segmentIdOfName(segment)
     this.recorded = offset
@@ -46,7 +46,7 @@ export class Holding implements Claim {
 
   ack(offset: number): void {
     if (offset <= this.#position) return
-    if (this.lost) this.#onVainAck()
+    if (this.lost) this.#onLateAck()
     else this.#position = offset
   }
 }

@@ -12,7 +12,7 @@ import type { EventSource } from '../read/reader.ts'
 import { SegmentReaders } from '../read/segment-readers.ts'
 import type { Gap } from '../read/stream-source.ts'
 
-export interface Share {
+export interface Split {
   readonly id: bigint
   readonly range: KeyRange
   readonly from: number
@@ -20,50 +20,50 @@ export interface Share {
   readonly until: number | undefined
 }
 
-export interface SharesSourceOptions {
+export interface SplitsSourceOptions {
   /** Earlier ones first. */
-  readonly shares: readonly Share[]
-  readonly skipDamage: boolean
+  readonly splits: readonly Split[]
+  readonly skipCorrupt: boolean
   readonly onGap: (gap: Gap) => void
 }
 
-export class SharesSource implements EventSource {
+export class SplitsSource implements EventSource {
   readonly #parts: ConnectionParts
   readonly #metadata: StreamMetadata
-  readonly #options: SharesSourceOptions
+  readonly #options: SplitsSourceOptions
   /** Their ids are indexes of the shares, since a segment may have several. */
   readonly #readers: SegmentReaders
   /** For each share that waits, the indexes of those that have to be read first. */
   readonly #waiting = new Map<number, Set<number>>()
 
-  constructor(parts: ConnectionParts, metadata: StreamMetadata, options: SharesSourceOptions) {
+  constructor(parts: ConnectionParts, metadata: StreamMetadata, options: SplitsSourceOptions) {
     this.#parts = parts
     this.#metadata = metadata
     this.#options = options
-    this.#readers = new SegmentReaders(parts, { skipDamage: options.skipDamage })
-    for (const index of options.shares.keys()) this.#waiting.set(index, latestBefore(options.shares, index))
+    this.#readers = new SegmentReaders(parts, { skipCorrupt: options.skipCorrupt })
+    for (const index of options.splits.keys()) this.#waiting.set(index, latestBefore(options.splits, index))
     this.#readWhatIsReady()
   }
 
   async next(signal?: AbortSignal): Promise<EventBatch | undefined> {
-    const { shares, onGap } = this.#options
+    const { splits, onGap } = this.#options
     for (;;) {
       const taken = await this.#readers.next(signal)
       if (taken === undefined) return undefined
       const { segment, chunk } = taken
       const index = Number(taken.id)
-      const share = shares[index]!
+      const split = splits[index]!
       switch (chunk.kind) {
         case 'events':
           return { segment, offset: chunk.offset, data: chunk.data }
         case 'gap': {
           const { kind: _kind, ...gap } = chunk
-          if (gap.error === undefined) throw this.#notRetained(share, gap.to)
+          if (gap.error === undefined) throw this.#notRetained(split, gap.to)
           onGap({ ...gap, segment })
           break
         }
-        case 'shut':
-          if (chunk.isLeft === true || share.until !== undefined) this.#finish(index)
+        case 'quarantined':
+          if (chunk.isLeft === true || split.until !== undefined) this.#finish(index)
           break
         case 'limit':
         case 'ended':
@@ -72,7 +72,7 @@ export class SharesSource implements EventSource {
         case 'missing':
           // Or the whole stream was deleted, which this reports.
           await this.#metadata.current({ signal })
-          throw this.#notRetained(share)
+          throw this.#notRetained(split)
         case 'failed':
           throw chunk.error
       }
@@ -84,7 +84,7 @@ export class SharesSource implements EventSource {
     this.#parts.pool.close()
   }
 
-  #notRetained({ id }: Share, startOffset?: number): Error {
+  #notRetained({ id }: Split, startOffset?: number): Error {
     return segmentNotRetained(this.#metadata.stream, showSegmentId(id), startOffset)
   }
 
@@ -98,7 +98,7 @@ export class SharesSource implements EventSource {
     for (const [index, earlier] of this.#waiting) {
       if (earlier.size > 0) continue
       this.#waiting.delete(index)
-      const { id, from, until } = this.#options.shares[index]!
+      const { id, from, until } = this.#options.splits[index]!
       this.#readers.add(BigInt(index), {
         segment: this.#metadata.nameOf(id),
         offset: from,
@@ -110,11 +110,11 @@ export class SharesSource implements EventSource {
 }
 
 /** For each key of a share, the latest earlier share that has it, which itself waits for those before. */
-function latestBefore(shares: readonly Share[], index: number): Set<number> {
+function latestBefore(splits: readonly Split[], index: number): Set<number> {
   const found = new Set<number>()
-  let left: readonly KeyRange[] = [shares[index]!.range]
+  let left: readonly KeyRange[] = [splits[index]!.range]
   for (let i = index - 1; i >= 0 && left.length > 0; i--) {
-    const { range } = shares[i]!
+    const { range } = splits[i]!
     if (!left.some((keys) => overlap(keys, range))) continue
     found.add(i)
     left = left

@@ -4,7 +4,7 @@
  * first.
  */
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
-import type { Holding } from './holding.ts'
+import type { Assignment } from './assignment.ts'
 import type { Member } from './member.ts'
 import { isMarked } from './reader-id.ts'
 
@@ -21,7 +21,7 @@ export interface SegmentPosition {
 }
 
 interface Release {
-  readonly released: readonly Holding[]
+  readonly released: readonly Assignment[]
   readonly releaseMs: number | undefined
   /** Until then this reader acquires nothing. */
   readonly offeredUntilMs?: number
@@ -33,12 +33,12 @@ interface Release {
  * in a quiet group segments wander from reader to reader. Counting gives the same result when all readers have something to read.
  */
 export function toRelease(state: GroupState, member: Member): Release {
-  const { reader, holdings, nowMs, timers } = member
+  const { reader, assignments, nowMs, timers } = member
   const counts = countsOf(state)
   // Other readers may read on where this one was asked to stop.
-  const done = counts.size > 1 ? [...holdings.values()].filter(({ end }) => end?.kind === 'at-cut') : []
+  const done = counts.size > 1 ? [...assignments.values()].filter(({ end }) => end?.kind === 'at-cut') : []
   const least = Math.min(...counts.values())
-  if (holdings.size <= least + Math.max(1, state.unassigned.size))
+  if (assignments.size <= least + Math.max(1, state.unassigned.size))
     return { released: done, releaseMs: undefined }
   const turn = 1 + rankOf(reader, counts)
   const { backoff, readers } = member.ignored
@@ -46,11 +46,11 @@ export function toRelease(state: GroupState, member: Member): Release {
   const turnMs = nowMs + turnMsOf(state) * turn * (hasNewReader ? 1 : backoff)
   const releaseMs = Math.min(timers.releaseMs ?? Number.POSITIVE_INFINITY, turnMs)
   if (nowMs < releaseMs) return { released: done, releaseMs }
-  const spare = [...holdings.values()].filter(
-    (holding) => !member.delivering.has(holding) && holding.end === undefined,
+  const spare = [...assignments.values()].filter(
+    (assignment) => !member.delivering.has(assignment) && assignment.end === undefined,
   )
   const fair = Math.ceil(state.segmentCount / state.readers.length)
-  const count = Math.max(1, holdings.size - fair)
+  const count = Math.max(1, assignments.size - fair)
   const offeredUntilMs = nowMs + OFFER_REFRESHES * Number(state.config.groupRefreshTimeMs)
   return { released: [...done, ...spare.slice(-count)], releaseMs: undefined, offeredUntilMs }
 }
@@ -61,7 +61,7 @@ interface Acquisition {
 }
 
 export function toAcquire(state: GroupState, member: Member): Acquisition {
-  const { reader, holdings, nowMs, timers } = member
+  const { reader, assignments, nowMs, timers } = member
   const available = availableTo(state, member)
   if (available.length === 0) return { acquired: [], acquireMs: undefined }
   const counts = countsOf(state)
@@ -69,7 +69,7 @@ export function toAcquire(state: GroupState, member: Member): Acquisition {
   const rank = rankOf(reader, counts)
   const acquireMs = timers.acquireMs ?? nowMs + turnMsOf(state) * (readers - rank - 1)
   if (nowMs < acquireMs) return { acquired: [], acquireMs }
-  const acquired = available.slice(0, shareOf(state, { owned: holdings.size, readers }))
+  const acquired = available.slice(0, fairShareOf(state, { owned: assignments.size, readers }))
   const isMore = acquired.length < available.length
   return { acquired, acquireMs: isMore ? nowMs + turnMsOf(state) * (readers - rank) : undefined }
 }
@@ -83,7 +83,10 @@ export function availableTo({ unassigned }: GroupState, { bounds }: Member): rea
 }
 
 /** How many unassigned segments a reader acquires that owns `owned` already, as in Java. */
-export function shareOf(state: GroupState, { owned, readers }: { owned: number; readers: number }): number {
+export function fairShareOf(
+  state: GroupState,
+  { owned, readers }: { owned: number; readers: number },
+): number {
   const unassigned = state.unassigned.size
   const equal = Math.floor(unassigned / readers)
   const fair = Math.min(unassigned, Math.round(state.segmentCount / readers) - owned)

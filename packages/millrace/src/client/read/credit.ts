@@ -7,7 +7,7 @@ import type { Budget } from '../../base/byte-budget.ts'
  *
  * An event larger than all of that memory is read alone.
  */
-export class Room {
+export class Credit {
   readonly #budget: Budget
   /** For an event that has begun, and for the next reply. */
   #bytes = 0
@@ -34,10 +34,10 @@ export class Room {
   }
 
   shrinkTo(bytes: number): void {
-    const spare = this.#bytes - bytes
-    if (spare <= 0) return
+    const excess = this.#bytes - bytes
+    if (excess <= 0) return
     this.#bytes = bytes
-    this.#budget.release(spare)
+    this.#budget.release(excess)
   }
 
   /** Resolves when there is room for so many bytes. Readers get it in the order in which they ask. */

@@ -7,7 +7,7 @@ import { checkOptions } from '../options.ts'
 import type { SegmentCalls, Wait } from '../wire/segment-calls.ts'
 import type { SegmentPart } from '../read/reader.ts'
 import { lineageOf, type SegmentInfo } from './segments.ts'
-import type { Share } from './shares-source.ts'
+import type { Split } from './splits-source.ts'
 
 interface Asked {
   readonly id: bigint
@@ -50,16 +50,16 @@ function parsePart(part: SegmentPart): Asked {
 }
 
 /** Rejects unless the stream has all of it. */
-export async function findShares(
+export async function findSplits(
   { metadata, segments }: { readonly metadata: StreamMetadata; readonly segments: SegmentCalls },
   asked: readonly Asked[],
   wait: Wait,
-): Promise<readonly Share[]> {
+): Promise<readonly Split[]> {
   const ids = [...new Set(asked.map(({ id }) => id))]
   const lineage = await metadata.ofOneHistory(() => lineageOf(metadata, ids, wait), wait)
   const states = await Promise.all(ids.map((id) => metadata.stateOf(segments, id, wait)))
   const stateOf = new Map(ids.map((id, index) => [id, states[index]]))
-  const find = async ({ id, from, until }: Asked): Promise<Share | undefined> => {
+  const find = async ({ id, from, until }: Asked): Promise<Split | undefined> => {
     const state = stateOf.get(id)
     const range = lineage.get(id)
     // Of a part without events nothing can be lost.
@@ -69,18 +69,18 @@ export async function findShares(
       if (isEmpty && error.code === 'not-retained') return undefined
       throw error
     }
-    const { startOffset, writeOffset, isDamaged } = state
+    const { startOffset, writeOffset, isCorrupt } = state
     if (from !== undefined && from < startOffset && !isEmpty)
       throw segmentNotRetained(metadata.stream, showSegmentId(id), startOffset)
     const last = Math.max(from ?? 0, until ?? 0)
     // The end of a damaged segment is not known. Its parts go further than what can be read of it.
-    if (last > writeOffset && !isDamaged)
+    if (last > writeOffset && !isCorrupt)
       throw invalidArgument(
         `Segment ${showSegmentId(id)} of ${metadata.stream} ends at ${writeOffset}, before offset ${last}. Was the store restored from an older copy, or begun anew?`,
       )
     return { id, range, from: from ?? startOffset, until }
   }
-  return (await Promise.all(asked.map(find))).filter((share) => share !== undefined)
+  return (await Promise.all(asked.map(find))).filter((split) => split !== undefined)
 }
 
 async function missing(metadata: StreamMetadata, id: bigint, wait: Wait): Promise<MillraceError> {

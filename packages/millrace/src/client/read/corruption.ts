@@ -27,7 +27,7 @@ export function eventBytesAt(data: Buffer, position: number): number | undefined
  * Resolves with where the first event at or after `offset` begins that can be read. `isEvent` says that one begins at `offset` itself,
  * if that is not damaged. Rejects with `SegmentError` or `NetworkError`.
  */
-export async function eventAfterDamage(
+export async function eventAfterCorruption(
   connection: StoreConnection,
   { segment, offset, isEvent }: { segment: string; offset: number; isEvent: boolean },
   wait: Wait,
@@ -39,7 +39,7 @@ export async function eventAfterDamage(
   const known = info.kind === 'stream-segment-info' ? info : failureOf(info, segment).intact
   if (known === undefined) throw failureOf(info, segment)
   const search = new Search(connection, { segment, end: known.writeOffset, wait })
-  return isEvent && !(await search.isDamaged(offset)) ? offset : search.eventFrom(offset)
+  return isEvent && !(await search.isCorrupt(offset)) ? offset : search.eventFrom(offset)
 }
 
 class Search {
@@ -56,7 +56,7 @@ class Search {
     this.#wait = options.wait
   }
 
-  async isDamaged(offset: number): Promise<boolean> {
+  async isCorrupt(offset: number): Promise<boolean> {
     return offset < this.#end && (await this.#read(offset, 1)) === undefined
   }
 
@@ -103,11 +103,11 @@ class Search {
     let readable = offset
     for (let step = 1; readable === damaged; step = Math.min(2 * step, STEP_BYTES_MAX)) {
       readable = Math.min(damaged + step, this.#end)
-      if (await this.isDamaged(readable)) damaged = readable
+      if (await this.isCorrupt(readable)) damaged = readable
     }
     while (readable - damaged > 1) {
       const middle = Math.floor((damaged + readable) / 2)
-      if (await this.isDamaged(middle)) damaged = middle
+      if (await this.isCorrupt(middle)) damaged = middle
       else readable = middle
     }
     return readable
