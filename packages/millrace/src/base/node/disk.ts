@@ -14,6 +14,7 @@ import * as fs from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { assert } from '../assert.ts'
 import { type Disk, DiskError, type DiskErrorCode, type File } from '../host.ts'
+import { Mutex } from '../mutex.ts'
 import { useReservedFile } from './file-room.ts'
 import { lockDirectory, OTHER_OWNER } from './lock.ts'
 
@@ -82,8 +83,7 @@ class NodeFile implements File {
   readonly #writable: boolean
   /** Opened with O_DSYNC at the first durable write; 'none' if the system does not support that. */
   #durableDescriptor: number | 'none' | undefined
-  /** Resolves when the latest durable call has finished. */
-  #durableCalls: Promise<unknown> = Promise.resolve()
+  readonly #durableCalls = new Mutex()
   #poison: DiskError | undefined
   #callsRunning = 0
   #closed = false
@@ -169,8 +169,8 @@ class NodeFile implements File {
 
   /** Waits for its turn, then calls `body`. Only a failure of that poisons the file, none to open it for durable writes. */
   #durableCall({ isWrite }: { isWrite: boolean }, body: () => Promise<void>): Promise<void> {
-    return this.#call(() => {
-      const turn = this.#durableCalls.then(async () => {
+    return this.#call(() =>
+      this.#durableCalls.run(async () => {
         this.#checkPoison()
         if (isWrite) this.#durableDescriptor ??= await this.#openDurable()
         try {
@@ -179,10 +179,8 @@ class NodeFile implements File {
           this.#poison = error as DiskError
           throw error
         }
-      })
-      this.#durableCalls = turn.catch(() => undefined)
-      return turn
-    })
+      }),
+    )
   }
 
   #checkPoison(): void {

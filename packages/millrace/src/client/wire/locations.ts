@@ -3,6 +3,7 @@
  * is going to be merged into another one lives in the same store as that one, and is located by its name (pravega.md 31).
  */
 import type { Address } from '../../base/host.ts'
+import { LruCache } from '../../base/lru.ts'
 import { parentSegmentName } from '../../protocol/names.ts'
 import type { Wait } from './segment-calls.ts'
 
@@ -13,7 +14,7 @@ export type Locate = (segment: string, options: Wait) => Promise<Address>
 export class Locations {
   readonly #locate: Locate | Address
   /** By the name that `locatedBy` returns, the oldest entry first. */
-  readonly #known = new Map<string, Address>()
+  readonly #known = new LruCache<string, Address>(ENTRIES_MAX)
   /** A thousand writers that begin at once share one question for each segment. */
   readonly #asking = new Map<string, { readonly answer: Promise<Address>; readonly signal: Wait['signal'] }>()
 
@@ -27,7 +28,7 @@ export class Locations {
     if (typeof locate !== 'function') return locate
     const name = locatedBy(segment)
     for (;;) {
-      const known = this.#known.get(name)
+      const known = this.#known.peek(name)
       if (known !== undefined) return known
       const question = this.#asking.get(name)
       if (question === undefined) return this.#ask(locate, name, options)
@@ -45,7 +46,6 @@ export class Locations {
     this.#asking.set(name, question)
     try {
       const address = await question.answer
-      if (this.#known.size >= ENTRIES_MAX) this.#known.delete(this.#known.keys().next().value!)
       this.#known.set(name, address)
       return address
     } finally {

@@ -3,6 +3,7 @@
  * token has ended, some minutes later: then the client connects again, and asks for new ones.
  */
 import type { Clock } from '../../base/host.ts'
+import { LruCache } from '../../base/lru.ts'
 import { AccessOperation, type StreamInfo } from '../../protocol/controller/messages.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
@@ -31,7 +32,7 @@ export class Tokens {
   readonly #clock: Clock
   readonly #controller: ControllerService
   /** By `scope/stream`, the oldest first. */
-  readonly #known = new Map<string, Known>()
+  readonly #known = new LruCache<string, Known>(KNOWN_MAX)
 
   constructor(clock: Clock, controller: ControllerService) {
     this.#clock = clock
@@ -42,12 +43,10 @@ export class Tokens {
   async prepare(segment: string): Promise<void> {
     const stream = streamOf(segment)
     const nowMs = this.#clock.monotonicMs()
-    const known = this.#known.get(stream)
+    const known = this.#known.peek(stream)
     if (known?.isOver === false && nowMs - known.askedMs < YOUNG_MS) return void (await known.token)
     const asked = { token: this.#ask(stream), askedMs: nowMs, text: known?.text ?? '', isOver: false }
-    this.#known.delete(stream)
     this.#known.set(stream, asked)
-    if (this.#known.size > KNOWN_MAX) this.#known.delete(this.#known.keys().next().value!)
     try {
       asked.text = await asked.token
     } catch (error) {
@@ -59,7 +58,7 @@ export class Tokens {
   /** The token that a request shows. */
   of(request: object): string {
     const [segment = ''] = segmentsOf(request as AnyMessage)
-    return this.#known.get(streamOf(segment))?.text ?? ''
+    return this.#known.peek(streamOf(segment))?.text ?? ''
   }
 
   /** Whether a client whose token was refused should ask again, with a new one. */

@@ -7,6 +7,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Random } from '../../base/host.ts'
+import { LruCache } from '../../base/lru.ts'
 import {
   isSegmentError,
   type SegmentCalls,
@@ -40,7 +41,7 @@ export class Records<T> {
   readonly #random: Random
   readonly #codec: RecordCodec<T>
   readonly #complete: (key: RecordKey, record: T) => Promise<T>
-  readonly #cache: RecordCache<StoredRecord<T> | 'absent'>
+  readonly #cache: LruCache<string, StoredRecord<T> | 'absent'>
   readonly #cachesAbsence: (key: RecordKey) => boolean
   /** Reads under way, shared by all callers. A write removes the read of its key, whose result may be outdated. */
   readonly #reads = new Map<string, Promise<StoredRecord<T> | undefined>>()
@@ -60,7 +61,7 @@ export class Records<T> {
     this.#random = dependencies.random
     this.#codec = options.codec
     this.#complete = options.complete ?? (async (_key, record) => record)
-    this.#cache = new RecordCache(options.cacheBytesMax)
+    this.#cache = new LruCache(options.cacheBytesMax)
     this.#cachesAbsence = options.cachesAbsence ?? ((): boolean => false)
   }
 
@@ -184,7 +185,7 @@ export class Records<T> {
   /** For a table that is deleted with entries, and may be created again. This goes through the whole cache. */
   forgetTable(table: string): void {
     const prefix = idOf({ table, key: '' })
-    for (const id of this.#cache.ids()) if (id.startsWith(prefix)) this.#forget(id)
+    for (const id of this.#cache.keys()) if (id.startsWith(prefix)) this.#forget(id)
   }
 
   async #remove(key: RecordKey, expected: StoredRecord<T>): Promise<boolean> {
@@ -258,51 +259,6 @@ export async function* pagesOf(segments: SegmentCalls, table: string): AsyncGene
     yield page.entries
     continuationToken = page.continuationToken
   } while (continuationToken !== undefined)
-}
-
-/** A record with a larger share of the cache is not cached: it would drop those of all others. */
-const CACHE_SHARE_MAX = 0.5
-
-/** Keeps the most recently used records, up to a number of bytes. */
-export class RecordCache<T> {
-  readonly #bytesMax: number
-  /** Least recently used first. */
-  readonly #records = new Map<string, { readonly record: T; readonly bytes: number }>()
-  #bytes = 0
-
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax
-  }
-
-  ids(): Iterable<string> {
-    return this.#records.keys()
-  }
-
-  get(id: string): T | undefined {
-    const entry = this.#records.get(id)
-    if (entry === undefined) return undefined
-    this.#records.delete(id)
-    this.#records.set(id, entry)
-    return entry.record
-  }
-
-  set(id: string, record: T, bytes: number): void {
-    this.delete(id)
-    if (bytes > this.#bytesMax * CACHE_SHARE_MAX) return
-    this.#records.set(id, { record, bytes })
-    this.#bytes += bytes
-    for (const [oldest] of this.#records) {
-      if (this.#bytes <= this.#bytesMax) break
-      this.delete(oldest)
-    }
-  }
-
-  delete(id: string): void {
-    const entry = this.#records.get(id)
-    if (entry === undefined) return
-    this.#records.delete(id)
-    this.#bytes -= entry.bytes
-  }
 }
 
 /** One string for table and key, unique among all records. */

@@ -9,6 +9,7 @@
  * not be refused.
  */
 import type { Random } from '../../base/host.ts'
+import { LruCache } from '../../base/lru.ts'
 import {
   isSegmentError,
   type SegmentCalls,
@@ -96,7 +97,7 @@ class ReplicatedTables {
   /** By the name that callers use. */
   readonly #open = new Map<string, Promise<Twins>>()
   /** Of entries that were copied last. */
-  readonly #versions = new Map<string, Long>()
+  readonly #versions = new LruCache<string, Long>(VERSIONS_MAX)
 
   constructor(segments: SegmentCalls, options: Options) {
     this.#segments = segments
@@ -159,7 +160,7 @@ class ReplicatedTables {
   #presentVersions(table: string, changes: readonly Change[]): Promise<readonly TableCondition[]> {
     const known = changes.map(
       ({ key, condition }) =>
-        this.#versions.get(versionKey(table, key)) ?? (condition === 'absent' ? condition : undefined),
+        this.#versions.peek(versionKey(table, key)) ?? (condition === 'absent' ? condition : undefined),
     )
     if (!known.includes(undefined)) return Promise.resolve(known as TableCondition[])
     const read = this.#segments.readTable(table, keysOf(changes))
@@ -276,17 +277,12 @@ class ReplicatedTables {
     try {
       const versions = updates.length > 0 ? await this.#segments.updateTable(table, updates) : []
       if (removals.length > 0) await this.#segments.removeFromTable(table, removals)
-      for (const [i, { key }] of updates.entries()) this.#remember(versionKey(table, key), versions[i]!)
+      for (const [i, { key }] of updates.entries()) this.#versions.set(versionKey(table, key), versions[i]!)
       return true
     } catch (error) {
       if (!AGAIN.some((code) => isSegmentError(error, code))) throw error
       return false
     }
-  }
-
-  #remember(key: string, version: Long): void {
-    if (this.#versions.size >= VERSIONS_MAX) this.#versions.delete(this.#versions.keys().next().value!)
-    this.#versions.set(key, version)
   }
 
   async #generation(table: string, unset: number): Promise<number> {

@@ -5,12 +5,13 @@
 import { assert } from '../../base/assert.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { nextLoopIteration } from '../../base/waiting.ts'
+import { LruCache } from '../../base/lru.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { type StreamName, SUBSCRIBERS_SUFFIX } from '../../protocol/names.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import type { StaleTables } from '../records/stale-tables.ts'
-import { type RecordKey, RecordCache, Records } from '../records/records.ts'
+import { type RecordKey, Records } from '../records/records.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { cutOf, earlierOf, type Frontier, frontierOf, isBefore, withEndsOf, withFinished } from './cut.ts'
 import { firstNumber, type History } from './history.ts'
@@ -92,11 +93,11 @@ const NUMBERS_TRIED = 8
 
 /** Which tables have no subscribers, as most: retention asks for those of each stream again and again. */
 class KnownTables {
-  readonly #isEmpty: RecordCache<boolean>
+  readonly #isEmpty: LruCache<string, boolean>
   #changes = 0
 
   constructor(bytesMax: number) {
-    this.#isEmpty = new RecordCache(bytesMax)
+    this.#isEmpty = new LruCache(bytesMax)
   }
 
   isEmpty(table: string): boolean | undefined {

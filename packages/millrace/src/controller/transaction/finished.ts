@@ -7,6 +7,8 @@
  * left over. While its container is damaged, a spare table lists the new ones, and earlier ones are found by their time.
  */
 import { assert } from '../../base/assert.ts'
+import { LruCache } from '../../base/lru.ts'
+import { Mutex } from '../../base/mutex.ts'
 import {
   isSegmentError,
   type SegmentCalls,
@@ -135,7 +137,7 @@ export class FinishedTransactions {
   readonly #damaged = new Set<number>()
   /** Collects outcomes while the previous batch is written. */
   #next: Batch | undefined
-  #turn: Promise<unknown> = Promise.resolve()
+  readonly #writes = new Mutex()
   #current: CurrentSlice | undefined
 
   constructor(dependencies: { segments: SegmentCalls; time: Time }, options: { keptMs: number }) {
@@ -173,7 +175,7 @@ export class FinishedTransactions {
     const number = numberOf(life, id)
     if (number === undefined) return undefined
     const { block, at } = placeOf(number)
-    const cached = this.#current?.block(block)
+    const cached = this.#current?.blocks.peek(block)
     return cached === undefined ? undefined : stateAt(cached.ends, at)
   }
 
@@ -217,12 +219,11 @@ export class FinishedTransactions {
 
   #beginBatch(): Batch {
     const ended: Ended[] = []
-    const written = this.#turn.then(async () => {
+    const written = this.#writes.run(async () => {
       this.#next = undefined
       for (let at = 0; at < ended.length; at += FINISHED_WRITTEN_MAX)
         await this.#write(ended.slice(at, at + FINISHED_WRITTEN_MAX))
     })
-    this.#turn = written.catch(() => undefined)
     return { ended, written }
   }
 
@@ -298,12 +299,12 @@ export class FinishedTransactions {
   }
 
   async #block(current: CurrentSlice, number: number): Promise<Block> {
-    const cached = current.block(number)
+    const cached = current.blocks.peek(number)
     if (cached !== undefined) return cached
     const [entry] = current.isNew ? [] : await this.#read(current.slice, [endsKey(number)])
     const ends = entry === undefined ? Buffer.alloc(NUMBERS_PER_BLOCK, NO_LETTER) : decode(ENDS_CODEC, entry)
     const block = { ends, version: entry?.version }
-    current.keep(number, block)
+    current.blocks.set(number, block)
     return block
   }
 
@@ -390,24 +391,12 @@ class CurrentSlice {
   readonly isNew: boolean
   /** The last page of each stream. */
   readonly pages: Map<string, Page> = new Map()
-  readonly #blocks = new Map<number, Block>()
+  /** Only recent blocks: most transactions finish soon after they begin. */
+  readonly blocks: LruCache<number, Block> = new LruCache(NUMBER_BLOCKS_CACHED_MAX)
 
   constructor(slice: number, { isNew }: { isNew: boolean }) {
     this.slice = slice
     this.isNew = isNew
-  }
-
-  block(number: number): Block | undefined {
-    return this.#blocks.get(number)
-  }
-
-  keep(number: number, block: Block): void {
-    this.#blocks.set(number, block)
-    // Most transactions that end are recent, so the oldest block goes.
-    for (const [oldest] of this.#blocks) {
-      if (this.#blocks.size <= NUMBER_BLOCKS_CACHED_MAX) break
-      this.#blocks.delete(oldest)
-    }
   }
 }
 

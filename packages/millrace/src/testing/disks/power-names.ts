@@ -5,6 +5,7 @@
  */
 import { posix } from 'node:path'
 import { type Disk, DiskError } from '../../base/host.ts'
+import { Mutex } from '../../base/mutex.ts'
 import type { SimRandom } from '../sim/sim-random.ts'
 
 const { basename, dirname, join } = posix
@@ -33,8 +34,8 @@ export class PowerNames {
   readonly #disk: Disk
   readonly #random: SimRandom
   readonly #views = new Map<string, Promise<View>>()
-  /** Settles after the last change of names: they run one at a time. */
-  #turn: Promise<unknown> = Promise.resolve()
+  /** Serializes changes of names. */
+  readonly #mutex = new Mutex()
   #hiddenLast = 0
 
   constructor(disk: Disk, random: SimRandom) {
@@ -49,12 +50,12 @@ export class PowerNames {
 
   /** Runs an action on a file or directory, whose real path does not change meanwhile. */
   use<T>(path: string, action: (node: PowerNode) => Promise<T>): Promise<T> {
-    return this.#inTurn(async () => action(await this.#find(path)))
+    return this.#mutex.run(async () => action(await this.#find(path)))
   }
 
   /** Adds a new file to the view. The caller creates the real file at the path it is given. */
   create(path: string, createReal: (realPath: string) => Promise<void>): Promise<PowerNode> {
-    return this.#inTurn(async () => {
+    return this.#mutex.run(async () => {
       const { directory, name } = split(path)
       const view = await this.#view(directory)
       if (view.names.has(name)) throw new DiskError('exists', path, `${path} exists`)
@@ -68,7 +69,7 @@ export class PowerNames {
   }
 
   makeDirectory(path: string): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#mutex.run(async () => {
       await this.#disk.makeDirectory(path)
       for (let child = normalize(path); child !== dirname(child); child = dirname(child)) {
         const view = await this.#views.get(dirname(child))
@@ -79,7 +80,7 @@ export class PowerNames {
   }
 
   rename(from: string, to: string): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#mutex.run(async () => {
       const source = split(from)
       const target = split(to)
       const node = await this.#find(from)
@@ -95,7 +96,7 @@ export class PowerNames {
   }
 
   remove(path: string): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#mutex.run(async () => {
       const { directory, name } = split(path)
       const view = await this.#view(directory)
       const node = await this.#find(path)
@@ -106,7 +107,7 @@ export class PowerNames {
   }
 
   sync(directory: string): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#mutex.run(async () => {
       await this.#follow(directory, await this.#view(directory))
       await this.#disk.syncDirectory(directory)
     })
@@ -163,12 +164,6 @@ export class PowerNames {
       else names.set(name, nodeAt(realPath, undefined))
     }
     return { names, removed: [] }
-  }
-
-  #inTurn<T>(action: () => Promise<T>): Promise<T> {
-    const turn = this.#turn.then(action)
-    this.#turn = turn.catch(() => undefined)
-    return turn
   }
 }
 

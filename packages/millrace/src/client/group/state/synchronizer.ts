@@ -8,6 +8,7 @@
 import { assert } from '../../../base/assert.ts'
 import type { Host } from '../../../base/host.ts'
 import { Backoff } from '../../../base/waiting.ts'
+import { Mutex } from '../../../base/mutex.ts'
 import { ProtocolError } from '../../../protocol/protocol-error.ts'
 import { decodeGroupChange, type GroupChange } from '../../../protocol/reader-group/group-changes.ts'
 import { GroupState } from '../../../protocol/reader-group/group-state.ts'
@@ -49,8 +50,7 @@ export class GroupSynchronizer {
   /** The next full state is due when the log is longer. */
   #compactsAfter = 0
   #fetchedMs = Number.NEGATIVE_INFINITY
-  /** Settles when the last waiting call has finished. */
-  #turn: Promise<unknown> = Promise.resolve()
+  readonly #mutex = new Mutex()
   /** A fetch that has not started yet: further callers share it. */
   #nextFetch: Promise<void> | undefined
   readonly #listeners = new Set<() => void>()
@@ -108,7 +108,7 @@ export class GroupSynchronizer {
 
   /** Applies everything that other processes have written. */
   fetch(): Promise<void> {
-    this.#nextFetch ??= this.#inTurn(() => {
+    this.#nextFetch ??= this.#mutex.run(() => {
       this.#nextFetch = undefined
       return this.#fetch()
     })
@@ -117,7 +117,7 @@ export class GroupSynchronizer {
 
   /** Writes the first state, unless the group has one already. */
   initialize(init: GroupInit): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#mutex.run(async () => {
       const backoff = new Backoff(this.#host)
       while (this.#state === undefined) {
         const start = await this.#log.start()
@@ -131,7 +131,7 @@ export class GroupSynchronizer {
 
   /** May call `decide` several times; only its last proposal is written. */
   update<R>(decide: (state: GroupState) => Proposal<R>): Promise<R> {
-    return this.#inTurn(async () => {
+    return this.#mutex.run(async () => {
       const backoff = new Backoff(this.#host)
       this.#applyNews()
       for (;;) {
@@ -158,7 +158,7 @@ export class GroupSynchronizer {
 
   /** For updates that are right whatever others have written meanwhile: nobody can overtake them. */
   writeAnyway(decide: () => readonly GroupUpdate[]): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#mutex.run(async () => {
       // Rejects if the store was restored from an older copy, for which they are not right.
       await this.#fetch()
       await this.#log.appendAnywhere({ kind: 'updates', updates: decide() })
@@ -183,7 +183,7 @@ export class GroupSynchronizer {
 
   /** Writes the full state, so that older changes can be truncated. */
   compact(): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#mutex.run(async () => {
       // A full state does not say which stream the group has finished.
       if (this.state.isEndOfData) return
       const start = this.#end
@@ -308,11 +308,5 @@ export class GroupSynchronizer {
   #applyUpdate(update: GroupUpdate): void {
     this.state.apply(update)
     this.heartbeats.applied(update, this.state, this.#host.clock.monotonicMs())
-  }
-
-  #inTurn<R>(step: () => Promise<R>): Promise<R> {
-    const turn = this.#turn.then(step)
-    this.#turn = turn.catch(() => undefined)
-    return turn
   }
 }

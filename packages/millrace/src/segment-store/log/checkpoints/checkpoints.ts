@@ -7,6 +7,7 @@
 import { assert } from '../../../base/assert.ts'
 import { CoalescedRuns } from '../../../base/queues.ts'
 import type { Clock, Timer } from '../../../base/host.ts'
+import { Mutex } from '../../../base/mutex.ts'
 import { CheckpointCopies, type Copy } from './checkpoint-copies.ts'
 import { lengthOf, removeCheckpoint, writeCheckpoint } from './checkpoint-file.ts'
 import { CheckpointRoom, roomFor } from './checkpoint-room.ts'
@@ -96,7 +97,7 @@ export class Checkpoints {
   /** The anchor tells that frames up to this one are durable. Before the first one of this process, 0. */
   #anchoredThrough = 0
   /** One checkpoint is saved after the other: a full volume may have room for one, but not for all at once. */
-  #saving: Promise<unknown> = Promise.resolve()
+  readonly #saving = new Mutex()
   readonly #anchor = new CoalescedRuns(() => this.#writeAnchor())
   /** Checkpoints wait for the anchor that they share. */
   #isAnchorOwed = false
@@ -206,7 +207,7 @@ export class Checkpoints {
 
   /** The most that a log file should take of a full volume. A checkpoint that is being written has its room first. */
   async bytesForFile(): Promise<number> {
-    if (this.keepsRoom) await this.#saving
+    if (this.keepsRoom) await this.#saving.settled
     await this.lookAtRoom()
     return this.#room.bytesForFile
   }
@@ -284,16 +285,10 @@ export class Checkpoints {
         const message = `A later checkpoint of container ${container} was begun, or this one saved`
         assert(entry.begun === point, message)
         entry.begun = undefined
-        const { named } = await this.#inTurn(() => this.#save({ container, entry, point }, state))
+        const { named } = await this.#saving.run(() => this.#save({ container, entry, point }, state))
         await named
       },
     }
-  }
-
-  #inTurn<T>(step: () => Promise<T>): Promise<T> {
-    const turn = this.#saving.then(step)
-    this.#saving = turn.catch(() => undefined)
-    return turn
   }
 
   /**
@@ -331,7 +326,7 @@ export class Checkpoints {
 
   release(anchor: Anchor): void {
     this.#held.delete(anchor)
-    void this.#inTurn(async () => {
+    void this.#saving.run(async () => {
       try {
         for (const id of this.#outdated.splice(0)) await this.#remove(id)
       } catch (error) {
@@ -346,7 +341,7 @@ export class Checkpoints {
    * room again, a new checkpoint has two copies. Resolves with false if none is large enough.
    */
   spareCopy(neededBytes: number): Promise<boolean> {
-    const sparing = this.#inTurn(
+    const sparing = this.#saving.run(
       async () => (await this.#copies.spare(({ bytes }) => bytes >= neededBytes)) !== undefined,
     )
     return sparing.catch((error: unknown) => {
@@ -359,8 +354,8 @@ export class Checkpoints {
   async stop(): Promise<void> {
     // A step may leave another for later, as checkpoints do with their anchor.
     let last: unknown
-    while (last !== this.#saving) {
-      last = this.#saving
+    while (last !== this.#saving.settled) {
+      last = this.#saving.settled
       await last
     }
     await this.#noting
@@ -405,7 +400,7 @@ export class Checkpoints {
   /** Writes an anchor after the checkpoints that wait now, unless one has named this entry's by then. */
   #nameLater(entry: Entry): Promise<void> {
     this.#isAnchorOwed = true
-    return this.#inTurn(async () => {
+    return this.#saving.run(async () => {
       const { failure } = this.#options.writer
       if (failure !== undefined) throw failure
       try {

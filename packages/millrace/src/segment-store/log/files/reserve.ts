@@ -5,6 +5,7 @@
  */
 import { roundUp } from '../../../base/bytes.ts'
 import { DiskError, type File, type Random } from '../../../base/host.ts'
+import { Mutex } from '../../../base/mutex.ts'
 import { isFull } from './disk-failure.ts'
 import { PAGE_BYTES } from '../format/frame.ts'
 import { RESERVE_NAME } from '../format/names.ts'
@@ -34,7 +35,7 @@ export class Reserve {
   /** Writes under way that need the room. */
   #borrowers = 0
   /** The file is changed by one caller after the other. */
-  #turn: Promise<unknown> = Promise.resolve()
+  readonly #mutex = new Mutex()
   /** Called when `isShort` has changed. */
   onChange: () => void = () => undefined
 
@@ -112,7 +113,7 @@ export class Reserve {
    * size.
    */
   grow(bytes: number): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#mutex.run(async () => {
       const wanted = Math.max(bytes, this.#wanted)
       if (this.#bytes !== wanted)
         await this.#write(wanted).catch((error: unknown) => {
@@ -148,7 +149,7 @@ export class Reserve {
     this.#borrowers++
     try {
       for (;;) {
-        await this.#inTurn(() => this.#giveUp(bytes))
+        await this.#mutex.run(() => this.#giveUp(bytes))
         try {
           return await write()
         } catch (error) {
@@ -223,11 +224,5 @@ export class Reserve {
     if (this.#isShort === isShort) return
     this.#isShort = isShort
     this.onChange()
-  }
-
-  #inTurn(step: () => Promise<void>): Promise<void> {
-    const turn = this.#turn.then(step)
-    this.#turn = turn.catch(() => undefined)
-    return turn
   }
 }

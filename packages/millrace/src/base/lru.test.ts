@@ -1,0 +1,34 @@
+import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { LruCache } from './lru.ts'
+
+test('lru: evicts the least recently used entry; get and set count as use, peek does not', () => {
+  const cache = new LruCache<string, number>(3)
+  for (const [value, key] of ['a', 'b', 'c'].entries()) cache.set(key, value)
+  strictEqual(cache.get('a'), 0)
+  cache.set('b', 10)
+  strictEqual(cache.peek('c'), 2)
+  cache.set('d', 3)
+  deepStrictEqual([...cache.keys()], ['a', 'b', 'd'])
+  deepStrictEqual([...cache.values()], [0, 10, 3])
+  strictEqual(cache.get('c'), undefined)
+})
+
+test('lru: evicts by weight, and releases the weight of replaced and deleted entries', () => {
+  const cache = new LruCache<string, number>(100)
+  for (const key of ['a', 'b', 'c', 'c', 'd']) cache.set(key, 0, 25)
+  cache.delete('d')
+  cache.delete('missing')
+  cache.set('e', 0, 25)
+  deepStrictEqual([...cache.keys()], ['a', 'b', 'c', 'e'])
+  cache.set('f', 0, 50)
+  deepStrictEqual([...cache.keys()], ['c', 'e', 'f'])
+})
+
+test('lru: skips a value above half the capacity, and drops the stale value of its key', () => {
+  const cache = new LruCache<string, number>(100)
+  cache.set('a', 1, 50)
+  cache.set('b', 1, 50)
+  cache.set('b', 2, 51)
+  deepStrictEqual([...cache.keys()], ['a'])
+})
