@@ -13,7 +13,7 @@ import { nodeHost } from '../packages/millrace/src/base/node/host.ts'
 import { connect } from '../packages/millrace/src/client/connect.ts'
 import { startServer } from '../packages/millrace/src/server/server.ts'
 import { wrapDisk, wrapFile } from '../packages/millrace/src/testing/disks/wrapped-disk.ts'
-import { EMPTY_FILES_MAX } from '../packages/millrace/src/testing/product/at-rest.ts'
+import { EMPTY_FILES_MAX } from '../packages/millrace/src/testing/product/leak-check.ts'
 import { repeat } from '../packages/millrace/src/testing/product/repetition.ts'
 
 const FLAGS = [

@@ -8,13 +8,13 @@ import { absence } from '../packages/millrace/src/testing/streams/absence.ts'
 import { bursts } from '../packages/millrace/src/testing/volumes/bursts.ts'
 import { containers } from '../packages/millrace/src/testing/product/containers.ts'
 import { crashes } from '../packages/millrace/src/testing/failures/crashes.ts'
-import { damage } from '../packages/millrace/src/testing/failures/damage.ts'
+import { corruption } from '../packages/millrace/src/testing/failures/corruption.ts'
 import { elastic } from '../packages/millrace/src/testing/streams/elastic.ts'
 import { forgetting } from '../packages/millrace/src/testing/streams/forgetting.ts'
 import { fullRestarts } from '../packages/millrace/src/testing/volumes/full-restarts.ts'
 import { groups } from '../packages/millrace/src/testing/streams/groups.ts'
 import { lateAnswers } from '../packages/millrace/src/testing/streams/late-answers.ts'
-import { places } from '../packages/millrace/src/testing/streams/places.ts'
+import { positions } from '../packages/millrace/src/testing/streams/positions.ts'
 import { retention } from '../packages/millrace/src/testing/streams/retention.ts'
 import { slowTruncation } from '../packages/millrace/src/testing/volumes/slow-truncation.ts'
 import { smallVolume } from '../packages/millrace/src/testing/volumes/small-volume.ts'
@@ -28,13 +28,13 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   bursts,
   containers,
   crashes,
-  damage: async (world) => (await damage(world)).events,
+  corruption: async (world) => (await corruption(world)).events,
   elastic,
   forgetting,
   full: fullRestarts,
   groups,
   late: lateAnswers,
-  places,
+  positions,
   retention,
   truncation: slowTruncation,
   volume: smallVolume,

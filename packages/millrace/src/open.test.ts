@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { connect } from './client/connect.ts'
 import { open } from './open.ts'
-import { inDirectory, millrace } from './testing/scenes/command-line.ts'
+import { inDirectory, millrace } from './testing/harness/command-line.ts'
 
 async function freePort(): Promise<number> {
   const server = createServer().listen(0)

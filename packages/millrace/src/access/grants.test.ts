@@ -9,7 +9,7 @@ import {
 } from '../protocol/access/access-list.ts'
 import type { Permission } from '../protocol/access/resources.ts'
 import type { Stream } from '../client/stream.ts'
-import { lockedServer } from '../testing/scenes/secured-server.ts'
+import { securedServer } from '../testing/harness/secured-server.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { entriesFor, grant, revoke, showGrants, shadowedEntries } from './grants.ts'
 
@@ -186,7 +186,7 @@ test('what is granted is enough to read in a group, to write, and to make stream
       owner: granted('update shop'),
     }
     const users = Object.entries(access).map(([user, list]) => [user, showAccessList(list)])
-    const locked = await lockedServer(world, Object.fromEntries(users) as Record<string, string>)
+    const locked = await securedServer(world, Object.fromEntries(users) as Record<string, string>)
     const stream = (user: string, name: string): Stream<string> =>
       locked.connect(user).stream<string>(name, { key: null })
     await stream('admin', 'shop/orders').create()

@@ -2,7 +2,7 @@ import { deepEqual, equal, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Deferred, deferred } from '../base/deferred.ts'
 import { World } from '../testing/sim/world.ts'
-import { nextLoopIteration } from '../testing/sim/turns.ts'
+import { nextLoopIteration } from '../testing/sim/loop-iteration.ts'
 import { PasswordChecks } from './password-checks.ts'
 import type { User } from './users.ts'
 

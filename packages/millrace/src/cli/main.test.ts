@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process'
 import { open, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { COMMAND, CommandProcess, inDirectory, serveProcess } from '../testing/scenes/command-line.ts'
+import { COMMAND, CommandProcess, inDirectory, serveProcess } from '../testing/harness/command-line.ts'
 
 test('compiled code is not kept among the temporary files, where other users could have put theirs', () =>
   inDirectory(async (temporary) => {

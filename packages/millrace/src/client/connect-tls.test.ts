@@ -13,9 +13,9 @@ import { nodeHost } from '../base/node/host.ts'
 import { makeAuthority, makeCertificate } from '../cli/commands/access/certificates.ts'
 import type { LoginSource } from '../server/access-control.ts'
 import { type Server, startServer } from '../server/server.ts'
-import { AUTHORITY, clientCertificate, days, serverCertificate } from '../testing/scenes/certificates.ts'
-import { failsWith } from '../testing/scenes/client.ts'
-import { userLine } from '../testing/scenes/users.ts'
+import { AUTHORITY, clientCertificate, days, serverCertificate } from '../testing/harness/certificates.ts'
+import { failsWith } from '../testing/harness/client.ts'
+import { userLine } from '../testing/harness/users.ts'
 import { connect } from './connect.ts'
 
 const CA = { ca: AUTHORITY.cert }

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { nodeHost } from '../base/node/host.ts'
-import { failsWith } from '../testing/scenes/client.ts'
+import { failsWith } from '../testing/harness/client.ts'
 import { type EmbeddedStore, embeddedStore } from '../testing/stores/embedded-store.ts'
 import { connect } from './connect.ts'
 

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { NetworkError, TlsError } from '../base/host.ts'
 import { ControllerError, type ControllerErrorCode } from '../protocol/controller/service.ts'
-import { failsWith, withClient } from '../testing/scenes/client.ts'
+import { failsWith, withClient } from '../testing/harness/client.ts'
 import {
   afterLostResponse,
   asMillraceError,

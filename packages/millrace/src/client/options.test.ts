@@ -1,6 +1,6 @@
 import { rejects, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { failsWith, withClient } from '../testing/scenes/client.ts'
+import { failsWith, withClient } from '../testing/harness/client.ts'
 
 test(
   'options that do not exist are refused by name, also those that only look right',

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { failsWith, withClient } from '../testing/scenes/client.ts'
+import { failsWith, withClient } from '../testing/harness/client.ts'
 import { isMillraceError, type MillraceError, type ValueIssue } from './errors.ts'
 import type { Event } from './read/events.ts'
 import type { StandardSchemaResult, StandardSchemaV1 } from './schema.ts'

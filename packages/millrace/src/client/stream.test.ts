@@ -1,8 +1,8 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControllerError } from '../protocol/controller/service.ts'
-import { failsWith, type Order, order, withClient } from '../testing/scenes/client.ts'
-import { idRange } from '../testing/scenes/group.ts'
+import { failsWith, type Order, order, withClient } from '../testing/harness/client.ts'
+import { idRange } from '../testing/harness/group.ts'
 import type { StreamPolicy } from './metadata/policy.ts'
 import type { Stream } from './stream.ts'
 
@@ -231,7 +231,7 @@ test(
     const notes = store.stream<string>('shop/notes', { key: null, create: { scaling: { segments: 32 } } })
     const pictures = store.stream<string>('shop/pictures', { key: null })
     await pictures.write('first')
-    Object.assign(world.network.weather, { slowReaders: true, recutChance: 1 })
+    Object.assign(world.network.conditions, { slowReaders: true, rechunkChance: 1 })
     segments.intercept = ({ kind }, { connection }) => {
       if (kind !== 'append-block-end') return false
       connection.pause()
@@ -247,7 +247,7 @@ test(
     await Promise.race([picture, world.sleep(20_000)])
     ok(world.nowMs < 15_000, `${world.nowMs} ms`)
     isWritten = true
-    world.network.weather.slowReaders = false
+    world.network.conditions.slowReaders = false
     await Promise.all([picture, ...noting])
   }),
 )
@@ -330,7 +330,7 @@ test(
   'a handle that may not create its stream does not bring it back because another one has written earlier',
   withClient(async ({ store, orders, other, world }) => {
     const strict = store.stream<Order>('shop/orders', { key: ({ customer }) => customer, create: false })
-    world.network.weather.latencyMs = 5
+    world.network.conditions.latencyMs = 5
     const first = orders.write(order(0))
     let failure: unknown
     // Never idle.

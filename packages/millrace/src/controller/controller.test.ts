@@ -17,7 +17,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../testing/scenes/controller.ts'
+} from '../testing/harness/controller.ts'
 import { deferred } from '../base/deferred.ts'
 import { FakeSegments } from '../testing/fakes/segments.ts'
 import { startGrpcServer } from '../frontends/grpc/grpc-server.ts'

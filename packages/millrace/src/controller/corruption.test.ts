@@ -15,7 +15,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../testing/scenes/controller.ts'
+} from '../testing/harness/controller.ts'
 import { SimRandom } from '../testing/sim/sim-random.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import {
@@ -31,7 +31,7 @@ import {
   scale,
   segmentsOf,
   stateOf,
-} from '../testing/scenes/transaction.ts'
+} from '../testing/harness/transaction.ts'
 import { StaleTables } from './records/stale-tables.ts'
 import { secondCopyOf, withReplication } from './records/replicated-tables.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'

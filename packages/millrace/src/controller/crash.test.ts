@@ -20,7 +20,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../testing/scenes/controller.ts'
+} from '../testing/harness/controller.ts'
 import { crashAt, FakeSegments, isChange } from '../testing/fakes/segments.ts'
 import {
   begin,
@@ -29,7 +29,7 @@ import {
   type OpenTransaction,
   orders,
   request,
-} from '../testing/scenes/transaction.ts'
+} from '../testing/harness/transaction.ts'
 import { decodeRecord, encodeRecord, type RecordCodec } from './records/codec.ts'
 import { inTwoHealthyTables } from './records/fallback-tables.ts'
 import { secondCopyOf } from './records/replicated-tables.ts'

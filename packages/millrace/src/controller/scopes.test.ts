@@ -12,7 +12,7 @@ import {
 } from '../protocol/controller/messages.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
 import { FakeSegments } from '../testing/fakes/segments.ts'
-import { groupConfig, openController, streamConfig, streamInfo } from '../testing/scenes/controller.ts'
+import { groupConfig, openController, streamConfig, streamInfo } from '../testing/harness/controller.ts'
 import { HIGHEST_TABLE } from './stream/tombstones.ts'
 
 type Page = { names: string[]; token: string }

@@ -8,8 +8,8 @@ import type { Identity } from '../protocol/access/identity.ts'
 import { requestIdOf } from '../protocol/wire/request-id.ts'
 import { TRANSIENTS_MAX } from '../segment-store/limits.ts'
 import { wrapDisk } from '../testing/disks/wrapped-disk.ts'
-import { CONTROLLER, lockedServer, SEGMENT_STORE } from '../testing/scenes/secured-server.ts'
-import { WireClient } from '../testing/scenes/wire-client.ts'
+import { CONTROLLER, securedServer, SEGMENT_STORE } from '../testing/harness/secured-server.ts'
+import { WireClient } from '../testing/harness/wire-client.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { LoginSource } from './access-control.ts'
 import { startServer } from './server.ts'
@@ -34,7 +34,7 @@ const refused = { name: 'MillraceError', code: 'unauthorized' }
 
 test('everybody may do what their access list says, and hears what is missing', async () => {
   await simulate('users', async (world) => {
-    const locked = await lockedServer(world, {
+    const locked = await securedServer(world, {
       admin: FULL,
       shop: SHOP,
       reader: READER,
@@ -68,7 +68,7 @@ test('everybody may do what their access list says, and hears what is missing', 
 test('a refused write does not end the connection on which others are under way', async () => {
   await simulate('refusals', async (world) => {
     const notes = 'prn::/scope:shop/stream:notes,READ_UPDATE'
-    const locked = await lockedServer(world, { admin: FULL, clerk: `${READER};${notes}` })
+    const locked = await securedServer(world, { admin: FULL, clerk: `${READER};${notes}` })
     const admin = locked.connect('admin')
     for (const name of ['shop/notes', 'shop/orders']) await admin.stream(name, { key: null }).create()
     const heard: Diagnostic[] = []
@@ -92,7 +92,7 @@ test('a refused write does not end the connection on which others are under way'
 
 async function workForLong(loginMs?: number): Promise<void> {
   await simulate('tokens', async (world) => {
-    const locked = await lockedServer(world, { admin: FULL, reader: READER }, { loginMs })
+    const locked = await securedServer(world, { admin: FULL, reader: READER }, { loginMs })
     const orders = ordersOf(locked.connect('admin'))
     await orders.create()
     const writer = orders.writer()
@@ -131,7 +131,7 @@ test('programs go on although what proves who they are ends every minute', () =>
 
 test('what a client does to the segments of a stream without the controller is recorded, the same change once a second', async () => {
   await simulate('changes', async (world) => {
-    const locked = await lockedServer(world, { admin: FULL, shop: SHOP })
+    const locked = await securedServer(world, { admin: FULL, shop: SHOP })
     const orders = locked.connect('admin').stream<string>('shop/orders', { key: null })
     await orders.create({ scaling: { segments: 1 } })
     await orders.write('an order')
@@ -174,7 +174,7 @@ test('what a client does to the segments of a stream without the controller is r
 
 test('a connection has only so many large events under way', async () => {
   await simulate('large events', async (world) => {
-    const locked = await lockedServer(world, { shop: SHOP })
+    const locked = await securedServer(world, { shop: SHOP })
     await ordersOf(locked.connect('shop')).create({ scaling: { segments: 1 } })
     const { delegationToken } = await locked
       .controllerFor('shop')
@@ -197,7 +197,7 @@ test('a connection has only so many large events under way', async () => {
 
 test('a connection without a valid token is closed after a while, and one that has shown one stays', async () => {
   await simulate('strangers', async (world) => {
-    const locked = await lockedServer(world, { admin: FULL })
+    const locked = await securedServer(world, { admin: FULL })
     const { delegationToken } = await locked
       .controllerFor('admin')
       .getDelegationToken({ scope: 'shop', stream: 'orders' })
@@ -227,7 +227,7 @@ test('a connection without a valid token is closed after a while, and one that h
 
 test('after a change of rights, a connection is closed unless it shows another token of the same user', async () => {
   await simulate('removed', async (world) => {
-    const locked = await lockedServer(world, { admin: FULL, removed: FULL, changed: FULL })
+    const locked = await securedServer(world, { admin: FULL, removed: FULL, changed: FULL })
     const open = new Map<string, WireClient>()
     const showToken = async (name: string, of = name): Promise<void> => {
       const asked = { scope: 'shop', stream: 'orders' }
@@ -254,7 +254,7 @@ test('after a change of rights, a connection is closed unless it shows another t
 
 test('a removed user does not keep a connection by taking no replies', async () => {
   await simulate('deaf', async (world) => {
-    const locked = await lockedServer(world, { admin: FULL, eve: FULL })
+    const locked = await securedServer(world, { admin: FULL, eve: FULL })
     const store = locked.connect('eve')
     await store.stream('shop/orders', { key: null }).write('x'.repeat(1_000_000))
     await store.close()
@@ -283,7 +283,7 @@ test('a removed user does not keep a connection by taking no replies', async () 
 
 test('a client that has broken the protocol does not keep its connection by taking no replies', async () => {
   await simulate('deaf and wrong', async (world) => {
-    const locked = await lockedServer(world, { eve: FULL })
+    const locked = await securedServer(world, { eve: FULL })
     const store = locked.connect('eve')
     await store.stream('shop/orders', { key: null }).write('x'.repeat(1_000_000))
     await store.close()
@@ -312,7 +312,7 @@ test('a client that has broken the protocol does not keep its connection by taki
 
 test('a reply that a stranger sends as if it were a request tells nothing of the segment that it names', async (t) => {
   await simulate('reply', async (world) => {
-    const locked = await lockedServer(world, { admin: FULL })
+    const locked = await securedServer(world, { admin: FULL })
     const client = await WireClient.connect(world.node('stranger').host.network, SEGMENT_STORE)
     const segment = 'shop/orders/0.#epoch.0'
     // One that is shut would answer with the offsets of the segment.
@@ -330,7 +330,7 @@ test('an idle connection is closed when the login of its user has ended', async 
   await simulate(
     'ended',
     async (world) => {
-      const locked = await lockedServer(world, { admin: FULL }, { loginMs: 60 * MINUTE })
+      const locked = await securedServer(world, { admin: FULL }, { loginMs: 60 * MINUTE })
       const asked = { scope: 'shop', stream: 'orders' }
       const { delegationToken } = await locked.controllerFor('admin').getDelegationToken(asked)
       const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
@@ -372,7 +372,7 @@ test('a call that waits for the start is not carried out with rights that its ca
 
 test('direct changes of segments are recorded also while there are no users', async () => {
   await simulate('open changes', async (world) => {
-    const open = await lockedServer(world, {})
+    const open = await securedServer(world, {})
     await open.connect(undefined).stream('shop/orders', { key: null }).write('an order')
     const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
     const request = { requestId: requestIdOf(1), segment: 'shop/orders/0.#epoch.0', delegationToken: '' }
@@ -384,7 +384,7 @@ test('direct changes of segments are recorded also while there are no users', as
 
 test('the first user ends the connections that count for nobody', async () => {
   await simulate('first user', async (world) => {
-    const locked = await lockedServer(world, {})
+    const locked = await securedServer(world, {})
     const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
     locked.grant('admin', FULL)
     await client.closed

@@ -8,8 +8,8 @@ import {
   UpdateStreamStatus,
   UpdateSubscriberStatus,
 } from '../protocol/controller/messages.ts'
-import { damageText } from '../testing/failures/damage-text.ts'
-import { cutOf, groupConfig, streamConfig, streamInfo } from '../testing/scenes/controller.ts'
+import { corruptText } from '../testing/failures/corrupt-text.ts'
+import { cutOf, groupConfig, streamConfig, streamInfo } from '../testing/harness/controller.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { SimNode } from '../testing/sim/world.ts'
@@ -263,7 +263,7 @@ async function writeBehindDamage(node: SimNode): Promise<void> {
   await transaction.commit()
   await before.close()
   node.crash()
-  await damageText(node, 'shop/damaged/0.#epoch.0#transaction')
+  await corruptText(node, 'shop/damaged/0.#epoch.0#transaction')
   const { store, close } = await embeddedStore(node.host)
   const damaged = store.stream<string>('shop/damaged', SINGLE)
   strictEqual((await damaged.info()).damaged.length, 1)

@@ -38,7 +38,7 @@ import { join } from 'node:path'
 import type * as Sqlite from 'node:sqlite'
 import { DiskError, HOLDER_NAME, type Lock, LOCK_NAME } from '../host.ts'
 import { nodeClock } from './clock.ts'
-import { noteGone, processName } from './processes.ts'
+import { markExited, processName } from './processes.ts'
 import { nodeRandom } from './random.ts'
 import { sleep } from '../waiting.ts'
 
@@ -180,7 +180,7 @@ function noteFormer(descriptor: number): void {
   try {
     const length = readSync(descriptor, text, 0, HOLDER_BYTES_MAX, 0)
     const [, name] = text.toString('utf8', 0, length).split('\n')
-    if (name !== undefined) noteGone(name)
+    if (name !== undefined) markExited(name)
   } catch {
     // Nothing is known then.
   }

@@ -56,7 +56,7 @@ export function processName(): string {
 }
 
 /** To be called with the `processName` of a process that has certainly ended. */
-export function noteGone(name: string): void {
+export function markExited(name: string): void {
   gone.add(name)
 }
 

@@ -5,7 +5,7 @@ import * as net from 'node:net'
 import { Duplex } from 'node:stream'
 import { test, type TestContext } from 'node:test'
 import * as tls from 'node:tls'
-import { AUTHORITY, serverCertificate } from '../../testing/scenes/certificates.ts'
+import { AUTHORITY, serverCertificate } from '../../testing/harness/certificates.ts'
 import { deferred } from '../deferred.ts'
 import { nodeNetwork } from './network.ts'
 

@@ -2,7 +2,7 @@ import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { inDirectory, millrace, serveProcess } from '../../testing/scenes/command-line.ts'
+import { inDirectory, millrace, serveProcess } from '../../testing/harness/command-line.ts'
 
 const FIXTURE = join(import.meta.dirname, '../../testing/fixtures/v1/store')
 

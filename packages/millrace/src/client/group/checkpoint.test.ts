@@ -7,10 +7,10 @@ import {
   UpdateSubscriberStatus,
 } from '../../protocol/controller/messages.ts'
 import { callByName, type RpcName, serviceOf } from '../../protocol/controller/service.ts'
-import { failsWith } from '../../testing/scenes/client.ts'
-import { cutOf } from '../../testing/scenes/controller.ts'
+import { failsWith } from '../../testing/harness/client.ts'
+import { cutOf } from '../../testing/harness/controller.ts'
 import {
-  groupScene,
+  groupHarness,
   idRange,
   idsOf,
   numbered,
@@ -18,7 +18,7 @@ import {
   run,
   sorted,
   NOTHING_LEFT,
-} from '../../testing/scenes/group.ts'
+} from '../../testing/harness/group.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { showCut } from '../read/cuts.ts'
 import type { Event } from '../read/events.ts'
@@ -47,7 +47,7 @@ function storeThrough(
 
 test(
   'after a reset to a checkpoint, readers get exactly the events that follow it',
-  groupScene(4, async ({ orders, world, ordersOf }) => {
+  groupHarness(4, async ({ orders, world, ordersOf }) => {
     const billing = orders.group('billing')
     const one = run(billing.reader())
     const other = run(ordersOf('two').group('billing').reader())
@@ -71,7 +71,7 @@ test(
 
 test(
   'the checkpoint of a group that has read nothing is a position in the stream, also if that begins at the end of a segment',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     await orders.create({ scaling: { segments: 2 } })
     const early = await orders.cut('tail')
     await orders.scale({ seal: ['0.#epoch.0'], into: [{ low: 0, high: 0.5 }] })
@@ -87,7 +87,7 @@ test(
 
 test(
   'a reader whose program is busy reports its last acknowledged event to a checkpoint',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
     const reader = billing.reader()
@@ -110,7 +110,7 @@ test(
 
 test(
   'a group without readers has its checkpoint where they stopped, and refuses a name that is in use',
-  groupScene(2, async ({ orders }) => {
+  groupHarness(2, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
     await idsOf(billing.reader({ until: 'tail' }))
@@ -127,7 +127,7 @@ test(
 
 test(
   'a checkpoint waits while the group has too many unfinished ones, and for readers until its signal aborts',
-  groupScene(1, async ({ orders, world, stateOf }) => {
+  groupHarness(1, async ({ orders, world, stateOf }) => {
     await orders.write({ id: 0, customer: 'a' })
     const billing = orders.group('billing')
     await idsOf(billing.reader({ until: 'tail' }))
@@ -163,7 +163,7 @@ test(
 
 test(
   'a group can be reset to the head, the tail or a cut while it is being read',
-  groupScene(2, async ({ orders, world }) => {
+  groupHarness(2, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 20))
     const cut = await orders.cut('tail')
     await orders.writeAll(numbered(20, 30))
@@ -189,7 +189,7 @@ test(
 
 test(
   'acknowledging an event after a reset does not move the group',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
     const reader = billing.reader()
@@ -208,7 +208,7 @@ test(
 
 test(
   'readers finish a reset if its process died after the controller had stored it',
-  groupScene(1, async ({ orders, world, stateOf, connectController }) => {
+  groupHarness(1, async ({ orders, world, stateOf, connectController }) => {
     await orders.writeAll(numbered(0, 5))
     const billing = orders.group('billing')
     const reading = run(billing.reader())
@@ -230,7 +230,7 @@ test(
 
 test(
   'readers forget a reset if its process died before the controller had stored it, and a later one succeeds',
-  groupScene(1, async ({ orders, world, stateOf }) => {
+  groupHarness(1, async ({ orders, world, stateOf }) => {
     await orders.writeAll(numbered(0, 5))
     const billing = orders.group('billing')
     const reading = run(billing.reader())
@@ -250,7 +250,7 @@ test(
 
 test(
   'a reset whose answer was lost does not happen twice',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 5))
     const reading = run(orders.group('billing').reader())
     await world.sleep(100)
@@ -276,7 +276,7 @@ test(
 
 test(
   'a checkpoint and the lag take no more calls after many scales',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 5))
     await idsOf(orders.group('billing').reader({ until: 'head' }))
     for (let nth = 0; nth < 20; nth++) await orders.scale(nth % 2 === 0 ? 2 : 1)
@@ -297,7 +297,7 @@ test(
 
 test(
   'a reader asks for the successors of a limited number of segments at a time',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.create()
     await orders.scale(3 * SEGMENTS_AT_ONCE)
     await orders.scale(1)
@@ -320,7 +320,7 @@ test(
 
 test(
   'a release says that the group must be reset if the server has forgotten it with a deleted stream',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 5))
     await idsOf(orders.group('billing', { keeps: 'unreleased' }).reader({ until: 'tail' }))
     const { host } = world.node('two')
@@ -338,7 +338,7 @@ test(
 
 test(
   'what a reader says about a group that begins again meanwhile lets retention delete nothing that is to be read again',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.create({ retention: { ageMs: 3000 } })
     await orders.writeAll(numbered(0, 5))
     const { host } = world.node('two')
@@ -368,7 +368,7 @@ test(
 
 test(
   'a reader whose controller is silent goes on while it reports what need not be retained, and can leave',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.create({ retention: { ageMs: 3000 } })
     const { host } = world.node('two')
     const controller = connectLocalController(host, { host: 'server', port: 9090 })
@@ -393,7 +393,7 @@ test(
 
 test(
   'a reset without a stream says that there is none, whatever the group keeps',
-  groupScene(1, async ({ orders, ordersOf }) => {
+  groupHarness(1, async ({ orders, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
     for (const keeps of [undefined, 'unread', 'unreleased'] as const)
       await idsOf(orders.group(`keeps-${keeps}`, { keeps }).reader({ until: 'tail' }))
@@ -405,7 +405,7 @@ test(
 
 test(
   'the checkpoint of a group that has finished its stream is the end of the stream',
-  groupScene(2, async ({ orders }) => {
+  groupHarness(2, async ({ orders }) => {
     await orders.writeAll(numbered(0, 6))
     await orders.seal()
     const billing = orders.group('billing')
@@ -428,7 +428,7 @@ test(
 for (const segments of [2, 3])
   test(
     `a checkpoint is behind those of the ${segments} last segments of a sealed stream that the group has finished`,
-    groupScene(2, async ({ orders, world }) => {
+    groupHarness(2, async ({ orders, world }) => {
       await orders.writeAll(numbered(0, 30))
       if (segments !== 2) await orders.scale(segments)
       await orders.writeAll(numbered(30, 60))
@@ -449,7 +449,7 @@ for (const segments of [2, 3])
 
 test(
   'concurrent resets all succeed, and the group can be read afterwards',
-  groupScene(1, async ({ orders, ordersOf, world }) => {
+  groupHarness(1, async ({ orders, ordersOf, world }) => {
     await orders.writeAll(numbered(0, 6))
     const billing = orders.group('billing')
     await idsOf(billing.reader({ until: 'tail' }))
@@ -462,7 +462,7 @@ test(
 
 test(
   'readers take checkpoints automatically, and tell the controller which events need not be retained',
-  groupScene(1, async ({ orders, world, stateOf, connectController }) => {
+  groupHarness(1, async ({ orders, world, stateOf, connectController }) => {
     await orders.writeAll(numbered(0, 6))
     const controller = connectController()
     const streamInfo = { scope: 'shop', stream: 'orders' }
@@ -493,7 +493,7 @@ test(
 
 test(
   'a checkpoint with an impossible name is refused',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     await orders.create()
     await orders.group('billing').create()
     for (const name of [5 as never, 'x'.repeat(70_000)])
@@ -506,7 +506,7 @@ test(
 
 test(
   'a release says so if the group is deleted meanwhile',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 5))
     await orders.group('billing', { keeps: 'unreleased' }).create()
     const store = storeThrough(world, async (rpc, call) => {
@@ -521,7 +521,7 @@ test(
 
 test(
   'a deletion does not seal the state of a group that has just been created',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.create()
     const calls: string[] = []
     const store = storeThrough(world, async (rpc, call) => {
@@ -537,7 +537,7 @@ test(
 
 test(
   'a release says so if the stream is deleted meanwhile',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.group('billing', { keeps: 'unreleased' }).create()
     const store = storeThrough(world, async (rpc, call) => {
       if (rpc === 'updateSubscriberStreamCut') await orders.delete()
@@ -551,7 +551,7 @@ test(
 
 test(
   'a group is created and reset although its stream is missing for a moment',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.create()
     const pending = new Set(['createReaderGroup', 'updateReaderGroup'])
     const store = storeThrough(world, async (rpc, call) => {
@@ -571,7 +571,7 @@ test(
 
 test(
   'the creation of a group says so if its stream is deleted meanwhile',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.create()
     const store = storeThrough(world, async (rpc, call) => {
       if (rpc === 'createReaderGroup') await orders.delete()
@@ -612,7 +612,7 @@ async function amidMerge(orders: Stream<Order>, world: World) {
 
 test(
   'amid a merge, a checkpoint does not go back to the start of a segment that was truncated away',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     const { cut, checkpointAfter } = await amidMerge(orders, world)
     await checkpointAfter(400)
     await orders.truncate(cut)
@@ -623,7 +623,7 @@ test(
 
 test(
   'amid a merge, a stream is truncated at a cut that has the length of a segment which is gone by then',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     const { cut, checkpointAfter } = await amidMerge(orders, world)
     const later = await checkpointAfter(400)
     await orders.truncate(cut)
@@ -634,7 +634,7 @@ test(
 
 test(
   'amid a merge, a checkpoint releases events although the release before it has marked a segment as ended',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     const { cut, checkpointAfter } = await amidMerge(orders, world)
     const group = orders.group('billing', { keeps: 'unreleased' })
     await group.create()
@@ -650,7 +650,7 @@ test(
 
 test(
   'a group that has not read the small events at the end of a batch has a lag',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     const large = { id: 0, customer: 'ada', note: 'x'.repeat(90_000) }
     await orders.writeAll([large, ...numbered(1, 5)])
     const group = orders.group('billing')
@@ -666,7 +666,7 @@ test(
 
 test(
   'a cut of a deleted stream is called that, whether or not the read has an end',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 3))
     const from = await orders.cut('tail')
     await orders.delete()

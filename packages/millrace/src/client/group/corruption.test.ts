@@ -4,8 +4,8 @@ import { FakeController } from '../../testing/fakes/controller.ts'
 import { withGroups } from '../../testing/fakes/groups.ts'
 import { FakeStore } from '../../testing/fakes/store.ts'
 import { connect, CrashingServer } from '../../testing/product/crashing-server.ts'
-import { failsWith } from '../../testing/scenes/client.ts'
-import { idRange, idsOf, numbered, type Order, sorted } from '../../testing/scenes/group.ts'
+import { failsWith } from '../../testing/harness/client.ts'
+import { idRange, idsOf, numbered, type Order, sorted } from '../../testing/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { Diagnostic } from '../diagnostics.ts'
 import { createStore } from '../store.ts'
@@ -67,7 +67,7 @@ for (const kind of ['stream', 'group'])
         await orders.scale(2)
         await orders.writeAll(numbered(1, 9))
         await orders.group('g').create()
-        const whole = server.shutContainer(2000)
+        const whole = server.quarantineContainer(2000)
         await world.sleep(10)
         damaged += (await orders.info()).damaged.length
         const options = { until: 'tail' } as const

@@ -2,7 +2,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  groupScene,
+  groupHarness,
   idRange,
   idsOf,
   numbered,
@@ -10,7 +10,7 @@ import {
   run,
   sorted,
   NOTHING_LEFT,
-} from '../../testing/scenes/group.ts'
+} from '../../testing/harness/group.ts'
 import type { Diagnostic } from '../diagnostics.ts'
 import type { Event } from '../read/events.ts'
 import { shownReader } from './reader/reader-id.ts'
@@ -24,7 +24,7 @@ const ALONE = { watchesReaders: false }
 
 test(
   'within 10 s after a reader was killed, the others continue with its segments, even if the server is no help',
-  groupScene(
+  groupHarness(
     4,
     async ({ orders, world, client, ordersOf, diagnostics }) => {
       const victim = client('victim')
@@ -56,7 +56,7 @@ test(
 
 test(
   'a program that was killed reads the same events again after a restart, even under another id and only up to the tail',
-  groupScene(2, async ({ orders, world, client, ordersOf }) => {
+  groupHarness(2, async ({ orders, world, client, ordersOf }) => {
     const first = client('one')
     await orders.writeAll(numbered(0, 10))
     const events = orders.group('billing').reader()[Symbol.asyncIterator]() as AsyncIterator<Event<Order>>
@@ -72,7 +72,7 @@ test(
 
 test(
   'a worker that was killed reads on at once when it is started again on the same machine, under another id, too',
-  groupScene(4, async ({ orders, world, client, ordersOf }) => {
+  groupHarness(4, async ({ orders, world, client, ordersOf }) => {
     await orders.writeAll(numbered(0, 40))
     for (let life = 0; life < 4; life++) {
       const { node } = client(`life ${life}`, { on: 'machine' })
@@ -88,7 +88,7 @@ test(
 
 test(
   'a worker gets its share at once, although others have all segments',
-  groupScene(4, async ({ orders, world, ordersOf }) => {
+  groupHarness(4, async ({ orders, world, ordersOf }) => {
     const one = run(orders.group('billing').reader())
     const two = run(ordersOf('two').group('billing').reader())
     await orders.writeAll(numbered(0, 40))
@@ -105,7 +105,7 @@ test(
 
 test(
   'a killed reader is removed within seconds by others on its machine, and by whoever asks for the lag there',
-  groupScene(4, async ({ orders, world, client, ordersOf, diagnostics }) => {
+  groupHarness(4, async ({ orders, world, client, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 4))
     const nodes = ['one here', 'two here'].map((name) => client(name, { on: 'machine' }).node)
     for (const { name } of nodes)
@@ -127,7 +127,7 @@ test(
 
 test(
   'a reader keeps its segments while its program computes for minutes, as long as others see that its process lives',
-  groupScene(1, async ({ orders, world, client, ordersOf, diagnostics }) => {
+  groupHarness(1, async ({ orders, world, client, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 2))
     const { node } = client('busy', { on: 'machine' })
     client('idle', { on: 'machine' })
@@ -145,7 +145,7 @@ test(
 
 test(
   'a reader that was closed while the server was down blocks nobody for more than 5 minutes, although its process lives',
-  groupScene(4, async ({ orders, world, client, ordersOf, server }) => {
+  groupHarness(4, async ({ orders, world, client, ordersOf, server }) => {
     client('closing', { on: 'machine' })
     client('other', { on: 'machine' })
     const closing = run(ordersOf('closing').group('billing').reader())
@@ -163,7 +163,7 @@ test(
 
 test(
   'a reader that stops at the tail does not wait long for readers that are alive',
-  groupScene(1, async ({ orders, world, ordersOf, diagnostics }) => {
+  groupHarness(1, async ({ orders, world, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 10))
     const events = orders.group('billing').reader()[Symbol.asyncIterator]() as AsyncIterator<Event<Order>>
     for (let count = 0; count < 4; count++) await events.next()
@@ -186,7 +186,7 @@ test(
 
 test(
   'a reader stays in the group while its program takes minutes for one event',
-  groupScene(2, async ({ orders, world, ordersOf, diagnostics }) => {
+  groupHarness(2, async ({ orders, world, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 20))
     const slow = orders.group('billing').reader()
     const events = slow[Symbol.asyncIterator]() as AsyncIterator<Event<Order>>
@@ -204,7 +204,7 @@ test(
 
 test(
   'each reader writes a heartbeat every two seconds, unless it is alone in its group',
-  groupScene(2, async ({ world, ordersOf, stateOf }) => {
+  groupHarness(2, async ({ world, ordersOf, stateOf }) => {
     const one = ordersOf('one')
     await one.writeAll(numbered(0, 4))
     const first = run(one.group('billing').reader({ id: 'one' }))
@@ -239,7 +239,7 @@ test(
 
 test(
   'a process that was paused for a minute delivers nothing that others have read, and joins again',
-  groupScene(2, async ({ orders, world, client, ordersOf }) => {
+  groupHarness(2, async ({ orders, world, client, ordersOf }) => {
     const sleeper = client('sleeper')
     await orders.write({ id: -1, customer: 'x' })
     const sleeping = run(ordersOf('sleeper').group('billing').reader({ id: 'sleeper' }))
@@ -268,7 +268,7 @@ test(
 
 test(
   'a process that was paused does not deliver events it had fetched before, because others may have read them',
-  groupScene(4, async ({ orders, world, client, ordersOf }) => {
+  groupHarness(4, async ({ orders, world, client, ordersOf }) => {
     const sleeper = client('sleeper')
     await orders.write({ id: -1, customer: 'x' })
     const reader = ordersOf('sleeper').group('billing').reader()
@@ -302,7 +302,7 @@ test(
 
 test(
   'a machine that slept reads nothing again that others have read meanwhile, although its monotonic clock stood still',
-  groupScene(1, async ({ orders, world, client, ordersOf }) => {
+  groupHarness(1, async ({ orders, world, client, ordersOf }) => {
     const laptop = client('laptop')
     await orders.create()
     const sleeping = run(ordersOf('laptop').group('billing').reader())
@@ -326,7 +326,7 @@ test(
 
 test(
   'a reader that cannot reach the server stops before another one takes over, although it has more events at hand',
-  groupScene(1, async ({ orders, world, ordersOf }) => {
+  groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 4000))
     const read = (name: string): { seen: { id: number; atMs: number }[]; stop(): Promise<void> } => {
       const reader = ordersOf(name).group('billing').reader()
@@ -360,7 +360,7 @@ test(
 
 test(
   'a reader removes no other after it was paused itself, or after the server was down',
-  groupScene(2, async ({ orders, world, client, ordersOf, server, diagnostics }) => {
+  groupHarness(2, async ({ orders, world, client, ordersOf, server, diagnostics }) => {
     const one = client('one')
     await orders.writeAll(numbered(0, 4))
     const first = run(orders.group('billing').reader({ id: 'one' }))
@@ -386,7 +386,7 @@ test(
 
 test(
   "Java's readers are never removed, because they write only when their programs read",
-  groupScene(2, async ({ orders, world, stateOf, diagnostics }) => {
+  groupHarness(2, async ({ orders, world, stateOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 4))
     const reading = run(orders.group('billing').reader())
     await world.sleep(100)
@@ -408,7 +408,7 @@ test(
 
 test(
   "a reader that joins gets segments within seconds, although one of Java's has taken none of those offered to it for long",
-  groupScene(4, async ({ orders, world, ordersOf, stateOf }) => {
+  groupHarness(4, async ({ orders, world, ordersOf, stateOf }) => {
     const first = run(orders.group('billing').reader())
     await world.sleep(3000)
     const state = await stateOf('shop/billing')
@@ -426,7 +426,7 @@ test(
 
 test(
   'a checkpoint completes without a reader that has died, even if no other reader is left',
-  groupScene(
+  groupHarness(
     2,
     async ({ orders, world, client, ordersOf, diagnostics }) => {
       const victim = client('victim')
@@ -448,7 +448,7 @@ test(
 
 test(
   'a checkpoint begins although earlier ones, which their callers gave up, still wait for a reader that has died',
-  groupScene(
+  groupHarness(
     1,
     async ({ orders, world, client, ordersOf }) => {
       await orders.writeAll(numbered(0, 10))
@@ -475,7 +475,7 @@ test(
 
 test(
   'a lone worker keeps its position, however slowly it works, while others ask for the lag and take checkpoints',
-  groupScene(1, async ({ orders, world, client, ordersOf, diagnostics }) => {
+  groupHarness(1, async ({ orders, world, client, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 8))
     const { node } = client('worker')
     const reader = ordersOf('worker').group('billing').reader()

@@ -4,8 +4,8 @@ import { test } from 'node:test'
 import { segmentNameOfId } from '../../protocol/names.ts'
 import { parseStreamCut } from '../../protocol/stream-cut.ts'
 import {
-  type GroupScene,
-  groupScene,
+  type GroupHarness,
+  groupHarness,
   idRange,
   idsOf,
   numbered,
@@ -13,13 +13,16 @@ import {
   run,
   sorted,
   NOTHING_LEFT,
-} from '../../testing/scenes/group.ts'
+} from '../../testing/harness/group.ts'
 import { sharesOf } from '../../testing/models/group-player.ts'
 import { showCut } from '../read/cuts.ts'
 
 /** The stream starts with one segment and has then been scaled to `segments`, so that it may also have fewer. */
-function scaledScene(segments: number, scenario: (scene: GroupScene) => Promise<void>): () => Promise<void> {
-  return groupScene(1, async (scene) => {
+function scaledScene(
+  segments: number,
+  scenario: (scene: GroupHarness) => Promise<void>,
+): () => Promise<void> {
+  return groupHarness(1, async (scene) => {
     await scene.orders.create()
     if (segments > 1) await scene.orders.scale(segments)
     await scenario(scene)

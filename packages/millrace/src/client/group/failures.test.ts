@@ -7,9 +7,9 @@ import { createStore, type Store } from '../store.ts'
 import type { Stream } from '../stream.ts'
 import { connectLocalController } from '../wire/local-controller.ts'
 import { isMillraceError } from '../errors.ts'
-import { failsWith } from '../../testing/scenes/client.ts'
+import { failsWith } from '../../testing/harness/client.ts'
 import {
-  groupScene,
+  groupHarness,
   idRange,
   idsOf,
   numbered,
@@ -17,7 +17,7 @@ import {
   run,
   sorted,
   NOTHING_LEFT,
-} from '../../testing/scenes/group.ts'
+} from '../../testing/harness/group.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
 import type { Event } from '../read/events.ts'
 import { newGroupConfig } from './state/configuration.ts'
@@ -33,7 +33,7 @@ async function removeReader(group: GroupSynchronizer, reader: string): Promise<v
 
 test(
   'the successor of a reader that died repeats at most the last five seconds',
-  groupScene(2, async ({ orders, world, client, ordersOf }) => {
+  groupHarness(2, async ({ orders, world, client, ordersOf }) => {
     const first = client('one')
     await orders.write({ id: -1, customer: 'x' })
     const reading = run(orders.group('billing').reader({ id: 'worker' }))
@@ -57,7 +57,7 @@ test(
 
 test(
   'a reader that was removed from its group joins again and continues',
-  groupScene(1, async ({ orders, stateOf, world }) => {
+  groupHarness(1, async ({ orders, stateOf, world }) => {
     const reader = orders.group('billing').reader({ id: 'anna' })
     const reading = run(reader)
     await orders.writeAll(numbered(0, 10))
@@ -76,7 +76,7 @@ test(
 
 test(
   'a second reader with the same id replaces the first, which fails',
-  groupScene(2, async ({ world, ordersOf }) => {
+  groupHarness(2, async ({ world, ordersOf }) => {
     const one = ordersOf('one')
     const other = ordersOf('two')
     const first = run(one.group('billing').reader({ id: 'anna' }))
@@ -94,7 +94,7 @@ test(
 
 test(
   'a reader that was cut off learns that another one has replaced it, also if the group has compacted its log since',
-  groupScene(1, async ({ world, ordersOf, stateOf }) => {
+  groupHarness(1, async ({ world, ordersOf, stateOf }) => {
     const writer = ordersOf('writer')
     const first = run(ordersOf('one').group('billing').reader({ id: 'anna' }))
     await world.sleep(10_000)
@@ -118,7 +118,7 @@ test(
 
 test(
   'a program that fails gets its batch again, also if the reader has skipped an event after it',
-  groupScene(1, async ({ orders, client }) => {
+  groupHarness(1, async ({ orders, client }) => {
     const lines = client('one').store.stream<string>('shop/orders', {
       key: null,
       codec: { encode: (line) => Buffer.from(line), decode: (bytes) => Buffer.from(bytes).toString() },
@@ -141,7 +141,7 @@ test(
 
 test(
   'a group that reads other streams is refused, also when a reset gives it other streams',
-  groupScene(1, async ({ orders, stateOf, client, world, connectController }) => {
+  groupHarness(1, async ({ orders, stateOf, client, world, connectController }) => {
     const { store } = client('one')
     await orders.write({ id: 0, customer: 'a' })
     const returns = store.stream<Order>('shop/returns', { key: null })
@@ -172,7 +172,7 @@ test(
 
 test(
   'a member of a group cannot make the others read segments of another stream, and a reset mends the group',
-  groupScene(1, async ({ orders, stateOf, client }) => {
+  groupHarness(1, async ({ orders, stateOf, client }) => {
     await orders.write({ id: 1, customer: 'a' })
     await client('one').store.stream<Order>('bank/payments', { key: null }).write({ id: 2, customer: 'a' })
     const group = orders.group('billing')
@@ -194,7 +194,7 @@ test(
 
 test(
   'only reading creates a missing group, and deleting a group ends its readers',
-  groupScene(1, async ({ orders, world, ordersOf }) => {
+  groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
     const billing = orders.group('billing')
     const notFound = failsWith('group-not-found', /There is no reader group shop\/billing/)
@@ -216,7 +216,7 @@ test(
 
 test(
   'a group reads a stream from its start after the stream was deleted and created again',
-  groupScene(2, async ({ orders, world }) => {
+  groupHarness(2, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
     let left = 5
@@ -246,7 +246,7 @@ test(
 for (const isRead of [true, false])
   test(
     `a group reads a stream that was deleted, created again and sealed, ${isRead ? 'after' : 'before'} it has finished the old one`,
-    groupScene(2, async ({ orders }) => {
+    groupHarness(2, async ({ orders }) => {
       const billing = orders.group('billing')
       await orders.writeAll(numbered(0, 10))
       await idsOf(billing.reader({ until: 'tail' }))
@@ -267,7 +267,7 @@ for (const isRead of [true, false])
 
 test(
   'a group whose start lies in a deleted stream begins at the head of the present one',
-  groupScene(2, async ({ orders, ordersOf }) => {
+  groupHarness(2, async ({ orders, ordersOf }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
     await idsOf(billing.reader({ until: 'tail' }))
@@ -285,7 +285,7 @@ test(
 
 test(
   'a process that was held up while it opened a group does not start it over after others have read the new stream',
-  groupScene(1, async ({ orders, ordersOf, client, world }) => {
+  groupHarness(1, async ({ orders, ordersOf, client, world }) => {
     await orders.writeAll(numbered(0, 1))
     for (let delay = 0; delay < 10; delay += 0.5) {
       await orders.seal()
@@ -309,7 +309,7 @@ test(
 
 test(
   'a reader that stops at the tail passes the segments of a deleted stream, even if that had more epochs',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     await orders.scale(2)
     const billing = orders.group('billing')
@@ -324,7 +324,7 @@ test(
 
 test(
   'readers finish when they have read all of a sealed stream',
-  groupScene(2, async ({ orders, world, ordersOf }) => {
+  groupHarness(2, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 20))
     const one = run(orders.group('billing').reader())
     const other = run(ordersOf('two').group('billing').reader())
@@ -343,7 +343,7 @@ test(
 
 test(
   'readers skip events that were truncated away, and report it',
-  groupScene(1, async ({ orders, diagnostics }) => {
+  groupHarness(1, async ({ orders, diagnostics }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
     for await (const { value } of billing.reader()) if (value.id === 3) break
@@ -357,7 +357,7 @@ test(
 
 test(
   'readers report each segment that was truncated away as a whole before they had read it, and continue after them',
-  groupScene(1, async ({ orders, diagnostics }) => {
+  groupHarness(1, async ({ orders, diagnostics }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
     for await (const { value } of billing.reader()) if (value.id === 3) break
@@ -383,7 +383,7 @@ test(
 
 test(
   'readers whose segments were truncated away so long ago that the stream has forgotten them go on at its head',
-  groupScene(2, async ({ orders, diagnostics }) => {
+  groupHarness(2, async ({ orders, diagnostics }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
     for await (const { value } of billing.reader()) if (value.id === 3) break
@@ -406,7 +406,7 @@ test(
 
 test(
   'readers go on at the head although the stream has forgotten what one of their segments waits for',
-  groupScene(2, async ({ orders }) => {
+  groupHarness(2, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
     for await (const { value } of billing.reader()) if (value.id === 3) break
@@ -432,7 +432,7 @@ test(
 
 test(
   'an event that cannot be decoded fails the reader each time, or is skipped for good',
-  groupScene(1, async ({ orders, client }) => {
+  groupHarness(1, async ({ orders, client }) => {
     const { store } = client('one')
     const text = store.stream<string>('shop/orders', {
       key: null,
@@ -457,7 +457,7 @@ test(
 
 test(
   'closing fails if the group could not be told where the reader stopped',
-  groupScene(1, async ({ orders, server, world }) => {
+  groupHarness(1, async ({ orders, server, world }) => {
     await orders.writeAll(numbered(0, 10))
     const reader = orders.group('billing').reader()
     const events = reader[Symbol.asyncIterator]() as AsyncIterator<Event<Order>>
@@ -474,7 +474,7 @@ test(
 
 test(
   'pravega.md 68: a group that the controller does not know can be read, reset and deleted',
-  groupScene(1, async ({ orders, stateOf, connectController, client }) => {
+  groupHarness(1, async ({ orders, stateOf, connectController, client }) => {
     await orders.writeAll(numbered(0, 5))
     const controller = connectController()
     const create = async (): Promise<void> => {
@@ -512,7 +512,7 @@ test(
 
 test(
   'a group that is created while another program deletes one of its name can be used',
-  groupScene(1, async ({ orders, world, ordersOf }) => {
+  groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
     const allowMissing = (error: unknown): void => {
       ok(isMillraceError(error) && error.code === 'group-not-found', String(error))
@@ -530,7 +530,7 @@ test(
 
 test('the state of a group is compacted also while programs ask for its lag all the time', async (t) => {
   const compact = t.mock.method(GroupSynchronizer.prototype, 'compactIfNeeded')
-  await groupScene(1, async ({ orders, world }) => {
+  await groupHarness(1, async ({ orders, world }) => {
     const billing = orders.group('billing')
     const reading = run(billing.reader())
     for (let nth = 0; nth < 60; nth++) {
@@ -545,7 +545,7 @@ test('the state of a group is compacted also while programs ask for its lag all 
 
 test(
   'a group is not deleted through a stream that it does not read',
-  groupScene(1, async ({ orders, client }) => {
+  groupHarness(1, async ({ orders, client }) => {
     await orders.writeAll(numbered(0, 5))
     await idsOf(orders.group('billing').reader({ until: 'tail' }))
     const other = client('one').store.stream('shop/other', { key: null })
@@ -558,7 +558,7 @@ test(
 
 test(
   'a second loop over a reader is refused, so that it does not acknowledge what the first one works on',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 4))
     const reader = orders.group('billing').reader({ until: 'tail' })
     const refusal = failsWith('invalid-argument', /a new reader for each loop/)
@@ -574,7 +574,7 @@ test(
 
 test(
   'a commit ends though its reader was taken over and has finished meanwhile',
-  groupScene(1, async ({ orders, world, ordersOf }) => {
+  groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 2))
     const reader = orders.group('billing').reader({ until: 'tail' })
     await reader[Symbol.asyncIterator]().next()
@@ -592,7 +592,7 @@ test(
 
 test(
   'a program that is slow to open a group does not give its state to a new one of that name',
-  groupScene(1, async ({ orders, world, client }) => {
+  groupHarness(1, async ({ orders, world, client }) => {
     await orders.writeAll(numbered(0, 1))
     await orders.group('billing', { from: 'tail' }).create()
     /** Resolves with a function that lets the program go on, when it has the configuration and asks for the state. */
@@ -624,7 +624,7 @@ test(
 
 test(
   'retention hears how far a group has read whose programs all end soon, together with their stores',
-  groupScene(1, async ({ orders, world, client, ordersOf }) => {
+  groupHarness(1, async ({ orders, world, client, ordersOf }) => {
     await orders.create({ retention: { ageMs: 10_000 } })
     await orders.group('billing', { keeps: 'unread' }).create()
     for (let job = 0; job < 3; job++) {
@@ -641,7 +641,7 @@ test(
 
 test(
   'a late answer about what follows a segment does not make a group read twice a stream that was created again meanwhile',
-  groupScene(2, async ({ orders, ordersOf, world, stateOf }) => {
+  groupHarness(2, async ({ orders, ordersOf, world, stateOf }) => {
     await orders.create()
     const { host } = world.node('far')
     const controller = connectLocalController(host, CONTROLLER)
@@ -691,7 +691,7 @@ test(
 
 test(
   'all commits that are under way hear that others have taken over',
-  groupScene(1, async ({ orders, ordersOf, world }) => {
+  groupHarness(1, async ({ orders, ordersOf, world }) => {
     await orders.writeAll(numbered(0, 3))
     const reader = ordersOf('cut off').group('billing').reader()
     const events = reader[Symbol.asyncIterator]()

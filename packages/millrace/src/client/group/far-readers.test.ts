@@ -1,13 +1,13 @@
 /** Large groups whose readers are far from the server, so that each learns late what the others have written. */
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
-import { groupScene, idRange, sorted } from '../../testing/scenes/group.ts'
+import { groupHarness, idRange, sorted } from '../../testing/harness/group.ts'
 
 test(
   'thirty readers far away deliver each event once and within two seconds, and close at the same time',
-  groupScene(30, async ({ orders, world, ordersOf }) => {
+  groupHarness(30, async ({ orders, world, ordersOf }) => {
     await orders.create()
-    world.network.weather.latencyMs = 50
+    world.network.conditions.latencyMs = 50
     const writtenMs: number[] = []
     const seen: { readonly id: number; readonly waitMs: number }[] = []
     const readers = idRange(0, 30).map((number) => ordersOf(`far ${number}`).group('billing').reader())
@@ -32,6 +32,6 @@ test(
     await Promise.all(readers.map((reader) => reader.close()))
     ok(world.nowMs - startMs < 2000, `closed after ${world.nowMs - startMs} ms`)
     await Promise.all(reading)
-    world.network.weather.latencyMs = 0.2
+    world.network.conditions.latencyMs = 0.2
   }),
 )

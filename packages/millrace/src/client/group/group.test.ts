@@ -2,9 +2,9 @@ import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/s
 import { test } from 'node:test'
 import { parseStreamCut } from '../../protocol/stream-cut.ts'
 import { sharesOf } from '../../testing/models/group-player.ts'
-import { failsWith } from '../../testing/scenes/client.ts'
+import { failsWith } from '../../testing/harness/client.ts'
 import {
-  groupScene,
+  groupHarness,
   idRange,
   idsOf,
   numbered,
@@ -13,11 +13,11 @@ import {
   run,
   sorted,
   NOTHING_LEFT,
-} from '../../testing/scenes/group.ts'
+} from '../../testing/harness/group.ts'
 
 test(
   'a group remembers where it stopped, so the next read gets only new events',
-  groupScene(3, async ({ orders }) => {
+  groupHarness(3, async ({ orders }) => {
     await orders.writeAll(numbered(0, 50))
     const billing = orders.group('billing')
     deepStrictEqual(sorted(await idsOf(billing.reader({ until: 'tail' }))), idRange(0, 50))
@@ -31,7 +31,7 @@ test(
 
 test(
   'a read to the tail waits for an earlier one that is still at work, and continues from the cut of that one',
-  groupScene(1, async ({ orders, world, ordersOf }) => {
+  groupHarness(1, async ({ orders, world, ordersOf }) => {
     const seen: number[] = []
     const job = async (client: string): Promise<void> => {
       for await (const { value } of ordersOf(client).group('billing').reader({ until: 'tail' })) {
@@ -50,7 +50,7 @@ test(
 
 test(
   'the first read creates the stream and the group',
-  groupScene(1, async ({ orders, client }) => {
+  groupHarness(1, async ({ orders, client }) => {
     deepStrictEqual(await idsOf(orders.group('billing').reader({ until: 'tail' })), [])
     deepStrictEqual(await orders.group('billing').lag(), NOTHING_LEFT)
     const missing = client('one').store.stream<Order>('shop/missing', { key: null, create: false })
@@ -63,7 +63,7 @@ test(
 
 test(
   'a new group starts where it is told to, an existing one continues where it stopped',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 3))
     const cut = await orders.cut('tail')
     await orders.writeAll(numbered(3, 5))
@@ -78,7 +78,7 @@ test(
 
 test(
   'after a break or a throw the last event is read again, unless it was acknowledged',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
     for await (const { value } of billing.reader()) if (value.id === 2) break
@@ -110,7 +110,7 @@ test(
 
 test(
   'readers finish at the cut that Java configured as the end of their group',
-  groupScene(2, async ({ orders, connectController }) => {
+  groupHarness(2, async ({ orders, connectController }) => {
     await orders.writeAll(numbered(0, 20))
     const { positions } = parseStreamCut(await orders.cut('tail'))
     await orders.writeAll(numbered(20, 30))
@@ -137,7 +137,7 @@ test(
 
 test(
   'a reader waits for new events until its signal aborts or it is closed',
-  groupScene(2, async ({ orders, world }) => {
+  groupHarness(2, async ({ orders, world }) => {
     const abort = new AbortController()
     const reading = run(orders.group('billing').reader({ signal: abort.signal }))
     for (let id = 0; id < 5; id++) {
@@ -163,7 +163,7 @@ test(
 
 test(
   'readers that come and go share a stream and get each event once and each key in order',
-  groupScene(6, async ({ orders, world, ordersOf, stateOf }) => {
+  groupHarness(6, async ({ orders, world, ordersOf, stateOf }) => {
     const seen: number[] = []
     const other = ordersOf('two')
     const billing = orders.group('billing')

@@ -1,16 +1,16 @@
 /** Programs that hand out the segments of a group to workers of their own, with the real controller and segment store. */
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { failsWith } from '../../testing/scenes/client.ts'
+import { failsWith } from '../../testing/harness/client.ts'
 import {
-  groupScene,
+  groupHarness,
   idRange,
   idsOf,
   numbered,
   type Order,
   perCustomer,
   sorted,
-} from '../../testing/scenes/group.ts'
+} from '../../testing/harness/group.ts'
 import type { Stream } from '../stream.ts'
 import type { GroupSegmentsOptions } from './group.ts'
 import type { GroupSegment } from './handout.ts'
@@ -34,7 +34,7 @@ async function coordinate(
 
 test(
   'each run gets what is new up to the tail, once, and each key in order although the stream splits and merges',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     let written = 0
     const write = async (count: number): Promise<void> =>
       orders.writeAll(numbered(written, (written += count)))
@@ -67,7 +67,7 @@ test(
 
 test(
   'a coordinator follows the stream: successors come once all their predecessors are acknowledged',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 30))
     const seen: number[] = []
     const run = coordinate(orders, {}, { seen, pause: () => world.sleep(world.random.integer(2000)) })
@@ -85,7 +85,7 @@ test(
 
 test(
   'after a coordinator has died, the next one gets what was not acknowledged',
-  groupScene(4, async ({ client, ordersOf, orders, world }) => {
+  groupHarness(4, async ({ client, ordersOf, orders, world }) => {
     await orders.writeAll(numbered(0, 100))
     const first = ordersOf('doomed').group('nightly').segments({ until: 'tail' })[Symbol.asyncIterator]()
     const handed: GroupSegment[] = []
@@ -102,7 +102,7 @@ test(
 
 test(
   'however often coordinators die while the stream splits and merges, nothing is left out, and nothing comes again that was acknowledged',
-  groupScene(2, async ({ client, ordersOf, orders, world }) => {
+  groupHarness(2, async ({ client, ordersOf, orders, world }) => {
     const { random } = world
     const seen: number[] = []
     const acked = new Set<number>()
@@ -141,7 +141,7 @@ test(
 
 test(
   'a segment that is being worked on stays with its coordinator, however long it takes, and others get the rest',
-  groupScene(4, async ({ orders, ordersOf, world }) => {
+  groupHarness(4, async ({ orders, ordersOf, world }) => {
     await orders.writeAll(numbered(0, 100))
     const slow = coordinate(orders, { until: 'tail' }, { pause: () => world.sleep(60_000) })
     await world.sleep(5000)
@@ -153,7 +153,7 @@ test(
 
 test(
   'an iteration ends with its signal and with the store, and a segment that it had goes to the next one',
-  groupScene(1, async ({ orders, ordersOf, client }) => {
+  groupHarness(1, async ({ orders, ordersOf, client }) => {
     await orders.writeAll(numbered(0, 10))
     const ended = new AbortController()
     const aborted = orders.group('nightly').segments({ signal: ended.signal })[Symbol.asyncIterator]()
@@ -173,7 +173,7 @@ test(
 
 test(
   'a segment up to the tail can be acknowledged twice at once, and is refused rightly while its iteration ends',
-  groupScene(2, async ({ orders }) => {
+  groupHarness(2, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     const segments = orders.group('nightly').segments({ until: 'tail' })[Symbol.asyncIterator]()
     const [first, second] = [await segments.next(), await segments.next()]
@@ -187,7 +187,7 @@ test(
 
 test(
   'an acknowledgement that cannot count is refused',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     const group = orders.group('nightly')
     const open = group.segments()[Symbol.asyncIterator]()
@@ -211,7 +211,7 @@ test(
 
 test(
   'a signal of null is none for segments(), watch() and the commit of a reader',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     const none = { signal: null as never }
     await orders.writeAll(numbered(0, 3))
     deepStrictEqual(sorted(await coordinate(orders, { until: 'tail', ...none })), idRange(0, 3))

@@ -13,7 +13,7 @@ import {
   perCustomer,
   run,
   NOTHING_LEFT,
-} from '../../testing/scenes/group.ts'
+} from '../../testing/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { createStore, type Store } from '../store.ts'

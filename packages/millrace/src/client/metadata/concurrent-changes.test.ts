@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
-import { aroundCalls, connect, CrashingServer, FORGETFUL } from '../../testing/product/crashing-server.ts'
-import { idRange, idsOf, numbered, type Order, sorted } from '../../testing/scenes/group.ts'
+import { aroundCalls, connect, CrashingServer, SHORT_HISTORY } from '../../testing/product/crashing-server.ts'
+import { idRange, idsOf, numbered, type Order, sorted } from '../../testing/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { isMillraceError } from '../errors.ts'
@@ -20,7 +20,7 @@ interface Scene {
 async function atEachAnswer(scenario: (scene: Scene) => Promise<void>): Promise<void> {
   const play = (nth: number): Promise<{ value: boolean }> =>
     simulate(nth, async (world) => {
-      const server = new CrashingServer(world, {}, FORGETFUL)
+      const server = new CrashingServer(world, {}, SHORT_HISTORY)
       await server.start()
       let left = nth
       let onAnswer: (() => Promise<unknown> | undefined) | undefined

@@ -2,16 +2,16 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControllerError, OR_FIRST_KNOWN } from '../../protocol/controller/service.ts'
-import { failsWith, withClient } from '../../testing/scenes/client.ts'
+import { failsWith, withClient } from '../../testing/harness/client.ts'
 import {
-  groupScene,
+  groupHarness,
   idRange,
   idsOf,
   numbered,
   type Order,
   perCustomer,
   sorted,
-} from '../../testing/scenes/group.ts'
+} from '../../testing/harness/group.ts'
 import type { StreamCut } from '../read/cuts.ts'
 import type { ReadOptions } from '../read/reader.ts'
 import type { Stream } from '../stream.ts'
@@ -30,7 +30,7 @@ async function readByWorkers(orders: Stream<Order>, list: readonly SegmentInfo[]
 
 test(
   'workers that divide the splits of one segment read each event once',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     for (let written = 0; written < 200; written += 10) {
       await orders.writeAll(numbered(written, written + 10))
       // The segment remembers a border for each second.
@@ -81,7 +81,7 @@ async function cutAfter(orders: Stream<Order>, events: number): Promise<StreamCu
 
 test(
   'between any two places of a stream that splits and merges, the list has each event once, and predecessors first',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.create()
     const cuts = [await orders.cut('head')]
     let written = 0
@@ -119,7 +119,7 @@ test(
 
 test(
   'a reader of a whole segment that takes events goes on until the segment is sealed, and leaves the next ones to others',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 10))
     const [first] = await orders.segments()
     const reading = idsOf(orders.read({ segments: [first!.id] }))
@@ -136,7 +136,7 @@ test(
 
 test(
   'a part without events may be of a segment that is deleted by now',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 5))
     const from = await orders.cut('tail')
     await orders.scale(2)
@@ -151,7 +151,7 @@ test(
 
 test(
   'a segment that is truncated before it was read fails the reader, which names it',
-  groupScene(1, async ({ orders, diagnostics }) => {
+  groupHarness(1, async ({ orders, diagnostics }) => {
     await orders.create()
     const first = await orders.cut('head')
     await orders.writeAll(numbered(0, 5))
@@ -239,7 +239,7 @@ test(
 
 test(
   'what cannot be read by hand is refused by name, with the way out',
-  groupScene(1, async ({ orders, client }) => {
+  groupHarness(1, async ({ orders, client }) => {
     await orders.writeAll(numbered(0, 10))
     const id = '0.#epoch.0'
     const { bytes } = await orders.info()

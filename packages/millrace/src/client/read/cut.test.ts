@@ -1,13 +1,13 @@
 import { deepStrictEqual, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect, CrashingServer } from '../../testing/product/crashing-server.ts'
-import { failsWith } from '../../testing/scenes/client.ts'
-import { groupScene, idRange, idsOf, numbered, type Order, run } from '../../testing/scenes/group.ts'
+import { failsWith } from '../../testing/harness/client.ts'
+import { groupHarness, idRange, idsOf, numbered, type Order, run } from '../../testing/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
 test(
   'a program that keeps the cut of its reader goes on behind the last event, whatever the stream does meanwhile',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     const { random } = world
     await orders.create()
     const untilMs = world.nowMs + 5000
@@ -59,7 +59,7 @@ test(
 
 test(
   'what a reader of a group commits does not come again, though its process is killed',
-  groupScene(2, async ({ orders, client, ordersOf }) => {
+  groupHarness(2, async ({ orders, client, ordersOf }) => {
     await orders.writeAll(numbered(0, 20))
     const one = client('one')
     const reader = ordersOf('one').group('billing').reader({ id: 'worker' })
@@ -82,7 +82,7 @@ test(
 
 test(
   'a commit of what was acknowledged too late says so: after the reader was closed, or others have taken over',
-  groupScene(1, async ({ orders, world, client, ordersOf }) => {
+  groupHarness(1, async ({ orders, world, client, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
     const tooLate = failsWith('unavailable')
     const reader = orders.group('billing').reader({ id: 'one' })
@@ -107,7 +107,7 @@ test(
 
 test(
   'a program that ends after others have taken over hears whether anything that it has acknowledged comes again',
-  groupScene(1, async ({ orders, world, ordersOf }) => {
+  groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 4))
     const tooLate = failsWith('unavailable')
     for (const way of [
@@ -142,7 +142,7 @@ test(
 
 test(
   'a commit ends with its reader while the server is away',
-  groupScene(1, async ({ orders, world, server }) => {
+  groupHarness(1, async ({ orders, world, server }) => {
     await orders.writeAll(numbered(0, 3))
     const reader = orders.group('billing').reader()
     const events = reader[Symbol.asyncIterator]()
@@ -159,9 +159,9 @@ test(
 
 test(
   'a commit says so if an event was acknowledged while its reader was leaving the group',
-  groupScene(1, async ({ orders, world, ordersOf }) => {
+  groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
-    world.network.weather.latencyMs = 5
+    world.network.conditions.latencyMs = 5
     const outcomes = new Set<boolean>()
     for (let delayMs = 0; delayMs < 50; delayMs += 2) {
       const group = `billing${delayMs}`
@@ -204,7 +204,7 @@ test('a stream that is scaled and truncated while its tail is looked for does no
 
 test(
   'a reader has no cut until it has found the tail at which it begins: the word would stand for a later place',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     await orders.write({ id: 1, customer: 'ada' })
     await orders.seal()
     const reader = orders.read({ from: 'tail' })

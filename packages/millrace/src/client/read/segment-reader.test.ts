@@ -397,9 +397,9 @@ test(
 test('reading goes on through broken connections and moved segments', async () => {
   for (let seed = 0; seed < 20; seed++) {
     await simulate(seed, async (world) => {
-      const { weather } = world.network
-      weather.breakChance = 0.05
-      weather.refuseChance = 0.2
+      const { conditions } = world.network
+      conditions.breakChance = 0.05
+      conditions.refuseChance = 0.2
       const { store, read } = await bench(world)
       const segment = store.create(S)
       store.intercept = (message, peer) => {

@@ -225,9 +225,9 @@ test('pravega.md 34: events are read once and in order per key, however the stre
   for (let seed = 0; seed < 25; seed++) {
     await simulate(seed, async (world) => {
       const b = await bench(world, 2)
-      const { weather } = world.network
-      weather.breakChance = 0.01
-      weather.refuseChance = 0.1
+      const { conditions } = world.network
+      conditions.breakChance = 0.01
+      conditions.refuseChance = 0.1
       const reading = collect(b.read({}))
       const written = new Map<string, string[]>()
       for (let i = 0; i < 300; i++) {

@@ -2,7 +2,7 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { FakeController } from '../../testing/fakes/controller.ts'
-import { failsWith, order, playClient, withClient } from '../../testing/scenes/client.ts'
+import { failsWith, order, playClient, withClient } from '../../testing/harness/client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
 test(
@@ -190,7 +190,7 @@ test('no event is lost, duplicated or reordered when a stream scales during writ
     await simulate(seed, (world) =>
       playClient(world, async ({ orders, other, stored }) => {
         await orders.create()
-        world.network.weather.breakChance = 0.02
+        world.network.conditions.breakChance = 0.02
         const customers = ['ada', 'bob', 'cat', 'dan', 'eve']
         const writing = (async () => {
           for (let id = 0; id < 300; id++) {

@@ -3,14 +3,14 @@ import { test } from 'node:test'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
 import {
-  type ClientScene,
+  type ClientHarness,
   failsWith,
   type Order,
   order,
   playClient,
   withClient,
-} from '../../testing/scenes/client.ts'
-import { groupScene, numbered } from '../../testing/scenes/group.ts'
+} from '../../testing/harness/client.ts'
+import { groupHarness, numbered } from '../../testing/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { isMillraceError } from '../errors.ts'
 
@@ -474,8 +474,8 @@ test('every event is stored once although connections break and answers of the c
     await simulate(seed, (world) =>
       playClient(world, async ({ orders, stored, controller }) => {
         await orders.create()
-        world.network.weather.breakChance = 0.05
-        world.network.weather.refuseChance = 0.1
+        world.network.conditions.breakChance = 0.05
+        world.network.conditions.refuseChance = 0.1
         const { service } = controller
         const expected: number[] = []
         for (let id = 0; id < 200; ) {
@@ -552,8 +552,8 @@ test(
 
 /** The controller carries out the next three calls, but their answers are lost. */
 function loseAnswers(
-  controller: ClientScene['controller'],
-  service: ClientScene['controller']['service'],
+  controller: ClientHarness['controller'],
+  service: ClientHarness['controller']['service'],
   lost: 'commitTransaction',
 ): void {
   let left = 3
@@ -787,7 +787,7 @@ test(
 
 test(
   'a commit whose stream was deleted says that the store no longer knows the transaction',
-  groupScene(1, async ({ orders }) => {
+  groupHarness(1, async ({ orders }) => {
     const transaction = await orders.transaction()
     await transaction.writeAll(numbered(0, 1))
     await orders.delete()

@@ -287,8 +287,8 @@ test('a late reply to an aborted call is ignored', async () => {
 test('calls succeed although connections break and are refused', async () => {
   for (let seed = 0; seed < 20; seed++) {
     await simulate(seed, async (world) => {
-      world.network.weather.breakChance = 0.02
-      world.network.weather.refuseChance = 0.2
+      world.network.conditions.breakChance = 0.02
+      world.network.conditions.refuseChance = 0.2
       const store = new FakeStore()
       const listener = await store.listen(world.node('store').host.network, { host: 'store', port: 1 })
       const { host } = world.node('client')
@@ -317,7 +317,7 @@ test('a connection is not given up while a large request leaves it slowly', asyn
     const connection = await host.network.connect(listener.address)
     const client = new StoreConnection(host, { address: listener.address, connection })
     await client.ready
-    Object.assign(world.network.weather, { latencyMs: 600, recutChance: 1, slowReaders: true })
+    Object.assign(world.network.conditions, { latencyMs: 600, rechunkChance: 1, slowReaders: true })
     const startMs = world.nowMs
     const { kind } = await client.request({
       kind: 'update-table-entries',

@@ -373,10 +373,10 @@ test(
 test('events are stored exactly once and in order, through broken connections and cut frames', async () => {
   for (let seed = 0; seed < 30; seed++) {
     await simulate(seed, async (world) => {
-      const { weather } = world.network
-      weather.breakChance = 0.03
-      weather.refuseChance = 0.2
-      weather.slowReaders = seed % 2 === 0
+      const { conditions } = world.network
+      conditions.breakChance = 0.03
+      conditions.refuseChance = 0.2
+      conditions.slowReaders = seed % 2 === 0
       const { store, write } = await bench(world)
       const segment = store.create(S)
       const expected: string[] = []

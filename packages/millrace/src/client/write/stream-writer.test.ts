@@ -5,8 +5,8 @@ import { routingKeyHash } from '../../protocol/hash.ts'
 import { segmentNameOfId } from '../../protocol/names.ts'
 import { FakeController } from '../../testing/fakes/controller.ts'
 import { FakeStore } from '../../testing/fakes/store.ts'
-import { failsWith } from '../../testing/scenes/client.ts'
-import { groupScene, idsOf } from '../../testing/scenes/group.ts'
+import { failsWith } from '../../testing/harness/client.ts'
+import { groupHarness, idsOf } from '../../testing/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { retryingController } from '../wire/retrying-controller.ts'
@@ -262,9 +262,9 @@ test('events are stored exactly once and in order per key, while a stream splits
   for (let seed = 0; seed < 25; seed++) {
     await simulate(seed, async (world) => {
       const { create, controller, write, store } = await bench(world)
-      const { weather } = world.network
-      weather.breakChance = 0.02
-      weather.refuseChance = 0.1
+      const { conditions } = world.network
+      conditions.breakChance = 0.02
+      conditions.refuseChance = 0.1
       await create(2)
       const written = new Map<string, string[]>()
       const writes: Promise<void>[] = []
@@ -314,7 +314,7 @@ test(
 
 test(
   'an event that never reached its segment is sent to the next one, also if that segment had no writers and is deleted',
-  groupScene(1, async ({ orders, ordersOf, world, client }) => {
+  groupHarness(1, async ({ orders, ordersOf, world, client }) => {
     const other = ordersOf('two')
     await other.create()
     const { network } = client('one').node.host

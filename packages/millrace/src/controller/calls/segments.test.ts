@@ -8,7 +8,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/scenes/controller.ts'
+} from '../../testing/harness/controller.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 
 const orders = streamInfo('shop/orders')

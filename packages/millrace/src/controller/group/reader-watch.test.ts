@@ -16,14 +16,14 @@ import { encodeGroupChange } from '../../protocol/reader-group/group-changes.ts'
 import type { GroupUpdate } from '../../protocol/reader-group/group-updates.ts'
 import { parseUuid } from '../../protocol/uuid.ts'
 import {
-  groupScene,
-  type GroupScene,
+  groupHarness,
+  type GroupHarness,
   idRange,
   numbered,
   type Order,
   run,
   sorted,
-} from '../../testing/scenes/group.ts'
+} from '../../testing/harness/group.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { ReaderWatch } from './reader-watch.ts'
 import { GroupMembers } from './members.ts'
@@ -45,7 +45,7 @@ for (const [place, on, mostMs] of [
 ] as const)
   test(
     `the segments of a reader that was killed on ${place}`,
-    groupScene(4, async ({ orders, world, client, ordersOf, stateOf }) => {
+    groupHarness(4, async ({ orders, world, client, ordersOf, stateOf }) => {
       await orders.writeAll(numbered(0, 40))
       const { node } = client('victim', on === undefined ? {} : { on })
       const events = ordersOf('victim').group('billing').reader({ id: 'victim' })[Symbol.asyncIterator]()
@@ -63,23 +63,23 @@ for (const [place, on, mostMs] of [
 
 test(
   'thirty readers far away keep their places, although most of what they write comes after a write of somebody else',
-  groupScene(30, async ({ orders, world, ordersOf, diagnostics }) => {
+  groupHarness(30, async ({ orders, world, ordersOf, diagnostics }) => {
     await orders.create()
-    world.network.weather.latencyMs = 100
+    world.network.conditions.latencyMs = 100
     const readers = idRange(0, 30).map((id) => run(ordersOf(`far ${id}`).group('billing').reader()))
     await world.sleep(18_000)
     deepStrictEqual(
       diagnostics.filter(({ kind }) => kind === 'reader-silent'),
       [],
     )
-    world.network.weather.latencyMs = 0.2
+    world.network.conditions.latencyMs = 0.2
     await Promise.all(readers.map((reader) => reader.stop()))
   }),
 )
 
 test(
   'a large group writes little while it is idle, and a reader whose machine lost power is removed from it within 10 s',
-  groupScene(20, async ({ orders, world, client, ordersOf, stateOf }) => {
+  groupHarness(20, async ({ orders, world, client, ordersOf, stateOf }) => {
     await orders.create()
     const ids = idRange(10, 30).map(String)
     const readers = ids.map((id) => run(ordersOf(id).group('billing').reader({ id })))
@@ -105,9 +105,9 @@ test(
 
 test(
   'readers far away stay in their group when a proxy ends their connections',
-  groupScene(4, async ({ orders, world, ordersOf, stateOf }) => {
+  groupHarness(4, async ({ orders, world, ordersOf, stateOf }) => {
     await orders.create()
-    world.network.weather.latencyMs = 100
+    world.network.conditions.latencyMs = 100
     const { host } = world.node('far')
     const open = new Set<Connection>()
     const connect: Network['connect'] = async (...call) => {
@@ -144,7 +144,7 @@ test(
 
 test(
   'a reader whose machine lost power is removed within 10 s',
-  groupScene(1, async ({ orders, world, client, ordersOf, stateOf }) => {
+  groupHarness(1, async ({ orders, world, client, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
     const other = run(orders.group('billing').reader({ id: 'other' }))
     run(ordersOf('victim').group('billing').reader({ id: 'victim' }))
@@ -159,7 +159,7 @@ test(
 
 test(
   'a reader on another machine keeps its segments while its program computes for minutes',
-  groupScene(1, async ({ orders, world, client, ordersOf, diagnostics }) => {
+  groupHarness(1, async ({ orders, world, client, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 2))
     const events = ordersOf('busy').group('billing').reader()[Symbol.asyncIterator]()
     await events.next()
@@ -176,7 +176,7 @@ test(
 
 test(
   'a reader whose process is stopped on another machine, or hangs, loses its segments after 5 minutes',
-  groupScene(1, async ({ orders, world, client, ordersOf, stateOf }) => {
+  groupHarness(1, async ({ orders, world, client, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
     const stopped = run(ordersOf('stopped').group('billing').reader({ id: 'stopped' }))
     // While it is alone, it has nobody to write for.
@@ -196,7 +196,7 @@ test(
 
 test(
   'readers stay in their group while connections break again and again',
-  groupScene(2, async ({ orders, world, ordersOf, stateOf }) => {
+  groupHarness(2, async ({ orders, world, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
     const readers = ['one', 'two'].map((id) => run(ordersOf(id).group('billing').reader({ id })))
     await world.sleep(5000)
@@ -214,9 +214,9 @@ test(
 
 /** A group with a reader of ours and one of Java's, as which `java` writes to the state. */
 function javaScene(
-  scenario: (scene: GroupScene & { readonly java: GroupSynchronizer }) => Promise<void>,
+  scenario: (scene: GroupHarness & { readonly java: GroupSynchronizer }) => Promise<void>,
 ): () => Promise<void> {
-  return groupScene(1, async (scene) => {
+  return groupHarness(1, async (scene) => {
     const { orders, world, ordersOf, stateOf } = scene
     await orders.writeAll(numbered(0, 4))
     await ordersOf('java')
@@ -285,7 +285,7 @@ test(
 
 test(
   'readers stay in their group when the server is busy for seconds, so that they give up their connections',
-  groupScene(2, async ({ orders, world, ordersOf, stateOf }) => {
+  groupHarness(2, async ({ orders, world, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
     const readers = ['one', 'two', 'three'].map((id) => run(ordersOf(id).group('billing').reader({ id })))
     await world.sleep(5000)
@@ -303,7 +303,7 @@ test(
 
 test(
   'a reader that could not tell its group that it was closed is removed, although its process lives',
-  groupScene(1, async ({ orders, world, client, ordersOf, stateOf }) => {
+  groupHarness(1, async ({ orders, world, client, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
     const { store } = client('program', { on: 'server' })
     const reader = ordersOf('program').group('billing').reader()
@@ -359,7 +359,7 @@ test(
 
 test(
   'when the readers of all groups together take too much memory, only the largest group is no longer watched',
-  groupScene(
+  groupHarness(
     1,
     async ({ orders, stateOf, world }) => {
       const locations = new Locations(async () => ({ host: 'server', port: 12_345 }))
@@ -396,7 +396,7 @@ test(
 
 test(
   'thousands of groups in one scope leave room for those of others',
-  groupScene(
+  groupHarness(
     1,
     async ({ orders, stateOf, world }) => {
       let asked = 0
@@ -426,7 +426,7 @@ test(
 
 test(
   'thousands of readers that one user has invented take turns for their heartbeats, in whatever scopes, and those of others do not',
-  groupScene(
+  groupHarness(
     1,
     async ({ client, stateOf, world }) => {
       const { store } = client('app')
@@ -470,7 +470,7 @@ test(
 
 test(
   'readers on a machine that does not answer keep no others from their turn for heartbeats',
-  groupScene(
+  groupHarness(
     1,
     async ({ world }) => {
       const locations = new Locations(async () => ({ host: 'server', port: 12_345 }))
@@ -496,7 +496,7 @@ test(
 
 test(
   'a group whose state can never be read is not tried for ever',
-  groupScene(
+  groupHarness(
     1,
     async ({ orders, world }) => {
       await orders.group('billing').create()
@@ -531,7 +531,7 @@ test(
 
 test(
   'a few changes of a group are read while large ones of others hold all memory for those',
-  groupScene(1, async ({ orders, world }) => {
+  groupHarness(1, async ({ orders, world }) => {
     await orders.group('billing').create()
     const { host } = world.node('server')
     const connections = {

@@ -13,7 +13,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/scenes/controller.ts'
+} from '../../testing/harness/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 

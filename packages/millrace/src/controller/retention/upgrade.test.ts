@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { RetentionType } from '../../protocol/controller/messages.ts'
 import { GrownSegments } from '../../segment-store/load/growth.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { openController, streamConfig } from '../../testing/scenes/controller.ts'
+import { openController, streamConfig } from '../../testing/harness/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { RetentionEvent } from './retainer.ts'
 

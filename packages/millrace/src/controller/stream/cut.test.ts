@@ -2,7 +2,7 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { splitEvenly } from '../../protocol/key-range.ts'
-import { cutOf } from '../../testing/scenes/controller.ts'
+import { cutOf } from '../../testing/harness/controller.ts'
 import { drawScale, readingCuts, scaled } from '../../testing/models/scaled-history.ts'
 import {
   cutOf as cutOfFrontier,

@@ -6,7 +6,7 @@ import type { CutMap } from '../../protocol/controller/messages.ts'
 import { splitEvenly } from '../../protocol/key-range.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { drawScale, readingCuts } from '../../testing/models/scaled-history.ts'
-import { CONTAINERS, fixed } from '../../testing/scenes/controller.ts'
+import { CONTAINERS, fixed } from '../../testing/harness/controller.ts'
 import { cutOf, type Frontier, frontierOf, headCut, isBefore, segmentsBetween, tailFrontier } from './cut.ts'
 import { forgetPassed } from './forgetting.ts'
 import {

@@ -14,9 +14,9 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/scenes/controller.ts'
+} from '../../testing/harness/controller.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { begin, ended, request } from '../../testing/scenes/transaction.ts'
+import { begin, ended, request } from '../../testing/harness/transaction.ts'
 import type { StreamRecord } from './lifecycle.ts'
 import { HISTORIES_TABLES, StreamRecords } from './records.ts'
 import {

@@ -16,7 +16,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/scenes/controller.ts'
+} from '../../testing/harness/controller.ts'
 import { deferred } from '../../base/deferred.ts'
 import { FakeSegments, isChange } from '../../testing/fakes/segments.ts'
 import { decodeRecord } from '../records/codec.ts'

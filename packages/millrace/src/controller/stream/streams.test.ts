@@ -11,7 +11,7 @@ import {
 import { deferred } from '../../base/deferred.ts'
 import { SEGMENT_NUMBER } from '../../protocol/controller/service.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { begin, commit } from '../../testing/scenes/transaction.ts'
+import { begin, commit } from '../../testing/harness/transaction.ts'
 import {
   type ControllerFixture,
   cutOf,
@@ -20,7 +20,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/scenes/controller.ts'
+} from '../../testing/harness/controller.ts'
 
 const orders = streamInfo('shop/orders')
 const LONG_MAX = 2n ** 63n - 1n

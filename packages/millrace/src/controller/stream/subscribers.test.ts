@@ -13,7 +13,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/scenes/controller.ts'
+} from '../../testing/harness/controller.ts'
 import { StaleTables } from '../records/stale-tables.ts'
 import { firstEpoch } from './history.ts'
 import { Subscribers, type StreamSubscribers } from './subscribers.ts'

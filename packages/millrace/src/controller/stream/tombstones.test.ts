@@ -2,7 +2,7 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { fixed, openController, streamConfig, streamInfo } from '../../testing/scenes/controller.ts'
+import { fixed, openController, streamConfig, streamInfo } from '../../testing/harness/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { Tombstones, TOMBSTONES_TABLE } from './tombstones.ts'
 

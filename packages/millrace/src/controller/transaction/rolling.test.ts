@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { UpdateStreamStatus } from '../../protocol/controller/messages.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { byEvents } from '../../testing/models/load.ts'
-import { openController, streamConfig } from '../../testing/scenes/controller.ts'
+import { openController, streamConfig } from '../../testing/harness/controller.ts'
 import { deferred } from '../../base/deferred.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -21,7 +21,7 @@ import {
   segmentsOf,
   type Service,
   stateOf,
-} from '../../testing/scenes/transaction.ts'
+} from '../../testing/harness/transaction.ts'
 
 const id = (number: bigint, epoch: bigint): bigint => (epoch << 32n) | number
 

@@ -3,7 +3,7 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { type ControllerFixture, openController } from '../../testing/scenes/controller.ts'
+import { type ControllerFixture, openController } from '../../testing/harness/controller.ts'
 import {
   abort,
   begin,
@@ -13,7 +13,7 @@ import {
   type OpenTransaction,
   orders,
   scale,
-} from '../../testing/scenes/transaction.ts'
+} from '../../testing/harness/transaction.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 

@@ -12,7 +12,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/scenes/controller.ts'
+} from '../../testing/harness/controller.ts'
 import { type Deferred, deferred } from '../../base/deferred.ts'
 import { type FakeCall, FakeSegments, isChange } from '../../testing/fakes/segments.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -31,7 +31,7 @@ import {
   segmentsOf,
   type Service,
   stateOf,
-} from '../../testing/scenes/transaction.ts'
+} from '../../testing/harness/transaction.ts'
 import type { ControllerOptions } from '../controller.ts'
 
 function openWith(fake: FakeSegments, options: Partial<ControllerOptions>): ControllerFixture {

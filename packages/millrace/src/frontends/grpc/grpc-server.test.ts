@@ -20,7 +20,7 @@ import {
   serviceOf,
 } from '../../protocol/controller/service.ts'
 import { GRPC_METHODS } from '../../protocol/controller/grpc-messages.ts'
-import { AUTHORITY, clientCertificate, days, serverCertificate } from '../../testing/scenes/certificates.ts'
+import { AUTHORITY, clientCertificate, days, serverCertificate } from '../../testing/harness/certificates.ts'
 import { type GrpcServer, type GrpcServerOptions, startGrpcServer } from './grpc-server.ts'
 
 type Handler = (rpc: RpcName, request: object, context: CallContext) => Promise<object>

@@ -4,7 +4,7 @@ import { type AnyMessage, LONG_MIN, type Long, type Message } from '../../protoc
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
 import { timelessHost } from '../../testing/stores/timeless-host.ts'
-import { WireClient } from '../../testing/scenes/wire-client.ts'
+import { WireClient } from '../../testing/harness/wire-client.ts'
 import { Table } from '../state/table.ts'
 import { UNTAKEN_REPLIES_BYTES_MAX } from '../limits.ts'
 import { startSegmentServer } from './segment-server.ts'

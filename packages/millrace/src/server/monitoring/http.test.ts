@@ -10,7 +10,7 @@ import type { Certificate, ServerTls } from '../../base/host.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import { createStore } from '../../client/store.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
-import { AUTHORITY, clientCertificate, serverCertificate } from '../../testing/scenes/certificates.ts'
+import { AUTHORITY, clientCertificate, serverCertificate } from '../../testing/harness/certificates.ts'
 import { startHttp } from './http.ts'
 import { type Server, startServer } from '../server.ts'
 

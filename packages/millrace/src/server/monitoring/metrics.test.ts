@@ -7,7 +7,7 @@ import { GroupCheckpoints } from '../../protocol/reader-group/group-checkpoints.
 import { UUID_ZERO } from '../../protocol/uuid.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import { STREAMS_MAX } from '../../segment-store/load/traffic.ts'
-import { untilNothingHeld } from '../../testing/product/at-rest.ts'
+import { untilNothingHeld } from '../../testing/product/leak-check.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { type EmbeddedStore, embeddedStore } from '../../testing/stores/embedded-store.ts'

@@ -33,8 +33,8 @@ const FATES = [
 
 /** Runs the scenario. Resolves with the number of complete backups. */
 export async function backups(world: World): Promise<number> {
-  const scene = new BackedUpStore(world)
-  return Promise.race([scene.run(), scene.failure])
+  const harness = new BackedUpStore(world)
+  return Promise.race([harness.run(), harness.failure])
 }
 
 class BackedUpStore {

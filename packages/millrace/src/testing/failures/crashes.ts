@@ -5,7 +5,7 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import type { Stream } from '../../client/stream.ts'
 import type { World } from '../sim/world.ts'
-import { closeAtRest } from '../product/at-rest.ts'
+import { closeAndCheckLeaks } from '../product/leak-check.ts'
 import { connect, CrashingServer } from '../product/crashing-server.ts'
 
 const WRITERS = 3
@@ -20,7 +20,7 @@ interface Order {
 
 /** Runs the scenario. Resolves with the number of events. */
 export async function crashes(world: World): Promise<number> {
-  world.network.weather.breakChance = world.random.pick([0, 0, 0.002, 0.01])
+  world.network.conditions.breakChance = world.random.pick([0, 0, 0.002, 0.01])
   const server = new CrashingServer(world)
   await server.start()
   const store = connect(world.node('client').host)
@@ -39,7 +39,7 @@ export async function crashes(world: World): Promise<number> {
     await server.crash()
   }
   await Promise.all(writers)
-  world.network.weather.breakChance = 0
+  world.network.conditions.breakChance = 0
   const read: Order[] = []
   for await (const { value, key } of stream.read({ until: 'tail' })) {
     strictEqual(key, value.key)
@@ -47,8 +47,8 @@ export async function crashes(world: World): Promise<number> {
   }
   deepStrictEqual(perKey(read), perKey(acknowledged))
   deepStrictEqual(perKey(await tail.stop(read.length)), perKey(acknowledged))
-  await closeAtRest(world, [store])
-  await server.stopAtRest()
+  await closeAndCheckLeaks(world, [store])
+  await server.stopAndCheckLeaks()
   return acknowledged.length
 }
 

@@ -7,7 +7,7 @@ import { type Server, startServer } from '../../server/server.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
 import { connect, CrashingServer } from '../product/crashing-server.ts'
-import { damageText } from './damage-text.ts'
+import { corruptText } from './corrupt-text.ts'
 
 const SMALL_FILES = { fileBytesFirst: 64 * 1024, fileBytesMax: 64 * 1024 }
 /** Large enough that no checkpoint is written in these tests. */
@@ -84,7 +84,7 @@ test(
     await first.store.close()
     await first.server.close()
     node.crash()
-    const { path } = await damageText(node, 'bad event', world.random.pick(['flipped', 'unreadable']))
+    const { path } = await corruptText(node, 'bad event', world.random.pick(['flipped', 'unreadable']))
     const { server, store } = await openOn(node)
     await rejects(readAll(streamOf(store, 'bad')), (error) => {
       ok(isMillraceError(error))
@@ -110,7 +110,7 @@ test(
     await world.sleep(1000)
     node.crash({ power: true })
     // The operation that created the segment contains its name.
-    const { path } = await damageText(node, 'shop/stream-7/0.#epoch.0')
+    const { path } = await corruptText(node, 'shop/stream-7/0.#epoch.0')
     const { server, store } = await openOn(node, LARGE_FILES)
     const shut = server.store.containers.filter(({ failure }) => failure !== undefined)
     ok(shut.length >= 1 && shut.length < 4, `${shut.length} containers are shut`)

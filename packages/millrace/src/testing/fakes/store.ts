@@ -13,7 +13,7 @@ import {
   type Message,
 } from '../../protocol/wire/commands.ts'
 import { FrameReader } from '../../protocol/wire/frame-reader.ts'
-import { writeOnce } from '../scenes/wire-client.ts'
+import { writeOnce } from '../harness/wire-client.ts'
 import { FakeTables } from './tables.ts'
 
 const READ_BYTES_MAX = 2 * 1024 * 1024

@@ -15,7 +15,7 @@ import { type Change, ContainerModel, randomChange, remove } from '../models/seg
 import type { Planted } from './crashing-server.ts'
 import type { DiskAction, SimDisk } from '../sim/sim-disk.ts'
 import type { SimNode, World } from '../sim/world.ts'
-import { checkLiveBytes, EMPTY_FILES_MAX, type LiveBytes, liveBytes, totalsOf } from './at-rest.ts'
+import { checkLiveBytes, EMPTY_FILES_MAX, type LiveBytes, liveBytes, totalsOf } from './leak-check.ts'
 
 const KB = 1024
 const LOG = 'data/log'

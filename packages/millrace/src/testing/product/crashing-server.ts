@@ -8,7 +8,7 @@ import { callByName, type ControllerClient, serviceOf } from '../../protocol/con
 import { type Server, type ServerOptions, startServer } from '../../server/server.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
 import type { SimNode, World } from '../sim/world.ts'
-import { stopAtRest } from './at-rest.ts'
+import { stopAndCheckLeaks } from './leak-check.ts'
 
 const DATA = 'data'
 const LOG = 'data/log'
@@ -26,7 +26,7 @@ export interface Planted {
 }
 
 /** Streams keep so little of their past that a few scales and truncations make them forget some. */
-export const FORGETFUL: Pick<ServerOptions, 'history'> = { history: { kept: 1, page: 2, pagesKept: 1 } }
+export const SHORT_HISTORY: Pick<ServerOptions, 'history'> = { history: { kept: 1, page: 2, pagesKept: 1 } }
 
 export class CrashingServer {
   readonly #world: World
@@ -39,9 +39,9 @@ export class CrashingServer {
   /** Resolves when the latest restart is done, so that there is only one at a time. */
   #restarted: Promise<void> = Promise.resolve()
   /** Hardships of the disk that last, and may keep the server from starting. */
-  #hardships = 0
+  #activeFaults = 0
   /** Hardships of the disk so far. */
-  #hardshipsBegun = 0
+  #faultsStarted = 0
 
   constructor(
     world: World,
@@ -67,8 +67,8 @@ export class CrashingServer {
       onFailed = resolve
     })
     for (;;) {
-      const isHard = this.#hardships > 0
-      const begun = this.#hardshipsBegun
+      const isHard = this.#activeFaults > 0
+      const begun = this.#faultsStarted
       try {
         this.#server = await this.#serve(
           this.#node.running ? this.#node.host : this.#node.restart(),
@@ -76,7 +76,7 @@ export class CrashingServer {
         )
         return
       } catch (error) {
-        if (!isHard && begun === this.#hardshipsBegun) throw error
+        if (!isHard && begun === this.#faultsStarted) throw error
         this.#node.crash()
         await this.#world.sleep(200)
       }
@@ -88,17 +88,17 @@ export class CrashingServer {
   }
 
   /** Stops a server whose clients are all closed or dead, after a check that they have left nothing. */
-  async stopAtRest(): Promise<void> {
-    await stopAtRest(this.#world, this.#node, this.#server!)
+  async stopAndCheckLeaks(): Promise<void> {
+    await stopAndCheckLeaks(this.#world, this.#node, this.#server!)
   }
 
   /** Makes the disk do harm while `body` runs. Afterwards a server that has failed is started again, as an operator does. */
-  async endure(body: (disk: SimDisk) => Promise<void>): Promise<void> {
-    this.#hardships++
-    this.#hardshipsBegun++
+  async withDiskFault(body: (disk: SimDisk) => Promise<void>): Promise<void> {
+    this.#activeFaults++
+    this.#faultsStarted++
     await body(this.#node.disk)
-    this.#hardships--
-    await this.#inTurn(async () => {
+    this.#activeFaults--
+    await this.#serialized(async () => {
       if (this.#server?.store.failure === undefined) return
       this.#node.crash()
       await this.start()
@@ -106,8 +106,8 @@ export class CrashingServer {
   }
 
   /** Puts an empty folder in the place of the server's for a while. */
-  replaceFolder(forMs: number): Promise<void> {
-    return this.#inTurn(async () => {
+  replaceDirectory(forMs: number): Promise<void> {
+    return this.#serialized(async () => {
       const { disk } = this.#node
       // No check can help a call that is under way when the folder is replaced.
       while (disk.usesNames) await this.#world.sleep(0.1)
@@ -127,7 +127,7 @@ export class CrashingServer {
   }
 
   /** An error in the program ends one container. The server is started again after a while. */
-  async shutContainer(forMs: number): Promise<void> {
+  async quarantineContainer(forMs: number): Promise<void> {
     const container = this.#world.random.pick(this.#server!.store.containers)
     // Not `fail`, which would leave out what the container tells its log.
     container.submit({
@@ -136,7 +136,7 @@ export class CrashingServer {
       },
     } as never)
     await this.#world.sleep(forMs)
-    await this.#inTurn(async () => {
+    await this.#serialized(async () => {
       if (container.failure === undefined || !this.#server!.store.containers.includes(container)) return
       this.#node.crash()
       await this.start()
@@ -145,10 +145,10 @@ export class CrashingServer {
 
   /** Ends the server in a random way and starts it again. By chance it also crashes while it starts. */
   crash(): Promise<void> {
-    return this.#inTurn(() => this.#crash())
+    return this.#serialized(() => this.#crash())
   }
 
-  #inTurn(restart: () => Promise<void>): Promise<void> {
+  #serialized(restart: () => Promise<void>): Promise<void> {
     const turn = this.#restarted.then(restart)
     this.#restarted = turn.catch(() => undefined)
     return turn
@@ -159,7 +159,7 @@ export class CrashingServer {
     const power = random.chance(0.5)
     const fate = random.integer(10)
     if (random.chance(0.5)) await this.#untilWriting()
-    if (fate < 2) await this.stop().catch((error: unknown) => this.#excuse(error))
+    if (fate < 2) await this.stop().catch((error: unknown) => this.#rethrowUnlessExpected(error))
     else if (fate < 4) await this.#failSync()
     this.#node.crash({ power })
     await this.#world.sleep(random.integer(300))
@@ -171,8 +171,8 @@ export class CrashingServer {
     await this.start()
   }
 
-  #excuse(error: unknown): void {
-    if (this.#hardships === 0) throw error
+  #rethrowUnlessExpected(error: unknown): void {
+    if (this.#activeFaults === 0) throw error
   }
 
   async #serve(host: Host, onFailed: () => void): Promise<Server> {

@@ -2,7 +2,7 @@ import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Clock } from '../../base/host.ts'
 import { LiveTime } from './live-time.ts'
-import { nextLoopIteration } from './turns.ts'
+import { nextLoopIteration } from './loop-iteration.ts'
 import { World } from './world.ts'
 
 function live(): { time: LiveTime; world: World; clock: Clock; heard: string[] } {

@@ -8,7 +8,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import type { Timeline } from './sim-clock.ts'
-import { nextLoopIteration } from './turns.ts'
+import { nextLoopIteration } from './loop-iteration.ts'
 
 interface Advance {
   readonly targetUs: number

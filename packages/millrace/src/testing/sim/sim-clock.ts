@@ -1,7 +1,7 @@
 import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/host.ts'
 import type { Trace } from './trace.ts'
-import { nextLoopIteration } from './turns.ts'
+import { nextLoopIteration } from './loop-iteration.ts'
 
 /** Simulated time starts on a fixed day, so that timestamps are the same in every run. */
 export const START_MS: number = Date.UTC(2026, 0, 1)

@@ -232,7 +232,7 @@ interface DiskScene {
   readonly disk: Disk
 }
 
-async function onNode(seed: number, scenario: (scene: DiskScene) => Promise<void>): Promise<void> {
+async function onNode(seed: number, scenario: (harness: DiskScene) => Promise<void>): Promise<void> {
   await simulate(seed, async (world) => {
     const node = world.node('a')
     await scenario({ world, node, disk: node.host.disk })

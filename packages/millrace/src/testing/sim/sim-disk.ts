@@ -138,11 +138,11 @@ export class SimDisk {
     return [...files.map(([{ path }]) => `file ${path}`), ...locks.map(({ holder }) => `lock of ${holder}`)]
   }
 
-  noteOpen(file: File, process: SimProcess): void {
+  trackOpen(file: File, process: SimProcess): void {
     this.#open.set(file, process)
   }
 
-  noteClosed(file: File): void {
+  trackClosed(file: File): void {
     this.#open.delete(file)
   }
 
@@ -202,10 +202,10 @@ export class SimDisk {
   }
 
   /** The number of bytes that a write at this position has room for. */
-  roomFor(inode: Inode, position: number): number {
+  writableBytes(inode: Inode, position: number): number {
     if (this.capacityBytes === Number.POSITIVE_INFINITY) return Number.POSITIVE_INFINITY
     const newBytes = Math.max(this.capacityBytes - this.usedBytes, 0)
-    return this.copyOnWrite ? newBytes : inode.roomFor(position, newBytes)
+    return this.copyOnWrite ? newBytes : inode.writableBytes(position, newBytes)
   }
 
   /** Runs the effect of a call after a random delay, then its second step if it has one, and settles. */
@@ -399,7 +399,7 @@ class SimFile implements File {
     this.#inode = options.inode
     this.#writable = options.writable
     this.#errorsReported = this.#inode.errors
-    disk.noteOpen(this, process)
+    disk.trackOpen(this, process)
   }
 
   size(): Promise<number> {
@@ -456,7 +456,7 @@ class SimFile implements File {
     const closing = this.#call({ action: 'close', effect: () => undefined })
     this.#closed = true
     await closing
-    this.#disk.noteClosed(this)
+    this.#disk.trackClosed(this)
   }
 
   async #call<T>(call: {
@@ -496,10 +496,10 @@ class SimFile implements File {
   }
 
   #put(pieces: readonly Uint8Array[], position: number): void {
-    const roomBytes = this.#disk.roomFor(this.#inode, position)
+    const freeBytes = this.#disk.writableBytes(this.#inode, position)
     let at = position
     for (const piece of pieces) {
-      const fits = Math.min(piece.length, Math.max(position + roomBytes - at, 0))
+      const fits = Math.min(piece.length, Math.max(position + freeBytes - at, 0))
       this.#inode.write(piece.subarray(0, fits), at)
       if (fits < piece.length) throw new DiskError('full', this.path, `No space left for ${this.path}`)
       at += piece.length
@@ -509,8 +509,8 @@ class SimFile implements File {
   #putHalf(pieces: readonly Uint8Array[], position: number): void {
     const bytes = Buffer.concat(pieces)
     const sectors = this.#disk.random.integer(Math.ceil(bytes.length / 512) + 1)
-    const roomBytes = this.#disk.roomFor(this.#inode, position)
-    this.#inode.write(bytes.subarray(0, Math.min(sectors * 512, roomBytes)), position)
+    const freeBytes = this.#disk.writableBytes(this.#inode, position)
+    this.#inode.write(bytes.subarray(0, Math.min(sectors * 512, freeBytes)), position)
   }
 }
 

@@ -9,7 +9,7 @@ const run: HostRunner = async (scenario) => {
   for (let seed = 1; seed <= 10; seed++) {
     await simulate(seed, async (world) => {
       const { host } = world.node('a')
-      world.network.weather.slowReaders = seed % 2 === 0
+      world.network.conditions.slowReaders = seed % 2 === 0
       await host.disk.makeDirectory('data')
       await scenario(host, { directory: 'data', hostName: 'a' })
     })

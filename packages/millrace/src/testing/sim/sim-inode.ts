@@ -53,7 +53,7 @@ export class Inode {
   }
 
   /** How many bytes can be written from a position on if there is room for so many new ones. */
-  roomFor(position: number, newBytes: number): number {
+  writableBytes(position: number, newBytes: number): number {
     let at = position
     let left = newBytes
     for (const { start, end } of [...this.#holes, { start: this.length, end: Number.POSITIVE_INFINITY }]) {

@@ -23,7 +23,7 @@ import type { SimRandom } from './sim-random.ts'
 import type { Trace } from './trace.ts'
 
 /** Probabilities and delays; may be changed at any time. */
-export interface NetworkWeather {
+export interface NetworkConditions {
   /** Mean one-way delay between nodes; within a node a tenth of it. */
   latencyMs: number
   /** Probability that a transfer breaks its connection. */
@@ -31,7 +31,7 @@ export interface NetworkWeather {
   /** Probability that a connection attempt is refused. */
   refuseChance: number
   /** Probability that a transfer arrives in other pieces than it was written in. */
-  recutChance: number
+  rechunkChance: number
   /** Readers take only a few chunks per turn. */
   slowReaders: boolean
 }
@@ -59,11 +59,11 @@ const QUIET_MS = 3000
 const REPEATS_MS = 924_000
 
 export class SimNetwork {
-  readonly weather: NetworkWeather = {
+  readonly conditions: NetworkConditions = {
     latencyMs: 0.2,
     breakChance: 0,
     refuseChance: 0,
-    recutChance: 0.3,
+    rechunkChance: 0.3,
     slowReaders: false,
   }
   readonly #timeline: Timeline
@@ -271,7 +271,7 @@ export class SimNetwork {
       this.#timeline.schedule('net-connect', process, this.#latency(process, target), () => {
         if (signal?.aborted === true) return
         const listener = this.#listeners.get(keyOf(target, address))
-        if (listener === undefined || this.#random.chance(this.weather.refuseChance))
+        if (listener === undefined || this.#random.chance(this.conditions.refuseChance))
           return reject(refused(address))
         const local = { host: process.name, port: ++this.#portLast }
         const link = this.#link({ near: process, far: listener.process, local, remote: address })
@@ -307,14 +307,15 @@ export class SimNetwork {
     return {
       defer: (callback) => void this.#timeline.schedule('net-turn', from, 0, callback),
       carry: (callback) => {
-        if (this.#random.chance(this.weather.breakChance)) this.#break(linkOf())
+        if (this.#random.chance(this.conditions.breakChance)) this.#break(linkOf())
         if (!linkOf().isLost) this.#carry(from, to, callback)
       },
       isAnswered: (unsentBytes) =>
         !this.#isSilent(linkOf()) && (linkOf().silence === undefined || unsentBytes === 0),
       isSilent: () => this.#isSilent(linkOf()),
-      recut: (chunks) => this.#recut(to, chunks),
-      chunksPerTurn: () => (this.weather.slowReaders ? this.#random.between(1, 3) : Number.POSITIVE_INFINITY),
+      recut: (chunks) => this.#rechunk(to, chunks),
+      chunksPerTurn: () =>
+        this.conditions.slowReaders ? this.#random.between(1, 3) : Number.POSITIVE_INFINITY,
     }
   }
 
@@ -340,7 +341,7 @@ export class SimNetwork {
       this.#timeline.schedule(
         'net-reset',
         process,
-        this.#random.exponential(this.weather.latencyMs),
+        this.#random.exponential(this.conditions.latencyMs),
         breakOff,
       )
     }
@@ -351,14 +352,14 @@ export class SimNetwork {
   }
 
   #latency(from: SimProcess, to: SimProcess): number {
-    const { latencyMs } = this.weather
+    const { latencyMs } = this.conditions
     return this.#random.exponential(from.machine === to.machine ? latencyMs / 10 : latencyMs)
   }
 
-  #recut(to: SimProcess, chunks: readonly Buffer[]): Buffer[] {
+  #rechunk(to: SimProcess, chunks: readonly Buffer[]): Buffer[] {
     const whole = Buffer.concat(chunks)
     this.#trace.note(this.#timeline.nowUs, 'net-bytes', to.name, whole.length)
-    if (!this.#random.chance(this.weather.recutChance)) return [whole]
+    if (!this.#random.chance(this.conditions.rechunkChance)) return [whole]
     const pieces: Buffer[] = []
     const pieceMax = this.#random.pick([3, 30, 1000, 65_536])
     let start = 0

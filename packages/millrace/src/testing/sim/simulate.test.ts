@@ -213,7 +213,7 @@ async function listen(host: Host, name: string, heard: string[]): Promise<void> 
 
 /** A client that sends, writes files and loses power, and a server that echoes. */
 async function chatter(world: World): Promise<number> {
-  world.network.weather.breakChance = 0.01
+  world.network.conditions.breakChance = 0.01
   let echoed = 0
   const serve = (connection: Connection): void =>
     connection.start({

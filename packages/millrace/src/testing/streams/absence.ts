@@ -3,8 +3,8 @@
  * where they were. They get no event twice or out of order, and miss only what was truncated away.
  */
 import type { StreamCut } from '../../client/read/cuts.ts'
-import { closeAtRest } from '../product/at-rest.ts'
-import { connect, CrashingServer, FORGETFUL } from '../product/crashing-server.ts'
+import { closeAndCheckLeaks } from '../product/leak-check.ts'
+import { connect, CrashingServer, SHORT_HISTORY } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
 import { keyOf, Received, scaleSome, unlessInvalid } from './numbers.ts'
 
@@ -14,7 +14,7 @@ const STEPS = 60
 /** Runs the scenario. Resolves with the number of events. */
 export async function absence(world: World): Promise<number> {
   const { random } = world
-  const server = new CrashingServer(world, {}, FORGETFUL)
+  const server = new CrashingServer(world, {}, SHORT_HISTORY)
   await server.start()
   const store = connect(world.node('client').host)
   const orders = store.stream<number>(NAME, { key: keyOf })
@@ -92,7 +92,7 @@ export async function absence(world: World): Promise<number> {
   await byCut.take(orders.read({ from, ...end }))
   await byGroup.take(group.reader(end))
   for (const received of [byCut, byGroup]) received.checkHas(written, gone)
-  await closeAtRest(world, [store])
-  await server.stopAtRest()
+  await closeAndCheckLeaks(world, [store])
+  await server.stopAndCheckLeaks()
   return written
 }

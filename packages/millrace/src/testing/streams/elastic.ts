@@ -12,14 +12,14 @@ import type { Topology } from '../../client/metadata/topology.ts'
 import { parseEventPointer } from '../../protocol/event-pointer.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import type { SimNode, World } from '../sim/world.ts'
-import { closeAtRest } from '../product/at-rest.ts'
+import { closeAndCheckLeaks } from '../product/leak-check.ts'
 import { checkHistory } from './check-history.ts'
 import { connect, CrashingServer, type Planted } from '../product/crashing-server.ts'
 import { codeOf, ElasticWriter, type Order, type Program, type WriterPlan } from './elastic-writer.ts'
-import { EXCUSES, type Hardship, HARDSHIPS, LONG_HARDSHIPS } from './hardships.ts'
+import { EXPECTED_ERRORS, type FaultKind, FAULTS, LONG_FAULTS } from './faults.ts'
 import { type EventPosition, History, type Job } from './history.ts'
 
-const ALL_HARDSHIPS = Object.keys(HARDSHIPS) as Hardship[]
+const ALL_FAULTS = Object.keys(FAULTS) as FaultKind[]
 const SEGMENTS_MAX = 6
 /** Borders between segments are multiples of 1 / PARTS. */
 const PARTS = 64
@@ -57,8 +57,8 @@ interface Plan extends WriterPlan {
   readonly crashEveryMs: number
   readonly killEveryMs: number
   readonly partEveryMs: number
-  readonly hardship: Hardship | undefined
-  readonly hardshipEveryMs: number
+  readonly fault: FaultKind | undefined
+  readonly faultEveryMs: number
 }
 
 function draw({ random }: World): Plan {
@@ -83,8 +83,8 @@ function draw({ random }: World): Plan {
     partEveryMs: random.pick([1500, 100_000]) * slowness,
     noteBytesMax: random.pick([20, 200, 4000]),
     largeEvents: random.pick([0, 0, 0, 0, 0, 2]),
-    hardship: random.chance(0.4) ? random.pick(slowness > 1 ? LONG_HARDSHIPS : ALL_HARDSHIPS) : undefined,
-    hardshipEveryMs: 1000 * slowness,
+    fault: random.chance(0.4) ? random.pick(slowness > 1 ? LONG_FAULTS : ALL_FAULTS) : undefined,
+    faultEveryMs: 1000 * slowness,
   }
 }
 
@@ -113,11 +113,11 @@ class Play {
     this.#world = world
     this.#planted = planted
     this.#plan = draw(world)
-    const { weather } = world.network
-    weather.breakChance = world.random.pick([0, 0, 0.002, 0.01])
-    weather.refuseChance = world.random.pick([0, 0, 0.2])
-    weather.latencyMs = world.random.pick([0.2, 0.2, 0.2, 5])
-    weather.slowReaders = world.random.chance(0.2)
+    const { conditions } = world.network
+    conditions.breakChance = world.random.pick([0, 0, 0.002, 0.01])
+    conditions.refuseChance = world.random.pick([0, 0, 0.2])
+    conditions.latencyMs = world.random.pick([0.2, 0.2, 0.2, 5])
+    conditions.slowReaders = world.random.chance(0.2)
     const syncMs = world.random.pick([0.3, 0.3, 3])
     world.node('server').disk.delays = { readMs: 0.1, writeMs: 0.05, syncMs }
     // A merge copies small transactions and links large ones. All are small here, so a low limit makes some of them "large".
@@ -154,10 +154,10 @@ class Play {
       this.#every(plan.crashEveryMs, () => this.#server.crash()),
       this.#every(plan.killEveryMs, async () => this.#kill()),
       this.#every(plan.partEveryMs, () => this.#part()),
-      this.#every(plan.hardshipEveryMs, () => this.#suffer()),
+      this.#every(plan.faultEveryMs, () => this.#injectFault()),
     ])
     await this.#within('the faults', faults, plan.untilMs)
-    Object.assign(this.#world.network.weather, { breakChance: 0, refuseChance: 0, slowReaders: false })
+    Object.assign(this.#world.network.conditions, { breakChance: 0, refuseChance: 0, slowReaders: false })
     await this.#within('what the writers have begun', writing)
     await this.#within('a scale or truncation under way', changing)
     await this.#within('the readers to leave', reading)
@@ -168,15 +168,15 @@ class Play {
     leaveWatch.abort()
     leaveOutside.abort()
     await this.#within('those who watch to leave', watching)
-    await closeAtRest(this.#world, [this.#admin.store])
+    await closeAndCheckLeaks(this.#world, [this.#admin.store])
     this.history.autoScales = this.#server.autoScales
-    await this.#server.stopAtRest()
+    await this.#server.stopAndCheckLeaks()
   }
 
-  /** Errors that the hardship causes. */
-  get #excuses(): readonly ErrorCode[] {
-    const { hardship } = this.#plan
-    return (hardship && EXCUSES[hardship]) ?? []
+  /** Errors that the fault causes. */
+  get #expectedErrors(): readonly ErrorCode[] {
+    const { fault } = this.#plan
+    return (fault && EXPECTED_ERRORS[fault]) ?? []
   }
 
   get #over(): boolean {
@@ -250,10 +250,10 @@ class Play {
     network.heal()
   }
 
-  async #suffer(): Promise<void> {
-    const { hardship } = this.#plan
-    if (hardship === undefined) return
-    this.history.hardship = hardship
+  async #injectFault(): Promise<void> {
+    const { fault } = this.#plan
+    if (fault === undefined) return
+    this.history.fault = fault
     const world = this.#world
     const forMs =
       this.#plan.slowness > 1 ? world.random.pick([15_000, 40_000, 90_000]) : world.random.exponential(500)
@@ -262,31 +262,31 @@ class Play {
         if (session.startsWith(`${client}/`)) this.history.losses.push({ at: this.history.now(), session })
     }
     const segment = 'shop/orders/0.#epoch.0'
-    await HARDSHIPS[hardship]({ world, server: this.#server, segment, forMs, onSilent })
+    await FAULTS[fault]({ world, server: this.#server, segment, forMs, onSilent })
   }
 
-  #excuse(error: unknown): void {
-    if (!isMillraceError(error) || !this.#excuses.includes(error.code)) throw error
+  #rethrowUnlessExpected(error: unknown): void {
+    if (!isMillraceError(error) || !this.#expectedErrors.includes(error.code)) throw error
   }
 
-  /** Makes a call again while a hardship keeps it from succeeding. */
+  /** Makes a call again while a fault keeps it from succeeding. */
   async #persist<T>(call: () => Promise<T>): Promise<T> {
     for (;;) {
       try {
         return await call()
       } catch (error) {
-        this.#excuse(error)
+        this.#rethrowUnlessExpected(error)
       }
       await this.#world.sleep(300)
     }
   }
 
-  /** Runs a process on the node of this name. Resolves with whether it was killed or ended by a hardship. */
+  /** Runs a process on the node of this name. Resolves with whether it was killed or ended by a fault. */
   async #live(name: string, body: (program: Program) => Promise<void>): Promise<boolean> {
     const program = this.#begin(name)
     let failed = false
     const running = body(program).catch((error: unknown) => {
-      this.#excuse(error)
+      this.#rethrowUnlessExpected(error)
       failed = true
     })
     const killed = await Promise.race([running.then(() => false), program.killed.then(() => true)])
@@ -332,7 +332,7 @@ class Play {
         leaving = true
         const code = await codeOf(
           reader.close().then(() => reading),
-          ['unavailable', ...this.#excuses],
+          ['unavailable', ...this.#expectedErrors],
         )
         if (code !== undefined) this.history.losses.push({ at: this.history.now(), session })
       })
@@ -370,7 +370,7 @@ class Play {
           this.history.directReads.push({ ...positionOf(event), at: this.history.now(), session: name })
         return
       } catch (error) {
-        if (!signal.aborted) this.#excuse(error)
+        if (!signal.aborted) this.#rethrowUnlessExpected(error)
       } finally {
         await store.close()
       }
@@ -400,8 +400,8 @@ class Play {
     const into = cutUp(this.#world, seal, random.between(1, Math.max(Math.min(3, room), 1)))
     const scaling = this.#admin.orders.scale({ seal: seal.map(({ id }) => id), into })
     const again = random.chance(0.1) ? this.#admin.orders.scale(random.between(1, SEGMENTS_MAX)) : undefined
-    await codeOf(scaling, ['segment-not-open', ...this.#excuses])
-    if (again !== undefined) await codeOf(again, ['segment-not-open', ...this.#excuses])
+    await codeOf(scaling, ['segment-not-open', ...this.#expectedErrors])
+    if (again !== undefined) await codeOf(again, ['segment-not-open', ...this.#expectedErrors])
   }
 
   async #truncate(): Promise<void> {
@@ -418,7 +418,7 @@ class Play {
       } catch (error) {
         // Readers that were killed and not replaced do not take part, so the checkpoint may never be complete.
         const code = isMillraceError(error) ? error.code : undefined
-        if (!patience.signal.aborted && code !== 'group-not-found') this.#excuse(error)
+        if (!patience.signal.aborted && code !== 'group-not-found') this.#rethrowUnlessExpected(error)
         return
       }
     } else cut = await this.#persist(() => orders.cut('tail'))

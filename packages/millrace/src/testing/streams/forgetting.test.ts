@@ -3,8 +3,8 @@ import { test } from 'node:test'
 import type { Stream } from '../../client/stream.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { parseStreamCut, showStreamCut } from '../../protocol/stream-cut.ts'
-import { connect, CrashingServer, FORGETFUL, type Planted } from '../product/crashing-server.ts'
-import { idRange } from '../scenes/group.ts'
+import { connect, CrashingServer, SHORT_HISTORY, type Planted } from '../product/crashing-server.ts'
+import { idRange } from '../harness/group.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
 import { forgetting } from './forgetting.ts'
@@ -17,7 +17,7 @@ test('whoever begins at an old place while the stream forgets gets no event twic
 
 test('a group that begins at a forgotten segment and at the end of a known one does not read that again', async () => {
   await simulate(1, async (world) => {
-    const server = new CrashingServer(world, {}, FORGETFUL)
+    const server = new CrashingServer(world, {}, SHORT_HISTORY)
     await server.start()
     const store = connect(world.node('client').host, lateIfForgotten(world))
     const orders = store.stream<number>('shop/orders', { key: keyOf })
@@ -40,7 +40,7 @@ test('a group that begins at a forgotten segment and at the end of a known one d
 
 test('a checkpoint is behind a finished segment although the group leaves a forgotten one before it is complete', async () => {
   await simulate(1, async (world) => {
-    const server = new CrashingServer(world, {}, FORGETFUL)
+    const server = new CrashingServer(world, {}, SHORT_HISTORY)
     await server.start()
     const store = connect(world.node('client').host, lateIfForgotten(world))
     const orders = store.stream<number>('shop/orders', { key: keyOf })

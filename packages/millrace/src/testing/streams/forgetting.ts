@@ -8,8 +8,8 @@ import type { Group } from '../../client/group/group.ts'
 import type { StreamCut } from '../../client/read/cuts.ts'
 import type { Event } from '../../client/read/events.ts'
 import type { Stream } from '../../client/stream.ts'
-import { closeAtRest } from '../product/at-rest.ts'
-import { aroundCalls, connect, CrashingServer, FORGETFUL } from '../product/crashing-server.ts'
+import { closeAndCheckLeaks } from '../product/leak-check.ts'
+import { aroundCalls, connect, CrashingServer, SHORT_HISTORY } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
 import { keyOf, Received, writeAndScale } from './numbers.ts'
 
@@ -35,7 +35,7 @@ const FROM_GROUP: readonly ((orders: Stream<number>, group: Group<number>) => Ev
 /** Runs the scenario. Resolves with the number of events. */
 export async function forgetting(world: World): Promise<number> {
   const { random } = world
-  const server = new CrashingServer(world, {}, FORGETFUL)
+  const server = new CrashingServer(world, {}, SHORT_HISTORY)
   await server.start()
   const stores = [connect(world.node('writer').host)]
   const orders = stores[0]!.stream<number>(NAME, { key: keyOf })
@@ -80,7 +80,7 @@ export async function forgetting(world: World): Promise<number> {
   const ended = await Promise.race([all, world.sleep(120_000)])
   ok(ended, 'The readers of a sealed stream end')
   for (const received of ended[0]) received.checkHas(written, gone.numbers)
-  await closeAtRest(world, stores)
-  await server.stopAtRest()
+  await closeAndCheckLeaks(world, stores)
+  await server.stopAndCheckLeaks()
   return written
 }

@@ -14,7 +14,7 @@ import type { Stream } from '../../client/stream.ts'
 import type { TopologySegment } from '../../client/metadata/topology.ts'
 import type { SimRandom } from '../sim/sim-random.ts'
 import type { SimNode, World } from '../sim/world.ts'
-import { closeAtRest } from '../product/at-rest.ts'
+import { closeAndCheckLeaks } from '../product/leak-check.ts'
 import { connect, CrashingServer, type Planted } from '../product/crashing-server.ts'
 
 const CONSUMERS = 3
@@ -67,7 +67,7 @@ export function groups(world: World): Promise<number> {
 /** Runs the scenario, with a planted bug if there is one. */
 export async function playGroups(world: World, planted: Planted = {}): Promise<number> {
   const { random } = world
-  world.network.weather.breakChance = random.pick([0, 0, 0.002])
+  world.network.conditions.breakChance = random.pick([0, 0, 0.002])
   const server = new CrashingServer(world, planted)
   await server.start()
   const play: Play = {
@@ -99,14 +99,14 @@ export async function playGroups(world: World, planted: Planted = {}): Promise<n
   await writing
   await scaling
   await Promise.all(consuming)
-  world.network.weather.breakChance = 0
+  world.network.conditions.breakChance = 0
   await drain(play, orders)
   check(play, written)
   const { bytes, readers } = await orders.group('billing').lag()
   strictEqual(bytes, 0)
   if (play.lossesMs.length === 0) deepStrictEqual(readers, [])
-  await closeAtRest(world, [store])
-  await server.stopAtRest()
+  await closeAndCheckLeaks(world, [store])
+  await server.stopAndCheckLeaks()
   return written.length
 }
 

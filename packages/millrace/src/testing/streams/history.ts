@@ -2,7 +2,7 @@
  * Everything that the programs of a simulation did and read, recorded for `checkHistory`. All times (`...At`, `at`) are counts, since
  * several things can happen at the same simulated time.
  */
-import type { Hardship } from './hardships.ts'
+import type { FaultKind } from './faults.ts'
 import type { TransactionStatus } from '../../client/transaction/calls.ts'
 
 export interface Sent {
@@ -107,7 +107,7 @@ export class History implements Facts {
   truncations = 0
   /** Splits and merges by auto-scaling. */
   autoScales = 0
-  hardship: Hardship | undefined
+  fault: FaultKind | undefined
   #count = 0
 
   now(): number {

@@ -6,8 +6,14 @@
 import { ok } from 'node:assert/strict'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Stream } from '../../client/stream.ts'
-import { closeAtRest } from '../product/at-rest.ts'
-import { aroundCalls, connect, CrashingServer, FORGETFUL, type Planted } from '../product/crashing-server.ts'
+import { closeAndCheckLeaks } from '../product/leak-check.ts'
+import {
+  aroundCalls,
+  connect,
+  CrashingServer,
+  SHORT_HISTORY,
+  type Planted,
+} from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
 import { keyOf, Received, scaleSome, unlessInvalid } from './numbers.ts'
 
@@ -31,7 +37,7 @@ interface Story {
 /** Runs the scenario. Resolves with the number of events. */
 export async function lateAnswers(world: World): Promise<number> {
   const { random } = world
-  const server = new CrashingServer(world, {}, random.chance(0.8) ? FORGETFUL : {})
+  const server = new CrashingServer(world, {}, random.chance(0.8) ? SHORT_HISTORY : {})
   await server.start()
   const stores = Array.from({ length: random.between(3, 5) }, (_, index) =>
     connect(world.node(`client-${index}`).host, index === 0 ? {} : delaySome(world)),
@@ -52,8 +58,8 @@ export async function lateAnswers(world: World): Promise<number> {
   const all = Promise.all([change(story, ofWriter!), audit(story, ofAuditor!), ...reading])
   ok(await Promise.race([all, world.sleep(END_MS_MAX)]), 'The readers of a sealed stream end')
   story.byGroup.checkHas(story.written, story.gone)
-  await closeAtRest(world, stores)
-  await server.stopAtRest()
+  await closeAndCheckLeaks(world, stores)
+  await server.stopAndCheckLeaks()
   return story.written
 }
 

@@ -12,7 +12,7 @@ import type { Stream } from '../../client/stream.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { callByName, serviceOf } from '../../protocol/controller/service.ts'
 import type { World } from '../sim/world.ts'
-import { closeAtRest } from '../product/at-rest.ts'
+import { closeAndCheckLeaks } from '../product/leak-check.ts'
 import { connect, CONTROLLER, CrashingServer } from '../product/crashing-server.ts'
 
 const NAME = 'shop/orders'
@@ -84,8 +84,8 @@ export async function retention(world: World): Promise<number> {
     [],
     'A reader that keeps up gets everything',
   )
-  await closeAtRest(world, [store])
-  await server.stopAtRest()
+  await closeAndCheckLeaks(world, [store])
+  await server.stopAndCheckLeaks()
   return play.sent.length
 }
 
@@ -168,7 +168,7 @@ async function readAgain({ world, orders, retention: policy, untilMs }: Play): P
   await reading
   const hasMaximum = 'ageMsMax' in policy || 'bytesMax' in policy
   if (!hasMaximum) deepStrictEqual(missed, [], 'A group gets everything that it is to read again')
-  await closeAtRest(world, [store])
+  await closeAndCheckLeaks(world, [store])
 }
 
 async function follow({ orders }: Play, seen: Set<number>, signal: AbortSignal): Promise<void> {

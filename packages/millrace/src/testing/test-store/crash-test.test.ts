@@ -4,7 +4,7 @@ import { setTimeout } from 'node:timers/promises'
 import type { StreamCut } from '../../client/read/cuts.ts'
 import type { Stream } from '../../client/stream.ts'
 import { crashTest } from './crash-test.ts'
-import { Life, PATIENCE, type Patience, type Program } from './life.ts'
+import { CrashRun, HANG_LIMITS, type HangLimits, type Program } from './run.ts'
 import type { TestStore } from './sim-server.ts'
 
 const NUMBERS: readonly number[] = Array.from({ length: 10 }, (_, index) => index)
@@ -140,11 +140,11 @@ test('a program that collects events, and asks for the next ones before it has s
   strictEqual(cause.name, 'AssertionError')
 })
 
-/** Plays a life with a program that gets orders, and resolves with its story. */
-async function play(seed: number, program: Program, patience?: Patience): Promise<string> {
-  const life = new Life(seed, { prepare: order, program }, patience)
+/** Plays a life with a program that gets orders, and resolves with its timeline. */
+async function play(seed: number, program: Program, limits?: HangLimits): Promise<string> {
+  const life = new CrashRun(seed, { prepare: order, program }, limits)
   await life.play()
-  return life.story.toString()
+  return life.timeline.toString()
 }
 
 test('a life does not depend on how long the program works without the store', async () => {
@@ -154,9 +154,9 @@ test('a life does not depend on how long the program works without the store', a
       await billsIn(store).write(value)
     }
   }
-  const story = await play(3, (store) => bill(store, undefined))
-  strictEqual(await play(3, (store) => bill(store, 2)), story)
-  notStrictEqual(await play(4, (store) => bill(store, undefined)), story)
+  const timeline = await play(3, (store) => bill(store, undefined))
+  strictEqual(await play(3, (store) => bill(store, 2)), timeline)
+  notStrictEqual(await play(4, (store) => bill(store, undefined)), timeline)
 })
 
 test('what a dead program still does has no effect', async () => {
@@ -207,10 +207,10 @@ test('a program may stop waiting for the store after some real time', async () =
     const events = ordersIn(store).read()[Symbol.asyncIterator]()
     while ((await Promise.race([events.next(), setTimeout(20)])) !== undefined);
   }
-  await play(1, untilQuiet, { ...PATIENCE, ms: 1000 })
+  await play(1, untilQuiet, { ...HANG_LIMITS, ms: 1000 })
 })
 
-const IMPATIENCE: Patience = { ms: 30_000, events: 4000, turns: 100 }
+const IMPATIENCE: HangLimits = { ms: 30_000, events: 4000, turns: 100 }
 
 test('a program that never finishes is found, and what it waits for is named', async () => {
   const follow = async (store: TestStore): Promise<void> => {

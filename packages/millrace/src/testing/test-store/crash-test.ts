@@ -1,7 +1,7 @@
 /** Tests whether a program does its work in spite of crashes. */
 import { invalidArgument } from '../../client/errors.ts'
 import { checkOptions } from '../../client/options.ts'
-import { Life, type Programs } from './life.ts'
+import { CrashRun, type Programs } from './run.ts'
 import type { TestStore } from './sim-server.ts'
 
 export interface CrashTestOptions extends Omit<Programs, 'program'> {
@@ -11,18 +11,18 @@ export interface CrashTestOptions extends Omit<Programs, 'program'> {
   readonly seed?: number | undefined
 }
 
-const LIVES = 100
+const DEFAULT_RUNS = 100
 
 /** A life in which the program did not do its work. `cause` is the original error. */
 class CrashTestError extends Error {
   override readonly name = 'CrashTestError'
   readonly seed: number
 
-  constructor(seed: number, cause: unknown, story: string) {
+  constructor(seed: number, cause: unknown, timeline: string) {
     const problem = cause instanceof Error ? cause.message : String(cause)
     super(
       `With seed ${seed}: ${problem}\n\nTo run only this life, give crashTest the option { seed: ${seed} }. ` +
-        `What happened last, in simulated time:\n${story}`,
+        `What happened last, in simulated time:\n${timeline}`,
       { cause },
     )
     this.seed = seed
@@ -42,16 +42,16 @@ export async function crashTest(
   if (typeof program !== 'function')
     throw invalidArgument('`crashTest` takes a program: a function of a store')
   checkOptions('crashTest()', options, { seeds: true, seed: true, prepare: true, check: true })
-  const { seed: first = 1, seeds = options.seed === undefined ? LIVES : 1, prepare, check } = options
+  const { seed: first = 1, seeds = options.seed === undefined ? DEFAULT_RUNS : 1, prepare, check } = options
   if (!Number.isSafeInteger(first)) throw invalidArgument(`seed is a whole number, not ${first}`)
   if (!Number.isSafeInteger(seeds) || seeds < 1)
     throw invalidArgument(`seeds is a number of lives, not ${seeds}`)
   for (let seed = first; seed < first + seeds; seed++) {
-    const life = new Life(seed, { prepare, program, check })
+    const life = new CrashRun(seed, { prepare, program, check })
     try {
       await life.play()
     } catch (error) {
-      throw new CrashTestError(seed, error, life.story.toString())
+      throw new CrashTestError(seed, error, life.timeline.toString())
     }
   }
 }

@@ -22,8 +22,8 @@ export async function testStore(options: TestStoreOptions = {}): Promise<TestSto
   if (Number.isNaN(startMs)) throw invalidArgument('start is no valid date')
   const world = new World(`testStore ${seed}`, { startMs })
   const time = new LiveTime(world.timeline)
-  world.network.weather.latencyMs = 0
-  world.network.weather.recutChance = 0
+  world.network.conditions.latencyMs = 0
+  world.network.conditions.rechunkChance = 0
   world.node(SERVER).disk.delays = { readMs: 0, writeMs: 0, syncMs: 0 }
   const server = new SimServer(world)
   const store = server.connect(world.node('client').host, {

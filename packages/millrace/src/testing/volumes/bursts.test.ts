@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
 import { bursts } from './bursts.ts'
-import { hasRoom, MB, openOn, streamOf } from './filling.ts'
+import { fitsOnDisk, MB, openOn, streamOf } from './filling.ts'
 
 /** In each of them a group once could not read on, since half a copy of a file had used up the reserve. */
 const SEEDS = [70, 102, 110, 122, 5035, 5078]
@@ -26,7 +26,7 @@ test('streams with many tags that are created at once leave room to delete somet
     await world.sleep(5000)
     if (takenBytes > 0) node.disk.capacityBytes = node.disk.usedBytes + capacityBytes - 16 * MB
     const created = Array.from({ length: 200 }, (_, nth) =>
-      hasRoom(streamOf(store, `s${nth}`).create({ tags })),
+      fitsOnDisk(streamOf(store, `s${nth}`).create({ tags })),
     )
     await world.sleep(5000)
     await old.delete()

@@ -7,7 +7,7 @@ import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import type { Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { World } from '../sim/world.ts'
-import { fill, fillForGood, isTaken, MB, openOn, readAll, streamOf } from './filling.ts'
+import { fill, fillCompletely, tryWrite, MB, openOn, readAll, streamOf } from './filling.ts'
 
 const STREAMS = 6
 
@@ -100,7 +100,7 @@ export async function bursts(
     const busy = streamOf(store, 'busy')
     if (random.chance(0.3)) await freeSome(busy)
     const filling = fill(busy, eventBytes).then(() =>
-      random.chance(0.5) ? fillForGood(world, busy) : undefined,
+      random.chance(0.5) ? fillCompletely(world, busy) : undefined,
     )
     if (random.chance(0.6)) await filling
     const kinds = Array.from({ length: random.between(1, 4) }, () => random.pick(calls))
@@ -133,7 +133,7 @@ export async function bursts(
   await Promise.all(open)
   deepStrictEqual(surprises, [])
   await world.sleep(10_000)
-  strictEqual(await isTaken(streamOf(store, 'bills'), 'last'), true)
+  strictEqual(await tryWrite(streamOf(store, 'bills'), 'last'), true)
   await checkTold(store, { events, streams })
   await store.close()
   await server.close()

@@ -31,12 +31,12 @@ export function streamOf(store: Store, name: string): Stream<string> {
 /** Writes until the disk is full. Returns how many events were written. */
 export async function fill(stream: Stream<string>, eventBytes: number): Promise<number> {
   let written = 0
-  while (await isTaken(stream, String(written).padEnd(eventBytes))) written++
+  while (await tryWrite(stream, String(written).padEnd(eventBytes))) written++
   return written
 }
 
 /** Also fills what is left for small events, and what is free only once checkpoints and compaction have removed files. */
-export async function fillForGood(world: World, stream: Stream<string>): Promise<void> {
+export async function fillCompletely(world: World, stream: Stream<string>): Promise<void> {
   while ((await fill(stream, 50_000)) + (await fill(stream, 10)) > 0) await world.sleep(5000)
 }
 
@@ -49,11 +49,11 @@ export async function untilRefused(world: World, ask: () => Promise<boolean>): P
 }
 
 /** False if the disk is full. */
-export function isTaken(stream: Stream<string>, value: string): Promise<boolean> {
-  return hasRoom(stream.write(value))
+export function tryWrite(stream: Stream<string>, value: string): Promise<boolean> {
+  return fitsOnDisk(stream.write(value))
 }
 
-export async function hasRoom(call: Promise<unknown>): Promise<boolean> {
+export async function fitsOnDisk(call: Promise<unknown>): Promise<boolean> {
   try {
     await call
     return true

@@ -9,15 +9,15 @@ import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { type Server, startServer } from '../../server/server.ts'
 import { embeddedStore } from '../stores/embedded-store.ts'
-import { groupConfig, streamConfig, streamInfo } from '../scenes/controller.ts'
-import { WireClient } from '../scenes/wire-client.ts'
+import { groupConfig, streamConfig, streamInfo } from '../harness/controller.ts'
+import { WireClient } from '../harness/wire-client.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
 import {
   fill,
-  fillForGood,
-  hasRoom,
-  isTaken,
+  fillCompletely,
+  fitsOnDisk,
+  tryWrite,
   LOG,
   MB,
   openOn,
@@ -35,17 +35,17 @@ test('on a full disk streams can be truncated, sealed and deleted, and groups re
     const reader = orders.group('billing').reader()[Symbol.asyncIterator]()
     await reader.next()
     node.disk.capacityBytes = node.disk.usedBytes
-    await fillForGood(world, orders)
+    await fillCompletely(world, orders)
     for (let i = 0; i < 30; i++) {
       await reader.next()
       await world.sleep(500)
     }
-    strictEqual(await isTaken(old, 'x'), false)
+    strictEqual(await tryWrite(old, 'x'), false)
     await old.seal()
     await orders.truncate(await orders.cut('tail'))
     await old.delete()
     await world.sleep(1000)
-    strictEqual(await isTaken(orders, 'x'), true)
+    strictEqual(await tryWrite(orders, 'x'), true)
     await store.close()
     await server.close()
   })
@@ -61,10 +61,10 @@ test('on a full disk a group reads on for longer than the reserve has room for w
     const reader = orders.group('billing').reader({ until: 'tail' })
     await orders.group('billing').create()
     node.disk.capacityBytes = node.disk.usedBytes
-    await fillForGood(world, streamOf(store, 'other'))
+    await fillCompletely(world, streamOf(store, 'other'))
     let committed = 0
     for await (const _ of reader) {
-      for (let tries = 1; !(await hasRoom(reader.commit())); tries++) {
+      for (let tries = 1; !(await fitsOnDisk(reader.commit())); tries++) {
         ok(tries < 10, `Only ${committed} commits were taken`)
         await world.sleep(1000)
       }
@@ -87,7 +87,7 @@ test('a full volume gets room again when streams cross their limits', async () =
       node.disk.capacityBytes = node.disk.usedBytes + 2 * MB
       let fullTimes = 0
       for (let i = 0; i < 300; i++)
-        if (!(await isTaken(orders, 'x'.repeat(50_000)))) {
+        if (!(await tryWrite(orders, 'x'.repeat(50_000)))) {
           fullTimes++
           await world.sleep(1000)
         }
@@ -147,7 +147,7 @@ test('whatever a client stores on a full disk, large or small, streams can still
       )
       for (let i = 0; i < 40; i++) await stream.write('x'.repeat(50_000))
       node.disk.capacityBytes = node.disk.usedBytes
-      await fillForGood(world, stream)
+      await fillCompletely(world, stream)
       const keys = Array.from({ length: Math.ceil(bytes / 5000) }, () => Buffer.alloc(5000))
       const removal = { ...request, segment: table, tableSegmentOffset: -1 }
       const append = { writerId, sizeOfWholeEvents: 0, eventCount: 1, requestId: requestIdOf(1) }
@@ -161,7 +161,7 @@ test('whatever a client stores on a full disk, large or small, streams can still
       }
       await stream.truncate(await stream.cut('tail'))
       await world.sleep(2000)
-      strictEqual(await isTaken(stream, 'x'.repeat(50_000)), true)
+      strictEqual(await tryWrite(stream, 'x'.repeat(50_000)), true)
       greedy.connection.destroy()
       await store.close()
       await server.close()
@@ -183,7 +183,7 @@ test('clients that repeat a truncation as fast as they can leave a full disk roo
       const orders = streamOf(store, 'orders')
       for (let i = 0; i < 100; i++) await orders.write('x'.repeat(50_000))
       node.disk.capacityBytes = node.disk.usedBytes
-      await fillForGood(world, orders)
+      await fillCompletely(world, orders)
       const request = { requestId: requestIdOf(1), delegationToken: '', segment: 'shop/orders/0.#epoch.0' }
       const one = encodeMessage({ ...request, kind: 'truncate-segment', truncationOffset: 0 })
       const { network } = world.node('greedy').host
@@ -195,7 +195,7 @@ test('clients that repeat a truncation as fast as they can leave a full disk roo
       for (const { connection } of clients) connection.destroy()
       await orders.delete()
       await world.sleep(2000)
-      strictEqual(await isTaken(streamOf(store, 'other'), 'x'), true)
+      strictEqual(await tryWrite(streamOf(store, 'other'), 'x'), true)
       await store.close()
       await server.close()
     },
@@ -239,7 +239,7 @@ test('whatever clients ask the controller for on a full disk, groups read on and
       if (what === 'tags') for (let nth = 0; nth < AT_ONCE; nth++) await streamOf(store, `t${nth}`).create()
       for (let i = 0; i < 40; i++) await orders.write('x'.repeat(50_000))
       node.disk.capacityBytes = node.disk.usedBytes
-      await fillForGood(world, orders)
+      await fillCompletely(world, orders)
       let nth = 0
       await untilRefused(world, async () => {
         // Tags that no longer grow are never refused.
@@ -254,7 +254,7 @@ test('whatever clients ask the controller for on a full disk, groups read on and
       deepStrictEqual(read, ['x'])
       await orders.delete()
       await world.sleep(2000)
-      strictEqual(await isTaken(streamOf(store, 'other'), 'x'), true)
+      strictEqual(await tryWrite(streamOf(store, 'other'), 'x'), true)
       await call(server.controller, -1)
       await store.close()
       await server.close()
@@ -273,7 +273,7 @@ test('on a full disk that takes no more groups, one that holds back retention ca
     await other.write('x')
     for (let i = 0; i < 100; i++) await orders.write('x'.repeat(50_000))
     node.disk.capacityBytes = node.disk.usedBytes
-    await fillForGood(world, orders)
+    await fillCompletely(world, orders)
     const asked = { streamInfo: streamInfo('shop/other'), lease: 600_000n, scaleGracePeriod: 0n }
     await untilRefused(world, async () => {
       const [outcome] = await Promise.allSettled([server.controller.createTransaction(asked)])
@@ -281,7 +281,7 @@ test('on a full disk that takes no more groups, one that holds back retention ca
     })
     await group.release(await orders.cut('tail'))
     await world.sleep(30_000)
-    strictEqual(await isTaken(other, 'x'), true)
+    strictEqual(await tryWrite(other, 'x'), true)
     await store.close()
     await server.close()
   })
@@ -299,7 +299,7 @@ test('a reset that is recorded on a full disk, but too large to be carried out, 
     const other = streamOf(store, 'other')
     for (let i = 0; i < 400; i++) await other.write('x'.repeat(50_000))
     node.disk.capacityBytes = node.disk.usedBytes
-    await fillForGood(world, other)
+    await fillCompletely(world, other)
     for (const _ of ['first', 'again']) await rejects(group.reset('tail'), { code: 'unknown-outcome' })
     await other.delete()
     await world.sleep(2000)
@@ -334,7 +334,7 @@ test('wide streams that are created at once on a volume that is nearly full leav
       deepStrictEqual(outcomes, new Set(['created', 'disk-full']))
       await orders.truncate(await orders.cut('tail'))
       await world.sleep(2000)
-      strictEqual(await isTaken(orders, 'x'), true)
+      strictEqual(await tryWrite(orders, 'x'), true)
       await store.close()
       await server.close()
     },
@@ -358,7 +358,7 @@ test('on a full disk a commit across a scale goes through, unless it needs so ma
       const other = streamOf(store, 'other')
       for (let i = 0; i < 100; i++) await other.write('x'.repeat(50_000))
       node.disk.capacityBytes = node.disk.usedBytes
-      await fillForGood(world, other)
+      await fillCompletely(world, other)
       const committed = transaction.commit()
       await world.sleep(10_000)
       strictEqual(await orders.transactionStatus(transaction.id), status)
@@ -385,7 +385,7 @@ test('on a full disk, a hundred streams with large records can be deleted at onc
       const orders = streamOf(store, 'orders')
       for (let i = 0; i < 100; i++) await orders.write('x'.repeat(50_000))
       node.disk.capacityBytes = node.disk.usedBytes
-      await fillForGood(world, orders)
+      await fillCompletely(world, orders)
       const asked = { streamInfo: streamInfo('shop/orders'), lease: 600_000n, scaleGracePeriod: 0n }
       const begun = await Promise.allSettled(
         Array.from({ length: 2000 }, () => server.controller.createTransaction(asked)),
@@ -394,7 +394,7 @@ test('on a full disk, a hundred streams with large records can be deleted at onc
       await Promise.all(names.map((name) => streamOf(store, name).delete()))
       await orders.delete()
       await world.sleep(2000)
-      strictEqual(await isTaken(streamOf(store, 'other'), 'x'), true)
+      strictEqual(await tryWrite(streamOf(store, 'other'), 'x'), true)
       await store.close()
       await server.close()
     },
@@ -421,10 +421,10 @@ test('an event that has no room is refused at once, and its stream can still be 
     await stream.write('first')
     node.disk.capacityBytes = node.disk.usedBytes + 4 * MB
     ok((await fill(stream, 700_000)) > 2)
-    strictEqual(await isTaken(stream, 'x'.repeat(700_000)), false)
+    strictEqual(await tryWrite(stream, 'x'.repeat(700_000)), false)
     await stream.truncate(await stream.cut('tail'))
     await world.sleep(1000)
-    strictEqual(await isTaken(stream, 'x'.repeat(700_000)), true)
+    strictEqual(await tryWrite(stream, 'x'.repeat(700_000)), true)
     await store.close()
     await server.close()
   })
@@ -457,7 +457,7 @@ test('a stream that scales while the disk fills up can be read, truncated and sc
       ok(read >= written, `${read} of ${written}`)
       await orders.truncate(await orders.cut('tail'))
       await world.sleep(1000)
-      strictEqual(await isTaken(orders, 'x'), true)
+      strictEqual(await tryWrite(orders, 'x'), true)
       strictEqual((await orders.scale(3)).segments.length, 3)
       await orders.delete()
       await store.close()
@@ -478,7 +478,7 @@ test('no event is refused that is stored, while the disk fills up', async () => 
       const write = async (): Promise<void> => {
         for (
           let event = String(next++);
-          await isTaken(stream, event.padEnd(world.random.integer(60_000)));
+          await tryWrite(stream, event.padEnd(world.random.integer(60_000)));
         ) {
           taken.push(event)
           event = String(next++)
@@ -521,7 +521,7 @@ test('many values of which only some find room are counted, and nobody is told t
     const failure = (await stream.writeAll(values).catch((error: unknown) => error)) as MillraceError
     const { length } = await readAll(stream)
     deepStrictEqual([failure.code, failure.retryable, failure.written], ['disk-full', false, length])
-    await fillForGood(world, stream)
+    await fillCompletely(world, stream)
     await rejects(stream.writeAll(values), { code: 'disk-full', retryable: true })
     await store.close()
     await server.close()
@@ -536,7 +536,7 @@ test('a transaction that lacks an event for want of room cannot be committed, al
     const transaction = await orders.transaction()
     await transaction.write('first')
     node.disk.capacityBytes = node.disk.usedBytes
-    await fillForGood(world, old)
+    await fillCompletely(world, old)
     const [write, ...commits] = [transaction.write('second'), transaction.commit(), transaction.commit()]
     await rejects(write, { code: 'disk-full' })
     for (const commit of commits) await rejects(commit, { code: 'disk-full', retryable: false })
@@ -563,7 +563,7 @@ test('a full disk with thousands of segments does not fill up further by itself,
     await world.sleep(60_000)
     await orders.truncate(await orders.cut('tail'))
     await world.sleep(5000)
-    strictEqual(await isTaken(orders, 'x'), true)
+    strictEqual(await tryWrite(orders, 'x'), true)
     await store.close()
     await server.close()
   })
@@ -611,8 +611,8 @@ async function liveOnSmallVolume(world: World, rounds: number): Promise<void> {
     for (let refused = 0; refused < 2; ) {
       const event = `${round} ${written}`
       // So each file of the log has something that stays.
-      if (written % 4 === 0 && (await isTaken(streamOf(store, 'quiet'), event))) quietEvents.push(event)
-      if (await isTaken(streamOf(store, 'busy'), event.padEnd(150_000))) {
+      if (written % 4 === 0 && (await tryWrite(streamOf(store, 'quiet'), event))) quietEvents.push(event)
+      if (await tryWrite(streamOf(store, 'busy'), event.padEnd(150_000))) {
         written++
         refused = 0
       } else {

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect as connectTls } from 'node:tls'
 import { connect } from '../../../client/connect.ts'
-import { inDirectory, millrace, serveProcess } from '../../../testing/scenes/command-line.ts'
+import { inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
 
 test('cert makes an authority and a certificate, and overwrites nothing', () =>
   inDirectory(async (folder) => {

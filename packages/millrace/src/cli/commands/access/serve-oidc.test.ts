@@ -3,9 +3,9 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect } from '../../../client/connect.ts'
-import { failsWith } from '../../../testing/scenes/client.ts'
-import { inDirectory, millrace, serveProcess } from '../../../testing/scenes/command-line.ts'
-import { Issuer, webToken } from '../../../testing/scenes/issuer.ts'
+import { failsWith } from '../../../testing/harness/client.ts'
+import { inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
+import { Issuer, webToken } from '../../../testing/harness/issuer.ts'
 
 test("whoever has a token of the company's login may do what is granted to its groups", () =>
   inDirectory(async (folder) => {

@@ -10,17 +10,18 @@ import {
   inDirectory,
   millrace,
   type Outcome,
-  type Surroundings,
-} from '../../../testing/scenes/command-line.ts'
-import { basic, pravegaHash } from '../../../testing/scenes/users.ts'
+  type CommandOptions,
+} from '../../../testing/harness/command-line.ts'
+import { basic, pravegaHash } from '../../../testing/harness/users.ts'
 
-type Run = (args: string, surroundings?: Surroundings) => Promise<Outcome>
+type Run = (args: string, commandOptions?: CommandOptions) => Promise<Outcome>
 
 function inFolder(scenario: (run: Run, file: string) => Promise<void>): () => Promise<void> {
   return () =>
     inDirectory((directory) => {
       const data = join(directory, 'new', 'data')
-      const run: Run = (args, surroundings) => millrace([...args.split(' '), '--data', data], surroundings)
+      const run: Run = (args, commandOptions) =>
+        millrace([...args.split(' '), '--data', data], commandOptions)
       return scenario(run, join(data, 'users'))
     })
 }

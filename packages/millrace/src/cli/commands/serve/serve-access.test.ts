@@ -9,7 +9,7 @@ import {
   millrace,
   type Outcome,
   serveProcess,
-} from '../../../testing/scenes/command-line.ts'
+} from '../../../testing/harness/command-line.ts'
 
 const OUTSIDE = ['--host', '0.0.0.0']
 

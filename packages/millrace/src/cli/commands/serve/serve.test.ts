@@ -6,7 +6,7 @@ import { resolve } from 'node:path'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { open } from '../../../open.ts'
-import { CommandProcess, inDirectory, millrace, serveProcess } from '../../../testing/scenes/command-line.ts'
+import { CommandProcess, inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
 
 test('with --json the server prints its addresses and start time on one line, and SIGTERM ends it with status 0', () =>
   inDirectory(async (data) => {

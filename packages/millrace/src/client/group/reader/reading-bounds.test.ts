@@ -2,13 +2,13 @@ import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { segmentIdOf } from '../../../protocol/names.ts'
 import { parseStreamCut } from '../../../protocol/stream-cut.ts'
-import { groupScene, idRange, idsOf, numbered, sorted } from '../../../testing/scenes/group.ts'
+import { groupHarness, idRange, idsOf, numbered, sorted } from '../../../testing/harness/group.ts'
 import { StreamMetadata } from '../../metadata/metadata.ts'
 import { boundsAt } from './reading-bounds.ts'
 
 test(
   'segments that a commit brings back after the cut are not before it, but segments that were truncated away are',
-  groupScene(1, async ({ orders, connectController, stateOf }) => {
+  groupHarness(1, async ({ orders, connectController, stateOf }) => {
     await orders.create()
     const transaction = await orders.transaction()
     await transaction.write({ id: 1, customer: 'a' })
@@ -32,7 +32,7 @@ test(
 
 test(
   'a read to the tail gets all of a stream that was created again, though the group waits for lost segments of the old one',
-  groupScene(1, async ({ orders, stateOf }) => {
+  groupHarness(1, async ({ orders, stateOf }) => {
     await orders.create()
     await orders.scale(2)
     await orders.truncate('tail')
@@ -57,7 +57,7 @@ test(
 
 test(
   'a segment at its end is before a cut that has passed it amid a merge, since what follows waits until it is completed',
-  groupScene(1, async ({ orders, connectController, stateOf }) => {
+  groupHarness(1, async ({ orders, connectController, stateOf }) => {
     await orders.create()
     await orders.scale(3)
     await orders.scale(2)

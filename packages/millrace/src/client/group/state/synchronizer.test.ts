@@ -122,7 +122,7 @@ test(
 test(
   'concurrent changes are decided again until they are based on the latest state',
   inWorld(async ({ open, init }, world) => {
-    world.network.weather.breakChance = 0.01
+    world.network.conditions.breakChance = 0.01
     const groups = ['a', 'b', 'c', 'd'].map((name) => open(world.node(name), 2000))
     await groups[0]!.initialize(init)
     await Promise.all(groups.map((group) => group.fetch()))

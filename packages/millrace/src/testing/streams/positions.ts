@@ -6,7 +6,7 @@ import { strictEqual } from 'node:assert/strict'
 import type { GroupSegment } from '../../client/group/handout.ts'
 import type { StreamCut } from '../../client/read/cuts.ts'
 import type { Stream } from '../../client/stream.ts'
-import { closeAtRest } from '../product/at-rest.ts'
+import { closeAndCheckLeaks } from '../product/leak-check.ts'
 import { aroundCalls, connect, CrashingServer } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
 import { keyOf, Received, writeAndScale } from './numbers.ts'
@@ -14,7 +14,7 @@ import { keyOf, Received, writeAndScale } from './numbers.ts'
 const NAME = 'shop/orders'
 
 /** Runs the scenario. Resolves with the number of events. */
-export async function places(world: World): Promise<number> {
+export async function positions(world: World): Promise<number> {
   const { random } = world
   const server = new CrashingServer(world)
   await server.start()
@@ -42,8 +42,8 @@ export async function places(world: World): Promise<number> {
       strictEqual(successor.numbers.size, written)
     }
   }
-  await closeAtRest(world, stores)
-  await server.stopAtRest()
+  await closeAndCheckLeaks(world, stores)
+  await server.stopAndCheckLeaks()
   return written
 }
 

@@ -1,20 +1,20 @@
 /**
  * One place on the disk of a server goes bad while it is down: a bit flips, or a sector cannot be read any more. After the next start
- * each stream either has all its events, or its readers hear of the damage; those that may skip it read the rest. No call waits for
+ * each stream either has all its events, or its readers hear of the corruption; those that may skip it read the rest. No call waits for
  * ever.
  */
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { World } from '../sim/world.ts'
-import { closeAtRest } from '../product/at-rest.ts'
+import { closeAndCheckLeaks } from '../product/leak-check.ts'
 import { connect, CrashingServer } from '../product/crashing-server.ts'
 
 export const STREAMS = 5
 const CALL_MS_MAX = 120_000
 
 /** Runs the scenario. Resolves with the number of events that could be read, and of streams that could not be read to their end. */
-export async function damage(world: World): Promise<{ events: number; streamsDamaged: number }> {
+export async function corruption(world: World): Promise<{ events: number; streamsCorrupt: number }> {
   const { random } = world
   const server = new CrashingServer(world)
   await server.start()
@@ -37,11 +37,11 @@ export async function damage(world: World): Promise<{ events: number; streamsDam
   await server.start()
 
   let events = 0
-  let streamsDamaged = 0
+  let streamsCorrupt = 0
   for (const [stream, values] of written) {
     const { read, failure } = await inTime(world, readAll(stream), `reading after ${where}`)
     deepStrictEqual(read, failure === undefined ? values : values.slice(0, read.length), where)
-    const skipping = await inTime(world, readAll(stream, 'skip'), `skipping damage after ${where}`)
+    const skipping = await inTime(world, readAll(stream, 'skip'), `skipping corruption after ${where}`)
     ok(skipping.read.length >= read.length && skipping.read.every((value) => values.includes(value)), where)
     ok(skipping.failure === undefined, `${where}: ${String(skipping.failure)}`)
     const refusal = await inTime(world, failureOf(stream.write('later')), `writing after ${where}`)
@@ -51,11 +51,11 @@ export async function damage(world: World): Promise<{ events: number; streamsDam
         `${where}: ${String(error)}`,
       )
     events += read.length
-    if (failure !== undefined) streamsDamaged++
+    if (failure !== undefined) streamsCorrupt++
   }
-  await closeAtRest(world, [store])
-  await server.stopAtRest()
-  return { events, streamsDamaged }
+  await closeAndCheckLeaks(world, [store])
+  await server.stopAndCheckLeaks()
+  return { events, streamsCorrupt }
 }
 
 async function harm(world: World): Promise<string> {

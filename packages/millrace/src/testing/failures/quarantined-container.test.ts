@@ -18,7 +18,7 @@ import { type Server, startServer } from '../../server/server.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
 import { allDurable, appendTo } from '../stores/segments.ts'
-import { BIT, damageText } from './damage-text.ts'
+import { BIT, corruptText } from './corrupt-text.ts'
 
 const CONTROLLER = { host: 'server', port: 9090 }
 const SEGMENT_STORE = { host: 'server', port: 12_345 }
@@ -134,7 +134,7 @@ test('a transaction in a scope whose twin tables are both damaged fails, and the
     await first.close()
     node.crash()
     for (const table of tables.filter((name) => name.includes('/shop/members.')))
-      await damageText(node, table)
+      await corruptText(node, table)
     const server = await serve(node.host)
     const refused = rejects(transaction.write('x'), { code: 'data-loss' })
     for (const value of ['1', '2', '3']) await healthy.write(value)
@@ -213,7 +213,7 @@ async function damageOrders(
   await orders.write('a3')
   await first.close()
   node.crash()
-  const { path, position } = await damageText(node, `${SHUT}#transaction`)
+  const { path, position } = await corruptText(node, `${SHUT}#transaction`)
   const server = await serve(node.host)
   const repair = async (): Promise<Server> => {
     await server.close()

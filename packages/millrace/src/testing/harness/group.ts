@@ -15,7 +15,7 @@ import { StorePool } from '../../client/wire/store-pool.ts'
 import type { ControllerClient } from '../../protocol/controller/service.ts'
 import { groupStreamOf, parseScopedName, segmentNameOfId } from '../../protocol/names.ts'
 import { type Server, startServer } from '../../server/server.ts'
-import { closeAll, untilNothingHeld } from '../product/at-rest.ts'
+import { closeAll, untilNothingHeld } from '../product/leak-check.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
 
@@ -27,7 +27,7 @@ export interface Order {
   readonly customer: string
 }
 
-export interface GroupScene {
+export interface GroupHarness {
   readonly world: World
   readonly server: { crash(): void; start(): Promise<void> }
   readonly diagnostics: readonly Diagnostic[]
@@ -42,16 +42,16 @@ export interface GroupScene {
   stateOf(group: string, client?: string): Promise<GroupSynchronizer>
 }
 
-interface SceneOptions {
+interface HarnessOptions {
   /** See `ServerOptions`. */
   readonly watchesReaders?: boolean
 }
 
 /** A test whose stream `shop/orders` is created with so many segments. */
-export function groupScene(
+export function groupHarness(
   segments: number,
-  scenario: (scene: GroupScene) => Promise<void>,
-  options: SceneOptions = {},
+  scenario: (harness: GroupHarness) => Promise<void>,
+  options: HarnessOptions = {},
 ): () => Promise<void> {
   return async () => {
     await simulate(1, (world) => play(world, { ...options, segments }, scenario))
@@ -60,14 +60,14 @@ export function groupScene(
 
 async function play(
   world: World,
-  { segments, watchesReaders }: SceneOptions & { segments: number },
-  scenario: (scene: GroupScene) => Promise<void>,
+  { segments, watchesReaders }: HarnessOptions & { segments: number },
+  scenario: (harness: GroupHarness) => Promise<void>,
 ): Promise<void> {
   const node = world.node('server')
   const clients = new Map<string, { readonly node: SimNode; readonly store: Store }>()
   const diagnostics: Diagnostic[] = []
   let server = await serve(node.host, watchesReaders)
-  const client: GroupScene['client'] = (name, { on } = {}) => {
+  const client: GroupHarness['client'] = (name, { on } = {}) => {
     const known = clients.get(name)
     if (known !== undefined) return known
     const machine = world.node(name, on === undefined ? {} : { on: world.node(on) })

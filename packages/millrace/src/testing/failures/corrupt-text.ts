@@ -5,7 +5,7 @@ import type { SimNode } from '../sim/world.ts'
 export const BIT = 3
 
 /** Flips a bit of the text, or makes its page unreadable. Returns where it was. */
-export async function damageText(
+export async function corruptText(
   node: SimNode,
   text: string,
   how: 'flipped' | 'unreadable' = 'flipped',

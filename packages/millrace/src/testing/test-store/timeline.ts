@@ -4,7 +4,7 @@ import type { Call } from './calls.ts'
 
 const SHOWN = 20
 
-export class Story {
+export class FailureTimeline {
   readonly #nowMs: () => number
   readonly #lines: { readonly ms: number; readonly what: string; times: number }[] = []
   /** The events that each group has delivered, by their pointers. */
@@ -26,14 +26,14 @@ export class Story {
     return [...(earlier > 0 ? [`  (${earlier} earlier lines)`] : []), ...lines].join('\n')
   }
 
-  tell(what: string): void {
+  record(what: string): void {
     const last = this.#lines.at(-1)
     if (last?.what === what) last.times++
     else this.#lines.push({ ms: this.#nowMs(), what, times: 1 })
   }
 
   /** Tells if a group delivers events again. */
-  hear({ name }: Call, answer: unknown): void {
+  onResponse({ name }: Call, answer: unknown): void {
     const [, group] = /^(.*\.group\('.*'\))\.reader\(/.exec(name) ?? []
     const value = (answer as IteratorResult<Event<unknown> | readonly Event<unknown>[]> | undefined)?.value
     if (group === undefined || value === undefined) return
@@ -43,7 +43,7 @@ export class Story {
       (event) => (event as Event<unknown>).pointer,
     )
     for (const pointer of pointers) {
-      if (delivered.has(pointer)) this.tell(`an event comes again from ${group}`)
+      if (delivered.has(pointer)) this.record(`an event comes again from ${group}`)
       delivered.add(pointer)
     }
   }

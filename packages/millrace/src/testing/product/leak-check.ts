@@ -26,7 +26,7 @@ const LOG = { fileBytesFirst: 64 * 1024, fileBytesMax: 256 * 1024 }
 export const EMPTY_FILES_MAX = 5
 
 /** Closes the clients of a program that has nothing to do any more. */
-export async function closeAtRest(world: World, stores: readonly Store[]): Promise<void> {
+export async function closeAndCheckLeaks(world: World, stores: readonly Store[]): Promise<void> {
   const left = (): string[] => stores.flatMap((store) => leftIn(takenBy(store.stats())))
   await untilNone(world, 'Clients that wait for nothing', left)
   await closeAll(world, stores)
@@ -46,7 +46,7 @@ function takenBy({ calls, pendingBytes, writeBufferBytes, open }: StoreStats): R
 }
 
 /** Closes a server whose clients are all closed or dead. */
-export async function stopAtRest(world: World, node: SimNode, server: Server): Promise<void> {
+export async function stopAndCheckLeaks(world: World, node: SimNode, server: Server): Promise<void> {
   const { store } = server
   await untilNone(world, 'A server without clients', () => leftInServer(server))
   for (const container of store.containers) container.checkpointDue()

@@ -5,7 +5,7 @@ import type { Stream, StreamOptions } from '../../client/stream.ts'
 import { segmentNameOfId } from '../../protocol/names.ts'
 import { FakeController } from '../fakes/controller.ts'
 import { FakeStore } from '../fakes/store.ts'
-import { closeAll, untilNothingHeld } from '../product/at-rest.ts'
+import { closeAll, untilNothingHeld } from '../product/leak-check.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
 
@@ -14,7 +14,7 @@ export interface Order {
   readonly customer: string
 }
 
-export interface ClientScene {
+export interface ClientHarness {
   readonly world: World
   readonly segments: FakeStore
   readonly controller: FakeController
@@ -27,7 +27,7 @@ export interface ClientScene {
   stored(customer: string): number[]
 }
 
-export function withClient(scenario: (scene: ClientScene) => Promise<void>): () => Promise<void> {
+export function withClient(scenario: (harness: ClientHarness) => Promise<void>): () => Promise<void> {
   return async () => {
     await simulate(1, (world) => playClient(world, scenario))
   }
@@ -35,7 +35,7 @@ export function withClient(scenario: (scene: ClientScene) => Promise<void>): () 
 
 export async function playClient(
   world: World,
-  scenario: (scene: ClientScene) => Promise<void>,
+  scenario: (harness: ClientHarness) => Promise<void>,
 ): Promise<void> {
   const segments = new FakeStore()
   const { address } = await segments.listen(world.node('store').host.network, { host: 'store', port: 1 })

@@ -2,7 +2,7 @@ import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
-import { closeAtRest, EMPTY_FILES_MAX } from './at-rest.ts'
+import { closeAndCheckLeaks, EMPTY_FILES_MAX } from './leak-check.ts'
 import { connect, CrashingServer } from './crashing-server.ts'
 import { repeat } from './repetition.ts'
 
@@ -23,8 +23,8 @@ async function filesAfter(world: World, times: number): Promise<string[]> {
   await server.start()
   const store = connect(world.node('client').host)
   await repeat(store, times)
-  await closeAtRest(world, [store])
-  await server.stopAtRest()
+  await closeAndCheckLeaks(world, [store])
+  await server.stopAndCheckLeaks()
   const { tree } = world.node('server').disk
   const names = ['data', 'data/log'].flatMap((path) => [...tree.directory(path).names.keys()])
   const isLog = (name: string): boolean => /^log-\d+$/.test(name)

@@ -20,7 +20,7 @@ export interface Outcome {
   readonly bytes: Buffer
 }
 
-export interface Surroundings {
+export interface CommandOptions {
   readonly input?: string | Buffer | Readable | undefined
   /** Called with each piece of output. If it returns an error, the output fails with it. */
   readonly onOutput?: ((text: string) => Error | undefined | void) | undefined
@@ -31,12 +31,12 @@ export interface Surroundings {
   readonly watched?: boolean | undefined
 }
 
-export type Millrace = (args: readonly string[], surroundings?: Surroundings) => Promise<Outcome>
+export type Millrace = (args: readonly string[], commandOptions?: CommandOptions) => Promise<Outcome>
 
 /** Runs a command inside the test process. */
-export const millrace: Millrace = async (args, surroundings = {}) => {
-  const { input = '', onOutput, onNote, watched = false } = surroundings
-  const { stop = new AbortController().signal } = surroundings
+export const millrace: Millrace = async (args, commandOptions = {}) => {
+  const { input = '', onOutput, onNote, watched = false } = commandOptions
+  const { stop = new AbortController().signal } = commandOptions
   const stdout = collector(onOutput)
   const stderr = collector(onNote)
   const stdin = input instanceof Readable ? input : Readable.from([Buffer.from(input)])
@@ -57,7 +57,7 @@ export const millrace: Millrace = async (args, surroundings = {}) => {
   }
 }
 
-function collector(onOutput?: Surroundings['onOutput']): { stream: Writable; bytes(): Buffer } {
+function collector(onOutput?: CommandOptions['onOutput']): { stream: Writable; bytes(): Buffer } {
   const pieces: Buffer[] = []
   const stream = new Writable({
     write(piece: Buffer, _encoding, done) {
@@ -78,7 +78,7 @@ export function withServer(scenario: (run: Millrace, uri: string) => Promise<voi
       try {
         // Defined, since `listen` is.
         const uri = `tcp://${showAddress(server.controllerAddress!)}`
-        await scenario((args, surroundings) => millrace([...args, '--server', uri], surroundings), uri)
+        await scenario((args, commandOptions) => millrace([...args, '--server', uri], commandOptions), uri)
       } finally {
         await server.close()
       }

@@ -10,8 +10,8 @@ import { nodeReport } from '../../client/node-diagnostics.ts'
 import { type SimNode, World } from '../sim/world.ts'
 import { Calls } from './calls.ts'
 import { SimServer, type TestStore } from './sim-server.ts'
-import { Storm } from './storm.ts'
-import { Story } from './story.ts'
+import { FaultInjector } from './fault-injector.ts'
+import { FailureTimeline } from './timeline.ts'
 
 export type Program = (store: TestStore) => Promise<void>
 
@@ -24,7 +24,7 @@ export interface Programs {
 }
 
 /** When a program counts as one that never finishes. */
-export interface Patience {
+export interface HangLimits {
   /** Simulated time without a new call. */
   readonly ms: number
   /** Turns of the real event loop after that, or while no call is under way: the program may wait for a file or a real timer. */
@@ -34,7 +34,7 @@ export interface Patience {
 }
 
 /** A program that runs now. */
-interface Run {
+interface Instance {
   readonly process: string
   readonly calls: Calls
   readonly kill: () => void
@@ -46,17 +46,17 @@ const CAUSED: readonly ErrorCode[] = ['unavailable', 'unknown-outcome', 'txn-abo
 const RESTARTS_MS: readonly number[] = [10, 10, 10, 1000, 40_000]
 /** How often it starts on another machine: then a group has to wait until it misses the readers of the last one. */
 const MOVES_CHANCE = 0.3
-export const PATIENCE: Patience = { ms: 600_000, turns: 300_000, events: 500_000 }
+export const HANG_LIMITS: HangLimits = { ms: 600_000, turns: 300_000, events: 500_000 }
 const WATCH_MS = 1000
 
-export class Life {
-  readonly story: Story
+export class CrashRun {
+  readonly timeline: FailureTimeline
   readonly #world: World
   readonly #server: SimServer
-  readonly #storm: Storm
+  readonly #faults: FaultInjector
   readonly #programs: Programs
-  readonly #patience: Patience
-  #run: Run | undefined
+  readonly #limits: HangLimits
+  #run: Instance | undefined
   #runs = 0
   /** Where the program runs. */
   #machine: SimNode | undefined
@@ -67,18 +67,18 @@ export class Life {
   /** Turns of the event loop for which the simulation has waited. */
   #turns = 0
 
-  constructor(seed: number, programs: Programs, patience: Patience = PATIENCE) {
+  constructor(seed: number, programs: Programs, limits: HangLimits = HANG_LIMITS) {
     const world = new World(`crashTest ${seed}`)
-    world.network.weather.recutChance = 0
+    world.network.conditions.rechunkChance = 0
     this.#world = world
     this.#server = new SimServer(world)
     this.#programs = programs
-    this.#patience = patience
-    this.story = new Story(() => world.nowMs)
-    this.#storm = new Storm({
+    this.#limits = limits
+    this.timeline = new FailureTimeline(() => world.nowMs)
+    this.#faults = new FaultInjector({
       world,
       server: this.#server,
-      story: this.story,
+      timeline: this.timeline,
       process: () => this.#run?.process,
       kill: () => this.#kill(),
       holdUp: (ms) => {
@@ -104,29 +104,29 @@ export class Life {
     await this.#server.start()
     if (prepare !== undefined) await this.#start(prepare)
     this.#mark()
-    const raging = this.#storm.rage()
+    const injecting = this.#faults.run()
     const finished = this.#untilFinished(program)
-    await Promise.race([finished, raging.then(() => finished)])
-    await this.#storm.end()
+    await Promise.race([finished, injecting.then(() => finished)])
+    await this.#faults.end()
     this.#mark()
     if (check !== undefined) await this.#start(check)
   }
 
   async #untilFinished(program: Program): Promise<void> {
     for (let isFinished = false; !isFinished; ) {
-      const isExcused = !this.#storm.isOver
+      const isExcused = !this.#faults.isOver
       if (this.#server.failed) await this.#server.crash()
-      this.story.tell('the program starts')
+      this.timeline.record('the program starts')
       try {
         isFinished = await this.#start(program)
       } catch (error) {
         if (!isExcused || !isCaused(error)) throw error
-        this.story.tell(`the program ends with an error: ${(error as Error).message}`)
+        this.timeline.record(`the program ends with an error: ${(error as Error).message}`)
       }
       const { random } = this.#world
       if (!isFinished) await this.#world.sleep(random.exponential(random.pick(RESTARTS_MS)))
     }
-    this.story.tell('the program has finished')
+    this.timeline.record('the program has finished')
   }
 
   /** Runs a program in a process of its own. Resolves with false if it was killed. */
@@ -139,9 +139,9 @@ export class Life {
     const calls = new Calls({
       onCall: () => {
         this.#noteCall(0)
-        this.#storm.countCall()
+        this.#faults.countCall()
       },
-      onAnswer: (call, answer) => this.story.hear(call, answer),
+      onAnswer: (call, answer) => this.timeline.onResponse(call, answer),
     })
     const advance = (ms: number): Promise<void> => {
       this.#noteCall(ms)
@@ -172,13 +172,15 @@ export class Life {
   #kill(): void {
     if (this.#run === undefined) return
     const { calls, kill } = this.#run
-    this.story.tell(`the program is killed while it waits for ${calls.waiting.at(-1)?.name ?? 'nothing'}`)
+    this.timeline.record(
+      `the program is killed while it waits for ${calls.waiting.at(-1)?.name ?? 'nothing'}`,
+    )
     kill()
   }
 
   #report(diagnostic: Diagnostic): void {
     if (diagnostic.kind === 'connection-lost')
-      this.story.tell(`the program loses a connection: ${diagnostic.reason}`)
+      this.timeline.record(`the program loses a connection: ${diagnostic.reason}`)
     nodeReport(diagnostic)
   }
 
@@ -191,7 +193,7 @@ export class Life {
    * that takes.
    */
   #isElsewhere(): boolean {
-    const { ms, turns } = this.#patience
+    const { ms, turns } = this.#limits
     const isElsewhere =
       this.#run !== undefined &&
       (this.#run.calls.waiting.length === 0 || this.#world.nowMs - this.#calledMs >= ms)
@@ -205,7 +207,7 @@ export class Life {
 
   /** Rejects if the program does not finish. */
   async #watch(): Promise<never> {
-    const { turns, events } = this.#patience
+    const { turns, events } = this.#limits
     while (this.#turns < turns && this.#world.trace.entries - this.#events < events)
       await this.#world.sleep(WATCH_MS)
     const seconds = Math.round((this.#world.nowMs - this.#calledMs) / 1000)

@@ -2,7 +2,7 @@
 import type { SimRandom } from '../sim/sim-random.ts'
 import type { World } from '../sim/world.ts'
 import { SERVER, type SimServer } from './sim-server.ts'
-import type { Story } from './story.ts'
+import type { FailureTimeline } from './timeline.ts'
 
 const FAULTS_MAX = 8
 /**
@@ -20,10 +20,10 @@ const PAUSES_MS: readonly number[] = [0.3, 0.3, 1, 3, 30]
 const SILENCES_MS: readonly number[] = [300, 5000, 20_000]
 const DISK_FAILURE_MS = 300
 
-export interface StormParts {
+export interface FaultInjectorParts {
   readonly world: World
   readonly server: SimServer
-  readonly story: Story
+  readonly timeline: FailureTimeline
   /** The simulated process of the program; undefined while it does not run. */
   readonly process: () => string | undefined
   /** Kills the program if it runs. */
@@ -34,8 +34,8 @@ export interface StormParts {
   readonly onStruck: () => void
 }
 
-export class Storm {
-  readonly #parts: StormParts
+export class FaultInjector {
+  readonly #parts: FaultInjectorParts
   readonly #random: SimRandom
   #isOver = false
   /** Settles when the last fault and what it did are over. */
@@ -43,7 +43,7 @@ export class Storm {
   /** Called at one of the next calls. */
   #awaited: { left: number; readonly callback: () => void } | undefined
 
-  constructor(parts: StormParts) {
+  constructor(parts: FaultInjectorParts) {
     this.#parts = parts
     this.#random = parts.world.random
   }
@@ -54,11 +54,11 @@ export class Storm {
   }
 
   /** Resolves after the last fault. */
-  async rage(): Promise<void> {
+  async run(): Promise<void> {
     const random = this.#random
-    const { world, story, kill, holdUp, onStruck } = this.#parts
-    world.network.weather.latencyMs = random.pick([0.1, 0.1, 1, 10])
-    world.network.weather.breakChance = random.pick([0, 0, 0.002, 0.02])
+    const { world, timeline, kill, holdUp, onStruck } = this.#parts
+    world.network.conditions.latencyMs = random.pick([0.1, 0.1, 1, 10])
+    world.network.conditions.breakChance = random.pick([0, 0, 0.002, 0.02])
     let callsMax = random.pick(FIRST_CALLS)
     for (let left = random.between(1, FAULTS_MAX); left > 0; left--, callsMax *= 2) {
       const atOnce = random.chance(AT_ONCE_CHANCE)
@@ -66,7 +66,7 @@ export class Storm {
       const stop = isHeldUp ? () => holdUp(HOLD_UP_MS) : kill
       await this.#atCall(random.between(1, callsMax), atOnce ? stop : () => undefined)
       if (isHeldUp) {
-        story.tell('the program is held up, and groups record what it has acknowledged')
+        timeline.record('the program is held up, and groups record what it has acknowledged')
         await world.sleep(HOLD_UP_MS)
         kill()
       } else if (!atOnce) {
@@ -77,7 +77,7 @@ export class Storm {
       }
       onStruck()
     }
-    if (!this.#isOver) story.tell('no more faults')
+    if (!this.#isOver) timeline.record('no more faults')
     await this.end()
   }
 
@@ -85,7 +85,7 @@ export class Storm {
   async end(): Promise<void> {
     this.#isOver = true
     this.#awaited = undefined
-    this.#parts.world.network.weather.breakChance = 0
+    this.#parts.world.network.conditions.breakChance = 0
     await this.#striking
   }
 
@@ -106,13 +106,13 @@ export class Storm {
   }
 
   async #strike(): Promise<void> {
-    const { server, story, kill } = this.#parts
+    const { server, timeline, kill } = this.#parts
     const fate = this.#random.integer(10)
     if (fate < 4) kill()
     else if (fate < 7) {
       // Sometimes both are on the same machine.
       if (fate === 4) kill()
-      story.tell('the power of the server is cut')
+      timeline.record('the power of the server is cut')
       await server.crash()
     } else if (fate < 8) await this.#failDisk()
     else await this.#silence()
@@ -120,8 +120,8 @@ export class Storm {
 
   /** Calls of the program reject, until both are started again. */
   async #failDisk(): Promise<void> {
-    const { world, server, story, kill } = this.#parts
-    story.tell('the disk of the server fails')
+    const { world, server, timeline, kill } = this.#parts
+    timeline.record('the disk of the server fails')
     server.failSync()
     await world.sleep(this.#random.exponential(DISK_FAILURE_MS))
     kill()
@@ -130,14 +130,14 @@ export class Storm {
 
   /** What one side sends does not arrive, and no connection closes: after some seconds calls time out. */
   async #silence(): Promise<void> {
-    const { world, story, process } = this.#parts
+    const { world, timeline, process } = this.#parts
     const name = process()
     if (name === undefined) return
-    story.tell('the network falls silent')
+    timeline.record('the network falls silent')
     const [from, to] = this.#random.chance(0.5) ? [SERVER, name] : [name, SERVER]
     world.network.block(from, to)
     await world.sleep(this.#random.exponential(this.#random.pick(SILENCES_MS)))
     world.network.heal()
-    story.tell('the network works again')
+    timeline.record('the network works again')
   }
 }

@@ -12,7 +12,7 @@ import type { World } from '../sim/world.ts'
 export const CONTROLLER = { host: 'server', port: 9090 }
 export const SEGMENT_STORE = { host: 'server', port: 12_345 }
 
-export interface LockedServer {
+export interface SecuredServer {
   readonly server: Server
   /** What was reported, as `who call outcome`. */
   readonly audit: readonly string[]
@@ -25,11 +25,11 @@ export interface LockedServer {
 }
 
 /** The users by name, with their access lists. Each has its name as the password. What proves who they are ends after `loginMs`. */
-export async function lockedServer(
+export async function securedServer(
   world: World,
   users: Record<string, string>,
   { loginMs = Number.POSITIVE_INFINITY }: { readonly loginMs?: number | undefined } = {},
-): Promise<LockedServer> {
+): Promise<SecuredServer> {
   const { host } = world.node('server')
   const known = new Map<string, AccessList>()
   let changed = (_names: readonly string[]): void => undefined

@@ -1,27 +1,27 @@
-/** What servers and clients meet on real machines besides crashes. Each hardship lasts a while, and ends without help. */
+/** What servers and clients meet on real machines besides crashes. Each fault lasts a while, and ends without help. */
 import type { ErrorCode } from '../../client/errors.ts'
 import { uuidOfLongs } from '../../protocol/uuid.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
 import type { Message } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
-import { WireClient } from '../scenes/wire-client.ts'
+import { WireClient } from '../harness/wire-client.ts'
 import type { DiskAction } from '../sim/sim-disk.ts'
 import type { World } from '../sim/world.ts'
 import { type CrashingServer, SEGMENT_STORE } from '../product/crashing-server.ts'
 
-export type Hardship =
+export type FaultKind =
   | 'fullVolume'
-  | 'scarceRoom'
+  | 'scarceSpace'
   | 'manyOpenFiles'
   | 'unsyncedDirectory'
-  | 'replacedFolder'
-  | 'shutContainer'
+  | 'replacedDirectory'
+  | 'quarantineContainer'
   | 'sleepingMachine'
   | 'silentNetwork'
-  | 'busyProgram'
+  | 'busyProcess'
   | 'hostileClient'
 
-interface Position {
+interface FaultContext {
   readonly world: World
   readonly server: CrashingServer
   /** Segments that a hostile client asks for. */
@@ -37,7 +37,7 @@ const SILENT_MS = 5000
 /** Requests that a hostile client sends at once. */
 const REQUESTS = 2000
 /** Calls that can find no room on the volume. */
-const TAKES_ROOM: readonly DiskAction[] = [
+const TAKES_SPACE: readonly DiskAction[] = [
   'open',
   'write',
   'sync',
@@ -49,10 +49,10 @@ const TAKES_ROOM: readonly DiskAction[] = [
 /** Calls that need a free file descriptor. */
 const TAKES_DESCRIPTOR: readonly DiskAction[] = ['open', 'list', 'sync-directory']
 
-export const HARDSHIPS: Readonly<Record<Hardship, (place: Position) => Promise<void>>> = {
+export const FAULTS: Readonly<Record<FaultKind, (context: FaultContext) => Promise<void>>> = {
   /** The volume fills up, and gets room again. */
   fullVolume: ({ world, server, forMs }) =>
-    server.endure(async (disk) => {
+    server.withDiskFault(async (disk) => {
       disk.copyOnWrite = world.random.chance(0.3)
       disk.capacityBytes = disk.usedBytes + world.random.integer(300_000)
       await world.sleep(forMs)
@@ -61,9 +61,9 @@ export const HARDSHIPS: Readonly<Record<Hardship, (place: Position) => Promise<v
     }),
 
   /** Other programs take and free the last room, so any call may fail and the next one succeed. */
-  scarceRoom: ({ world, server, forMs }) =>
-    server.endure(async (disk) => {
-      const action = world.random.pick(TAKES_ROOM)
+  scarceSpace: ({ world, server, forMs }) =>
+    server.withDiskFault(async (disk) => {
+      const action = world.random.pick(TAKES_SPACE)
       const end = disk.inject({ action, code: 'full', chance: world.random.pick([0.1, 1]) })
       await world.sleep(forMs)
       end()
@@ -71,51 +71,51 @@ export const HARDSHIPS: Readonly<Record<Hardship, (place: Position) => Promise<v
 
   /** The server may open no more files, and accepts no connections. */
   manyOpenFiles: ({ world, server, forMs }) =>
-    server.endure(async (disk) => {
-      const { weather } = world.network
-      const { refuseChance } = weather
-      weather.refuseChance = 1
+    server.withDiskFault(async (disk) => {
+      const { conditions } = world.network
+      const { refuseChance } = conditions
+      conditions.refuseChance = 1
       const ends = TAKES_DESCRIPTOR.map((action) => disk.inject({ action, code: 'full' }))
       await world.sleep(forMs)
       for (const end of ends) end()
-      weather.refuseChance = refuseChance
+      conditions.refuseChance = refuseChance
     }),
 
   /** The directory of the log cannot be synced. */
   unsyncedDirectory: ({ world, server, forMs }) =>
-    server.endure(async (disk) => {
+    server.withDiskFault(async (disk) => {
       const end = disk.inject({ action: 'sync-directory', times: 1 })
       await world.sleep(forMs)
       end()
     }),
 
-  /** Somebody puts an empty folder in the place of the server's, and later puts that back. */
-  replacedFolder: ({ server, forMs }) => server.replaceFolder(forMs),
+  /** Somebody puts an empty folder in the context of the server's, and later puts that back. */
+  replacedDirectory: ({ server, forMs }) => server.replaceDirectory(forMs),
 
-  shutContainer: ({ server, forMs }) => server.shutContainer(forMs),
+  quarantineContainer: ({ server, forMs }) => server.quarantineContainer(forMs),
 
   /** A machine sleeps: its monotonic clock stands still. */
-  sleepingMachine: async (place) => {
-    const node = place.world.random.pick(place.world.nodes)
+  sleepingMachine: async (context) => {
+    const node = context.world.random.pick(context.world.nodes)
     node.pause({ asleep: true })
-    await staySilent(node.name, place)
+    await staySilent(node.name, context)
     node.resume()
   },
 
   /** One machine hears nothing from the server, or the server nothing from it, and no connection closes. */
-  silentNetwork: async (place) => {
-    const { world } = place
+  silentNetwork: async (context) => {
+    const { world } = context
     const client = world.random.pick(world.nodes.filter(({ name }) => name !== 'server')).name
     const { network } = world
     if (world.random.chance(0.5)) network.block('server', client)
     else network.block(client, 'server')
-    await staySilent(client, place)
+    await staySilent(client, context)
     network.heal()
     if (world.random.chance(0.3)) network.breakConnections(client)
   },
 
   /** A program computes for seconds again and again, and lets nothing else run meanwhile. */
-  busyProgram: async ({ world, forMs }) => {
+  busyProcess: async ({ world, forMs }) => {
     const node = world.random.pick(world.nodes)
     const stretchMs = Math.min(forMs / 5, 10_000)
     for (let leftMs = forMs; leftMs > 0; leftMs -= stretchMs) {
@@ -125,36 +125,36 @@ export const HARDSHIPS: Readonly<Record<Hardship, (place: Position) => Promise<v
   },
 
   hostileClient: async ({ world, segment, forMs }) => {
-    const stranger = world.node('stranger')
+    const attacker = world.node('attacker')
     const harm = world.random.pick([sendHalf, readWithoutTaking, setUpManyWriters])
     try {
-      const client = await WireClient.connect(stranger.host.network, SEGMENT_STORE)
+      const client = await WireClient.connect(attacker.host.network, SEGMENT_STORE)
       harm(client, segment)
     } catch {
       // The server is down or turned it away.
     }
     await world.sleep(forMs)
-    stranger.crash()
-    stranger.restart()
+    attacker.crash()
+    attacker.restart()
   },
 }
 
 /** Only these differ when they last for minutes. */
-export const LONG_HARDSHIPS: readonly Hardship[] = ['sleepingMachine', 'silentNetwork', 'busyProgram']
+export const LONG_FAULTS: readonly FaultKind[] = ['sleepingMachine', 'silentNetwork', 'busyProcess']
 
-/** What clients may be told because of a hardship, besides what they are always told. */
-export const EXCUSES: Readonly<Partial<Record<Hardship, readonly ErrorCode[]>>> = {
+/** What clients may be told because of a fault, besides what they are always told. */
+export const EXPECTED_ERRORS: Readonly<Partial<Record<FaultKind, readonly ErrorCode[]>>> = {
   fullVolume: ['disk-full'],
-  scarceRoom: ['disk-full'],
+  scarceSpace: ['disk-full'],
   manyOpenFiles: ['disk-full'],
-  shutContainer: ['data-loss'],
+  quarantineContainer: ['data-loss'],
   // A program that is silent for longer than the lease of its transaction loses it.
   sleepingMachine: ['txn-aborted'],
   silentNetwork: ['txn-aborted'],
-  busyProgram: ['txn-aborted'],
+  busyProcess: ['txn-aborted'],
 }
 
-async function staySilent(client: string, { world, forMs, onSilent }: Position): Promise<void> {
+async function staySilent(client: string, { world, forMs, onSilent }: FaultContext): Promise<void> {
   await world.sleep(Math.min(forMs, SILENT_MS))
   if (forMs <= SILENT_MS) return
   onSilent(client)
