@@ -2,7 +2,7 @@
 import type { Address, Host } from '../base/host.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import type { IdentityProvider, Identity, OpenLogins } from './identity.ts'
-import { type Claim, PasswordChecks } from './password-checks.ts'
+import { type BasicCredentials, PasswordChecks } from './password-checks.ts'
 import { NO_PASSWORD } from './password-hash.ts'
 import { digestOfToken } from './tokens.ts'
 import {
@@ -178,7 +178,7 @@ const WEB_TOKEN = /^bearer +([\w-]+\.[\w-]+\.[\w-]+)$/i
 const BASIC = /^basic +((?:[a-z\d+/]{4})*(?:[a-z\d+/]{2,3}={0,2})?)$/i
 
 /** Undefined if the header has another form, or is too long. */
-function parseBasic(authorization: string): Claim | undefined {
+function parseBasic(authorization: string): BasicCredentials | undefined {
   if (authorization.length > HEADER_LENGTH_MAX) return undefined
   const [, encoded] = BASIC.exec(authorization) ?? []
   if (encoded === undefined) return undefined

@@ -1,130 +1,131 @@
-import { deepEqual, equal, rejects } from 'node:assert/strict'
+import { deepEqual, equal, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Deferred, deferred } from '../base/deferred.ts'
-import { World } from '../testing/sim/world.ts'
-import { nextLoopIteration } from '../testing/sim/loop-iteration.ts'
+import { sleep } from '../base/waiting.ts'
+import { simulate } from '../testing/sim/simulate.ts'
+import type { World } from '../testing/sim/world.ts'
 import { PasswordChecks } from './password-checks.ts'
 import type { User } from './users.ts'
 
-/** Passwords whose hashes end when the test says so. */
-class Hashes {
-  readonly running: Deferred<boolean>[] = []
-  readonly users = new Map<string, User>()
-  readonly checks = new PasswordChecks(new World('checks').node('server').host, () => this.users)
+const HASH_MS = 50
 
-  add(name: string, text = name): void {
-    const fits = (): Promise<boolean> => {
-      const running = deferred<boolean>()
-      this.running.push(running)
-      return running.promise
-    }
-    this.users.set(name, { name, access: [], password: { text, fits } })
+/** The users alice and bob, whose password is `secret`. A hash takes `HASH_MS` of simulated time. */
+class Scene {
+  readonly users = new Map<string, User>()
+  readonly #world: World
+  readonly #checks: PasswordChecks
+  hashes = 0
+
+  constructor(world: World) {
+    this.#world = world
+    this.#checks = new PasswordChecks(world.node('server').host, () => this.users)
+    for (const name of ['alice', 'bob']) this.setPassword(name, 'secret')
   }
 
-  /** The only hash that runs ends. */
-  async end(fits: boolean): Promise<void> {
-    await new Promise<void>((resolve) => nextLoopIteration(resolve))
-    equal(this.running.length, 1)
-    this.running.pop()?.resolve(fits)
-    await new Promise<void>((resolve) => nextLoopIteration(resolve))
+  setPassword(name: string, text: string): void {
+    const matches = async (password: string): Promise<boolean> => {
+      this.hashes++
+      await sleep(this.#world.node('server').host.clock, HASH_MS)
+      return password === text
+    }
+    this.users.set(name, { name, access: [], password: { text, matches } })
+  }
+
+  /** Takes `name:password` and `host:port`. Resolves with the user's name, `wrong` or `busy`. */
+  async login(credentials: string, from: string, signal?: AbortSignal): Promise<string> {
+    const [name = '', password = ''] = credentials.split(':')
+    const [host = '', port] = from.split(':')
+    const user = await this.#checks.userOf({ name, password }, { host, port: Number(port) }, signal)
+    return typeof user === 'object' ? user.name : user
+  }
+
+  /** Cancels the call unless the cache answers it. */
+  async probe(credentials: string, from: string): Promise<string> {
+    const cancel = new AbortController()
+    const login = this.login(credentials, from, cancel.signal)
+    cancel.abort()
+    return login.catch(() => 'cancelled')
   }
 }
 
-test('there is one hash at a time, one for all who send the same, and none for what is known', async () => {
-  const hashes = new Hashes()
-  hashes.add('alice')
-  hashes.add('bob')
-  const ask = async (name: string, password = 'a'): Promise<string> => {
-    const user = await hashes.checks.userOf({ name, password }, undefined)
-    return typeof user === 'object' ? user.name : user
-  }
-  const asked = [ask('alice'), ask('alice'), ask('eve'), ask('bob')]
-  // Eve is drawn before bob, and what she sends happens to be the password of another.
-  for (const fits of [true, true, false]) await hashes.end(fits)
-  deepEqual(await Promise.all(asked), ['alice', 'alice', 'wrong', 'wrong'])
-  deepEqual([await ask('alice'), await ask('bob')], ['alice', 'wrong'])
-  equal(hashes.running.length, 0)
-})
+function scenario(name: string, run: (scene: Scene, world: World) => Promise<void>): void {
+  test(`passwords: ${name}`, async () => {
+    await simulate(name, (world) => run(new Scene(world), world))
+  })
+}
 
-test('a password that is replaced while it is hashed lets nobody in', async () => {
-  const hashes = new Hashes()
-  const changes = { one: () => hashes.add('alice', 'new'), two: () => void hashes.users.delete('alice') }
-  for (const [password, replace] of Object.entries(changes)) {
-    hashes.add('alice')
-    const asked = hashes.checks.userOf({ name: 'alice', password }, undefined)
-    await new Promise<void>((resolve) => nextLoopIteration(resolve))
-    replace()
-    await hashes.end(true)
-    equal(await asked, 'wrong')
-  }
-})
-
-test('whoever guesses a password learns nothing without a hash, even of one that is remembered', async () => {
-  const hashes = new Hashes()
-  hashes.add('alice')
-  const ask = async (password: string, host: string, port = 1): Promise<string> => {
-    const user = await hashes.checks.userOf({ name: 'alice', password }, { host, port })
-    return typeof user === 'object' ? 'right' : user
-  }
-  const first = ask('secret', 'shared')
-  await hashes.end(true)
-  equal(await first, 'right')
-  const guess = ask('one', 'shared', 2)
-  deepEqual([await ask('two', 'shared', 2), await ask('secret', 'shared', 2)], ['busy', 'busy'])
-  // Her own connection goes on, and so do new ones from elsewhere.
-  deepEqual([await ask('secret', 'shared'), await ask('secret', 'home')], ['right', 'right'])
-  let outcome: string | undefined
-  void ask('secret', 'shared', 3).then((one) => (outcome = one))
-  await hashes.end(false)
-  deepEqual([await guess, outcome], ['wrong', undefined])
-  await hashes.end(true)
-  equal(outcome, 'right')
-})
-
-test('an address that had to be forgotten, since ten thousand others have guessed, learns nothing without a hash either', async () => {
-  const hashes = new Hashes()
-  hashes.add('alice')
-  const first = hashes.checks.userOf({ name: 'alice', password: 'secret' }, { host: 'home', port: 1 })
-  await hashes.end(true)
-  await first
-  const askBriefly = (password: string, host: string): Promise<unknown> => {
-    const stop = new AbortController()
-    const asked = hashes.checks.userOf({ name: 'alice', password }, { host, port: 2 }, stop.signal)
-    stop.abort('given up')
-    return asked.catch((reason: unknown) => reason)
-  }
-  for (let nth = 0; nth <= 10_000; nth++) await askBriefly(`guess ${nth}`, `host-${nth}`)
-  equal(await askBriefly('secret', 'host-0'), 'given up')
-  // Where she has logged in before, and nobody has guessed, she need not wait.
-  equal(await askBriefly('secret', 'home'), hashes.users.get('alice'))
-})
-
-test('a password is not hashed once all calls with it have gone, and they do not wait for it', async () => {
-  const hashes = new Hashes()
-  hashes.add('alice')
-  const ask = (password: string, port: number, signal?: AbortSignal): Promise<unknown> =>
-    hashes.checks.userOf({ name: 'alice', password }, { host: 'home', port }, signal)
-  const leaving = new AbortController()
-  const first = ask('first', 1)
-  const gone = [ask('guess', 2, leaving.signal), ask('shared', 3, leaving.signal)]
-  const staying = ask('shared', 4)
-  leaving.abort(new Error('gone'))
-  for (const call of gone) await rejects(call, /gone/)
-  for (let times = 0; times < 2; times++) await hashes.end(true)
-  await Promise.all([first, staying])
-  equal(hashes.running.length, 0)
-})
-
-test('a call that is given up already does not learn whether its password is the remembered one', async () => {
-  const hashes = new Hashes()
-  hashes.add('alice')
-  const first = hashes.checks.userOf({ name: 'alice', password: 'secret' }, { host: 'home', port: 1 })
-  await hashes.end(true)
-  await first
-  const signal = AbortSignal.abort(new Error('given up'))
-  for (const password of ['guess', 'secret'])
-    await rejects(
-      hashes.checks.userOf({ name: 'alice', password }, { host: 'far', port: 1 }, signal),
-      /given up/,
+scenario(
+  'hashes one at a time, once for identical credentials, and caches the result',
+  async (scene, world) => {
+    const logins = ['alice', 'bob', 'alice'].map((name, port) =>
+      scene.login(`${name}:secret`, `home:${port}`),
     )
+    await world.sleep(HASH_MS / 2)
+    equal(scene.hashes, 1)
+    deepEqual(await Promise.all(logins), ['alice', 'bob', 'alice'])
+    equal(await scene.login('alice:secret', 'office:1'), 'alice')
+    equal(scene.hashes, 2)
+  },
+)
+
+scenario('rejects the old password after a change, whether cached or being hashed', async (scene) => {
+  await scene.login('alice:secret', 'home:1')
+  scene.setPassword('alice', 'new')
+  equal(await scene.login('alice:secret', 'home:1'), 'wrong')
+  const login = scene.login('bob:secret', 'office:1')
+  scene.users.delete('bob')
+  equal(await login, 'wrong')
+})
+
+scenario('after a miss, new connections of that address and name bypass the cache', async (scene) => {
+  for (const name of ['alice', 'bob']) await scene.login(`${name}:secret`, 'shared:1')
+  await scene.login('alice:secret', 'shared:2')
+  equal(await scene.probe('alice:guess', 'shared:2'), 'cancelled')
+  equal(await scene.probe('alice:secret', 'shared:2'), 'cancelled')
+  equal(await scene.probe('alice:secret', 'shared:3'), 'cancelled')
+  equal(await scene.probe('alice:secret', 'shared:1'), 'alice')
+  equal(await scene.probe('alice:secret', 'home:1'), 'alice')
+  equal(await scene.probe('bob:secret', 'shared:3'), 'bob')
+  equal(await scene.login('alice:secret', 'shared:3'), 'alice')
+  equal(await scene.probe('alice:secret', 'shared:4'), 'alice')
+})
+
+scenario('a miss cannot be evicted by misses from other addresses', async (scene, world) => {
+  await scene.login('alice:secret', 'home:1')
+  for (let n = 0; n <= 10_000; n++) await scene.probe('alice:guess', `host-${n}:1`)
+  equal(await scene.probe('alice:secret', 'host-0:2'), 'cancelled')
+  await world.sleep(11 * 60_000)
+  equal(await scene.probe('alice:secret', 'host-1:2'), 'alice')
+})
+
+scenario(
+  'failed addresses get a tenth of a thread, and cannot fill the queue for others',
+  async (scene, world) => {
+    await scene.login('alice:guess', 'far:0')
+    const guesses = Array.from({ length: 1100 }, (_, n) => scene.login(`alice:${n}`, `far:${n}`))
+    deepEqual(new Set(await Promise.all(guesses.slice(1000))), new Set(['busy']))
+    const startMs = world.nowMs
+    equal(await scene.login('bob:secret', 'home:1'), 'bob')
+    ok(world.nowMs - startMs < 3 * HASH_MS)
+    const before = scene.hashes
+    await world.sleep(1000 * HASH_MS)
+    const hashes = scene.hashes - before
+    ok(hashes >= 90 && hashes <= 101, `${hashes} hashes`)
+    await Promise.all(guesses)
+  },
+)
+
+scenario('one guessing connection does not lock out a user at the same address', async (scene) => {
+  const guesses = Array.from({ length: 2000 }, (_, n) => scene.login(`alice:${n}`, 'shared:1'))
+  equal(await scene.login('alice:secret', 'shared:2'), 'alice')
+  deepEqual(new Set(await Promise.all(guesses)), new Set(['wrong', 'busy']))
+  equal(scene.hashes, 2)
+})
+
+scenario('does not hash for a cancelled call', async (scene, world) => {
+  const first = scene.login('alice:secret', 'home:1')
+  equal(await scene.probe('bob:secret', 'home:2'), 'cancelled')
+  await first
+  await rejects(scene.login('alice:secret', 'home:1', AbortSignal.abort(new Error('gone'))), /gone/)
+  await world.sleep(10 * HASH_MS)
+  equal(scene.hashes, 1)
 })

@@ -6,18 +6,18 @@ import { hashPassword, parsePasswordHash } from './password-hash.ts'
 
 const random = { bytes: randomBytes }
 
-test('a hash of Pravega fits its password and no other', async () => {
+test('a hash of Pravega matches its password and no other', async () => {
   const hash = parsePasswordHash(pravegaHash('grün: 1111_aaaa'))
-  equal(await hash?.fits('grün: 1111_aaaa'), true)
-  equal(await hash?.fits('grün: 1111_aaab'), false)
+  equal(await hash?.matches('grün: 1111_aaaa'), true)
+  equal(await hash?.matches('grün: 1111_aaab'), false)
 })
 
-test('a new hash fits its password and no other, has no colon, and its own salt', async () => {
+test('a new hash matches its password and no other, has no colon, and its own salt', async () => {
   const text = await hashPassword('secret', random)
   match(text, /^\$scrypt\$ln=14,r=8,p=1\$[^:]{22}\$[^:]{43}$/)
   const hash = parsePasswordHash(text)
-  equal(await hash?.fits('secret'), true)
-  equal(await hash?.fits('Secret'), false)
+  equal(await hash?.matches('secret'), true)
+  equal(await hash?.matches('Secret'), false)
   equal((await hashPassword('secret', random)) === text, false)
 })
 

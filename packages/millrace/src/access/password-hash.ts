@@ -8,7 +8,7 @@ import { pbkdf2, scrypt, timingSafeEqual } from 'node:crypto'
 export interface PasswordHash {
   /** As it is stored. */
   readonly text: string
-  fits(password: string): Promise<boolean>
+  matches(password: string): Promise<boolean>
 }
 
 const SALT_BYTES = 16
@@ -25,7 +25,7 @@ const PRAVEGA_HASH_BYTES = 64
 /** Fits no password, and takes as long as another one to find that out: so nobody learns by it who has none. */
 export const NO_PASSWORD: PasswordHash = {
   text: '$certificate',
-  async fits(password) {
+  async matches(password) {
     await scrypted(password, { salt: Buffer.alloc(SALT_BYTES), length: HASH_BYTES, cost: COST })
     return false
   },
@@ -62,7 +62,7 @@ function parseScrypt(text: string): PasswordHash | undefined {
   if (memoryOf(cost) > SCRYPT_BYTES_MAX) return undefined
   const expected = Buffer.from(hash, 'base64')
   const options = { salt: Buffer.from(salt, 'base64'), length: expected.length, cost }
-  return { text, fits: async (password) => timingSafeEqual(await scrypted(password, options), expected) }
+  return { text, matches: async (password) => timingSafeEqual(await scrypted(password, options), expected) }
 }
 
 function parsePravega(text: string): PasswordHash | undefined {
@@ -72,7 +72,7 @@ function parsePravega(text: string): PasswordHash | undefined {
   const expected = Buffer.from(hash, 'hex')
   return {
     text,
-    fits: (password) =>
+    matches: (password) =>
       new Promise((resolve, reject) => {
         const given = [password, Buffer.from(salt, 'hex'), Number(iterations)] as const
         pbkdf2(...given, PRAVEGA_HASH_BYTES, 'sha256', (error, key) => {

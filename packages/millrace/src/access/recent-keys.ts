@@ -1,41 +1,39 @@
-/** Where wrong passwords have come from lately. */
+/** A bounded set whose keys expire ten minutes after they were last added. */
 import type { Clock } from '../base/host.ts'
 
-const REMEMBERED_MS = 10 * 60_000
-const REMEMBERED_MAX = 10_000
+const TTL_MS = 10 * 60_000
+const KEYS_MAX = 10_000
 
 export class RecentKeys {
   readonly #clock: Clock
-  /** When each source has failed; the last one to fail is last. */
-  readonly #failedAtMs = new Map<string, number>()
-  #incompleteUntilMs = 0
+  /** Ordered by expiry time, earliest first. */
+  readonly #expiresAtMs = new Map<string, number>()
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
-  add(source: string): void {
-    const nowMs = this.#clock.monotonicMs()
-    this.#failedAtMs.delete(source)
-    this.#failedAtMs.set(source, nowMs)
-    for (const [oldest, failedAtMs] of this.#failedAtMs) {
-      if (failedAtMs + REMEMBERED_MS > nowMs && this.#failedAtMs.size <= REMEMBERED_MAX) return
-      this.#failedAtMs.delete(oldest)
-      this.#incompleteUntilMs = failedAtMs + REMEMBERED_MS
-    }
+  /** While this is true, keys may have been evicted before they expired. */
+  get isFull(): boolean {
+    return this.#expiresAtMs.size === KEYS_MAX && this.has(this.#oldest())
   }
 
-  /** Whether there were any from there. */
-  has(source: string): boolean {
-    return this.#failedAtMs.has(source)
+  add(key: string): void {
+    this.#expiresAtMs.delete(key)
+    if (this.#expiresAtMs.size === KEYS_MAX) this.#expiresAtMs.delete(this.#oldest())
+    this.#expiresAtMs.set(key, this.#clock.monotonicMs() + TTL_MS)
   }
 
-  /** Also true for any other source while some have had to be forgotten early: whoever has that many could guess from those. */
-  mayHave(source: string): boolean {
-    return this.has(source) || this.#clock.monotonicMs() < this.#incompleteUntilMs
+  has(key: string): boolean {
+    const expiresAtMs = this.#expiresAtMs.get(key)
+    return expiresAtMs !== undefined && expiresAtMs > this.#clock.monotonicMs()
   }
 
-  delete(source: string): void {
-    this.#failedAtMs.delete(source)
+  delete(key: string): void {
+    this.#expiresAtMs.delete(key)
+  }
+
+  #oldest(): string {
+    return this.#expiresAtMs.keys().next().value!
   }
 }
