@@ -15,39 +15,7 @@ const sealed: AuditEvent = {
 }
 const refused: AuditEvent = { ...sealed, outcome: 'refused' }
 
-test('changes and the first refusal are written at once, and further refusals of one kind once a second', async () => {
-  await simulate('audit', async (world) => {
-    const lines: AuditLine[] = []
-    const target = {
-      write: async (some: readonly AuditLine[]) => void lines.push(...some),
-      close: async () => undefined,
-    }
-    const log = new AuditLog({ clock: world.node('server').host.clock, target, onFailure: () => undefined })
-    for (let n = 0; n < 1000; n++) log.add(refused)
-    log.add({ ...refused, who: undefined })
-    log.add(sealed)
-    await world.sleep(1)
-    deepStrictEqual(
-      lines.map(({ outcome }) => outcome),
-      ['refused', 'done'],
-    )
-    await world.sleep(1000)
-    deepStrictEqual(
-      lines.map(({ who, outcome, times }) => [who, outcome, times]),
-      [
-        ['alice', 'refused', undefined],
-        ['alice', 'done', undefined],
-        ['alice', 'refused', 999],
-        [undefined, 'refused', undefined],
-      ],
-    )
-    log.add(refused)
-    await log.close()
-    strictEqual(lines.length, 5)
-  })
-})
-
-test('a stranger makes the log grow by a few kilobytes a second at most, and hides no other refusal in it', async () => {
+test('audit log: rate-limits refusals and failures separately, and never limits changes', async () => {
   await simulate('flood', async (world) => {
     const lines: AuditLine[] = []
     const target = {
@@ -55,32 +23,21 @@ test('a stranger makes the log grow by a few kilobytes a second at most, and hid
       close: async () => undefined,
     }
     const log = new AuditLog({ clock: world.node('server').host.clock, target, onFailure: () => undefined })
-    const seconds = 100
-    for (let second = 0; second < seconds; second++) {
-      for (let n = 0; n < 500; n++)
-        log.add({
-          ...refused,
-          who: `${second}-${n}-`.padEnd(3000, '\u0001'),
-          call: 'login',
-          resource: 'wrong',
-        })
-      if (second === 50) log.add(refused)
-      await world.sleep(1000)
-    }
+    for (let n = 0; n < 1000; n++)
+      log.add({ ...refused, who: `${n}`.padEnd(3000), resource: 'x'.repeat(3000) })
+    for (let n = 0; n < 1000; n++) log.add(sealed)
+    log.add({ ...sealed, outcome: 'failed' })
+    await world.sleep(1)
+    const count = (outcome: string): number => lines.filter((line) => line.outcome === outcome).length
+    deepStrictEqual(['refused', 'done', 'failed'].map(count), [100, 1000, 1])
+    ok(lines.splice(0).every((line) => JSON.stringify(line).length < 500))
+    await world.sleep(60_000)
+    for (let n = 0; n < 101; n++) log.add(refused)
     await log.close()
-    const bytes = lines.reduce((sum, line) => sum + JSON.stringify(line).length, 0)
-    ok(bytes / seconds < 10_000, `${bytes / seconds}`)
-    strictEqual(
-      lines.reduce((sum, { times = 1 }) => sum + times, 0),
-      500 * seconds + 1,
-    )
+    strictEqual(lines.length, 102)
     deepStrictEqual(
-      lines.slice(0, 100).map(({ who }) => who?.slice(0, 5)),
-      Array.from({ length: 100 }, (_, n) => `0-${n}-`.padEnd(5, '\u0001')),
-    )
-    deepStrictEqual(
-      lines.filter(({ call }) => call !== 'login').map(({ who, resource }) => [who, resource]),
-      [[refused.who, refused.resource]],
+      [lines[0]!, lines[101]!].map(({ time: _time, ...line }) => line),
+      [900, 1].map((times) => ({ call: 'suppressed', resource: '', outcome: 'refused', times })),
     )
   })
 })

@@ -1,45 +1,44 @@
-/** Reports what clients can cause thousands of times, such as connections that are cut. Only the first ones have a line of their own, so that nobody fills the disk. */
+/**
+ * Rate-limits log lines that clients can trigger at will, so that a flood cannot fill the disk. Each minute, the first
+ * entries are written and the rest are only counted.
+ */
 import type { Clock, Timer } from '../base/host.ts'
-import type { ServerLog } from '../cli/commands/serve/server-log.ts'
 
 const PERIOD_MS = 60_000
-/** So many lines in each period; then one for all others. */
-const LINES = 10
 
-export interface LimitedLinesOptions {
+export interface LogLimiterOptions<T> {
   readonly clock: Pick<Clock, 'setTimer'>
-  readonly log: Pick<ServerLog, 'write'>
-  readonly level: 'warn' | 'error'
-  /** What has happened, such as `a call failed`, and the same of many: `calls failed`. */
-  readonly one: string
-  readonly many: string
+  /** Entries written per period. */
+  readonly limit: number
+  write(entry: T): void
+  /** Called at the end of a period in which `count` entries were suppressed. */
+  summarize(count: number, last: T): void
 }
 
-export class LimitedLines {
-  readonly #options: LimitedLinesOptions
+export class LogLimiter<T extends object> {
+  readonly #options: LogLimiterOptions<T>
   #count = 0
-  #last: object = {}
+  #lastSuppressed: T | undefined
   #timer: Timer | undefined
 
-  constructor(options: LimitedLinesOptions) {
+  constructor(options: LogLimiterOptions<T>) {
     this.#options = options
   }
 
-  add(fields: object): void {
-    const { clock, log, level, one } = this.#options
-    this.#timer ??= clock.setTimer(PERIOD_MS, () => this.end(), { weak: true })
-    this.#last = fields
-    if (++this.#count <= LINES) log.write(level, fields, one)
+  add(entry: T): void {
+    const { clock, limit, write } = this.#options
+    this.#timer ??= clock.setTimer(PERIOD_MS, () => this.flush(), { weak: true })
+    if (++this.#count <= limit) write(entry)
+    else this.#lastSuppressed = entry
   }
 
-  /** Reports those that have no line yet. */
-  end(): void {
-    const { log, level, many } = this.#options
+  /** Ends the current period. */
+  flush(): void {
+    const { limit, summarize } = this.#options
+    if (this.#lastSuppressed !== undefined) summarize(this.#count - limit, this.#lastSuppressed)
     this.#timer?.cancel()
     this.#timer = undefined
-    const times = this.#count - LINES
+    this.#lastSuppressed = undefined
     this.#count = 0
-    if (times > 0) log.write(level, { ...this.#last, times }, `${times} more ${many}, the last one`)
-    this.#last = {}
   }
 }

@@ -13,14 +13,16 @@ import type { TlsEvent, TlsFiles } from '../../../server/tls-files.ts'
 import { showVolume, VolumeWatch } from '../../../server/monitoring/volume-watch.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { releaseStartupMemory, shrinkBufferPool, tuneCompilers } from '../../v8-settings.ts'
-import { LimitedLines } from '../../../server/log-limiter.ts'
+import { LogLimiter } from '../../../server/log-limiter.ts'
 import { showRetention } from '../policy-options.ts'
 import { openAccess } from './serve-access.ts'
 import { ServerLog } from './server-log.ts'
 import { showBytes, showDuration } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 
-/** By then the clients that waited for the server have reconnected. */
+/** For each kind of log line that clients can trigger. */
+const LINES_PER_MINUTE = 10
+/** By this time, the clients that waited for the server have reconnected. */
 const TRIM_AFTER_MS = 3000
 
 /** Resolves when the server has been stopped by a signal. */
@@ -34,20 +36,16 @@ export async function serve(
   const inWords = terminal.watched && !json
   const log = new ServerLog(config.logLevel, inWords ? terminal : undefined)
   const { clock, disk } = nodeHost()
-  const cuts = new LimitedLines({
-    clock,
-    log,
-    level: 'warn',
-    one: 'a connection was cut',
-    many: 'connections were cut',
-  })
-  const failedCalls = new LimitedLines({
-    clock,
-    log,
-    level: 'error',
-    one: 'a call failed',
-    many: 'calls failed',
-  })
+  const limited = (level: 'warn' | 'error', message: string): LogLimiter<object> =>
+    new LogLimiter({
+      clock,
+      limit: LINES_PER_MINUTE,
+      write: (fields) => log.write(level, fields, message),
+      summarize: (times, last) =>
+        log.write(level, { ...last, times }, `${message}: ${times} more suppressed, showing the last`),
+    })
+  const cuts = limited('warn', 'connection dropped')
+  const failedCalls = limited('error', 'call failed')
   let fail: ((error: Error) => void) | undefined
   const failure = new Promise<Error>((resolveFailure) => {
     fail = resolveFailure
@@ -118,8 +116,8 @@ export async function serve(
     await server
       .close()
       .catch((error: unknown) => log.write('error', { err: error }, 'the store did not close well'))
-    cuts.end()
-    failedCalls.end()
+    cuts.flush()
+    failedCalls.flush()
     await log.end()
   }
 }
