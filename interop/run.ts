@@ -1,8 +1,13 @@
 /**
- * `npm run interop -- [--server URI | --pravega URI] [--long] [PATTERN...]`: runs Pravega's clients for Java, Python and Rust against Millrace,
- * our client against a server, and programs in several languages together. Patterns select cases by name. `--server` uses a running
- * Millrace server. `--pravega` uses a running Pravega server, to check the cases themselves and our client. `--long` runs loads that are
- * large enough for the performance targets to apply. The exit status is 0 if all cases passed, 1 if not, 2 if they could not run.
+ * `npm run interop -- [OPTION...] [PATTERN...]`: runs Pravega's Java, Python and Rust clients against Millrace, alone
+ * and together with our client. Patterns select cases by name.
+ *
+ * - `--client java|python|rust`: runs only the cases of this client. `java` includes the cases of our own client.
+ * - `--server URI`: uses a running Millrace server.
+ * - `--pravega URI`: uses a running Pravega server, to check our client and the cases themselves.
+ * - `--long`: runs loads that are large enough for the performance targets to apply.
+ *
+ * The exit status is 0 if all cases passed, 1 if one failed, and 2 if they could not run.
  */
 import { parseArgs } from 'node:util'
 import { type Case, cases } from './cases.ts'
@@ -25,6 +30,7 @@ const AT_ONCE = 3
 const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: {
+    client: { type: 'string' },
     server: { type: 'string' },
     pravega: { type: 'string' },
     long: { type: 'boolean', default: false },
@@ -36,6 +42,10 @@ const languages: readonly Language[] = [
   { name: 'rust', hasMore: true, prepare: needRust, start: startRust },
 ]
 
+if (values.client !== undefined && !['java', ...languages.map(({ name }) => name)].includes(values.client)) {
+  console.error(`Unknown client '${values.client}'. Valid clients: java, python, rust`)
+  process.exit(2)
+}
 endOnSignals()
 await needJava()
 for (const language of languages)
@@ -69,7 +79,7 @@ async function runOnOne(): Promise<Outcome[]> {
 }
 
 async function suites(controller: string): Promise<Outcome[]> {
-  const outcomes = [await javaSuite(controller)]
+  const outcomes = (values.client ?? 'java') === 'java' ? [await javaSuite(controller)] : []
   const onThis = ({ name, run }: ClientCase): Case => ({ name, run: () => run(controller) })
   for (const each of ownClientCases.filter(isChosen)) outcomes.push(await runCase(onThis(each)))
   return [...outcomes, ...(await runTogether(languages.flatMap(sharedCases).filter(isChosen).map(onThis)))]
@@ -112,6 +122,8 @@ async function runCases(): Promise<Outcome[]> {
 }
 
 function isChosen({ name }: { readonly name: string }): boolean {
+  const client = languages.find((language) => name.startsWith(`${language.name}:`))?.name ?? 'java'
+  if (client !== (values.client ?? client)) return false
   return positionals.length === 0 || positionals.some((pattern) => name.includes(pattern.toLowerCase()))
 }
 

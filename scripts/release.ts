@@ -4,13 +4,14 @@
  */
 import { spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { cpSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { build, PACKAGE } from './build.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 const MANIFEST = join(ROOT, 'packages/millrace/package.json')
 const CHANGELOG = join(ROOT, 'CHANGELOG.md')
+const PREVIOUS_VERSION = join(ROOT, 'interop/crash/previous-version')
 
 async function release(version: string): Promise<void> {
   if (!/^\d+\.\d+\.\d+(-[a-z]+\.\d+)?$/.test(version))
@@ -27,12 +28,12 @@ async function release(version: string): Promise<void> {
     readFileSync(MANIFEST, 'utf8').replace(/"version": "[^"]*"/, `"version": "${version}"`),
   )
   run('npm', 'install', '--package-lock-only', '--ignore-scripts')
-  for (const step of ['test', 'pack:check']) run('npm', 'run', step)
+  for (const step of ['test', 'test:full']) run('npm', 'run', step)
   await build()
   run('npm', 'pack', '--silent', '--pack-destination', join(ROOT, 'dist'), PACKAGE)
   const tarball = join(ROOT, `dist/millrace-${version}.tgz`)
-  // The next version must be able to give its stores back to this one.
-  cpSync(tarball, join(ROOT, 'interop/crash/last-version.tgz'))
+  // From now on, upgrades and downgrades are tested against this release.
+  writeFileSync(PREVIOUS_VERSION, `v${version}\n`)
   const digest = createHash('sha256').update(readFileSync(tarball)).digest('hex')
   run('git', 'commit', '--all', '--message', `Version ${version}`)
   run('git', 'tag', '--annotate', `v${version}`, '--message', `Version ${version}`)

@@ -1,10 +1,12 @@
 /** Rules for this repository that the linter does not have: allowed imports, no circles of them, the length of files, and forbidden words. */
-import { spawnSync } from 'node:child_process'
-import { existsSync, readFileSync } from 'node:fs'
+import { globSync, readFileSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 
 const SOURCE = 'packages/millrace/src/'
 const LINES_MAX = 1000
+const FILES = '**/*.{ts,js,md,java,py,rs}'
+/** Installed, built or generated. */
+const IGNORED = ['**/node_modules', '**/dist', '**/target', '**/gen']
 
 /** The layers that each layer may import, besides itself. See ARCHITECTURE.md. */
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
@@ -103,18 +105,10 @@ function findCircle(imports: ReadonlyMap<string, readonly string[]>): readonly s
 }
 
 /** Returns a line for each violation. */
-export function findUntidy(): string[] {
-  const listed = spawnSync(
-    'git',
-    ['ls-files', '-co', '--exclude-standard', '*.ts', '*.js', '*.md', '*.java', '*.py', '*.rs'],
-    {
-      encoding: 'utf8',
-    },
-  )
+function findViolations(): string[] {
   const findings: string[] = []
   const imports = new Map<string, string[]>()
-  for (const file of listed.stdout.split('\n')) {
-    if (file === '' || !existsSync(file) || file.includes('/gen/')) continue
+  for (const file of globSync(FILES, { exclude: IGNORED }).toSorted()) {
     const text = readFileSync(file, 'utf8')
     const code = /\.(ts|js)$/.test(file)
     const lines = text.split('\n').length
@@ -143,3 +137,7 @@ export function findUntidy(): string[] {
   if (circle !== undefined) findings.push(`${circle.join(' -> ')}: a circle of imports`)
   return findings
 }
+
+const violations = findViolations()
+for (const violation of violations) console.log(violation)
+if (violations.length > 0) process.exitCode = 1

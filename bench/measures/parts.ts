@@ -2,7 +2,7 @@
 import { WORKLOADS_OF } from '../clients/workload.ts'
 import type { Options, Part } from '../options.ts'
 import type { Results } from '../results.ts'
-import { checkOut } from '../servers/checkout.ts'
+import { checkOut } from '../../interop/checkout.ts'
 import { measureBacklog } from './backlog.ts'
 import { measureCrash } from './crash.ts'
 import { measureElasticity } from './elastic.ts'

@@ -1,15 +1,19 @@
 /**
- * `npm run crash -- [--cycles N] [--seed S] [--power] [--last-version] [--sync-does-nothing] [--keep]`: kills and restarts a server again and again, while
- * programs write, read and scale a stream. At the end every acknowledged event must be there once and in order, and every transaction
- * completely or not at all. With `--power` a kill also loses unsynced writes. With `--last-version` every other
- * start is one of the last version: it must be possible to go back to that until the new formats are in use. `--sync-does-nothing` plants a bug; then the run passes if
- * the check finds the lost events. `--keep` keeps the files.
+ * `npm run crash -- [--cycles N] [--seed S] [OPTION...]`: kills and restarts a server repeatedly while clients write,
+ * read and scale a stream. At the end, every acknowledged event must be there exactly once and in order, and every
+ * transaction completely or not at all.
+ *
+ * - `--power`: a kill also loses the writes that were not fsynced.
+ * - `--previous-version`: every other start runs the revision named in the file `previous-version`, to test upgrades
+ *   and downgrades.
+ * - `--sync-does-nothing`: plants a bug. The run passes if the check finds the lost events.
+ * - `--keep`: keeps the data directory and the logs.
  */
-import { spawnSync } from 'node:child_process'
-import { mkdirSync, rmSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
+import { checkOut } from '../checkout.ts'
 import { endOnSignals, within } from '../child.ts'
 import { needJava, startJava } from '../java.ts'
 import { seededRandom } from './random.ts'
@@ -21,7 +25,7 @@ const { values } = parseArgs({
     cycles: { type: 'string', default: '20' },
     seed: { type: 'string', default: `${process.pid}${Date.now() % 100_000}` },
     power: { type: 'boolean', default: false },
-    'last-version': { type: 'boolean', default: false },
+    'previous-version': { type: 'boolean', default: false },
     'sync-does-nothing': { type: 'boolean', default: false },
     keep: { type: 'boolean', default: false },
   },
@@ -57,13 +61,12 @@ interface Site {
   readonly segmentStorePort: number
 }
 
-/** The command line of the version that was released last, if it is to be used. */
-const lastVersion = values['last-version'] ? unpackLastVersion() : undefined
+const previousVersion = values['previous-version'] ? await checkOutPreviousVersion() : undefined
 
 endOnSignals()
 await needJava()
 console.log(
-  `seed ${SEED}; again with: node interop/crash/run.ts --cycles ${CYCLES} --seed ${SEED}${values.power ? ' --power' : ''}${values['last-version'] ? ' --last-version' : ''}${BUG ? ' --sync-does-nothing' : ''}`,
+  `seed ${SEED}; repeat with: npm run crash -- --cycles ${CYCLES} --seed ${SEED}${values.power ? ' --power' : ''}${values['previous-version'] ? ' --previous-version' : ''}${BUG ? ' --sync-does-nothing' : ''}`,
 )
 const failure = await withDirectory(run, { keep: values.keep }).catch((error: unknown) => error as Error)
 if (failure !== undefined) console.log(failure.message)
@@ -115,7 +118,7 @@ async function run(directory: string): Promise<undefined> {
 }
 
 function startServer(site: Site, cycle: number): ServerProcess {
-  if (!POWER) return new ServerProcess({ ...site, millrace: cycle % 2 === 1 ? lastVersion : undefined })
+  if (!POWER) return new ServerProcess({ ...site, millrace: cycle % 2 === 1 ? previousVersion : undefined })
   return new ServerProcess({
     ...site,
     program: join(import.meta.dirname, 'power-server.ts'),
@@ -190,13 +193,13 @@ async function check(controller: string, logs: readonly string[]): Promise<void>
   if (status !== 0) throw new Faults(`the check ended with ${status}`)
 }
 
-/** Unpacks the package inside the checkout, where it finds its dependencies. */
-function unpackLastVersion(): string {
-  const directory = join(import.meta.dirname, '../../dist/last-version')
-  rmSync(directory, { recursive: true, force: true })
-  mkdirSync(directory, { recursive: true })
-  const tarball = join(import.meta.dirname, 'last-version.tgz')
-  const { status } = spawnSync('tar', ['-xzf', tarball, '-C', directory], { stdio: 'inherit' })
-  if (status !== 0) throw new Error(`${tarball} cannot be unpacked`)
-  return join(directory, 'package/bin/millrace.js')
+/** Resolves with the `millrace` command of the previous version. Exits with status 2 if git does not have it. */
+async function checkOutPreviousVersion(): Promise<string> {
+  const revision = readFileSync(join(import.meta.dirname, 'previous-version'), 'utf8').trim()
+  try {
+    return join(await checkOut(revision), 'packages/millrace/bin/millrace.js')
+  } catch (error) {
+    console.error(`Cannot build the previous version. ${(error as Error).message}`)
+    return process.exit(2)
+  }
 }

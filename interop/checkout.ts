@@ -1,0 +1,48 @@
+/** Extracts another revision of this repository, so that its server and client can run beside the current ones. */
+import { execFileSync, spawnSync } from 'node:child_process'
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { Child } from './child.ts'
+
+const ROOT = join(import.meta.dirname, '..')
+/** Inside the checkout, so that Node finds the checkout's packages from there. */
+const CACHE = join(ROOT, '.cache/revisions')
+const ARCHIVE_BYTES_MAX = 1024 ** 3
+const INSTALL_MS_MAX = 300_000
+const LOCK = 'package-lock.json'
+const FILES = ['package.json', LOCK, 'packages']
+
+/** Resolves with the directory of the revision. Later runs reuse it. */
+export async function checkOut(revision: string): Promise<string> {
+  const commit = commitOf(revision)
+  const directory = join(CACHE, commit)
+  if (existsSync(directory)) return directory
+  mkdirSync(CACHE, { recursive: true })
+  const unfinished = mkdtempSync(join(CACHE, 'unfinished-'))
+  try {
+    const archive = execFileSync('git', ['archive', commit, ...FILES], {
+      cwd: ROOT,
+      maxBuffer: ARCHIVE_BYTES_MAX,
+    })
+    execFileSync('tar', ['-x', '-C', unfinished], { input: archive })
+    // With an identical lock file, the packages of this checkout will do.
+    if (readFileSync(join(unfinished, LOCK), 'utf8') !== readFileSync(join(ROOT, LOCK), 'utf8'))
+      await new Child({ name: 'npm ci', command: 'npm', args: ['ci'], cwd: unfinished }).finish(
+        INSTALL_MS_MAX,
+      )
+    renameSync(unfinished, directory)
+  } finally {
+    rmSync(unfinished, { recursive: true, force: true })
+  }
+  return directory
+}
+
+function commitOf(revision: string): string {
+  const args = ['rev-parse', '--verify', '--quiet', `${revision}^{commit}`]
+  const { status, stdout, error } = spawnSync('git', args, { cwd: ROOT, encoding: 'utf8' })
+  if (error !== undefined) throw new Error(`Cannot run git to check out ${revision}: ${error.message}`)
+  if (status === 0) return stdout.trim()
+  throw new Error(
+    `Revision ${revision} is not in this clone. In a shallow clone, run 'git fetch --unshallow --tags' first.`,
+  )
+}

@@ -1,0 +1,29 @@
+/**
+ * `npm run peers -- NAME...`: installs the third-party software that tests run against. Each peer comes by package name
+ * from its usual registry, into a directory that git ignores. A peer that is up to date is not installed again.
+ */
+import { endOnSignals } from '../interop/child.ts'
+import { needJava } from '../interop/java.ts'
+import { needPython } from '../interop/python.ts'
+import { needRust } from '../interop/rust.ts'
+
+export type PeerName = 'pravega-java' | 'pravega-python' | 'pravega-rust'
+
+const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Promise<void> }>> = {
+  'pravega-java': { needs: 'JDK 11 or newer, Maven', install: needJava },
+  'pravega-python': { needs: 'Python 3.7 to 3.11', install: needPython },
+  'pravega-rust': { needs: 'Rust 1.88 or newer', install: needRust },
+}
+
+const names = process.argv.slice(2)
+if (names.length > 0 && names.every((name): name is PeerName => Object.hasOwn(PEERS, name))) {
+  endOnSignals()
+  for (const name of names) {
+    await PEERS[name].install()
+    console.log(`ok   ${name} is installed`)
+  }
+} else {
+  console.error('Usage: npm run peers -- NAME...\n')
+  for (const [name, { needs }] of Object.entries(PEERS)) console.error(`  ${name.padEnd(16)} needs ${needs}`)
+  process.exitCode = 2
+}

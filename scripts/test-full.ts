@@ -1,0 +1,114 @@
+/**
+ * `npm run test:full [PART...]`: runs the tests that are too slow for `npm test` or need more than Node. Without a name
+ * it runs every part. Keep each part under 30 minutes on two cores.
+ */
+import { spawnSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { ROOT } from './jobs.ts'
+import type { PeerName } from './peers.ts'
+import { isSlow, testFiles } from './test.ts'
+
+interface Part {
+  readonly about: string
+  readonly peers: readonly PeerName[]
+  /** Each step is a script and its arguments. */
+  readonly steps: readonly (readonly string[])[]
+}
+
+const CRASH = 'interop/crash/run.ts'
+const INTEROP = 'interop/run.ts'
+
+const PARTS: Readonly<Record<string, Part>> = {
+  simulations: {
+    about: 'every test that calls sized(), at its full size, and the *.slow.test.ts files',
+    peers: [],
+    steps: [['scripts/test.ts', ...testFiles().filter((file) => isSlow(file) || isSized(file))]],
+  },
+  heap: {
+    about: 'memory and file leaks over 100 repetitions of a workload',
+    peers: [],
+    steps: [['scripts/heap.ts']],
+  },
+  crash: {
+    about: 'kill -9 and power cuts under load, a planted fsync bug, the exactly-once example',
+    peers: ['pravega-java'],
+    steps: [
+      [CRASH, '--cycles', '20'],
+      [CRASH, '--cycles', '20', '--power'],
+      [CRASH, '--cycles', '3', '--sync-does-nothing'],
+      ['examples/run.ts', 'exactly-once'],
+    ],
+  },
+  'previous-version': {
+    about: 'upgrades from and downgrades to the previous version, under load',
+    peers: ['pravega-java'],
+    steps: [[CRASH, '--cycles', '6', '--previous-version']],
+  },
+  java: {
+    about: "Pravega's Java client, alone and together with our client",
+    peers: ['pravega-java'],
+    steps: [[INTEROP, '--client', 'java']],
+  },
+  python: {
+    about: "Pravega's Python client",
+    peers: ['pravega-java', 'pravega-python'],
+    steps: [[INTEROP, '--client', 'python']],
+  },
+  rust: {
+    about: "Pravega's Rust client",
+    peers: ['pravega-java', 'pravega-rust'],
+    steps: [[INTEROP, '--client', 'rust']],
+  },
+  package: {
+    about: 'the packed npm package on every supported version of Node',
+    peers: [],
+    steps: [['scripts/pack-check.ts']],
+  },
+}
+
+function isSized(file: string): boolean {
+  return /^import \{ sized \}/m.test(readFileSync(join(ROOT, file), 'utf8'))
+}
+
+function runPart({ peers, steps }: Part): boolean {
+  if (peers.length > 0 && !runStep(['scripts/peers.ts', ...peers])) return false
+  return steps.map(runStep).every((passed) => passed)
+}
+
+function runStep(args: readonly string[]): boolean {
+  console.log(`\n$ node ${args.length > 10 ? `${args[0]} (${args.length - 1} files)` : args.join(' ')}`)
+  const env = { ...process.env, TEST_SIZE: 'full' }
+  const { status, signal } = spawnSync(process.execPath, args, { cwd: ROOT, env, stdio: 'inherit' })
+  if (signal !== null) console.log(`Killed by ${signal}`)
+  return status === 0
+}
+
+function usage(): string {
+  const parts = Object.entries(PARTS).map(([name, { about }]) => `  ${name.padEnd(18)}${about}`)
+  return `Usage: npm run test:full [PART...]\n\nWithout a part, all of them run:\n${parts.join('\n')}`
+}
+
+function main(args: readonly string[]): number {
+  if (args.includes('--help')) {
+    console.log(usage())
+    return 0
+  }
+  const unknown = args.find((name) => !Object.hasOwn(PARTS, name))
+  if (unknown !== undefined) {
+    console.error(`Unknown part '${unknown}'.\n\n${usage()}`)
+    return 2
+  }
+  const names = args.length > 0 ? args : Object.keys(PARTS)
+  const results = names.map((name, index) => {
+    console.log(`\n=== Part ${index + 1} of ${names.length}, ${name}: ${PARTS[name]!.about}`)
+    const started = performance.now()
+    return { name, passed: runPart(PARTS[name]!), minutes: (performance.now() - started) / 60_000 }
+  })
+  console.log()
+  for (const { name, passed, minutes } of results)
+    console.log(`${passed ? 'ok  ' : 'FAIL'} ${minutes.toFixed(1).padStart(5)} min  ${name}`)
+  return results.every(({ passed }) => passed) ? 0 : 1
+}
+
+process.exitCode = main(process.argv.slice(2))
