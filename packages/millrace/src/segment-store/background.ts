@@ -42,6 +42,6 @@ export function inBackground(clock: Clock): Background {
   }
 }
 
-export const doAtOnce: Background = (work) => {
+export const runInline: Background = (work) => {
   while (work.next().done !== true);
 }

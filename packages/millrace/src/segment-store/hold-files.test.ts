@@ -77,10 +77,10 @@ test('a copy of exactly the bytes that are held opens as a store with everything
       await file.write([contents[index]!], 0)
       await file.close()
     }
-    const onDamage = (error: Error): never => {
+    const onCorruption = (error: Error): never => {
       throw error
     }
-    const copy = await openSegmentStore({ host, directory: 'copy', log: LOG, onDamage })
+    const copy = await openSegmentStore({ host, directory: 'copy', log: LOG, onCorruption })
     for (const [index, container] of copy.containers.entries()) {
       const bytes = await readAll(container, `events ${index}`)
       strictEqual(bytes.length, 19 * EVENT_BYTES)

@@ -53,20 +53,20 @@ test('damage to one of the two copies of an identity is repaired, and an older f
     const path = `${directory}/store`
     const first = await open(host)
     const repairs: string[] = []
-    const onDamage = ({ code }: LogError): void => void repairs.push(code)
+    const onCorruption = ({ code }: LogError): void => void repairs.push(code)
     for (const copy of COPIES) {
       disk.flipBit(path, copy + 20, 1)
-      deepStrictEqual(await openIdentity(host, { directory, onDamage }), first)
+      deepStrictEqual(await openIdentity(host, { directory, onCorruption }), first)
     }
     disk.losePage(path, 0)
-    deepStrictEqual(await openIdentity(host, { directory, onDamage }), first)
+    deepStrictEqual(await openIdentity(host, { directory, onCorruption }), first)
     deepStrictEqual(repairs, ['damaged', 'damaged', 'damaged'])
 
     const file = await host.disk.open(path, 'write')
     const bytes = await file.size()
     await file.truncate(36)
     await file.close()
-    deepStrictEqual(await openIdentity(host, { directory, onDamage }), first)
+    deepStrictEqual(await openIdentity(host, { directory, onCorruption }), first)
     strictEqual(await (await host.disk.open(path, 'read')).size(), bytes)
     strictEqual(repairs.length, 3, 'It was not damaged')
   }))

@@ -40,7 +40,7 @@ export interface IdentityOptions {
   /** Whether a directory without a store is refused. */
   readonly mustExist?: boolean | undefined
   /** Called for damage that was repaired. */
-  readonly onDamage?: ((error: LogError) => void) | undefined
+  readonly onCorruption?: ((error: LogError) => void) | undefined
 }
 
 export interface StoreIdentity {
@@ -61,7 +61,7 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
     const { version, ...known } = await readIdentity(
       { disk: host.disk, directory },
       IDENTITY_NAME,
-      (damage) => options.onDamage?.(damage),
+      (corruption) => options.onCorruption?.(corruption),
     )
     if (options.containers !== undefined && options.containers !== known.containers)
       throw new DiskError(
@@ -92,7 +92,7 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
 }
 
 /** For before the lock is taken, whose file would stay in a folder that is used for something else. */
-export async function refuseOtherFolder(disk: Disk, options: IdentityOptions): Promise<void> {
+export async function refuseForeignDirectory(disk: Disk, options: IdentityOptions): Promise<void> {
   const { directory } = options
   const names = await disk.list(directory).catch((error: unknown) => {
     throw error instanceof DiskError && error.code === 'not-found' ? noStore(directory) : error
@@ -117,12 +117,12 @@ function refuseNew(names: readonly string[], { directory, mustExist }: IdentityO
 /** Not the folder `log` of somebody's project. */
 async function hasLog(disk: Disk, directory: string): Promise<boolean> {
   if (!(await disk.list(directory)).includes('log')) return false
-  const { anchor, fileNumbers } = parseNames(await disk.list(`${directory}/log`))
-  return anchor || fileNumbers.length > 0
+  const { manifest, fileNumbers } = parseNames(await disk.list(`${directory}/log`))
+  return manifest || fileNumbers.length > 0
 }
 
 /** To be called when the log is durable. If the volume is full, a later start does it. */
-export async function noteBegun({ disk, directory }: DiskDirectory): Promise<void> {
+export async function markBegun({ disk, directory }: DiskDirectory): Promise<void> {
   const file = await disk.open(`${directory}/${BEGUN_NAME}`, 'create').catch(() => undefined)
   await file?.close().catch(() => undefined)
 }
@@ -147,7 +147,7 @@ export function heldIdentity(identity: StoreIdentity): HeldFile {
 export async function readIdentity(
   { disk, directory }: DiskDirectory,
   name: string,
-  onRepair?: IdentityOptions['onDamage'],
+  onRepair?: IdentityOptions['onCorruption'],
 ): Promise<StoreIdentity & { readonly version: number }> {
   const known = await readEither({ disk, directory }, name, { bytesMax: BYTES, decode, onRepair })
   if (known !== undefined) return known

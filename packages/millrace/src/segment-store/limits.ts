@@ -43,11 +43,11 @@ export const RUNS_OF_BATCH_MAX = 10_000
 
 /** Stretches of bytes that a container gives up at once: they take a few milliseconds. So many of their ranges count as one more. */
 export const RELEASED_PER_STEP = 1000
-export const RANGES_AS_STRETCH = 10
+export const RANGES_PER_RELEASE = 10
 
 /** Compaction waits for a sync after so many bytes, so that it does not crowd out what clients write. */
 export const MOVE_BYTES_TARGET: number = 512 * 1024
-export const MOVE_READS_AT_ONCE = 16
+export const MOVE_READS_CONCURRENCY = 16
 
 /**
  * Merges copy a segment of up to this size, if it is in memory, instead of linking it. A link takes some 700 bytes of memory for
@@ -79,7 +79,7 @@ export const READS_OF_ALL_MAX = 50_000
 export const READS_FEW = 10
 
 /** Reads of bytes that are there, which one connection may have under way. With more, the server takes no further requests from it. */
-export const READS_UNDER_WAY_MAX: number = 1000
+export const READS_IN_FLIGHT_MAX: number = 1000
 
 /** Items of one request or answer about a table, or merges in one request: a thousand take some milliseconds. */
 export const ITEMS_MAX = 10_000

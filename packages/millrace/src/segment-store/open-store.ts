@@ -4,7 +4,7 @@ import type { Host } from '../base/host.ts'
 import { lockedDisk } from './locked-disk.ts'
 import { BlockCache } from './container/block-cache.ts'
 import { Container } from './container/container.ts'
-import { noteBegun, openIdentity, refuseOtherFolder } from './identity.ts'
+import { markBegun, openIdentity, refuseForeignDirectory } from './identity.ts'
 import { MEMORY_BYTES_MIN } from './limits.ts'
 import { SegmentLoads } from './load/segment-loads.ts'
 import { LogError } from './log/durable-log.ts'
@@ -30,7 +30,7 @@ export interface SegmentStoreOptions {
   readonly onHeld?: () => Promise<void>
   readonly onProgress?: FileLogOptions['onProgress']
   /** Called for damage that was repaired from a copy. */
-  readonly onDamage?: FileLogOptions['onDamage']
+  readonly onCorruption?: FileLogOptions['onCorruption']
   /** Called once, when the log has failed: the store accepts and serves nothing any more. */
   readonly onFailure?: (error: LogError) => void
   /** Called when an error in the program has ended a container. Its streams can be read up to there, and are whole after the next start. */
@@ -58,7 +58,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
   const { directory } = options
   const { disk } = options.host
   if (options.mustExist !== true) await disk.makeDirectory(directory)
-  await refuseOtherFolder(disk, options)
+  await refuseForeignDirectory(disk, options)
   let store: SegmentStore | undefined
   const lock = await disk.lock(directory, options.holder ?? 'a Millrace store')
   const host = { ...options.host, disk: lockedDisk(disk, lock, options.host.clock) }
@@ -83,7 +83,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
           inFlight,
           stateMemory,
           // No client waits for what compaction writes, but appends may wait until it is durable.
-          onGivenBack: () => store?.onRoom(),
+          onMemoryReleased: () => store?.onDiskSpace(),
           loads,
           background,
           defer: (callback) => host.clock.defer(callback),
@@ -91,7 +91,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
           onBroken: (error) => options.onBroken?.(id, error),
           onCheckpoint: () => store?.freeFiles(),
           onReleased: () => store?.freeFilesSoon(),
-          hasRoom: (bytes) => store?.diskSpace(bytes) === 'open',
+          hasSpace: (bytes) => store?.diskSpace(bytes) === 'open',
         }),
     )
     const log = await openFileLog({
@@ -101,13 +101,13 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       blockBuffer: () => cache.spareBuffer(),
       recover: (id) => containerAt(containers, id, directory).recovery(),
       ...(options.onProgress === undefined ? {} : { onProgress: options.onProgress }),
-      ...(options.onDamage === undefined ? {} : { onDamage: options.onDamage }),
+      ...(options.onCorruption === undefined ? {} : { onCorruption: options.onCorruption }),
       onFailure: (error) => {
         // The log tells only containers that have frames in it.
         for (const container of containers) container.fail(error)
         options.onFailure?.(error)
       },
-      onRoom: () => store?.roomChanged(),
+      onDiskSpace: () => store?.diskSpaceChanged(),
       ...options.log,
     })
     for (const container of containers) container.open(log)
@@ -126,7 +126,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       containers,
       memoryBytesMax,
     })
-    await noteBegun({ disk: host.disk, directory })
+    await markBegun({ disk: host.disk, directory })
     // Programs that end before the log begins its next file would otherwise leave more and more files. Last, or the start would wait for the checkpoints.
     store.freeFiles()
     return store

@@ -64,21 +64,21 @@ async function withTinyBlocks(host: Host, read: { bytes: number }, eventBytes = 
 function readOnce(
   store: SegmentStore,
   name: string,
-  request: Pick<ReadRequest, 'offset' | 'room' | 'isCancelled'>,
+  request: Pick<ReadRequest, 'offset' | 'capacity' | 'isCancelled'>,
 ): Promise<ReadResult> {
   const container = store.containerOf(name)
   const answer = container.read({
     ...request,
     segment: container.find(name)!,
-    roomGrown: async () => undefined,
+    capacityGrown: async () => undefined,
   })
   return answer as Promise<ReadResult>
 }
 
 test('a read of one byte, or one that was given up, does not go through thousands of tiny blocks', async () => {
   const requests = {
-    'one byte': () => ({ room: () => 1 }),
-    'given up': (read: { bytes: number }) => ({ room: () => 1e6, isCancelled: () => read.bytes > 0 }),
+    'one byte': () => ({ capacity: () => 1 }),
+    'given up': (read: { bytes: number }) => ({ capacity: () => 1e6, isCancelled: () => read.bytes > 0 }),
   }
   for (const [name, requestOf] of Object.entries(requests))
     await simulate(name, async (world) => {
@@ -96,7 +96,7 @@ test('a read of one byte, or one that was given up, does not go through thousand
 test('a reply ends after some hundred tiny blocks from the disk, however many bytes were asked for', async () => {
   await simulate('large read', async (world) => {
     const store = await withTinyBlocks(world.node('a').host, { bytes: 0 })
-    const reply = await readOnce(store, TINY, { offset: 0, room: () => 1e6 })
+    const reply = await readOnce(store, TINY, { offset: 0, capacity: () => 1e6 })
     ok(reply.length > 500 * 20 && reply.length < 600 * 20, `${reply.length} bytes`)
     reply.release()
     strictEqual((await readAll(store.containerOf(TINY), TINY)).length, TINY_EVENTS * 20)
@@ -108,7 +108,7 @@ test('tiny blocks before those in memory are kept, too, and not read again and a
   await simulate('overlap', async (world) => {
     const store = await withTinyBlocks(world.node('a').host, { bytes: 0 })
     const readByte = async (offset: number): Promise<number> => {
-      ;(await readOnce(store, TINY, { offset, room: () => 1 })).release()
+      ;(await readOnce(store, TINY, { offset, capacity: () => 1 })).release()
       return store.stats().cacheBytes
     }
     const before = await readByte(20)
@@ -121,9 +121,9 @@ test('tiny blocks that were read backwards count as more than their bytes, and a
   await simulate('backwards', async (world) => {
     const store = await withTinyBlocks(world.node('a').host, { bytes: 0 })
     for (let event = TINY_EVENTS - 1; event >= 0; event--)
-      (await readOnce(store, TINY, { offset: event * 20, room: () => 1 })).release()
+      (await readOnce(store, TINY, { offset: event * 20, capacity: () => 1 })).release()
     ok(store.stats().cacheBytes > TINY_EVENTS * 300)
-    const reply = await readOnce(store, TINY, { offset: 0, room: () => 1e6 })
+    const reply = await readOnce(store, TINY, { offset: 0, capacity: () => 1e6 })
     strictEqual(Buffer.concat(reply.slices).length, reply.length)
     ok(reply.length > 20 && reply.length < 100 * 20 && !reply.atTail, `${reply.length} bytes`)
     strictEqual(store.stats().pinnedBytes, 0)
@@ -146,7 +146,7 @@ test('a reply of many small transactions pins little more than its bytes', async
     const container = store.containerOf(TINY)
     for (const source of sources) container.submit({ kind: 'merge', target: TINY, source, updates: [] })
     await allDurable(container)
-    const reply = await readOnce(store, TINY, { offset: 0, room: () => 1e6 })
+    const reply = await readOnce(store, TINY, { offset: 0, capacity: () => 1e6 })
     strictEqual(reply.length, 250_000)
     ok(store.stats().pinnedBytes <= 2 * reply.length, `${store.stats().pinnedBytes} bytes are pinned`)
     reply.release()

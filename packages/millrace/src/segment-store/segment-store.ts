@@ -24,7 +24,7 @@ import {
 /** Many deletions and truncations share one look at the files of the log. */
 const FREE_FILES_DELAY_MS = 1000
 /** A scope may have hundreds of thousands of tables in one container, and others must not wait until all are deleted. */
-const DELETED_AT_ONCE = 1000
+const DELETES_PER_BATCH = 1000
 /** A quiet store has no other reason to look at the clock. */
 const WATCH_CLOCK_MS = 5 * 60_000
 /** How long a store that closes on a full volume waits for the record of a jump of the clock. The reserve nearly always has room for it. */
@@ -75,7 +75,7 @@ export class SegmentStore {
   readonly replies: { bytes: number } = { bytes: 0 }
   readonly replyBytesMax: number
   /** Called when `diskSpace` may have changed. */
-  onRoom: () => void = () => undefined
+  onDiskSpace: () => void = () => undefined
   readonly #parts: SegmentStoreParts
   /** By the names of segments that were asked for. Each read asks, and the hash of a name takes long. Begins anew after deletions. */
   readonly #containerOf = new Map<string, Container>()
@@ -105,7 +105,7 @@ export class SegmentStore {
       durable: () => this.#durable(),
     })
     this.#dropTransients()
-    if (this.time.isInDoubt) this.#keepTime()
+    if (this.time.hasUnverifiedStep) this.#keepTime()
     this.#passTime()
     this.#watchClock()
   }
@@ -131,7 +131,7 @@ export class SegmentStore {
     return this.#parts.log.isDiskFull
   }
 
-  /** Whether an append of so many bytes is taken now. `onRoom` tells when that may have changed. */
+  /** Whether an append of so many bytes is taken now. `onDiskSpace` tells when that may have changed. */
   diskSpace(bytes: number): DiskSpace {
     return this.#parts.log.diskSpace(this.#promisedBytes, bytes)
   }
@@ -232,8 +232,8 @@ export class SegmentStore {
   }
 
   /** On a full volume this is called again and again, until there is room. */
-  roomChanged(): void {
-    this.onRoom()
+  diskSpaceChanged(): void {
+    this.onDiskSpace()
     if (this.isDiskFull) this.#onFull()
     if (this.isDiskFull && !this.#closed) this.freeFiles()
   }
@@ -263,7 +263,7 @@ export class SegmentStore {
     for (const container of this.containers) {
       for (const [index, name] of container.segmentsIn(scope).entries()) {
         container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
-        if ((index + 1) % DELETED_AT_ONCE === 0) await durable(container)
+        if ((index + 1) % DELETES_PER_BATCH === 0) await durable(container)
       }
       await durable(container)
     }

@@ -14,7 +14,7 @@
 import type { Host } from '../base/host.ts'
 
 /** Time went on at `atMs`, `byMs` later than where it was. */
-export interface Leap {
+export interface ClockStep {
   readonly atMs: number
   readonly byMs: number
   /** Whether the time may have passed. */
@@ -32,7 +32,7 @@ interface TimeRecord {
   /** The wall clock was behind. So nobody knows how much of the time until its next right one had passed before. */
   readonly isAhead?: boolean
   /** The oldest first. */
-  readonly leaps: readonly Leap[]
+  readonly leaps: readonly ClockStep[]
 }
 
 /** What a container knows of the time. */
@@ -60,8 +60,8 @@ const DAY_MS = 24 * HOUR_MS
 const JUMP_MS_MIN = MINUTE_MS
 /** A look at the time of the machine costs too much for each append. */
 const NOTICED_MS_MIN = 1000
-const DOUBT_MS = HOUR_MS
-const DOUBT_STARTS = 3
+const VERIFY_MS = HOUR_MS
+const VERIFY_STARTS = 3
 const TOLD_MS_MIN = DAY_MS
 /** A process has seen as much time as its latest record says. An idle store writes none in its first minutes, and ever fewer later. */
 const RECORDED_MS_MIN = 15 * MINUTE_MS
@@ -77,7 +77,7 @@ export class StoreTime {
   readonly #onEvent: (event: ClockEvent) => void
   /** How far the time of the store is ahead of the wall clock. */
   #aheadMs = 0
-  #leaps: readonly Leap[] = []
+  #steps: readonly ClockStep[] = []
   /** What the clocks showed when they were last compared. */
   #compared: { readonly wallMs: number; readonly machineMs: number }
   /** How far the wall clock was ahead of the monotonic one at the last look. */
@@ -93,7 +93,7 @@ export class StoreTime {
     this.#clock = clock
     this.#machineMs = () => processes.machineMs()
     this.#onEvent = onEvent
-    this.#compared = this.#look()
+    this.#compared = this.#sample()
   }
 
   /** Goes on where earlier processes have stopped. Without a record, what is there counts as if it had arrived now. */
@@ -108,24 +108,24 @@ export class StoreTime {
     // More can only be from a version that keeps no records. Its clock may have been wrong.
     const seenMs = isNew ? 0 : Math.min(Math.max(0, lastMs - known.knownMs), SEEN_MS_MAX)
     const seenUntilMs = known.knownMs + seenMs
-    this.#leaps = known.leaps
-    this.#leapTo(lastMs, { byMs: lastMs - seenUntilMs, isDoubted: false })
+    this.#steps = known.leaps
+    this.#stepTo(lastMs, { byMs: lastMs - seenUntilMs, isDoubted: false })
     const isSeen = isNew || known.isAhead === true
-    const byMs = this.#goOn(Math.max(seenUntilMs, lastMs, this.#confirmedMs(known)), { isSeen })
+    const byMs = this.#resume(Math.max(seenUntilMs, lastMs, this.#confirmedMs(known)), { isSeen })
     this.#startedMs = this.now()
-    if (!isSeen && byMs > TOLD_MS_MIN) this.#onEvent({ kind: 'clock-doubted', byMs, waitMs: DOUBT_MS })
+    if (!isSeen && byMs > TOLD_MS_MIN) this.#onEvent({ kind: 'clock-doubted', byMs, waitMs: VERIFY_MS })
   }
 
   /** The present time, if the wall clock has gone on as far as the time of the machine since the record. On another machine, or after a boot, they differ. */
   #confirmedMs({ knownMs, wallMs = knownMs, machineMs = Number.NaN }: TimeRecord): number {
-    const now = this.#look()
+    const now = this.#sample()
     const passedMs = now.wallMs - wallMs
     return Math.abs(passedMs - (now.machineMs - machineMs)) <= JUMP_MS_MIN ? knownMs + passedMs : 0
   }
 
   /** Whether time may have passed that does not count yet. The next start has to know of this one then. */
-  get isInDoubt(): boolean {
-    return this.#leaps.some(({ isDoubted }) => isDoubted)
+  get hasUnverifiedStep(): boolean {
+    return this.#steps.some(({ isDoubted }) => isDoubted)
   }
 
   /** Whether the clock has jumped since the last call. */
@@ -152,7 +152,7 @@ export class StoreTime {
       wallMs: this.#clock.now(),
       machineMs: Math.round(this.#machineMs()),
       isAhead: this.#aheadMs > 0 || this.now() < EARLIEST_MS,
-      leaps: this.#leaps,
+      leaps: this.#steps,
     }))
   }
 
@@ -169,7 +169,7 @@ export class StoreTime {
     this.#settle()
     let untilMs = this.now()
     let leftMs = ageMs
-    for (const { atMs, byMs } of this.#leaps.toReversed()) {
+    for (const { atMs, byMs } of this.#steps.toReversed()) {
       if (untilMs - atMs >= leftMs) break
       leftMs -= untilMs - atMs
       untilMs = atMs - byMs
@@ -186,10 +186,10 @@ export class StoreTime {
   /** When to look again for something that is older by `inMs`: that may come earlier, when doubted time is believed. */
   soonest(inMs: number): number {
     this.#settle()
-    const doubted = this.#leaps.filter(({ isDoubted }) => isDoubted)
+    const doubted = this.#steps.filter(({ isDoubted }) => isDoubted)
     if (doubted.length === 0) return inMs
-    const byMs = doubted.reduce((sum, leap) => sum + leap.byMs, 0)
-    return Math.min(inMs, Math.max(inMs - byMs, DOUBT_MS - this.#seenSince(doubted[0]!.atMs)))
+    const byMs = doubted.reduce((sum, step) => sum + step.byMs, 0)
+    return Math.min(inMs, Math.max(inMs - byMs, VERIFY_MS - this.#seenSince(doubted[0]!.atMs)))
   }
 
   /** The time of the store when the wall clock was right and showed this time. */
@@ -207,7 +207,7 @@ export class StoreTime {
 
   #seenSince(ms: number): number {
     let seenMs = this.now() - ms
-    for (const { atMs, byMs } of this.#leaps) if (atMs > ms) seenMs -= Math.min(byMs, atMs - ms)
+    for (const { atMs, byMs } of this.#steps) if (atMs > ms) seenMs -= Math.min(byMs, atMs - ms)
     return Math.max(0, seenMs)
   }
 
@@ -215,74 +215,74 @@ export class StoreTime {
   #settle(): void {
     // It may have jumped meanwhile.
     const nowMs = this.now()
-    const left = this.#leaps.filter(
+    const left = this.#steps.filter(
       ({ atMs, isDoubted, starts = 0 }) =>
-        !isDoubted || (starts < DOUBT_STARTS ? this.#seenSince(atMs) : nowMs - atMs) < DOUBT_MS,
+        !isDoubted || (starts < VERIFY_STARTS ? this.#seenSince(atMs) : nowMs - atMs) < VERIFY_MS,
     )
-    if (left.length === this.#leaps.length) return
-    this.#leaps = left
+    if (left.length === this.#steps.length) return
+    this.#steps = left
     this.#record = undefined
   }
 
   #compare(): void {
     const before = this.#compared
-    const now = this.#look()
+    const now = this.#sample()
     const passedMs = Math.round(now.machineMs - before.machineMs)
     const movedMs = now.wallMs - before.wallMs - passedMs
     if (Math.abs(movedMs) > JUMP_MS_MIN) {
-      const byMs = this.#goOn(before.wallMs + passedMs + this.#aheadMs, { isSeen: true })
+      const byMs = this.#resume(before.wallMs + passedMs + this.#aheadMs, { isSeen: true })
       this.#hasJumped = true
       if (byMs > 0) this.#onEvent({ kind: 'clock-jumped', byMs })
     } else if (passedMs > DAY_MS) this.#compared = now
   }
 
-  #look(): { readonly wallMs: number; readonly machineMs: number } {
+  #sample(): { readonly wallMs: number; readonly machineMs: number } {
     const wallMs = this.#clock.now()
     this.#offsetMs = wallMs - this.#clock.monotonicMs()
     return { wallMs, machineMs: this.#machineMs() }
   }
 
   /** The time is `expectedMs` as far as somebody has seen it pass, and later if the wall clock is. Returns by how much. */
-  #goOn(expectedMs: number, { isSeen }: { readonly isSeen: boolean }): number {
-    this.#compared = this.#look()
+  #resume(expectedMs: number, { isSeen }: { readonly isSeen: boolean }): number {
+    this.#compared = this.#sample()
     const { wallMs } = this.#compared
     const behindMs = expectedMs - wallMs
     const isBehind = behindMs > JUMP_MS_MIN
     this.#aheadMs = isBehind ? behindMs : 0
     this.#record = undefined
     // A clock that does not go on as it should proves that it was wrong before, or is now.
-    if (isSeen || isBehind) this.#leaps = this.#leaps.map((leap) => ({ ...leap, isDoubted: false }))
-    else if (-behindMs > JUMP_MS_MIN) this.#leaps = this.#leaps.map(afterStart)
-    this.#leapTo(wallMs, { byMs: -behindMs, isDoubted: !isSeen })
+    if (isSeen || isBehind) this.#steps = this.#steps.map((step) => ({ ...step, isDoubted: false }))
+    else if (-behindMs > JUMP_MS_MIN) this.#steps = this.#steps.map(afterStart)
+    this.#stepTo(wallMs, { byMs: -behindMs, isDoubted: !isSeen })
     return Math.max(0, -behindMs)
   }
 
-  #leapTo(atMs: number, { byMs, isDoubted }: Omit<Leap, 'atMs'>): void {
-    if (byMs > JUMP_MS_MIN) this.#leaps = joined([...this.#leaps, { atMs, byMs, isDoubted }])
+  #stepTo(atMs: number, { byMs, isDoubted }: Omit<ClockStep, 'atMs'>): void {
+    if (byMs > JUMP_MS_MIN) this.#steps = joined([...this.#steps, { atMs, byMs, isDoubted }])
   }
 }
 
-function afterStart(leap: Leap): Leap {
-  return leap.isDoubted ? { ...leap, starts: (leap.starts ?? 0) + 1 } : leap
+function afterStart(step: ClockStep): ClockStep {
+  return step.isDoubted ? { ...step, starts: (step.starts ?? 0) + 1 } : step
 }
 
 /**
  * Joins leaps that lie close to each other for their age, so that there are some hundred at most. The time between them counts as if it had not
  * passed for what arrived then.
  */
-function joined(leaps: readonly Leap[]): readonly Leap[] {
-  const kept: Leap[] = []
+function joined(leaps: readonly ClockStep[]): readonly ClockStep[] {
+  const kept: ClockStep[] = []
   /** Time that has passed since the last one that is kept, and before that. */
   let [sinceMs, ageMs] = [0, 0]
   let fromMs = leaps.at(-1)!.atMs
-  for (const leap of leaps.toReversed()) {
-    sinceMs += fromMs - leap.atMs
-    fromMs = leap.atMs - leap.byMs
+  for (const step of leaps.toReversed()) {
+    sinceMs += fromMs - step.atMs
+    fromMs = step.atMs - step.byMs
     const next = kept.at(-1)
-    if (next?.isDoubted === leap.isDoubted && sinceMs <= ageMs * PART_OF_AGE)
-      kept[kept.length - 1] = { ...next, byMs: next.byMs + leap.byMs }
+    if (next?.isDoubted === step.isDoubted && sinceMs <= ageMs * PART_OF_AGE)
+      kept[kept.length - 1] = { ...next, byMs: next.byMs + step.byMs }
     else {
-      kept.push(leap)
+      kept.push(step)
       ageMs += sinceMs
       sinceMs = 0
     }

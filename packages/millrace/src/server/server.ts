@@ -281,7 +281,7 @@ async function openStore(
     mergeCopyBytesMax: options.mergeCopyBytesMax,
     onHeld,
     onFailure: (error) => onEvent({ kind: 'store-failed', error }),
-    onDamage: (error) => onEvent({ kind: 'repaired', error }),
+    onCorruption: (error) => onEvent({ kind: 'repaired', error }),
     onBroken: (container, error) => onEvent({ kind: 'container-shut', container, error }),
     onClock: (event) => onEvent({ kind: 'clock', event }),
     onProgress: (progress) => onEvent({ kind: 'replaying', ...progress }),

@@ -39,12 +39,12 @@ export function backupCommand(terminal: Terminal): Command {
       const { data: from } = options
       checkStore(from)
       const { backUp } = await import('../../server/backup.ts')
-      const onDamage = (error: Error): void => terminal.note(`Warning: ${error.message}`)
+      const onCorruption = (error: Error): void => terminal.note(`Warning: ${error.message}`)
       const whileAsking = <T>(answer: Promise<T>): Promise<T> =>
         warnIfUnresponsive(from, answer, (text) => terminal.note(text))
       const copied = await copying(terminal, (shown) =>
         restartIfSuspended(shown.signal, (signal) =>
-          backUp({ host: nodeHost(), from, to, onDamage, whileAsking, ...shown, signal }),
+          backUp({ host: nodeHost(), from, to, onCorruption, whileAsking, ...shown, signal }),
         ),
       )
       const { bytes, copiedBytes } = copied
@@ -65,9 +65,9 @@ export function restoreCommand(terminal: Terminal): Command {
       const { data: to } = options
       const { restoreStore } = await import('../../server/backup.ts')
       const warn = (error: Error): void => terminal.note(`Warning: ${error.message}`)
-      const onDamage = options.damaged === true ? warn : undefined
+      const onCorruption = options.damaged === true ? warn : undefined
       const { atMs, bytes } = await copying(terminal, (shown) =>
-        restoreStore({ host: nodeHost(), from, to, onDamage, ...shown }),
+        restoreStore({ host: nodeHost(), from, to, onCorruption, ...shown }),
       )
       const at = new Date(atMs).toISOString()
       await terminal.result(

@@ -109,7 +109,7 @@ class Scene {
     const name = `${scopedName('shop', stream)}/0.#epoch.0`
     const segment = this.#segments.get(name) ?? ({ name, length: 0 } as Segment)
     this.#segments.set(name, segment)
-    this.growth.note(segment, bytes)
+    this.growth.record(segment, bytes)
   }
 
   looksAt(stream: string): readonly number[] {

@@ -13,25 +13,25 @@ import {
   VOLUME_NAME,
 } from '../../base/host.ts'
 import { type HeldFile, type HeldFiles, LogError } from '../log/durable-log.ts'
-import { isDamagedSince, isWhole } from '../log/checkpoints/checkpoint-file.ts'
+import { isCorruptSince, isWhole } from '../log/checkpoints/checkpoint-file.ts'
 import { noBytesIfUnreadable } from '../log/files/disk-failure.ts'
-import { createAnew, readWholeFile, removeIfThere, withFile } from '../log/files/files.ts'
+import { createFresh, readWholeFile, removeIfThere, withFile } from '../log/files/files.ts'
 import { INDEX_BYTES_MAX, StoredIndex } from '../log/format/block-index.ts'
 import { type FrameHeader, PAGE_BYTES } from '../log/format/frame.ts'
 import { indexName, logName, parseNames, unfinishedName } from '../log/format/names.ts'
 import { FrameScanner } from '../log/recovery/frame-scanner.ts'
 import { type FileCopy, hasFrame, hasSameFrames } from '../log/recovery/same-frames.ts'
-import { readDamaged } from '../read-damaged.ts'
+import { tolerantRead } from '../tolerant-read.ts'
 import { Copier, type CopyProgress } from './copier.ts'
 import {
   COPY,
   type CopiedFile,
   FILES_NAME,
-  MANIFEST_NAME,
-  type Manifest,
-  readManifest,
-  writeManifest,
-} from './manifest.ts'
+  BACKUP_MANIFEST_NAME,
+  type BackupManifest,
+  readBackupManifest,
+  writeBackupManifest,
+} from './backup-manifest.ts'
 
 export interface CopyStoreOptions {
   readonly host: Pick<Host, 'clock' | 'disk'>
@@ -47,7 +47,7 @@ export interface CopyStoreOptions {
   /** Called for each file that is read: to compare thousands with their copies takes long, and `onProgress` does not tell of it. */
   readonly onRead?: (() => void) | undefined
   /** Called for what the disk of the store cannot read, where the copy has zeros, and for files that only the backup has. */
-  readonly onDamage?: ((error: LogError) => void) | undefined
+  readonly onCorruption?: ((error: LogError) => void) | undefined
 }
 
 export interface CopiedStore {
@@ -60,7 +60,12 @@ export interface CopiedStore {
 /** Files are compared with their copies in pieces of this length. */
 const COMPARED_BYTES = 64 * 1024
 /** What belongs to the volume, and what a first backup may leave that ended at once: that of the lock, and of the manifest. */
-const LEFT_NAMES: readonly string[] = [VOLUME_NAME, LOCK_NAME, HOLDER_NAME, unfinishedName(MANIFEST_NAME)]
+const LEFT_NAMES: readonly string[] = [
+  VOLUME_NAME,
+  LOCK_NAME,
+  HOLDER_NAME,
+  unfinishedName(BACKUP_MANIFEST_NAME),
+]
 
 /** Matches the name of the first file also in that of the second. */
 const CHECKPOINT = /^log\/checkpoint-\d+-\d+/
@@ -89,7 +94,7 @@ export async function copyStore(options: CopyStoreOptions): Promise<CopiedStore>
     const begun = await beginIn(options)
     const lock = await host.disk.lock(to, 'a backup')
     try {
-      return await new Backup(options, (await readManifest(host.disk, to)) ?? begun).run()
+      return await new Backup(options, (await readBackupManifest(host.disk, to)) ?? begun).run()
     } finally {
       await lock.release()
     }
@@ -100,9 +105,9 @@ export async function copyStore(options: CopyStoreOptions): Promise<CopiedStore>
 }
 
 /** Makes the folder if need be. Nothing is changed in one that is used for something else. */
-async function beginIn({ host: { disk }, to, held }: CopyStoreOptions): Promise<Manifest> {
+async function beginIn({ host: { disk }, to, held }: CopyStoreOptions): Promise<BackupManifest> {
   const { atMs, storeId } = held
-  const last = await readManifest(disk, to)
+  const last = await readBackupManifest(disk, to)
   if (last === undefined) {
     await disk.makeDirectory(to)
     const others = (await disk.list(to)).filter((name) => !LEFT_NAMES.includes(name))
@@ -116,10 +121,10 @@ async function beginIn({ host: { disk }, to, held }: CopyStoreOptions): Promise<
 class Backup {
   readonly #options: CopyStoreOptions
   readonly #disk: Disk
-  readonly #last: Manifest
+  readonly #last: BackupManifest
   readonly #directory: string
 
-  constructor(options: CopyStoreOptions, last: Manifest) {
+  constructor(options: CopyStoreOptions, last: BackupManifest) {
     this.#options = options
     this.#disk = options.host.disk
     this.#last = last
@@ -131,7 +136,7 @@ class Backup {
     const { atMs, storeId } = held
     const { number } = this.#last
     // Without it, the next backup would take what an interrupted first one leaves for something else.
-    if (number === 0) await writeManifest(this.#disk, to, this.#last)
+    if (number === 0) await writeBackupManifest(this.#disk, to, this.#last)
     await this.#disk.makeDirectory(this.#directory)
     const steps = await this.#plan()
     const copiedBytes = steps.reduce((total, { copy, end }) => total + end - copy.bytes, 0)
@@ -148,7 +153,7 @@ class Backup {
       await this.#removeOthers(this.#last.files)
       throw error
     }
-    await writeManifest(this.#disk, to, {
+    await writeBackupManifest(this.#disk, to, {
       number: number + 1,
       atMs,
       storeId,
@@ -161,7 +166,7 @@ class Backup {
 
   /** The only copies of what the store has lost. One that is gone, too, would make every restore fail. */
   async #keepMissing(): Promise<readonly CopiedFile[]> {
-    const { held, from, onDamage } = this.#options
+    const { held, from, onCorruption } = this.#options
     const copies = new Set(await this.#disk.list(this.#directory))
     const present = new Set(held.files.map(({ name }) => name))
     const kept: CopiedFile[] = []
@@ -171,7 +176,7 @@ class Backup {
       if (present.has(name) || !(isNeeded || (numberOf(name) ?? Infinity) <= held.shutThrough)) continue
       const path = `${from}/${name}`
       const problem = `${path} is ${isNeeded ? 'missing' : 'missing, or was freed before a container was shut'}`
-      const report = (message: string): void => onDamage?.(new LogError('damaged', message, { path }))
+      const report = (message: string): void => onCorruption?.(new LogError('damaged', message, { path }))
       if (!copies.has(copy)) report(`${problem}, and so is its copy in the backup`)
       else if (await this.#fitsBefore(file)) {
         report(`${problem}. The backup keeps what it has of it, and a store that is restored has that again`)
@@ -184,7 +189,7 @@ class Backup {
 
   /** As long as the backup has the same frames of a log file, it keeps their index, unless the store has another one that is intact. */
   async #keepIndexes(files: readonly CopiedFile[], steps: readonly Step[]): Promise<readonly CopiedFile[]> {
-    const { from, onDamage } = this.#options
+    const { from, onCorruption } = this.#options
     const byName = (all: readonly CopiedFile[]): Map<string, CopiedFile> =>
       new Map(all.map((file) => [file.name, file]))
     const [now, before] = [byName(files), byName(this.#last.files)]
@@ -200,7 +205,7 @@ class Backup {
       if (isKept) now.set(index, earlier)
       const path = `${from}/${index}`
       const effect = isKept ? '. The backup keeps its copy' : ', and so is its copy in the backup'
-      onDamage?.(new LogError('damaged', `${path} is missing or damaged${effect}`, { path }))
+      onCorruption?.(new LogError('damaged', `${path} is missing or damaged${effect}`, { path }))
     }
     return [...now.values()]
   }
@@ -242,7 +247,7 @@ class Backup {
    * this rejects unless that backup depends on the same checkpoint.
    */
   async #lostCheckpoints(files: readonly CopiedFile[]): Promise<readonly string[]> {
-    const { held, from, to, onDamage } = this.#options
+    const { held, from, to, onCorruption } = this.#options
     const last = this.#last
     const lost: string[] = []
     const names = [...held.files.map(({ name }) => name), ...held.missing]
@@ -255,7 +260,7 @@ class Backup {
         const message = `${problem}. The backup in ${to} stays as it is, since it has more of that container. Back up into another folder`
         throw new LogError('damaged', message, { path })
       }
-      onDamage?.(
+      onCorruption?.(
         new LogError('damaged', `${problem}. A store that is restored lacks that container`, { path }),
       )
       lost.push(name)
@@ -303,18 +308,18 @@ class Backup {
     try {
       return await this.#withSource(file, (source) =>
         this.#read(path, async (copied) => {
-          const isDamaged = (): Promise<boolean> => this.#isDamaged(file, last, copied)
-          if (!isLog && bytes !== file.bytes) return isDamaged()
+          const isCorrupt = (): Promise<boolean> => this.#isCorrupt(file, last, copied)
+          if (!isLog && bytes !== file.bytes) return isCorrupt()
           const fileNumber = numberOf(file.name)
           const storeId = Buffer.from(this.#options.held.storeId, 'hex')
           // From the end, where a log file may have much that was never used, to its last frame. Then its start.
           for (let end = bytes; end > 0; ) {
             const at = Math.floor((end - 1) / COMPARED_BYTES) * COMPARED_BYTES
             const [one, other] = [Buffer.alloc(end - at), Buffer.alloc(end - at)]
-            await readDamaged(source, one, at)
+            await tolerantRead(source, one, at)
             for (const gap of gaps) if (gap >= at) one.subarray(gap - at, gap - at + PAGE_BYTES).fill(0)
             if ((await copied.read(other, at)) < other.length) return false
-            if (!one.equals(other)) return await isDamaged()
+            if (!one.equals(other)) return await isCorrupt()
             const isFound =
               fileNumber !== undefined &&
               hasFrame(one, { storeId, fileNumber, position: at, fileBytes: bytes })
@@ -331,23 +336,23 @@ class Backup {
   }
 
   /** Whether a file differs from its copy only where it was damaged since. Then the copy is the better one, too. */
-  async #isDamaged({ name, content }: HeldFile, last: CopiedFile, copied: File): Promise<boolean> {
+  async #isCorrupt({ name, content }: HeldFile, last: CopiedFile, copied: File): Promise<boolean> {
     // It comes from memory.
     if (content !== undefined) return false
     const copy: FileCopy = { file: copied, bytes: last.bytes, gaps: last.gaps ?? [] }
-    const { from, held, onDamage } = this.#options
+    const { from, held, onCorruption } = this.#options
     const path = `${from}/${name}`
     const fileNumber = numberOf(name)
     const storeId = Buffer.from(held.storeId, 'hex')
     const isSame = await this.#read(path, async (file) => {
-      if (fileNumber === undefined) return isDamagedSince(file, copy.file, copy.bytes)
+      if (fileNumber === undefined) return isCorruptSince(file, copy.file, copy.bytes)
       const own = { file, bytes: await file.size(), gaps: [] }
       if (!(await hasSameFrames({ ...own, storeId, fileNumber }, copy))) return false
       // Outside of frames only the checksum tells which of the two is damaged. A damaged copy stays if it has frames that the file has lost.
-      return (await this.#isSound(last)) || !(await hasSameFrames({ ...copy, storeId, fileNumber }, own))
+      return (await this.#isValid(last)) || !(await hasSameFrames({ ...copy, storeId, fileNumber }, own))
     })
     const message = `${path} is damaged. The backup keeps what it has of it, and a store that is restored has that again`
-    if (isSame) onDamage?.(new LogError('damaged', message, { path }))
+    if (isSame) onCorruption?.(new LogError('damaged', message, { path }))
     return isSame
   }
 
@@ -369,8 +374,8 @@ class Backup {
     const from = `${this.#options.from}/${name}`
     const path = `${this.#directory}/${copy.copy}`
     const gaps: number[] = []
-    const trusts = earlier !== undefined && (await this.#isSound(earlier))
-    const to = await (start === 0 ? createAnew(this.#disk, path) : this.#disk.open(path, 'write'))
+    const trusts = earlier !== undefined && (await this.#isValid(earlier))
+    const to = await (start === 0 ? createFresh(this.#disk, path) : this.#disk.open(path, 'write'))
     try {
       const copied = await this.#withSource(file, (source) =>
         copier.copy({
@@ -394,7 +399,7 @@ class Backup {
   }
 
   /** Whether a copy still has what was written to it. */
-  async #isSound({ copy, bytes, crc }: CopiedFile): Promise<boolean> {
+  async #isValid({ copy, bytes, crc }: CopiedFile): Promise<boolean> {
     const piece = Buffer.allocUnsafe(COMPARED_BYTES)
     const checksumOf = async (file: File): Promise<number> => {
       let checksum = 0
@@ -439,7 +444,7 @@ class Backup {
     return {
       read: async (target, start) => {
         const unreadable = new Map<number, DiskError>()
-        const filled = await readDamaged(source, target, start, (cause, position) =>
+        const filled = await tolerantRead(source, target, start, (cause, position) =>
           unreadable.set(position, cause),
         )
         const pages = trusts ? pagesIn(start, filled) : unreadable.keys()
@@ -450,7 +455,7 @@ class Backup {
           if (cause === undefined) continue
           gaps.push(position)
           const message = `${path} cannot be read at ${position}, and is damaged there in the backup, too: ${cause.message}`
-          this.#options.onDamage?.(new LogError('damaged', message, { path, position, cause }))
+          this.#options.onCorruption?.(new LogError('damaged', message, { path, position, cause }))
         }
         return filled
       },

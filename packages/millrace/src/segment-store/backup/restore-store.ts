@@ -8,19 +8,19 @@ import {
   BEGUN_NAME,
   IDENTITY_NAME,
   LOCKED_NAME,
-  noteBegun,
+  markBegun,
   readIdentity,
   writeIdentity,
 } from '../identity.ts'
-import { addIndex, addMark, adoptCheckpoints, adoptFrames, type Owners } from '../log/adoption.ts'
+import { addIndex, addMarker, adoptCheckpoints, adoptFrames, type Owners } from '../log/adoption.ts'
 import { LogError } from '../log/durable-log.ts'
 import { noBytesIfUnreadable } from '../log/files/disk-failure.ts'
 import { INDEX_SUFFIX } from '../log/format/names.ts'
 import { INDEX_BYTES_MAX } from '../log/format/block-index.ts'
 import { readWholeFile, removeIfThere, sizeOf, withFile } from '../log/files/files.ts'
-import { readDamaged } from '../read-damaged.ts'
+import { tolerantRead } from '../tolerant-read.ts'
 import { Copier, type CopyProgress } from './copier.ts'
-import { type CopiedFile, FILES_NAME, type Manifest, readManifest } from './manifest.ts'
+import { type CopiedFile, FILES_NAME, type BackupManifest, readBackupManifest } from './backup-manifest.ts'
 
 export interface RestoreStoreOptions {
   readonly host: Host
@@ -31,7 +31,7 @@ export interface RestoreStoreOptions {
   readonly signal?: AbortSignal | undefined
   readonly onProgress?: ((progress: CopyProgress) => void) | undefined
   /** Called for each damaged file, which is restored as it is. Without it, a backup with any is refused. */
-  readonly onDamage?: ((error: LogError) => void) | undefined
+  readonly onCorruption?: ((error: LogError) => void) | undefined
 }
 
 export interface RestoredStore {
@@ -70,13 +70,13 @@ export async function restoreStore(options: RestoreStoreOptions): Promise<Restor
 }
 
 /** Finds out whether the backup is complete, before anything is written. */
-async function readComplete(disk: Disk, from: string): Promise<Manifest> {
-  const manifest = await readManifest(disk, from)
+async function readComplete(disk: Disk, from: string): Promise<BackupManifest> {
+  const manifest = await readBackupManifest(disk, from)
   if (manifest === undefined) throw new DiskError('not-found', from, `There is no backup in ${from}`)
-  if (manifest.number === 0) throw damaged(from, 'it was interrupted')
+  if (manifest.number === 0) throw corrupt(from, 'it was interrupted')
   for (const { copy, bytes } of manifest.files.filter((file) => !isIndex(file))) {
     const path = `${from}/${FILES_NAME}/${copy}`
-    if (((await sizeOf(disk, path)) ?? -1) < bytes) throw damaged(from, `${path} is missing or too short`)
+    if (((await sizeOf(disk, path)) ?? -1) < bytes) throw corrupt(from, `${path} is missing or too short`)
   }
   return manifest
 }
@@ -86,14 +86,14 @@ function isIndex({ name }: CopiedFile): boolean {
   return name.endsWith(INDEX_SUFFIX)
 }
 
-function damaged(from: string, reason: string, wayOut = 'make this one again'): LogError {
+function corrupt(from: string, reason: string, wayOut = 'make this one again'): LogError {
   const message = `The backup in ${from} is not complete: ${reason}. Use another backup, or ${wayOut}`
   return new LogError('damaged', message, { path: from })
 }
 
 async function restore(
   options: RestoreStoreOptions,
-  { storeId, atMs, files }: Manifest,
+  { storeId, atMs, files }: BackupManifest,
 ): Promise<RestoredStore> {
   const { host, from, to, signal, onProgress } = options
   const { disk, clock, random } = host
@@ -112,7 +112,7 @@ async function restore(
     await disk.syncDirectory(log.directory)
     await adoptCheckpoints(log, owners)
     made.push(...[BEGUN_NAME, LOCKED_NAME, IDENTITY_NAME].map((name) => `${to}/${name}`))
-    await noteBegun({ disk, directory: to })
+    await markBegun({ disk, directory: to })
     await writeIdentity({ disk, directory: to }, { storeId: owners.after, containers })
     return { atMs, bytes: totalBytes }
   } catch (error) {
@@ -122,7 +122,7 @@ async function restore(
   }
 }
 
-interface Target extends Pick<RestoreStoreOptions, 'from' | 'to' | 'onDamage'> {
+interface Target extends Pick<RestoreStoreOptions, 'from' | 'to' | 'onCorruption'> {
   readonly disk: Disk
   readonly copier: Copier
   readonly owners: Owners
@@ -139,15 +139,17 @@ async function copyFile(target: Target, file: CopiedFile): Promise<void> {
   const crc = await withFile(disk, path, 'read', (source) =>
     withFile(disk, `${to}/${file.name}`, 'create', (copy) => {
       made.push(copy.path)
-      const readable: Pick<File, 'read'> = { read: (piece, position) => readDamaged(source, piece, position) }
+      const readable: Pick<File, 'read'> = {
+        read: (piece, position) => tolerantRead(source, piece, position),
+      }
       return copier.copy({ from: readable, to: copy, start: 0, end: file.bytes, crc: 0, change })
     }),
   )
   // The next backup only looks at the ends of a file that is there.
-  if (crc !== file.crc) tellDamage(target, path)
+  if (crc !== file.crc) reportCorruption(target, path)
   const log = { disk, directory: `${to}/${LOG_NAME}` }
   const { bytes, mark } = file
-  if (mark !== undefined) await addMark(log, { name, bytes, mark }, owners.after)
+  if (mark !== undefined) await addMarker(log, { name, bytes, mark }, owners.after)
   if (file.grows === false) await restoreIndex(target, name)
 }
 
@@ -159,15 +161,15 @@ async function restoreIndex(target: Target, name: string): Promise<void> {
   const index = await addIndex({ disk, directory: `${to}/${LOG_NAME}` }, { name, copied }, owners)
   if (index !== undefined) made.push(`${to}/${LOG_NAME}/${index}`)
   // The frames cannot stand in for it.
-  else if (file !== undefined && crc32(copied ?? '') !== file.crc) tellDamage(target, path)
+  else if (file !== undefined && crc32(copied ?? '') !== file.crc) reportCorruption(target, path)
 }
 
-function tellDamage({ from, onDamage }: Target, path: string): void {
+function reportCorruption({ from, onCorruption }: Target, path: string): void {
   const wayOut =
     'delete this file and make the backup again. If there is neither, restore what is intact with --damaged'
-  const damage = damaged(from, `${path} is not what was written`, wayOut)
-  if (onDamage === undefined) throw damage
-  onDamage(damage)
+  const corruption = corrupt(from, `${path} is not what was written`, wayOut)
+  if (onCorruption === undefined) throw corruption
+  onCorruption(corruption)
 }
 
 /** Also if it is missing, or has only what belongs to the volume, and what a failed attempt may leave. */

@@ -37,7 +37,7 @@ test('events that an earlier version has stored count as if they had arrived whe
     decodeState(bytes, { state: restored, extents: new Extents(() => undefined) }, nowMs)
     return restored
   }
-  deepStrictEqual(restore(50_000).find('a')!.marks.numbers, state.find('a')!.marks.numbers)
+  deepStrictEqual(restore(50_000).find('a')!.sparseIndex.numbers, state.find('a')!.sparseIndex.numbers)
 
   // An earlier version keeps the marks, and writes the number of its own last operation.
   bytes.writeBigInt64BE(7n, 1)

@@ -18,7 +18,7 @@ import {
   writeType,
 } from '../state/operation.ts'
 import { eventsIn } from '../state/attributes.ts'
-import { Marks } from '../state/marks.ts'
+import { SparseIndex } from '../state/sparse-index.ts'
 import { Table } from '../state/table.ts'
 import { Writers, type WritersCut } from '../state/writers.ts'
 
@@ -33,8 +33,8 @@ const HAS_TABLE = 2
  * The marks of all segments are stored like a table with this id, which no segment has. Earlier versions keep it as it is, although they do
  * not know what it says.
  */
-const MARKS_ID = 0
-const MARKS_NAME = '_system/_marks'
+const SPARSE_INDEX_ID = 0
+const SPARSE_INDEX_NAME = '_system/_marks'
 
 export interface CheckpointParts {
   readonly state: ContainerState
@@ -57,13 +57,13 @@ export function* encodeState(parts: CheckpointParts & { readonly operations: num
   to.integer(state.lastId)
   to.integer(state.writersTurnedAtMs)
   to.uint32(state.size + 1)
-  const marks = new MarksWriter()
+  const sparseIndex = new SparseIndexWriter()
   for (const segment of segments) {
     yield* writeSegment(to, segment)
-    marks.add(segment)
+    sparseIndex.add(segment)
     if (to.length >= PIECE_BYTES) yield to.take()
   }
-  yield* marks.finish(to, operations)
+  yield* sparseIndex.finish(to, operations)
   const all = [...extents.values()]
   to.uint32(all.length)
   for (const { id, ranges } of all) {
@@ -102,13 +102,13 @@ export function decodeState(bytes: Buffer, into: CheckpointParts, nowMs: number)
   const operations = from.integer()
   into.state.restoreLastId(from.integer())
   if (version > 1) into.state.writersTurnedAtMs = from.integer()
-  let marks: Segment | undefined
+  let sparseIndex: Segment | undefined
   for (let left = countOf(from, 30); left > 0; left--) {
     const segment = readSegment(from, version)
-    if (segment.id === MARKS_ID) marks = segment
+    if (segment.id === SPARSE_INDEX_ID) sparseIndex = segment
     else into.state.restore(segment)
   }
-  restoreMarks(into.state, { marks, operations, nowMs })
+  restoreSparseIndex(into.state, { sparseIndex, operations, nowMs })
   into.state.recount()
   for (let left = countOf(from, 12); left > 0; left--) {
     const extent = from.integer()
@@ -190,7 +190,7 @@ function readSegment(from: Reader, version: number): Segment {
     type,
     attributes,
     writers,
-    marks: new Marks(),
+    sparseIndex: new SparseIndex(),
     table,
     startOffset,
     length,
@@ -208,26 +208,26 @@ function readSegment(from: Reader, version: number): Segment {
 }
 
 /** Gathers the marks of all segments, which follow them. */
-class MarksWriter {
+class SparseIndexWriter {
   readonly #to = new BinaryWriter(PIECE_BUFFER_BYTES)
   readonly #pieces: Buffer[] = []
   readonly #key = Buffer.alloc(8)
   #count = 0
 
-  add({ id, marks }: SegmentCut): void {
+  add({ id, sparseIndex }: SegmentCut): void {
     const to = this.#to
-    if (marks.length === 0) return
+    if (sparseIndex.length === 0) return
     to.integer(this.#count++)
     this.#key.writeBigInt64BE(BigInt(id))
     to.bytes(this.#key)
-    to.uint32(marks.length * 8)
-    for (const number of marks) to.integer(number)
+    to.uint32(sparseIndex.length * 8)
+    for (const number of sparseIndex) to.integer(number)
     if (to.length >= PIECE_BYTES) this.#pieces.push(to.take())
   }
 
   *finish(to: BinaryWriter, operations: number): Generator<Buffer> {
-    to.integer(MARKS_ID)
-    to.text(MARKS_NAME)
+    to.integer(SPARSE_INDEX_ID)
+    to.text(SPARSE_INDEX_NAME)
     writeType(to, 'table')
     to.byte(HAS_TABLE)
     to.integer(0)
@@ -243,21 +243,21 @@ class MarksWriter {
   }
 }
 
-function restoreMarks(
+function restoreSparseIndex(
   state: ContainerState,
-  stored: { readonly marks: Segment | undefined; readonly operations: number; readonly nowMs: number },
+  stored: { readonly sparseIndex: Segment | undefined; readonly operations: number; readonly nowMs: number },
 ): void {
-  const isComplete = stored.marks?.lastModifiedMs === stored.operations
-  for (const { key, value } of stored.marks?.table?.from(0) ?? []) {
+  const isComplete = stored.sparseIndex?.lastModifiedMs === stored.operations
+  for (const { key, value } of stored.sparseIndex?.table?.from(0) ?? []) {
     const from = new BinaryReader(value)
     const segment = state.byId(Number(key.readBigInt64BE()))
-    segment?.marks.restore(repeated(value.length / 8, () => numberOf(from.long())))
+    segment?.sparseIndex.restore(repeated(value.length / 8, () => numberOf(from.long())))
   }
   if (isComplete) return
-  for (const { marks, attributes, startOffset, length, table, lastModifiedMs } of state.segments) {
+  for (const { sparseIndex, attributes, startOffset, length, table, lastModifiedMs } of state.segments) {
     if (table !== undefined || length === startOffset) continue
     const events = eventsIn(attributes)
-    marks.adopt({ startOffset, length, events, nowMs: Math.max(stored.nowMs, lastModifiedMs) })
+    sparseIndex.adopt({ startOffset, length, events, nowMs: Math.max(stored.nowMs, lastModifiedMs) })
   }
 }
 

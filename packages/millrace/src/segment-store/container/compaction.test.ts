@@ -262,7 +262,7 @@ test('a full volume leaves a file of one small frame alone, unless it has an unu
     const files = [3, 4].map((pages) => {
       return { file: pages, bytes: pages * 4096, frameBytes: 4096, unusedBytes: (pages - 3) * 4096 }
     })
-    const log = { isDiskFull: true, room: async () => 200_000, filesOfBlocks: () => files }
+    const log = { isDiskFull: true, freeBytes: async () => 200_000, filesOfBlocks: () => files }
     const emptied: number[] = []
     const container = {
       copyBytes: () => 4500,
@@ -279,12 +279,12 @@ test('a full volume leaves a file of one small frame alone, unless it has an unu
 
 test('a copy that begins again with smaller parts does not move what is still on its way', async () => {
   await simulate('less room', async (world) => {
-    let room = 100_000_000
+    let freeBytes = 100_000_000
     const files = [{ file: 1, bytes: 4_000_000, frameBytes: 4_000_000, unusedBytes: 0 }]
     const log = {
       isDiskFull: false,
       stats: { fileBytes: 0 },
-      room: async () => room,
+      freeBytes: async () => freeBytes,
       filesOfBlocks: () => files,
     }
     const steps: string[] = []
@@ -296,7 +296,7 @@ test('a copy that begins again with smaller parts does not move what is still on
         if (steps.length > 1) return
         yield 300_000
         steps.push('moved')
-        room = 500_000
+        freeBytes = 500_000
         yield 500_000
       },
     }
@@ -309,7 +309,7 @@ test('the search for the bytes of a file gives others a turn on a full volume, t
   await simulate('long search', async (world) => {
     const log = {
       isDiskFull: true,
-      room: async () => 10_000_000,
+      freeBytes: async () => 10_000_000,
       stats: { frames: 0, fileBytes: 4_000_000 },
       filesOfBlocks: () => [{ file: 1, bytes: 4_000_000, frameBytes: 4_000_000, unusedBytes: 0 }],
     }
@@ -388,7 +388,7 @@ test('a full volume spends no room on the copy of a file that is damaged near it
     const readToMove = container.readToMove.bind(container)
     let damaged: number | undefined
     // Whichever file is taken first.
-    const damage = (file: number): void => {
+    const corruption = (file: number): void => {
       if (damaged !== undefined) return
       damaged = file
       const path = `data/log/${logName(file)}`
@@ -397,7 +397,7 @@ test('a full volume spends no room on the copy of a file that is damaged near it
       node.disk.flipBit(path, bytes.lastIndexOf(kept.subarray(0, 64)), 1)
     }
     container.readToMove = (file, partBytes) => {
-      damage(file)
+      corruption(file)
       return readToMove(file, partBytes)
     }
     container.submit({ kind: 'delete', name: QUIET, type: 'stream', mustBeEmpty: false })

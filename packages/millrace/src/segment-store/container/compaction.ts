@@ -28,11 +28,11 @@ const SHARE_FILLED_BY_COPY = 1 / 2
 /** The volume is nearly full if it has less room for the log than this share of what the log takes. */
 const NEARLY_FULL = 1 / 5
 /** A copy takes at most this share of the room that is left. The rest is for truncations, and for a start if this process is killed. */
-const ROOM_SHARE_MAX = 7 / 8
+const FREE_SHARE_MAX = 7 / 8
 /** And it leaves this much at least: the smallest files of the log and a checkpoint. */
-const ROOM_LEFT_MIN: number = 64 * 1024
+const FREE_BYTES_MIN: number = 64 * 1024
 /** A part may be twice as large as it should, and need twice its bytes. */
-const PART_PER_ROOM = 1 / 6
+const PART_PER_FREE_SPACE = 1 / 6
 const PART_BYTES_MIN: number = 32 * 1024
 /** Ratio of a pause to the copying before it, so that clients get most of the disk's time. On a full volume they wait for room instead. */
 const PAUSE_FACTOR = 3
@@ -40,7 +40,7 @@ const PAUSE_FACTOR = 3
 const QUIET_MS = 50
 const QUIET_WAITS_MAX = 20
 /** A damaged file is left alone for so long. The disk may be sound again, or the damaged bytes be truncated. */
-const DAMAGED_MS = 5 * 60_000
+const CORRUPT_RETRY_MS = 5 * 60_000
 
 interface CompactionParts {
   readonly clock: Clock
@@ -94,12 +94,12 @@ export class Compaction {
 
   async #emptyAll(): Promise<void> {
     const nowMs = this.#parts.clock.monotonicMs()
-    for (const [file, atMs] of this.#damaged) if (nowMs - atMs >= DAMAGED_MS) this.#damaged.delete(file)
+    for (const [file, atMs] of this.#damaged) if (nowMs - atMs >= CORRUPT_RETRY_MS) this.#damaged.delete(file)
     // What remains of a file that could not be emptied now is left to the next run.
     const tried = new Set(this.#damaged.keys())
     let fewest = Number.POSITIVE_INFINITY
     for (;;) {
-      const files = this.#worthIt(tried, await this.#parts.log.room())
+      const files = this.#worthIt(tried, await this.#parts.log.freeBytes())
       const [file] = files
       if (file === undefined) return
       fewest = Math.min(fewest, files.length)
@@ -117,18 +117,18 @@ export class Compaction {
   /** A copy that needs most of a full volume's room lets the changes end that were begun before it: they cannot be refused any more. */
   async #mayBegin(): Promise<boolean> {
     const { clock, log } = this.#parts
-    if (!log.isDiskFull || this.bytesToCopy <= (await log.room()) / 2) return true
+    if (!log.isDiskFull || this.bytesToCopy <= (await log.freeBytes()) / 2) return true
     for (let waits = 0, frames = -1; waits < QUIET_WAITS_MAX && frames !== log.stats.frames; waits++) {
       ;({ frames } = log.stats)
       await pause(clock, QUIET_MS, this.#stopping.signal, { weak: true })
     }
-    return !this.#isStopped && this.#fits(this.bytesToCopy, await log.room())
+    return !this.#isStopped && this.#fits(this.bytesToCopy, await log.freeBytes())
   }
 
-  #fits(copyBytes: number, room: number): boolean {
+  #fits(copyBytes: number, freeBytes: number): boolean {
     // Small changes are refused already, as after a copy that a kill has cut short. Caution would only keep reader groups waiting.
-    if (this.#parts.log.diskSpace(0, 0) === 'scarce') return hasRoom(copyBytes, room, PART_BYTES_MIN)
-    return copyBytes <= room * ROOM_SHARE_MAX && hasRoom(copyBytes, room, 2 * partFor(room))
+    if (this.#parts.log.diskSpace(0, 0) === 'scarce') return hasSpace(copyBytes, freeBytes, PART_BYTES_MIN)
+    return copyBytes <= freeBytes * FREE_SHARE_MAX && hasSpace(copyBytes, freeBytes, 2 * partFor(freeBytes))
   }
 
   stop(): void {
@@ -137,15 +137,15 @@ export class Compaction {
   }
 
   /** The files that are worth being emptied, the emptiest first. */
-  #worthIt(tried: ReadonlySet<FileNumber>, room: number): readonly FileNumber[] {
+  #worthIt(tried: ReadonlySet<FileNumber>, freeBytes: number): readonly FileNumber[] {
     const { log } = this.#parts
     if (this.#isStopped) return []
-    const isNearlyFull = log.isDiskFull || room < log.stats.fileBytes * NEARLY_FULL
+    const isNearlyFull = log.isDiskFull || freeBytes < log.stats.fileBytes * NEARLY_FULL
     const shareMax = isNearlyFull ? SHARE_MAX_WHEN_FULL : SHARE_MAX
     const found: { file: FileNumber; share: number }[] = []
     for (const { file, bytes, frameBytes, unusedBytes } of log.filesOfBlocks()) {
       const copyBytes = this.#sum((container) => container.copyBytes(file))
-      if (copyBytes === 0 || !this.#fits(copyBytes, room) || tried.has(file)) continue
+      if (copyBytes === 0 || !this.#fits(copyBytes, freeBytes) || tried.has(file)) continue
       // A copy of very small parts may fill a file with its blocks long before it does with its bytes.
       const ranges = this.#sum((container) => container.rangesIn(file))
       const share = Math.max(copyBytes / bytes, ranges / FILE_BLOCKS_MAX)
@@ -187,10 +187,10 @@ export class Compaction {
     // Many small moves share a sync.
     let bytesMoved = 0
     let began = clock.monotonicMs()
-    let roomLeft = await log.room()
+    let freeLeft = await log.freeBytes()
     try {
       if (log.isDiskFull) await this.#readThrough(file)
-      for await (const bytes of this.#evacuate(file, () => partFor(roomLeft))) {
+      for await (const bytes of this.#evacuate(file, () => partFor(freeLeft))) {
         if (bytesMoved >= MOVE_BYTES_TARGET || log.isDiskFull) {
           await this.#parts.durable()
           await this.#pauseAfter(clock.monotonicMs() - began)
@@ -200,15 +200,15 @@ export class Compaction {
         // An empty part only ends a long search for the file's bytes. On a full volume nothing else here would let others run.
         if (bytes === 0) await nextLoopIteration(clock)
         // Others may have taken the room meanwhile. A copy that waits for some holds up all that comes after it, also what would free some.
-        const room = await log.room()
+        const freeBytes = await log.freeBytes()
         if (this.#isStopped) break
-        if (!hasRoom(bytes, room, MOVE_BYTES_TARGET)) {
-          if (partFor(room) >= partFor(roomLeft)) break
+        if (!hasSpace(bytes, freeBytes, MOVE_BYTES_TARGET)) {
+          if (partFor(freeBytes) >= partFor(freeLeft)) break
           // The part was cut when there was more room. What is on its way still counts as lying in the file, and would be moved again.
           await this.#parts.durable()
           return await this.#empty(file)
         }
-        roomLeft = room - bytes
+        freeLeft = freeBytes - bytes
         bytesMoved += bytes
       }
     } catch (error) {
@@ -225,7 +225,7 @@ export class Compaction {
   #planRun(): void {
     this.#runTimer?.cancel()
     if (this.#stopping.signal.aborted) return
-    this.#runTimer = this.#parts.clock.setTimer(DAMAGED_MS, () => void this.run(), { weak: true })
+    this.#runTimer = this.#parts.clock.setTimer(CORRUPT_RETRY_MS, () => void this.run(), { weak: true })
   }
 
   async #pauseAfter(ms: number): Promise<void> {
@@ -235,11 +235,11 @@ export class Compaction {
 }
 
 /** The parts of a copy shrink with the room, so that the last ones fit, too. */
-function partFor(room: number): number {
-  return Math.min(MOVE_BYTES_TARGET, Math.max(PART_BYTES_MIN, Math.floor(room * PART_PER_ROOM)))
+function partFor(freeBytes: number): number {
+  return Math.min(MOVE_BYTES_TARGET, Math.max(PART_BYTES_MIN, Math.floor(freeBytes * PART_PER_FREE_SPACE)))
 }
 
 /** Some file systems need room for each write besides, until it is done. */
-function hasRoom(copyBytes: number, room: number, writeBytes: number): boolean {
-  return copyBytes + Math.min(copyBytes, writeBytes, MOVE_BYTES_TARGET) <= room - ROOM_LEFT_MIN
+function hasSpace(copyBytes: number, freeBytes: number, writeBytes: number): boolean {
+  return copyBytes + Math.min(copyBytes, writeBytes, MOVE_BYTES_TARGET) <= freeBytes - FREE_BYTES_MIN
 }

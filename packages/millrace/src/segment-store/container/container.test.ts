@@ -75,7 +75,7 @@ test('answers come in the order of the requests, each when everything before it 
 test('those who wait for memory hear of it when operations are durable, although nobody waits for these', () => {
   const log = manualLog()
   let calls = 0
-  const container = openContainer(log, { onGivenBack: () => calls++ })
+  const container = openContainer(log, { onMemoryReleased: () => calls++ })
   create(container, 'a')
   strictEqual(calls, 0)
   log.settle()
@@ -228,12 +228,12 @@ test('where events stand by time and number outlasts restarts, from a checkpoint
   append(container, 'part', Buffer.from('merged'), 1)
   ok('operation' in container.submit({ kind: 'merge', target: 'a', source: 'part', updates: [] }))
   ok('operation' in container.submit({ kind: 'truncate', name: 'a', offset: 3_000_000 }))
-  const before = container.find('a')!.marks.numbers
+  const before = container.find('a')!.sparseIndex.numbers
   ok(before.length >= 5 * 4)
   for (let restart = 0; restart < 3; restart++) {
     await allDurable(container)
     container = openContainer(log)
-    deepStrictEqual(container.find('a')?.marks.numbers, before)
+    deepStrictEqual(container.find('a')?.sparseIndex.numbers, before)
     log.checkpoint()
   }
 })
@@ -330,8 +330,8 @@ test('very many reads at the end of one segment are answered in turns, and those
     const answer = await container.read({
       segment: container.find(name)!,
       offset: 0,
-      room: () => 1,
-      roomGrown: async () => undefined,
+      capacity: () => 1,
+      capacityGrown: async () => undefined,
     })
     if ('slices' in answer) answer.release()
     answered.push(name)
@@ -410,7 +410,7 @@ test('bytes before damaged ones are read, and a read that begins with damaged on
   const damaged = log.frames.findIndex(({ blocks }) => blocks[0]?.bytes[0] === 3)
   log.frames[damaged] = { ...log.frames[damaged]!, blocks: [] }
   const segment = container.find('a')!
-  const read = { segment, room: () => 1_000_000, roomGrown: async () => undefined }
+  const read = { segment, capacity: () => 1_000_000, capacityGrown: async () => undefined }
   const answer = await container.read({ ...read, offset: 0 })
   ok('length' in answer)
   strictEqual(answer.length, 80_000)
@@ -449,7 +449,7 @@ test('reads of a segment that is deleted while they wait for the disk are refuse
   log.settle()
   const container = openContainer(log)
   const segment = container.find('a')!
-  const read = { segment, offset: 0, room: () => 1000, roomGrown: async () => undefined }
+  const read = { segment, offset: 0, capacity: () => 1000, capacityGrown: async () => undefined }
   const answers = Promise.all([container.read(read), container.read(read)])
   container.submit({ kind: 'delete', name: 'a', type: 'stream', mustBeEmpty: false })
   log.settle()

@@ -11,25 +11,25 @@ import { assert } from '../../base/assert.ts'
 import { Fifo, mapInParallel } from '../../base/queues.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
-import { type Background, doAtOnce, type WorkKind } from '../background.ts'
+import { type Background, runInline, type WorkKind } from '../background.ts'
 import type { BlockCache } from './block-cache.ts'
 import { decodeState, encodedBytes, encodeState } from './checkpoint.ts'
-import { FrameBuilder, replayFrame, stretchOfMove } from './frame.ts'
+import { FrameBuilder, replayFrame, rangeOfMove } from './frame.ts'
 import { ContainerReader, type ReadAnswer, type ReadRequest } from './reader.ts'
 import { TailReads } from './tail-reads.ts'
 import { ContainerState } from '../state/state.ts'
 import { accept, type Outcome, type Request } from '../state/requests.ts'
-import { type Release, stretchesOfReleases } from '../state/merged-runs.ts'
+import { type Release, rangesOfReleases } from '../state/merged-runs.ts'
 import type { Segment } from '../state/segment.ts'
-import type { Stretch } from './extent.ts'
+import type { ExtentRange } from './extent.ts'
 import { Extents } from './extents.ts'
 import {
   LINKED_PER_CHECKPOINT,
   MERGE_COPY_BYTES_MAX,
   MERGE_COPY_FRAMES_MAX,
-  MOVE_READS_AT_ONCE,
+  MOVE_READS_CONCURRENCY,
   OPERATION_BYTES,
-  RANGES_AS_STRETCH,
+  RANGES_PER_RELEASE,
   RELEASED_PER_STEP,
 } from '../limits.ts'
 import {
@@ -72,7 +72,7 @@ export interface ContainerOptions {
   /** Memory of operations that are not durable yet, of all containers together. */
   readonly inFlight: { bytes: number }
   /** Called when some of it is free again. */
-  readonly onGivenBack?: () => void
+  readonly onMemoryReleased?: () => void
   /** Counts the memory of the state, of all containers together. */
   readonly stateMemory?: StateMemory
   /** Measures appends and merges as they are accepted. */
@@ -86,7 +86,7 @@ export interface ContainerOptions {
   /** Merges copy segments up to this size instead of linking them. */
   readonly mergeCopyBytesMax?: number | undefined
   /** Whether the log has room for so many more bytes for certain. */
-  readonly hasRoom?: (bytes: number) => boolean
+  readonly hasSpace?: (bytes: number) => boolean
   /** Does long work piece by piece: requests are taken in between. */
   readonly background?: Background
   /** Calls back in the next turn of the event loop. */
@@ -98,13 +98,13 @@ export class Container implements FrameSource {
   readonly time: StoreTime
   readonly #cache: BlockCache
   readonly #inFlight: { bytes: number }
-  readonly #onGivenBack: () => void
+  readonly #onMemoryReleased: () => void
   readonly #onBroken: (error: LogError) => void
   readonly #loads: SegmentLoads | undefined
   readonly #onCheckpoint: () => void
   readonly #onReleased: () => void
   readonly #mergeCopyBytesMax: number
-  readonly #hasRoom: (bytes: number) => boolean
+  readonly #hasSpace: (bytes: number) => boolean
   readonly #background: Background
   readonly #state: ContainerState
   readonly #extents: Extents
@@ -135,12 +135,12 @@ export class Container implements FrameSource {
     this.#inFlight = options.inFlight
     this.#loads = options.loads
     this.#onBroken = options.onBroken ?? ((): void => undefined)
-    this.#onGivenBack = options.onGivenBack ?? ((): void => undefined)
+    this.#onMemoryReleased = options.onMemoryReleased ?? ((): void => undefined)
     this.#onCheckpoint = options.onCheckpoint ?? ((): void => undefined)
     this.#onReleased = options.onReleased ?? ((): void => undefined)
     this.#mergeCopyBytesMax = options.mergeCopyBytesMax ?? MERGE_COPY_BYTES_MAX
-    this.#hasRoom = options.hasRoom ?? ((): boolean => true)
-    this.#background = options.background ?? doAtOnce
+    this.#hasSpace = options.hasSpace ?? ((): boolean => true)
+    this.#background = options.background ?? runInline
     this.#extents = new Extents((file) => this.#log?.unpin(file))
     this.#tailReads = new TailReads(options.defer ?? ((next): void => next()))
     this.#reader = new ContainerReader({
@@ -288,7 +288,7 @@ export class Container implements FrameSource {
     const source = this.#state.byId(merge.source)!
     this.#loads?.merged({ target: this.#state.byId(merge.target)!, source })
     // On a full volume a merge must not wait for room: the next request may be one that frees some.
-    const isSmall = source.length <= this.#mergeCopyBytesMax && this.#hasRoom(source.length)
+    const isSmall = source.length <= this.#mergeCopyBytesMax && this.#hasSpace(source.length)
     const mayCopy = isSmall && this.#frames.length < MERGE_COPY_FRAMES_MAX
     const blocks = mayCopy ? this.#reader.blocksInMemory(source) : undefined
     if (blocks === undefined) return merge
@@ -329,7 +329,7 @@ export class Container implements FrameSource {
       metadata,
       blocks,
       durable: (file) => {
-        this.#giveBack(frame)
+        this.#releaseMemory(frame)
         if (this.#failure !== undefined) return
         try {
           this.#onDurable(frame, file)
@@ -338,7 +338,7 @@ export class Container implements FrameSource {
         }
       },
       failed: (error) => {
-        this.#giveBack(frame)
+        this.#releaseMemory(frame)
         this.fail(error)
       },
     }
@@ -420,7 +420,7 @@ export class Container implements FrameSource {
           return [...this.#extents.files]
         }),
       state: () => this.#attempt(() => [...this.#encodeState()]),
-      damaged: (error) => {
+      corrupt: (error) => {
         this.#showAll()
         this.fail(error)
       },
@@ -438,7 +438,7 @@ export class Container implements FrameSource {
   fail(error: LogError): void {
     if (this.#failure !== undefined) return
     this.#failure = error
-    for (const frame of this.#frames.splice(0)) this.#giveBack(frame)
+    for (const frame of this.#frames.splice(0)) this.#releaseMemory(frame)
     while (this.#waiting.length > 0) this.#waiting.shift()!.waiter.settle(error)
     this.#tailReads.wakeAll()
   }
@@ -449,7 +449,7 @@ export class Container implements FrameSource {
     const message = `Container ${this.id} stopped because of an error in the program. What was stored is safe: start the server again. ${reason}`
     const failure = new LogError('damaged', message, { cause: error })
     this.fail(failure)
-    this.#log?.shut()
+    this.#log?.quarantine()
     this.#onBroken(failure)
     return failure
   }
@@ -501,17 +501,17 @@ export class Container implements FrameSource {
   // Becoming durable.
 
   /** Returns what a frame took: the buffers that the log wrote from, and its share of the memory for operations under way. */
-  #giveBack(frame: FrameBuilder): void {
+  #releaseMemory(frame: FrameBuilder): void {
     for (const { block } of frame.pieces) this.#cache.unpin(block)
     this.#inFlight.bytes -= frame.cost
-    this.#onGivenBack()
+    this.#onMemoryReleased()
   }
 
   #onDurable(frame: FrameBuilder, file: FileNumber): void {
     assert(frame.firstOperation === this.#durable + 1, 'Frames become durable in order')
     for (const { block, start, end } of frame.pieces)
       this.#extents.add({ extent: block.extent.id, from: block.offset + start, to: block.offset + end }, file)
-    for (const move of frame.moves) this.#extents.move(stretchOfMove(move), file)
+    for (const move of frame.moves) this.#extents.move(rangeOfMove(move), file)
     if (frame.released.length > 0) {
       const releasing = this.#releaseAll(frame.released)
       if (releasing.next().done !== true) this.#doLater(releasing, 'release')
@@ -540,7 +540,7 @@ export class Container implements FrameSource {
   /** A segment may have hundreds of thousands of stretches, and a stretch has a range in each file that it was written to. */
   *#releaseAll(released: readonly Release[]): Generator<void> {
     let left = RELEASED_PER_STEP
-    for (const stretch of stretchesOfReleases(released)) {
+    for (const stretch of rangesOfReleases(released)) {
       let { from } = stretch
       do {
         if (left <= 0) {
@@ -548,16 +548,16 @@ export class Container implements FrameSource {
           left = RELEASED_PER_STEP
         }
         if (this.#failure !== undefined) return
-        const { to, ranges } = this.#extents.firstPart({ ...stretch, from }, left * RANGES_AS_STRETCH)
+        const { to, ranges } = this.#extents.firstPart({ ...stretch, from }, left * RANGES_PER_RELEASE)
         this.#release({ extent: stretch.extent, from, to })
-        left -= 1 + Math.floor(ranges / RANGES_AS_STRETCH)
+        left -= 1 + Math.floor(ranges / RANGES_PER_RELEASE)
         from = to
       } while (from < stretch.to)
     }
     this.#onReleased()
   }
 
-  #release(stretch: Stretch): void {
+  #release(stretch: ExtentRange): void {
     const extent = this.#extents.get(stretch.extent)
     if (extent !== undefined) this.#cache.release(extent, stretch.from, stretch.to)
     this.#extents.release(stretch)
@@ -596,7 +596,7 @@ export class Container implements FrameSource {
   async *readToMove(file: FileNumber, partBytes: () => number): AsyncGenerator<readonly ReadMove[], void> {
     for (const stretches of this.#extents.toMove(file, partBytes)) {
       // Each read waits for a turn of the event loop. One after the other, a busy server would fill files faster than it empties them.
-      const read = await mapInParallel(stretches, MOVE_READS_AT_ONCE, (stretch) =>
+      const read = await mapInParallel(stretches, MOVE_READS_CONCURRENCY, (stretch) =>
         this.#readLeft(stretch, file),
       )
       if (this.#failure !== undefined) throw this.#failure
@@ -605,7 +605,7 @@ export class Container implements FrameSource {
   }
 
   /** Reads what truncations and deletions have left of a stretch, put together in blocks that are as large as possible. */
-  async #readLeft(stretch: Stretch, file: FileNumber): Promise<ReadMove | undefined> {
+  async #readLeft(stretch: ExtentRange, file: FileNumber): Promise<ReadMove | undefined> {
     const extent = this.#extents.get(stretch.extent)
     if (extent === undefined) return undefined
     // It was part of one range. If that is gone, a search for the file would go through all later ones.

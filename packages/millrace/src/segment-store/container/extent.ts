@@ -17,7 +17,7 @@ export interface Extent {
 }
 
 /** Bytes of an extent, wherever they are. */
-export interface Stretch {
+export interface ExtentRange {
   readonly extent: number
   readonly from: number
   readonly to: number

@@ -3,7 +3,7 @@
  * knows where in a file a byte is.
  */
 import { LongList } from '../../base/long-list.ts'
-import type { CacheBlock, Extent, Stretch } from './extent.ts'
+import type { CacheBlock, Extent, ExtentRange } from './extent.ts'
 import { type Range, Ranges } from './ranges.ts'
 import { OPERATION_BYTES } from '../limits.ts'
 import type { FileNumber } from '../log/durable-log.ts'
@@ -67,7 +67,7 @@ export class Extents {
    * Records that a file holds these bytes, the newest of their extent. What was recorded from there on before is void: a start
    * reads the last frames once more, and has written some of them to another file.
    */
-  add({ extent: id, from, to }: Stretch, file: FileNumber): void {
+  add({ extent: id, from, to }: ExtentRange, file: FileNumber): void {
     const extent = this.ensure(id)
     const { ranges } = extent
     let { last } = ranges
@@ -86,13 +86,13 @@ export class Extents {
   }
 
   /** Records that bytes were copied to `file` from an older one. Those that were given up meanwhile stay given up. */
-  move({ extent, from, to }: Stretch, file: FileNumber): void {
+  move({ extent, from, to }: ExtentRange, file: FileNumber): void {
     const found = this.#extents.get(extent)
     if (found !== undefined) this.#assign(found, { from, to, file })
   }
 
   /** Gives up bytes that no segment has any more. */
-  release({ extent, from, to }: Stretch): void {
+  release({ extent, from, to }: ExtentRange): void {
     const found = this.#extents.get(extent)
     if (found === undefined) return
     this.#assign(found, { from, to })
@@ -100,7 +100,7 @@ export class Extents {
   }
 
   /** Where a stretch has to end to have at most so many ranges, and how many it has then. */
-  firstPart({ extent, from, to }: Stretch, rangesMax: number): { to: number; ranges: number } {
+  firstPart({ extent, from, to }: ExtentRange, rangesMax: number): { to: number; ranges: number } {
     const ranges = this.#extents.get(extent)?.ranges
     if (ranges === undefined) return { to, ranges: 0 }
     const first = ranges.indexAt(from)
@@ -109,7 +109,7 @@ export class Extents {
   }
 
   /** Gives up all bytes but these, which come in ascending order for each extent. */
-  keepOnly(needed: Iterable<Stretch>): void {
+  keepOnly(needed: Iterable<ExtentRange>): void {
     const ends = new Map<number, number>()
     const releaseTo = (extent: number, to: number): void =>
       this.release({ extent, from: ends.get(extent) ?? 0, to })
@@ -144,9 +144,9 @@ export class Extents {
    * The bytes in a file, gathered for frames: each takes a page at least, however small it is. Those of a frame are looked up when it is asked for.
    * A large store has millions of ranges to search: then some lists are empty, so that others get a turn.
    */
-  *toMove(file: FileNumber, partBytes: () => number): Generator<readonly Stretch[]> {
+  *toMove(file: FileNumber, partBytes: () => number): Generator<readonly ExtentRange[]> {
     if (!this.holds(file)) return
-    let gathered: Stretch[] = []
+    let gathered: ExtentRange[] = []
     let bytes = 0
     let searched = 0
     for (const extent of this.#extents.values()) {

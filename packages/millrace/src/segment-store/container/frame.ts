@@ -3,9 +3,9 @@ import { shortLived } from '../../base/bytes.ts'
 import { BinaryReader, BinaryWriter, FormatError } from '../binary.ts'
 import type { Effects } from '../state/state.ts'
 import type { Segment } from '../state/segment.ts'
-import { type Release, stretchesOfReleases } from '../state/merged-runs.ts'
+import { type Release, rangesOfReleases } from '../state/merged-runs.ts'
 import type { CheckpointParts } from './checkpoint.ts'
-import type { CacheBlock, Stretch } from './extent.ts'
+import type { CacheBlock, ExtentRange } from './extent.ts'
 import { FRAME_BYTES_TARGET, FRAME_PIECES_MAX, OPERATION_BYTES, PART_BYTES } from '../limits.ts'
 import type { Block, Frame, RecoveredFrame } from '../log/durable-log.ts'
 import { type Move, type Operation, readOperation, writeOperation } from '../state/operation.ts'
@@ -144,10 +144,10 @@ export function replayFrame(
   known: number,
 ): { readonly last: number; readonly linked: number } {
   const effects: Effects = { changed: new Set(), released: [], linked: 0 }
-  const moved: Stretch[] = []
+  const moved: ExtentRange[] = []
   let last = known
   for (const [number, operation] of readFrame(frame.metadata)) {
-    if (operation.kind === 'move') moved.push(stretchOfMove(operation))
+    if (operation.kind === 'move') moved.push(rangeOfMove(operation))
     if (number <= last) continue // The checkpoint has it.
     if (number !== last + 1)
       throw new FormatError(`Operation ${number} follows ${last}: an operation is missing`)
@@ -160,10 +160,10 @@ export function replayFrame(
   }
   for (const stretch of moved) extents.move(stretch, frame.file)
   // At once: millions of segments may have come and gone since the checkpoint, more than the heap has room for.
-  for (const stretch of stretchesOfReleases(effects.released)) extents.release(stretch)
+  for (const stretch of rangesOfReleases(effects.released)) extents.release(stretch)
   return { last, linked: effects.linked }
 }
 
-export function stretchOfMove({ extent, offset, length }: Move): Stretch {
+export function rangeOfMove({ extent, offset, length }: Move): ExtentRange {
   return { extent, from: offset, to: offset + length }
 }

@@ -16,9 +16,9 @@ export interface ReadRequest extends TailRead {
   readonly offset: number
   /** Whether the client does not want the answer any more. When that changes, the caller calls `wake`, if it is set. */
   isCancelled?(): boolean
-  /** Bytes that the client can take now. At 0 the read holds no memory, and asks again after `roomGrown`. */
-  room(): number
-  roomGrown(): Promise<void>
+  /** Bytes that the client can take now. At 0 the read holds no memory, and asks again after `capacityGrown`. */
+  capacity(): number
+  capacityGrown(): Promise<void>
 }
 
 /** The slices do not change until `release`, which must be called once. */
@@ -80,9 +80,9 @@ export class ContainerReader {
       if (refused !== undefined) return { refused }
       const isCancelled = request.isCancelled?.() === true
       if (offset < segment.durableLength && !isCancelled) {
-        const bytesMax = request.room()
-        if (bytesMax > 0) return this.#takeAtOnce(request, bytesMax) ?? this.#collect(request, bytesMax)
-        await request.roomGrown()
+        const bytesMax = request.capacity()
+        if (bytesMax > 0) return this.#takeCached(request, bytesMax) ?? this.#collect(request, bytesMax)
+        await request.capacityGrown()
         continue
       }
       const isFar = offset > segment.length
@@ -105,7 +105,7 @@ export class ContainerReader {
   }
 
   /** Readers at the tail nearly always find all that they can get in one block. */
-  #takeAtOnce({ segment, offset }: ReadRequest, bytesMax: number): ReadResult | undefined {
+  #takeCached({ segment, offset }: ReadRequest, bytesMax: number): ReadResult | undefined {
     const length = Math.min(bytesMax, segment.durableLength - offset)
     const at = locate(segment, offset)
     const extent = this.#extents.get(at.extent)

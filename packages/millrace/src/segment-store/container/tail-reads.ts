@@ -16,7 +16,7 @@ export class TailReads {
   /** Those of each segment that has changed. The segments take turns. */
   readonly #due = new Fifo<Iterator<TailRead, undefined>>()
   readonly #defer: (callback: () => void) => void
-  #isTurnDue = false
+  #isWakeDue = false
 
   constructor(defer: (callback: () => void) => void) {
     this.#defer = defer
@@ -48,7 +48,7 @@ export class TailReads {
       this.#waiting.delete(segment)
       this.#due.push(reads.values())
     }
-    if (!this.#isTurnDue) this.#wakeSome()
+    if (!this.#isWakeDue) this.#wakeSome()
   }
 
   #wakeSome(): void {
@@ -62,7 +62,7 @@ export class TailReads {
       wake?.()
       left--
     }
-    this.#isTurnDue = this.#due.length > 0
-    if (this.#isTurnDue) this.#defer(() => this.#wakeSome())
+    this.#isWakeDue = this.#due.length > 0
+    if (this.#isWakeDue) this.#defer(() => this.#wakeSome())
   }
 }

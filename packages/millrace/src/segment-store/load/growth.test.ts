@@ -4,7 +4,7 @@ import type { Segment } from '../state/segment.ts'
 import { GrownSegments } from './growth.ts'
 
 function append(growth: GrownSegments, segment: Segment, bytes: number): void {
-  growth.note(segment, bytes)
+  growth.record(segment, bytes)
   segment.length += bytes
 }
 

@@ -13,7 +13,7 @@ export class GrownSegments {
   readonly #known = new WeakSet<Segment>()
   #onGrown: (() => void) | undefined
 
-  note(segment: Segment, bytes: number): void {
+  record(segment: Segment, bytes: number): void {
     if (this.#grown === undefined) return
     const growth = this.#grown.get(segment.name)
     if (growth !== undefined) {

@@ -34,7 +34,7 @@ const SPREAD_MS_MAX = 10 * 60_000
 const SPREAD_MS_MIN = 1000
 
 /** Pause between two attempts to make room for further segments, since each of them looks at all segments. */
-const ROOM_PAUSE_MS = 1000
+const EVICTION_PAUSE_MS = 1000
 
 /** Segments without events for this long make room for others. Newer segments are not yet compared with others. */
 const QUIET_MS = 10_000
@@ -52,7 +52,7 @@ export class SegmentLoads {
   #updatedAtMs: number
   /** Time of the first append after the caller stopped to poll. */
   #resumedAtMs: number
-  #roomMadeAtMs = -Infinity
+  #evictedAtMs = -Infinity
   #onAppended: (() => void) | undefined
 
   constructor(clock: Clock, options: { segmentsMax?: number } = {}) {
@@ -68,7 +68,7 @@ export class SegmentLoads {
     readonly eventCount: number
     readonly length: number
   }): void {
-    this.grown.note(append.segment, append.length)
+    this.grown.record(append.segment, append.length)
     this.traffic.appended(append.segment, append.eventCount, append.length)
     const measure = this.#measureOf(append.segment)
     if (measure === undefined) return
@@ -80,7 +80,7 @@ export class SegmentLoads {
   /** Counts a merge that was accepted, before it changes the source. */
   merged(merge: { readonly target: Segment; readonly source: Segment }): void {
     const { target, source } = merge
-    this.grown.note(target, source.length)
+    this.grown.record(target, source.length)
     this.traffic.appended(target, eventsIn(source.attributes), source.length)
     const measure = this.#measureOf(target)
     if (measure === undefined) return
@@ -125,7 +125,7 @@ export class SegmentLoads {
     }
     const nowMs = this.#clock.monotonicMs()
     const scope = scopeOf(segment.name)
-    if (!this.#places.mayTakeMore(scope)) this.#makeRoom(nowMs)
+    if (!this.#places.mayTakeMore(scope)) this.#evictIdle(nowMs)
     if (!this.#places.mayTakeMore(scope)) return undefined
     const measure = new Measure({ scope, segment: segment.name }, nowMs)
     this.#places.take(scope, 1)
@@ -155,9 +155,9 @@ export class SegmentLoads {
   }
 
   /** Forgets quiet segments, and then the slow ones of scopes that still have no room. */
-  #makeRoom(nowMs: number): void {
-    if (nowMs - this.#roomMadeAtMs < ROOM_PAUSE_MS) return
-    this.#roomMadeAtMs = nowMs
+  #evictIdle(nowMs: number): void {
+    if (nowMs - this.#evictedAtMs < EVICTION_PAUSE_MS) return
+    this.#evictedAtMs = nowMs
     this.#update(nowMs)
     for (const [segment, measure] of this.#measures)
       if (nowMs - measure.lastEventAtMs > QUIET_MS) this.#forget(segment)

@@ -3,12 +3,12 @@
  * takes files of another one for its own. What is damaged stays as it is, and so stays damaged.
  */
 import { readCheckpoint, writeCheckpoint } from './checkpoints/checkpoint-file.ts'
-import { type EndMark, LogError } from './durable-log.ts'
+import { type EndMarker, LogError } from './durable-log.ts'
 import { type DiskDirectory, replaceFile, withFile } from './files/files.ts'
-import { ANCHOR_BYTES_MAX, decodeAnchor, encodeAnchor } from './format/anchor.ts'
+import { MANIFEST_BYTES_MAX, decodeManifest, encodeManifest } from './format/manifest.ts'
 import { StoredIndex } from './format/block-index.ts'
-import { encodeMark, endOf, HEADER_BYTES, PAGE_BYTES, readHeader, writeHeader } from './format/frame.ts'
-import { ANCHOR_NAME, indexName, parseNames } from './format/names.ts'
+import { encodeMarker, endOf, HEADER_BYTES, PAGE_BYTES, readHeader, writeHeader } from './format/frame.ts'
+import { MANIFEST_NAME, indexName, parseNames } from './format/names.ts'
 import { decodeLogHeader, encodeLogHeader } from './files/log-file.ts'
 import { scanIndex } from './recovery/scan-index.ts'
 import { readEither, writeTwice } from './files/two-copies.ts'
@@ -51,14 +51,18 @@ export function adoptFrames(
 }
 
 /** Ends the newest log file with its mark. */
-export async function addMark(
+export async function addMarker(
   log: DiskDirectory,
-  { name, bytes: position, mark }: { readonly name: string; readonly bytes: number; readonly mark: EndMark },
+  {
+    name,
+    bytes: position,
+    mark,
+  }: { readonly name: string; readonly bytes: number; readonly mark: EndMarker },
   storeId: Buffer,
 ): Promise<void> {
   const [fileNumber] = parseNames([name]).fileNumbers
   if (fileNumber === undefined) return
-  const page = encodeMark(
+  const page = encodeMarker(
     { ...mark, fileNumber, position, durableThrough: mark.sequence - 1 },
     { storeId, last: false },
   )
@@ -81,22 +85,22 @@ export async function addIndex(
     (await withFile(log.disk, `${log.directory}/${name}`, 'read', async (file) =>
       scanIndex({ file, storeId, fileNumber, bytes: await file.size() }),
     ))
-  if ('damage' in index && index.damage !== undefined) return undefined
+  if ('corruption' in index && index.corruption !== undefined) return undefined
   await replaceFile(log, indexName(fileNumber), index.encode({ storeId, fileNumber }))
   return indexName(fileNumber)
 }
 
 /** Changes the owner of the anchor and the checkpoints that it names. */
 export async function adoptCheckpoints(log: DiskDirectory, { before, after }: Owners): Promise<void> {
-  const anchor = await readEither(log, ANCHOR_NAME, {
-    bytesMax: ANCHOR_BYTES_MAX,
-    decode: (bytes) => decodeAnchor(bytes, before),
+  const manifest = await readEither(log, MANIFEST_NAME, {
+    bytesMax: MANIFEST_BYTES_MAX,
+    decode: (bytes) => decodeManifest(bytes, before),
   })
-  if (anchor === undefined) {
-    const path = `${log.directory}/${ANCHOR_NAME}`
+  if (manifest === undefined) {
+    const path = `${log.directory}/${MANIFEST_NAME}`
     throw new LogError('damaged', `${path} is damaged or of another store`, { path })
   }
-  for (const { container, checkpoint } of anchor.entries) {
+  for (const { container, checkpoint } of manifest.entries) {
     if (checkpoint === 0) continue
     const id = { container, number: checkpoint }
     try {
@@ -107,5 +111,5 @@ export async function adoptCheckpoints(log: DiskDirectory, { before, after }: Ow
       if (!(error instanceof LogError) || error.code !== 'damaged') throw error
     }
   }
-  await writeTwice(log, ANCHOR_NAME, encodeAnchor(anchor, after))
+  await writeTwice(log, MANIFEST_NAME, encodeManifest(manifest, after))
 }

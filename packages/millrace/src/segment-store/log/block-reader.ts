@@ -4,7 +4,7 @@
  */
 import { ByteBudget } from '../../base/byte-budget.ts'
 import { type Disk, DiskError, type File } from '../../base/host.ts'
-import { readDamaged } from '../read-damaged.ts'
+import { tolerantRead } from '../tolerant-read.ts'
 import { blockCrc } from './format/block-crc.ts'
 import { type BlockKey, INDEX_BYTES_MAX, type IndexEntry, StoredIndex } from './format/block-index.ts'
 import { asLogError, isFull, noBytesIfUnreadable } from './files/disk-failure.ts'
@@ -27,7 +27,7 @@ export interface BlockReaderOptions {
   readonly directory: string
   readonly storeId: Buffer
   /** Called when a damaged or missing index was rebuilt. */
-  readonly onDamage: (error: LogError) => void
+  readonly onCorruption: (error: LogError) => void
   readonly blockBuffer: () => Buffer
   /** Called when an index could not be written. */
   readonly onFailure: (error: unknown) => void
@@ -73,7 +73,7 @@ export class BlockReader {
   async #read(file: LogFile, key: BlockKey): Promise<Block> {
     const entry = await this.#find(file, key)
     // The file may have been cut since its index was written.
-    if (entry.position + entry.length > file.bytes) throw damagedBlock(file, key, entry.position)
+    if (entry.position + entry.length > file.bytes) throw corruptBlock(file, key, entry.position)
     const known = this.#ahead.find(file, key, entry)
     if (known !== undefined) {
       const block = { extent: key.extent, offset: entry.offset, bytes: known }
@@ -86,7 +86,7 @@ export class BlockReader {
     const bytes = await this.#readBytes(file, key, { entry, onUnreadable })
     const block: Block = { extent: key.extent, offset: entry.offset, bytes }
     if (bytes.length < entry.length || blockCrc(key.container, block) !== entry.crc)
-      throw damagedBlock(file, key, entry.position, unreadable)
+      throw corruptBlock(file, key, entry.position, unreadable)
     return block
   }
 
@@ -105,7 +105,7 @@ export class BlockReader {
       ? this.#options.blockBuffer().subarray(0, wanted)
       : Buffer.allocUnsafeSlow(wanted)
     const filled = await this.#withFile(file, (opened) =>
-      readDamaged(opened, bytes, position, onUnreadable),
+      tolerantRead(opened, bytes, position, onUnreadable),
     ).finally(() => this.#reading.release(wanted))
     if (isAlone) return bytes.subarray(0, filled)
     this.#ahead.keep(file, key, { position, bytes: bytes.subarray(0, filled) })
@@ -136,7 +136,7 @@ export class BlockReader {
     if (file.index !== undefined) {
       const entry = file.index.find(key)
       if (entry !== undefined) return entry
-      throw file.index.damage === undefined ? notFound(file, key) : lost(file, key)
+      throw file.index.corruption === undefined ? notFound(file, key) : lost(file, key)
     }
     const loading = this.#loading.get(file.fileNumber)
     const known = this.#cachedIndex(file) ?? (loading && (await loading))
@@ -157,7 +157,7 @@ export class BlockReader {
     const { fileNumber } = file
     const running = this.#loading.get(fileNumber)
     if (running !== undefined) return running
-    const load = this.#loadInTurn(file, key)
+    const load = this.#loadQueued(file, key)
     this.#loading.set(fileNumber, load)
     try {
       const index = await load
@@ -169,7 +169,7 @@ export class BlockReader {
     }
   }
 
-  async #loadInTurn(file: LogFile, key: BlockKey): Promise<StoredIndex> {
+  async #loadQueued(file: LogFile, key: BlockKey): Promise<StoredIndex> {
     await this.#loadingBytes.acquire(INDEX_BYTES_MAX, { signal: this.#closing.signal })
     return this.#loadIndex(file, key).finally(() => this.#loadingBytes.release(INDEX_BYTES_MAX))
   }
@@ -190,14 +190,14 @@ export class BlockReader {
   }
 
   async #loadIndex(file: LogFile, key: BlockKey): Promise<StoredIndex> {
-    const { disk, directory, storeId, onDamage, onFailure } = this.#options
+    const { disk, directory, storeId, onCorruption, onFailure } = this.#options
     const { fileNumber } = file
     const name = indexName(fileNumber)
     const path = `${directory}/${name}`
     const bytes = await readWholeFile(disk, path, INDEX_BYTES_MAX).catch(noBytesIfUnreadable)
     const index = bytes === undefined ? undefined : StoredIndex.parse(bytes, { storeId, fileNumber })
     if (index?.find(key) !== undefined) return index
-    const damage = new LogError(
+    const corruption = new LogError(
       'damaged',
       `${path} is damaged or missing; it is made again from ${file.path}`,
       {
@@ -206,13 +206,13 @@ export class BlockReader {
       },
     )
     // A crash may have come before the index was written.
-    if (bytes !== undefined && index === undefined) onDamage(damage)
+    if (bytes !== undefined && index === undefined) onCorruption(corruption)
     const again = await this.#withFile(file, (opened) =>
       scanIndex({ file: opened, storeId, fileNumber, bytes: file.bytes }),
     )
     try {
       // Without the block, a part of the file is missing, and may be put back.
-      if (again.damage === undefined && again.find(key) !== undefined)
+      if (again.corruption === undefined && again.find(key) !== undefined)
         await replaceFile(this.#options, name, again.encode({ storeId, fileNumber }))
     } catch (error) {
       // On a full volume the index is rebuilt each time it is needed.
@@ -280,7 +280,7 @@ function lost(file: LogFile, key: BlockKey): LogError {
   return new LogError('damaged', message, { path: file.path })
 }
 
-function damagedBlock(file: LogFile, key: BlockKey, position: number, unreadable?: DiskError): LogError {
+function corruptBlock(file: LogFile, key: BlockKey, position: number, unreadable?: DiskError): LogError {
   const reason = unreadable?.message ?? `it is not what was written for ${describe(key)}`
   const message = `${file.path} at ${position} is damaged: ${reason}`
   return new LogError('damaged', message, { path: file.path, position, cause: unreadable })

@@ -74,12 +74,12 @@ export interface ContainerLog {
    * The container has failed and gives no more frames. Those it gave are kept for the next start, but no later file is kept for
    * want of a checkpoint.
    */
-  shut(): void
+  quarantine(): void
 }
 
 export type DiskSpace =
   | 'open'
-  /** `onRoom` will tell more soon. */
+  /** `onDiskSpace` will tell more soon. */
   | 'wait'
   /** The volume is full. Only what frees room is written, and small changes; this ends when there is room again. */
   | 'full'
@@ -99,11 +99,11 @@ export interface HeldFile {
   /** Set for log files, which keep the bytes they have for ever: whether more of them may matter later. */
   readonly grows?: boolean
   /** For the newest log file. The mark that ends these bytes will be overwritten, and only it tells whose the last frame was if that is damaged. */
-  readonly mark?: EndMark
+  readonly mark?: EndMarker
 }
 
 /** See `FrameHeader`. All frames before `sequence` are durable. */
-export interface EndMark {
+export interface EndMarker {
   readonly epoch: number
   readonly epochStart: number
   readonly sequence: number
@@ -150,7 +150,7 @@ export interface DurableLog {
   /** The volume has no room for the next file or for the reserve. Small appends may still be taken for a while. */
   readonly isDiskFull: boolean
   /** Bytes that the volume still has for the log, with the reserve. */
-  room(): Promise<number>
+  freeBytes(): Promise<number>
   /** The failed write or sync that ended the log. */
   readonly failure: LogError | undefined
   readonly stats: LogStats
@@ -192,7 +192,7 @@ export interface ContainerRecovery {
    * Acknowledged operations of this container are lost. Nothing more follows, though frames may have come before. The container
    * stays shut; others are not affected.
    */
-  damaged(error: LogError): void
+  corrupt(error: LogError): void
 }
 
 export interface RecoveredFrame {

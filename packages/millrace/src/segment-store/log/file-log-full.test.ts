@@ -279,7 +279,7 @@ test('under a quota a log tries ever more rarely to give a checkpoint its copy, 
     }
     container.onCheckpointDue = () => void (saving ??= save())
     const isCopy = (name: string): boolean => /checkpoint.*\.copy/.test(name)
-    const makeRoom = disk.inject({ action: 'write', path: isCopy, code: 'full' })
+    const evictIdle = disk.inject({ action: 'write', path: isCopy, code: 'full' })
     container.onCheckpointDue()
     // As a store does on a full volume.
     for (let seconds = 0; seconds < 600; seconds++) {
@@ -288,7 +288,7 @@ test('under a quota a log tries ever more rarely to give a checkpoint its copy, 
     }
     ok(checkpoints < 15, `It has written ${checkpoints} checkpoints`)
     await world.sleep(1000)
-    makeRoom()
+    evictIdle()
     await world.sleep(600_000)
     ok((await host.disk.list(LOG_DIRECTORY)).some(isCopy))
     disk.inject({ action: 'write', path: isCopy, code: 'full' })

@@ -235,17 +235,17 @@ test('a checkpoint bounds what a start reads, and an idle container needs no new
 })
 
 test('checkpoints that are made together share an anchor, unless the volume has little room', async () => {
-  for (const hasRoom of [true, false])
-    await simulate(`shared anchor, ${hasRoom}`, async (world) => {
+  for (const hasSpace of [true, false])
+    await simulate(`shared anchor, ${hasSpace}`, async (world) => {
       const node = world.node('a')
       const store = new LogStore(8)
-      if (!hasRoom) node.disk.capacityBytes = 512 * 1024
+      if (!hasSpace) node.disk.capacityBytes = 512 * 1024
       await store.open(node.host)
       await Promise.all(store.containers.map((container) => putDurably(container)))
       await world.sleep(1000)
       const anchors = countAnchors(node, 'rename')
       await Promise.all(store.containers.map((container) => container.checkpoint()))
-      strictEqual(anchors(), hasRoom ? 1 : 8)
+      strictEqual(anchors(), hasSpace ? 1 : 8)
       node.crash({ power: true })
       await store.open(node.restart())
       deepStrictEqual(store.damaged, [])
@@ -259,7 +259,7 @@ test('checkpoints that would share an anchor leave the reserve alone if a quota 
     node.disk.hasQuota = true
     const store = new LogStore(8)
     let wasFull = false
-    await store.open(node.host, { onRoom: () => (wasFull ||= store.log.isDiskFull) })
+    await store.open(node.host, { onDiskSpace: () => (wasFull ||= store.log.isDiskFull) })
     await Promise.all(store.containers.map((container) => putDurably(container)))
     const saveAll = (): Promise<unknown> =>
       Promise.all(store.containers.map(({ log }) => log.beginCheckpoint().save([Buffer.alloc(30_000)])))
@@ -278,13 +278,13 @@ test('checkpoints whose shared anchor finds no room do not count, end nothing, a
     await store.open(node.host)
     await Promise.all(store.containers.map((container) => putDurably(container)))
     await world.sleep(1000)
-    const makeRoom = node.disk.inject({
+    const evictIdle = node.disk.inject({
       action: 'write',
       path: isNewAnchor,
       code: 'full',
     })
     await Promise.all(store.containers.map((container) => failsWith(container.checkpoint(), 'full')))
-    makeRoom()
+    evictIdle()
     const anchors = countAnchors(node, 'rename')
     await world.sleep(2000)
     ok(anchors() > 0, 'Nobody has asked for it')
@@ -303,10 +303,10 @@ test('a log that is closed does not make up for an anchor that found no room: th
     await store.open(node.host)
     await putDurably(store.container(0))
     await world.sleep(1000)
-    const makeRoom = node.disk.inject({ action: 'write', path: isNewAnchor, code: 'full' })
+    const evictIdle = node.disk.inject({ action: 'write', path: isNewAnchor, code: 'full' })
     await failsWith(store.container(0).checkpoint(), 'full')
     await store.log.close()
-    makeRoom()
+    evictIdle()
     const anchors = countAnchors(node, 'write')
     store.log.requestCheckpoints()
     await world.sleep(2000)
@@ -352,10 +352,10 @@ test('beginning a checkpoint cancels the previous one, and the log asks for one 
 test('with large files and much room, checkpoints wait for 128 MiB of them or until three seconds after the last ones', async () => {
   const MIB = 1024 ** 2
   const lengths = Array.from({ length: 16 }, () => 64 * 1024)
-  for (const hasRoom of [true, false])
-    await simulate(`rounds of checkpoints, ${hasRoom}`, async (world) => {
+  for (const hasSpace of [true, false])
+    await simulate(`rounds of checkpoints, ${hasSpace}`, async (world) => {
       const node = world.node('a')
-      if (!hasRoom) node.disk.capacityBytes = 128 * MIB
+      if (!hasSpace) node.disk.capacityBytes = 128 * MIB
       const store = new LogStore(1)
       await store.open(node.host, { fileBytesFirst: 16 * MIB, fileBytesMax: 16 * MIB })
       const container = store.container(0)
@@ -368,10 +368,10 @@ test('with large files and much room, checkpoints wait for 128 MiB of them or un
       strictEqual(asked, 1)
       await container.checkpoint()
       await fillFile()
-      strictEqual(asked, hasRoom ? 1 : 2)
+      strictEqual(asked, hasSpace ? 1 : 2)
       await world.sleep(3000)
       strictEqual(asked, 2)
-      if (!hasRoom) return
+      if (!hasSpace) return
       await container.checkpoint()
       const beganMs = node.host.clock.monotonicMs()
       const before = store.log.stats.frameBytes

@@ -26,11 +26,11 @@ import {
 } from './durable-log.ts'
 import { FilePreparer } from './files/file-preparer.ts'
 import { freeBytesOf, sizeOf } from './files/files.ts'
-import { type Anchor, encodeAnchor } from './format/anchor.ts'
+import { type Manifest, encodeManifest } from './format/manifest.ts'
 import { FileSet } from './files/file-set.ts'
 import { NO_CONTAINER, PAGE_BYTES } from './format/frame.ts'
-import { ANCHOR_NAME, checkpointNames, indexName, logName } from './format/names.ts'
-import { FIRST_FRAME_POSITION, LAST_MARK_BYTES, type LogFile, type LogRun } from './files/log-file.ts'
+import { MANIFEST_NAME, checkpointNames, indexName, logName } from './format/names.ts'
+import { FIRST_FRAME_POSITION, LAST_MARKER_BYTES, type LogFile, type LogRun } from './files/log-file.ts'
 import { LogWriter, WriterContainer } from './log-writer.ts'
 import type { RecoveredContainer } from './recovery/containers.ts'
 import { type StartedLog, startLog } from './recovery/start.ts'
@@ -70,9 +70,9 @@ export interface FileLogOptions {
   /** Provides buffers of `BLOCK_BYTES_MAX` to read blocks into. */
   readonly blockBuffer?: () => Buffer
   /** Called for damage that was repaired from other copies of the same information. */
-  readonly onDamage?: (error: LogError) => void
+  readonly onCorruption?: (error: LogError) => void
   /** Called when `diskSpace` may have changed. */
-  readonly onRoom?: () => void
+  readonly onDiskSpace?: () => void
   /** Called once, when a write or sync has failed and ended the log. */
   readonly onFailure?: (error: LogError) => void
 }
@@ -84,9 +84,9 @@ const DEFAULTS = {
   largeFileBytes: 16 * 1024 * 1024,
   sparseFrom: 0.8,
   onProgress: (): void => undefined,
-  onDamage: (): void => undefined,
+  onCorruption: (): void => undefined,
   blockBuffer: (): Buffer => Buffer.allocUnsafeSlow(BLOCK_BYTES_MAX),
-  onRoom: (): void => undefined,
+  onDiskSpace: (): void => undefined,
   onFailure: (): void => undefined,
 }
 
@@ -145,11 +145,11 @@ class FileLog implements DurableLog {
     const { clock } = settings.host
     this.#clock = clock
     this.#largeFileBytes = settings.largeFileBytes
-    const { onDamage, blockBuffer } = settings
+    const { onCorruption, blockBuffer } = settings
     this.#recovered = new Map(containers.map((one) => [one.container, one]))
     this.#unknown = start.unknown
     const onFailure = (error: unknown): void => this.#writer.fail(error)
-    this.#reader = new BlockReader({ ...run, onDamage, onFailure, blockBuffer })
+    this.#reader = new BlockReader({ ...run, onCorruption, onFailure, blockBuffer })
     this.#preparer = new FilePreparer({
       ...settings,
       run,
@@ -157,7 +157,7 @@ class FileLog implements DurableLog {
       fileNumber: file.fileNumber + 1,
       onChange: () => {
         this.#writer.pump()
-        settings.onRoom()
+        settings.onDiskSpace()
       },
       bytesForFile: () => this.#checkpoints.bytesForFile(),
       onStuck: (bytes) => this.#checkpoints.spareCopy(bytes),
@@ -180,7 +180,7 @@ class FileLog implements DurableLog {
       previousContainer: start.lastContainer,
       onFileSealed: (sealed) => this.#files.seal(sealed),
       onFileEntered: (entered) => this.#onFileEntered(entered),
-      onFileUsed: () => this.#checkpoints.noteFile(),
+      onFileUsed: () => this.#checkpoints.recordFile(),
       onFailed: (error) => {
         this.#files.stop()
         this.#roundTimer?.cancel()
@@ -196,31 +196,31 @@ class FileLog implements DurableLog {
       bytesFrom: (file) => this.#files.bytesFrom(file),
       freeBytes: () => freeBytesOf(this.#run),
       refusal: () => this.#writer.failure ?? this.#closed,
-      onAnchored: () => this.#files.freeUnneeded(),
+      onManifestWritten: () => this.#files.freeUnneeded(),
       onRetry: () => this.requestCheckpoints(),
-      onRoom: () => {
-        if (this.#checkpoints.keepsRoom) this.#preparer.giveWay().catch(onFailure)
-        settings.onRoom()
+      onDiskSpace: () => {
+        if (this.#checkpoints.keepsHeadroom) this.#preparer.releaseSpares().catch(onFailure)
+        settings.onDiskSpace()
       },
     })
     this.#addFiles(start)
     run.reserve.onChange = () => {
       this.#preparer.prepare(0)
-      settings.onRoom()
+      settings.onDiskSpace()
     }
     if (run.reserve.isShort) this.#preparer.prepare(0)
   }
 
   diskSpace(pendingBytes: number, newBytes: number): DiskSpace {
-    this.#checkpoints.lookIfDue(pendingBytes)
-    const diskSpace = this.#writer.diskSpace(pendingBytes, newBytes, this.#checkpoints.keepsRoom)
+    this.#checkpoints.checkIfDue(pendingBytes)
+    const diskSpace = this.#writer.diskSpace(pendingBytes, newBytes, this.#checkpoints.keepsHeadroom)
     return diskSpace === 'full' && this.#checkpoints.isScarce ? 'scarce' : diskSpace
   }
 
   measure(): Promise<void> {
     const atMs = this.#clock.monotonicMs()
     if (atMs - this.#measured.atMs >= MEASURE_MS)
-      this.#measured = { atMs, done: this.#checkpoints.lookAtRoom() }
+      this.#measured = { atMs, done: this.#checkpoints.checkHeadroom() }
     return this.#measured.done
   }
 
@@ -235,10 +235,10 @@ class FileLog implements DurableLog {
   }
 
   get isDiskFull(): boolean {
-    return this.#writer.isDiskFull || this.#checkpoints.keepsRoom
+    return this.#writer.isDiskFull || this.#checkpoints.keepsHeadroom
   }
 
-  async room(): Promise<number> {
+  async freeBytes(): Promise<number> {
     const { reserve } = this.#run
     // A quota may leave less than the file system tells. If that tells nothing, only the reserve shows what is left, too.
     return (reserve.isShort ? 0 : ((await freeBytesOf(this.#run)) ?? Infinity)) + reserve.usableBytes
@@ -258,24 +258,24 @@ class FileLog implements DurableLog {
   filesOfBlocks(): FileOfBlocks[] {
     const { oldestNeeded } = this.#checkpoints
     // What a damaged container has in a file keeps it, whatever the others copy.
-    const isShut = (container: number): boolean => !this.#containers.has(container)
+    const isQuarantined = (container: number): boolean => !this.#containers.has(container)
     return this.#files.all
       .filter(
         ({ sealed, fileNumber, pins, holds }) =>
           // To empty a file that a backup holds would free nothing.
-          sealed && fileNumber < oldestNeeded && holds === 0 && ![...pins].some(isShut),
+          sealed && fileNumber < oldestNeeded && holds === 0 && ![...pins].some(isQuarantined),
       )
       .map(({ fileNumber: file, bytes, position }) => {
         const end = position > FIRST_FRAME_POSITION ? position : bytes
-        const unusedBytes = Math.max(0, bytes - end - LAST_MARK_BYTES)
+        const unusedBytes = Math.max(0, bytes - end - LAST_MARKER_BYTES)
         return { file, bytes, frameBytes: end - FIRST_FRAME_POSITION, unusedBytes }
       })
       .toSorted((one, two) => one.file - two.file)
   }
 
   requestCheckpoints(): void {
-    this.#checkpoints.retryAnchor()
-    void this.#checkpoints.lookAtRoom()
+    this.#checkpoints.retryManifest()
+    void this.#checkpoints.checkHeadroom()
     const { oldestNeeded } = this.#checkpoints
     // Containers are also due after a start that has copied their frames. Then their checkpoints would free nothing.
     const isRead = (file: LogFile): boolean => file.sealed && !file.isEmpty && file.fileNumber >= oldestNeeded
@@ -292,11 +292,11 @@ class FileLog implements DurableLog {
     const recovered = this.#recovered.get(id)
     if (recovered === undefined && this.#unknown !== undefined) {
       const lost = { ...this.#unknown, container: id }
-      this.#checkpoints.addShut(lost)
+      this.#checkpoints.addQuarantined(lost)
       this.#pinFiles(lost)
-      throw lost.damage!
+      throw lost.corruption!
     }
-    if (recovered?.damage !== undefined) throw recovered.damage
+    if (recovered?.corruption !== undefined) throw recovered.corruption
     const container = new WriterContainer({ id, source, lastSequence: recovered?.lastSequence ?? 0 })
     this.#containers.set(id, container)
     this.#writer.add(container)
@@ -305,7 +305,7 @@ class FileLog implements DurableLog {
       wake: () => this.#writer.wake(container),
       unpin: (file) => this.#files.unpin(file, id),
       beginCheckpoint: () => this.#checkpoints.begin(id),
-      shut: () => this.#shut(id),
+      quarantine: () => this.#quarantine(id),
     }
   }
 
@@ -317,23 +317,26 @@ class FileLog implements DurableLog {
   async holdFiles(): Promise<HeldLog> {
     if (this.#closed !== undefined) throw this.#closed
     // Together, so that they are of the same moment.
-    const anchor = this.#checkpoints.hold()
+    const manifest = this.#checkpoints.hold()
     const logFiles = this.#files.hold()
     let released: Promise<void> | undefined
-    const release = (): Promise<void> => (released ??= this.#release(anchor, logFiles))
-    const files: HeldFile[] = [heldTwice(ANCHOR_NAME, encodeAnchor(anchor, this.#run.storeId))]
+    const release = (): Promise<void> => (released ??= this.#release(manifest, logFiles))
+    const files: HeldFile[] = [heldTwice(MANIFEST_NAME, encodeManifest(manifest, this.#run.storeId))]
     for (const { fileNumber, fixedBytes, sealed, writesRunning } of logFiles) {
       const file = { name: logName(fileNumber), bytes: fixedBytes, grows: !sealed || writesRunning > 0 }
-      files.push(sealed ? file : { ...file, mark: this.#writer.endMark })
+      files.push(sealed ? file : { ...file, mark: this.#writer.endMarker })
     }
     const missing = this.#files.missing.map(logName)
-    const shutThrough = Math.max(0, ...anchor.entries.map(({ shutAt }) => shutAt?.fileNumber ?? 0))
+    const shutThrough = Math.max(
+      0,
+      ...manifest.entries.map(({ quarantinedAt }) => quarantinedAt?.fileNumber ?? 0),
+    )
     const withIndexOnDisk = logFiles.filter(({ index }) => index === undefined)
     try {
       // Only its index knows the blocks of a frame whose header has been damaged since. One that cannot be opened is of no use to the store either.
       for (const { fileNumber } of withIndexOnDisk)
         files.push(...(await this.#filesNamed([indexName(fileNumber)]).catch(unlessUnreadable)))
-      for (const { container, checkpoint: number } of anchor.entries) {
+      for (const { container, checkpoint: number } of manifest.entries) {
         if (number === 0) continue
         const found = await this.#filesNamed(checkpointNames({ container, number }))
         files.push(...found)
@@ -354,7 +357,7 @@ class FileLog implements DurableLog {
 
   async begin(): Promise<void> {
     await this.#saveReopened()
-    await this.#checkpoints.lookAtRoom()
+    await this.#checkpoints.checkHeadroom()
   }
 
   /**
@@ -370,9 +373,9 @@ class FileLog implements DurableLog {
       } catch (error) {
         if (!(error instanceof LogError) || error.code !== 'full') throw error
         const message = `Container ${container} is whole again, but the volume has no room for its checkpoint: free some and restart`
-        const damage = new LogError('damaged', message, { cause: error })
-        this.#checkpoints.addShut(one)
-        this.#recovered.set(container, { ...one, damage })
+        const corruption = new LogError('damaged', message, { cause: error })
+        this.#checkpoints.addQuarantined(one)
+        this.#recovered.set(container, { ...one, corruption })
         continue
       }
       const needed = new Set(files)
@@ -392,14 +395,14 @@ class FileLog implements DurableLog {
     return files
   }
 
-  async #release(anchor: Anchor, files: readonly LogFile[]): Promise<void> {
+  async #release(manifest: Manifest, files: readonly LogFile[]): Promise<void> {
     if (this.#closing !== undefined)
       throw new LogError(
         'closed',
         'The store was closed while its files were copied, and may have changed them',
       )
     this.#files.release(files)
-    this.#checkpoints.release(anchor)
+    this.#checkpoints.release(manifest)
   }
 
   #addFiles({ file, sealedFiles, containers }: StartedLog): void {
@@ -408,20 +411,20 @@ class FileLog implements DurableLog {
     for (const sealed of sealedFiles) this.#files.seal(sealed)
   }
 
-  #shut(id: number): void {
+  #quarantine(id: number): void {
     const path = this.#run.directory
     this.#writer.drop(id, new LogError('closed', `Container ${id} was shut`, { path }))
     this.#containers.delete(id)
-    const first = this.#checkpoints.shut(id)
+    const first = this.#checkpoints.quarantine(id)
     for (const { fileNumber } of this.#files.all) if (fileNumber >= first) this.#files.pin(fileNumber, id)
   }
 
   /** Which files hold bytes of a container that was shut is unknown, so all that may have some are kept. */
-  #pinFiles({ container, files, shutAt }: RecoveredContainer): void {
+  #pinFiles({ container, files, quarantinedAt }: RecoveredContainer): void {
     for (const fileNumber of files) this.#files.pin(fileNumber, container)
-    if (shutAt === undefined) return
+    if (quarantinedAt === undefined) return
     for (const { fileNumber } of this.#files.all)
-      if (fileNumber <= shutAt.fileNumber) this.#files.pin(fileNumber, container)
+      if (fileNumber <= quarantinedAt.fileNumber) this.#files.pin(fileNumber, container)
   }
 
   #onFileEntered(file: LogFile): void {
@@ -429,9 +432,9 @@ class FileLog implements DurableLog {
     const isEarly =
       this.#files.bytesFrom(this.#checkpoints.oldestNeeded) < ROUND.largeFiles * this.#largeFileBytes
     const leftMs = this.#roundBeganMs + ROUND.delayMs - this.#clock.monotonicMs()
-    if (!isEarly || leftMs <= 0 || file.bytes < this.#largeFileBytes || !this.#checkpoints.hasPlentyOfRoom)
+    if (!isEarly || leftMs <= 0 || file.bytes < this.#largeFileBytes || !this.#checkpoints.hasAmpleSpace)
       return this.#beginRound()
-    void this.#checkpoints.lookAtRoom()
+    void this.#checkpoints.checkHeadroom()
     this.#roundTimer ??= this.#clock.setTimer(leftMs, () => this.#beginRound(), { weak: true })
   }
 
@@ -447,7 +450,7 @@ class FileLog implements DurableLog {
     let failure: unknown
     try {
       await this.#writer.close(reason)
-      await this.#checkpoints.noteEnd()
+      await this.#checkpoints.recordEnd()
     } catch (error) {
       failure = error
       this.#writer.fail(error)

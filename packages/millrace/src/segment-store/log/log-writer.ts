@@ -16,28 +16,28 @@ import { asLogError, isFull } from './files/disk-failure.ts'
 import {
   FILE_BLOCKS_MAX,
   type DiskSpace,
-  type EndMark,
+  type EndMarker,
   type Frame,
   type FrameSource,
   type LogError,
 } from './durable-log.ts'
 import type { FilePreparer } from './files/file-preparer.ts'
-import type { LogPoint } from './format/anchor.ts'
+import type { LogPoint } from './format/manifest.ts'
 import {
   encodeHead,
-  encodeMark,
-  type FramePlace,
+  encodeMarker,
+  type FramePosition,
   measureFrame,
   NO_CONTAINER,
   PAGE_BYTES,
 } from './format/frame.ts'
-import { LAST_MARK_BYTES, type LogFile, type LogRun } from './files/log-file.ts'
-import { untilRoom } from './files/until-room.ts'
+import { LAST_MARKER_BYTES, type LogFile, type LogRun } from './files/log-file.ts'
+import { retryWhenFull } from './files/retry-when-full.ts'
 
 const LAST_PART_BYTES_MAX = 1024 * 1024
 
 /** Pause in the traffic after which a mark says that all frames are durable. */
-const MARK_DELAY_MS = 100
+const MARKER_DELAY_MS = 100
 
 /** A container as the writer knows it. */
 export class WriterContainer {
@@ -80,7 +80,7 @@ export class LogWriter {
   readonly #queue = new Set<WriterContainer>()
   readonly #idleSlots: number[]
   /** The page for the mark of each slot's write. */
-  readonly #marks: Buffer[] = []
+  readonly #markers: Buffer[] = []
   /** Those under way, in log order. */
   #batches: Batch[] = []
   #file: LogFile
@@ -89,12 +89,12 @@ export class LogWriter {
   #sequence: number
   #durableThrough: number
   /** What the last header says about `#durableThrough`. */
-  #notedThrough: number
+  #recordedThrough: number
   #previousContainer: number
   /** That of the frame `#durableThrough`. */
   #durableContainer: number
   #isPumpDue = false
-  #markTimer: Timer | undefined
+  #markerTimer: Timer | undefined
   #failure: LogError | undefined
   #closing: LogError | undefined
   #onIdle: (() => void) | undefined
@@ -113,7 +113,7 @@ export class LogWriter {
     this.#file = options.file
     this.#sequence = options.sequence
     this.#durableThrough = options.sequence - 1
-    this.#notedThrough = options.sequence - 1
+    this.#recordedThrough = options.sequence - 1
     this.#previousContainer = options.previousContainer
     this.#durableContainer = options.previousContainer
     this.#idleSlots = Array.from({ length: options.run.slots }, (_, slot) => slot)
@@ -128,7 +128,7 @@ export class LogWriter {
   }
 
   /** What a mark behind the durable frames says. */
-  get endMark(): EndMark {
+  get endMarker(): EndMarker {
     const { epoch, epochStart } = this.#options.run
     return {
       epoch,
@@ -147,26 +147,26 @@ export class LogWriter {
     const { preparer, run } = this.#options
     if (this.#isStuck) return 'stuck'
     const padding = (this.#containers.length + 1) * PAGE_BYTES
-    const hasVolumeRoom = !isFull && !run.reserve.isShort
+    const hasVolumeSpace = !isFull && !run.reserve.isShort
     // What is under way may take half of the room, so that large appends need not wait for ever.
     const neededBytes = newBytes === 0 ? 2 * pendingBytes : pendingBytes + newBytes
-    const roomHere = this.#sureRoomIn(this.#file) - lastPart(this.#file) - padding
+    const spaceHere = this.#guaranteedSpaceIn(this.#file) - lastPart(this.#file) - padding
     // This is asked for each request, and nearly always ends here.
-    if (hasVolumeRoom && neededBytes <= roomHere) return 'open'
-    const room = Math.max(roomHere, this.#sureRoomIn(preparer.ready) - padding)
-    const full = pendingBytes <= room + run.reserve.bytesForChanges ? 'full' : 'scarce'
-    if (!hasVolumeRoom) return full
-    if (neededBytes <= room) return 'open'
+    if (hasVolumeSpace && neededBytes <= spaceHere) return 'open'
+    const freeBytes = Math.max(spaceHere, this.#guaranteedSpaceIn(preparer.ready) - padding)
+    const full = pendingBytes <= freeBytes + run.reserve.bytesForChanges ? 'full' : 'scarce'
+    if (!hasVolumeSpace) return full
+    if (neededBytes <= freeBytes) return 'open'
     // Twice as much, because a sparse file is only as sure as half of the reserve, which is as large as the file.
     preparer.prepare(2 * (newBytes + padding))
     return preparer.noSpace ? full : 'wait'
   }
 
   /** Bytes that can be written whatever happens on the volume. */
-  #sureRoomIn(file: LogFile | undefined): number {
+  #guaranteedSpaceIn(file: LogFile | undefined): number {
     const { run } = this.#options
     if (file?.takesFrames(run) !== true) return 0
-    return file.isSparse ? Math.min(roomIn(file), run.reserve.spareBytes) : roomIn(file)
+    return file.isSparse ? Math.min(spaceIn(file), run.reserve.spareBytes) : spaceIn(file)
   }
 
   get isDiskFull(): boolean {
@@ -218,7 +218,7 @@ export class LogWriter {
     if (this.#file !== fileBefore) this.#options.onFileEntered(this.#file)
     if (this.#batches.length > 0 || this.#queue.size > 0) return
     this.#onIdle?.()
-    this.#armMark()
+    this.#armMarker()
   }
 
   /** Ends the log for good. The next start may or may not find the frames that were not acknowledged. */
@@ -226,7 +226,7 @@ export class LogWriter {
     if (this.#failure !== undefined) return
     const failure = asLogError(cause)
     this.#failure = failure
-    this.#markTimer?.cancel()
+    this.#markerTimer?.cancel()
     this.#stopping.abort()
     for (const batch of this.#batches.splice(0)) for (const { frame } of batch.frames) frame.failed(failure)
     this.#refuse(failure)
@@ -238,7 +238,7 @@ export class LogWriter {
   async close(reason: LogError): Promise<void> {
     if (this.#failure !== undefined) return
     this.#closing = reason
-    this.#markTimer?.cancel()
+    this.#markerTimer?.cancel()
     this.#stopping.abort()
     await new Promise<void>((resolve) => {
       this.#onIdle = resolve
@@ -246,7 +246,7 @@ export class LogWriter {
     })
     if (this.#failure !== undefined) return
     const batch = new Batch(this.#file)
-    batch.end(this.#encodeMark({ last: true }))
+    batch.end(this.#encodeMarker({ last: true }))
     if (await this.#put(batch, 0)) this.#syncs++
   }
 
@@ -313,10 +313,10 @@ export class LogWriter {
     const { ready } = preparer
     const needed = { bytes: roundUp(frameBytes, PAGE_BYTES), blocks: frame.blocks.length }
     const kept = ready === undefined && needed.blocks > 0 ? lastPart(this.#file) : 0
-    const markBytes = batch === undefined && this.#isWriting(this.#file) ? PAGE_BYTES : 0
-    if (this.#file.takesFrames(this.#options.run) && hasRoom(this.#file, needed, kept + markBytes))
+    const markerBytes = batch === undefined && this.#isWriting(this.#file) ? PAGE_BYTES : 0
+    if (this.#file.takesFrames(this.#options.run) && hasSpace(this.#file, needed, kept + markerBytes))
       return this.#file
-    if (ready !== undefined && hasRoom(ready, needed, 0)) return ready
+    if (ready !== undefined && hasSpace(ready, needed, 0)) return ready
     preparer.need(needed.bytes)
     return undefined
   }
@@ -349,7 +349,7 @@ export class LogWriter {
     { frame, bytes }: { frame: Frame; bytes: number },
   ): void {
     const { storeId } = this.#options.run
-    const place = this.#nextPlace(container.id, container.lastSequence)
+    const place = this.#nextPosition(container.id, container.lastSequence)
     batch.addFrame(container.id, frame, encodeHead(frame, place, { storeId, totalBytes: bytes }))
     container.lastSequence = this.#sequence++
     this.#previousContainer = container.id
@@ -359,9 +359,9 @@ export class LogWriter {
     const { file } = batch
     const slot = this.#idleSlots.shift()!
     batch.lastSequence = this.#sequence - 1
-    this.#marks[slot] = this.#encodeMark({ last: false }, this.#marks[slot])
-    batch.end(this.#marks[slot])
-    this.#notedThrough = this.#durableThrough
+    this.#markers[slot] = this.#encodeMarker({ last: false }, this.#markers[slot])
+    batch.end(this.#markers[slot])
+    this.#recordedThrough = this.#durableThrough
     file.writesRunning++
     const put = this.#put(batch, slot).then(
       (isWritten) => (isWritten ? this.#onSynced(batch, slot) : this.fail(this.#closing)),
@@ -388,7 +388,7 @@ export class LogWriter {
     }
     let attempts = 0
     this.#writesLacking++
-    const isWritten = await untilRoom(clock, this.#stopping.signal, async () => {
+    const isWritten = await retryWhenFull(clock, this.#stopping.signal, async () => {
       if (++attempts === 2) {
         this.#writesStuck++
         // The reserve may be whole, if even shortening it takes room. Whoever waits for this write has to hear of it all the same.
@@ -444,24 +444,28 @@ export class LogWriter {
    * Plans a newer mark for the next pause in the traffic. Without it no header says that the last frames are durable, and a start
    * would take damage to them for a write that a crash cut short.
    */
-  #armMark(): void {
-    if (this.#markTimer !== undefined || this.#durableThrough === this.#notedThrough) return
+  #armMarker(): void {
+    if (this.#markerTimer !== undefined || this.#durableThrough === this.#recordedThrough) return
     if (this.#refusal !== undefined) return
     const sequence = this.#sequence
     const onTimer = (): void => {
-      this.#markTimer = undefined
+      this.#markerTimer = undefined
       if (this.#batches.length > 0 || this.#refusal !== undefined) return
       if (this.#sequence === sequence) this.#write(this.#beginBatch(this.#file))
-      else this.#armMark()
+      else this.#armMarker()
     }
-    this.#markTimer = this.#options.clock.setTimer(MARK_DELAY_MS, onTimer, { weak: true })
+    this.#markerTimer = this.#options.clock.setTimer(MARKER_DELAY_MS, onTimer, { weak: true })
   }
 
-  #encodeMark({ last }: { last: boolean }, page?: Buffer): Buffer {
-    return encodeMark(this.#nextPlace(NO_CONTAINER, 0), { storeId: this.#options.run.storeId, last }, page)
+  #encodeMarker({ last }: { last: boolean }, page?: Buffer): Buffer {
+    return encodeMarker(
+      this.#nextPosition(NO_CONTAINER, 0),
+      { storeId: this.#options.run.storeId, last },
+      page,
+    )
   }
 
-  #nextPlace(container: number, containerPrevious: number): FramePlace {
+  #nextPosition(container: number, containerPrevious: number): FramePosition {
     const { epoch, epochStart } = this.#options.run
     const { fileNumber, position } = this.#file
     return {
@@ -479,8 +483,8 @@ export class LogWriter {
 }
 
 /** Bytes that the file has left for frames. */
-function roomIn(file: LogFile | undefined): number {
-  return file === undefined ? 0 : file.bytes - file.position - LAST_MARK_BYTES
+function spaceIn(file: LogFile | undefined): number {
+  return file === undefined ? 0 : file.bytes - file.position - LAST_MARKER_BYTES
 }
 
 /** The part that is kept for frames without blocks while there is no next file. */
@@ -488,7 +492,7 @@ function lastPart({ bytes }: LogFile): number {
   return Math.min(LAST_PART_BYTES_MAX, roundUp(bytes / 4, PAGE_BYTES))
 }
 
-function hasRoom(file: LogFile, needed: { bytes: number; blocks: number }, kept: number): boolean {
-  if (needed.bytes + kept > roomIn(file)) return false
+function hasSpace(file: LogFile, needed: { bytes: number; blocks: number }, kept: number): boolean {
+  if (needed.bytes + kept > spaceIn(file)) return false
   return needed.blocks === 0 || file.blocks === 0 || file.blocks + needed.blocks <= FILE_BLOCKS_MAX
 }

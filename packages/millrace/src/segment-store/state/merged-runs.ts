@@ -1,6 +1,6 @@
 /** Where the bytes of a segment are stored: in its own extent, and those that merges have linked in others. */
 import { firstIndexWhere } from '../../base/binary-search.ts'
-import type { Stretch } from '../container/extent.ts'
+import type { ExtentRange } from '../container/extent.ts'
 
 /** Bytes of a merged segment that stay in another extent. What lies between runs is in the segment's own extent. */
 export interface MergedRun {
@@ -42,25 +42,21 @@ export function releasesOf(segment: Stored, from: number, to: number): Release[]
 }
 
 /** No other segment has bytes of these extents, so one stretch for each will do: giving up its parts one by one would move all later ones each time. */
-export function stretchesOfRelease(release: Release): Stretch[] {
-  const joined = new Map<number, Stretch>()
-  for (const { extent, from, to } of stretchesOf(
-    { ...release, length: release.to },
-    release.from,
-    release.to,
-  ))
+export function rangesOfRelease(release: Release): ExtentRange[] {
+  const joined = new Map<number, ExtentRange>()
+  for (const { extent, from, to } of rangesOf({ ...release, length: release.to }, release.from, release.to))
     joined.set(extent, { extent, from: joined.get(extent)?.from ?? from, to })
   return [...joined.values()]
 }
 
-export function* stretchesOfReleases(releases: readonly Release[]): Generator<Stretch> {
-  for (const release of releases) yield* stretchesOfRelease(release)
+export function* rangesOfReleases(releases: readonly Release[]): Generator<ExtentRange> {
+  for (const release of releases) yield* rangesOfRelease(release)
 }
 
 /** The bytes of a source as runs of its target, where they begin at `at`. */
 export function runsOfMerge(source: Stored, at: number): MergedRun[] {
   let start = at
-  return stretchesOf(source, 0, source.length).map(({ extent, from, to }) => {
+  return rangesOf(source, 0, source.length).map(({ extent, from, to }) => {
     const run = { start, length: to - from, extent, extentOffset: from }
     start += run.length
     return run
@@ -68,8 +64,8 @@ export function runsOfMerge(source: Stored, at: number): MergedRun[] {
 }
 
 /** Where the bytes between two offsets of a segment are stored, in order. */
-export function stretchesOf(segment: Stored, from: number, to: number): Stretch[] {
-  const stretches: Stretch[] = []
+export function rangesOf(segment: Stored, from: number, to: number): ExtentRange[] {
+  const stretches: ExtentRange[] = []
   for (let offset = from; offset < to; ) {
     const at = locate(segment, offset)
     const length = Math.min(at.length, to - offset)

@@ -16,8 +16,8 @@ type Fixed =
 
 export interface SegmentCut extends Readonly<Pick<Segment, Fixed>> {
   readonly writers: WritersCut
-  /** See `Marks.numbers`. */
-  readonly marks: readonly number[]
+  /** See `SparseIndex.numbers`. */
+  readonly sparseIndex: readonly number[]
   readonly table: TableCut | undefined
 }
 
@@ -35,7 +35,7 @@ export function cutSegment(segment: Segment): SegmentCut {
     attributes: new Map(segment.attributes),
     runs: segment.runs.slice(),
     writers: writers.cut(),
-    marks: segment.marks.numbers.slice(),
+    sparseIndex: segment.sparseIndex.numbers.slice(),
     table: table?.cut(),
   }
 }

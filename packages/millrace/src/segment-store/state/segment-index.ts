@@ -15,10 +15,10 @@ export function answerOfIndex(
   { about, value }: Exclude<IndexQuestion, TimeQuestion>,
   time: StoreTime,
 ): number | undefined {
-  const { marks, startOffset, length, table } = segment
-  const since = (ms: number): number => Math.max(startOffset, marks.since(ms)?.offset ?? length)
+  const { sparseIndex, startOffset, length, table } = segment
+  const since = (ms: number): number => Math.max(startOffset, sparseIndex.since(ms)?.offset ?? length)
   if (table !== undefined) return undefined
-  const arrivedMs = value >= length ? undefined : marks.at(value)?.fromMs
+  const arrivedMs = value >= length ? undefined : sparseIndex.at(value)?.fromMs
   switch (about) {
     case 'time':
       return since(time.ofWall(value))
@@ -27,7 +27,7 @@ export function answerOfIndex(
     case 'younger':
       return since(time.before(value))
     case 'event':
-      return Math.max(startOffset, marks.ofEvent(value)?.offset ?? length)
+      return Math.max(startOffset, sparseIndex.ofEvent(value)?.offset ?? length)
     case 'offset':
       return Math.round(eventsBefore(segment, Math.max(value, startOffset)))
     case 'arrival':
@@ -40,6 +40,6 @@ export function answerOfIndex(
 }
 
 /** Close to it amid events that arrived together. */
-export function eventsBefore({ marks, length, attributes }: Segment, offset: number): number {
-  return marks.eventsBefore(offset, length, eventsIn(attributes))
+export function eventsBefore({ sparseIndex, length, attributes }: Segment, offset: number): number {
+  return sparseIndex.eventsBefore(offset, length, eventsIn(attributes))
 }

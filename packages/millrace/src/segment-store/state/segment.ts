@@ -4,7 +4,7 @@ import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { attributesBytes, longNameBytes, MERGED_RUN_BYTES, SEGMENT_BYTES, WRITER_BYTES } from '../limits.ts'
 import type { Attributes } from './attributes.ts'
-import { Marks } from './marks.ts'
+import { SparseIndex } from './sparse-index.ts'
 import type { MergedRun } from './merged-runs.ts'
 import type { AttributeValue, SegmentType } from './operation.ts'
 import { Table } from './table.ts'
@@ -17,7 +17,7 @@ export interface Segment {
   readonly attributes: Attributes
   readonly writers: Writers
   /** Where events stand by number and time. Empty for a table. */
-  readonly marks: Marks
+  readonly sparseIndex: SparseIndex
   /** Set for a table segment. */
   readonly table: Table | undefined
   startOffset: number
@@ -61,11 +61,13 @@ export function newSegment(
 }
 
 /** All that can grow. */
-function noContents(type: SegmentType): Pick<Segment, 'attributes' | 'writers' | 'marks' | 'table' | 'runs'> {
+function noContents(
+  type: SegmentType,
+): Pick<Segment, 'attributes' | 'writers' | 'sparseIndex' | 'table' | 'runs'> {
   return {
     attributes: new Map(),
     writers: new Writers(),
-    marks: new Marks(),
+    sparseIndex: new SparseIndex(),
     table: type === 'table' ? new Table() : undefined,
     runs: [],
   }
@@ -108,13 +110,13 @@ export function memoryOf({ name, table, writers, attributes, runs }: Segment): n
 }
 
 /** What a segment takes in a checkpoint, see docs/formats/operations.md. */
-export function encodedBytesOf({ name, attributes, writers, runs, marks, table }: Segment): number {
+export function encodedBytesOf({ name, attributes, writers, runs, sparseIndex, table }: Segment): number {
   return (
     54 +
     Buffer.byteLength(name) +
     24 * (attributes.size + writers.size) +
     32 * runs.length +
-    (marks.numbers.length === 0 ? 0 : 24 + 8 * marks.numbers.length) +
+    (sparseIndex.numbers.length === 0 ? 0 : 24 + 8 * sparseIndex.numbers.length) +
     (table === undefined ? 0 : 4 + 16 * table.size + table.bytes)
   )
 }

@@ -7,7 +7,7 @@ import { ContainerState, type Effects } from './state.ts'
 import { accept, type Refusal, type Request } from './requests.ts'
 import { deletedSegment, memoryOf, type Segment } from './segment.ts'
 import { RUNS_OF_SOURCE_MAX } from '../limits.ts'
-import { locate, stretchesOfRelease } from './merged-runs.ts'
+import { locate, rangesOfRelease } from './merged-runs.ts'
 import {
   ATTRIBUTES_PER_SEGMENT_MAX,
   DELETED_WRITERS_MAX,
@@ -205,7 +205,7 @@ test('the bytes of merged segments are found in the extents that they were appen
 test('each byte is released once, when it is truncated or its segment is deleted, also after merges', () => {
   const store = new Store()
   const [a, b, c] = ['a', 'b', 'c'].map((name) => store.create(name).id)
-  const released = (): unknown => store.effects.released.splice(0).flatMap(stretchesOfRelease)
+  const released = (): unknown => store.effects.released.splice(0).flatMap(rangesOfRelease)
   store.append('b', 20)
   store.append('c', 5)
   store.submit(merge('b', 'c'))
@@ -254,7 +254,7 @@ test('a segment of very many merges is given up in portions, each byte once', ()
   const { id } = withRuns(store.create('all'), 150_000)
   strictEqual(store.submit(truncate('all', 4501)), 'ok')
   strictEqual(store.submit(remove('all')), 'ok')
-  const portions = store.effects.released.map(stretchesOfRelease)
+  const portions = store.effects.released.map(rangesOfRelease)
   ok(portions.every(({ length }) => length <= 1001))
   const ends = new Map<number, number>()
   for (const { extent, from, to } of portions.flat()) {
@@ -275,7 +275,7 @@ test('a start takes a merge of any number of parts, and appends between them are
     store.effects,
   )
   strictEqual(store.submit(truncate('target', 449_999)), 'ok')
-  const stretches = store.effects.released.flatMap(stretchesOfRelease)
+  const stretches = store.effects.released.flatMap(rangesOfRelease)
   const ofSource = stretches.filter(({ extent }) => extent === source)
   deepStrictEqual(
     [stretches.length - ofSource.length, ofSource.length, target.runs.length],
@@ -293,7 +293,7 @@ test('small truncations of a segment of very many merges seldom move the others'
     lengths.add(runs.length)
   }
   deepStrictEqual([...lengths], [100_000, 99_900, 99_800])
-  const stretches = store.effects.released.flatMap(stretchesOfRelease)
+  const stretches = store.effects.released.flatMap(rangesOfRelease)
   deepStrictEqual(
     [stretches.length, store.state.stretches().next().value],
     [500, { extent: 260, from: 0, to: 2 }],
@@ -452,7 +452,7 @@ test('whoever holds a segment that was deleted or merged holds none of its memor
   store.submit({ kind: 'delete', name: 'table', type: 'table', mustBeEmpty: false })
   for (const held of [source, target, table]) {
     strictEqual(memoryOf(held), SEGMENT_BYTES, held.name)
-    deepStrictEqual(held.marks.numbers, [])
+    deepStrictEqual(held.sparseIndex.numbers, [])
   }
   strictEqual(store.state.lastInDeleted('target', WRITER), 1)
   const before = Array.from(cut, ({ name, runs, writers }) => [name, runs.length, writers.recent.size])

@@ -13,12 +13,12 @@ import { ChurnMap } from '../../base/churn-map.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { FormatError } from '../binary.ts'
-import type { Stretch } from '../container/extent.ts'
+import type { ExtentRange } from '../container/extent.ts'
 import { TABLE_ENTRY_BYTES, WRITERS_KEPT_MS } from '../limits.ts'
 import { DeletedWriters } from './deleted-writers.ts'
 import type { StoreTime } from '../store-time.ts'
 import { eventsIn, sumOf } from './attributes.ts'
-import { dropRunsBefore, type Release, releasesOf, runsOfMerge, stretchesOf } from './merged-runs.ts'
+import { dropRunsBefore, type Release, releasesOf, runsOfMerge, rangesOf } from './merged-runs.ts'
 import type { Operation } from './operation.ts'
 import {
   encodedBytesOf,
@@ -95,9 +95,9 @@ export class ContainerState {
   }
 
   /** The bytes that segments have, ascending for each extent. */
-  *stretches(): Generator<Stretch> {
+  *stretches(): Generator<ExtentRange> {
     for (const segment of this.#byId.values())
-      if (segment.table === undefined) yield* stretchesOf(segment, segment.startOffset, segment.length)
+      if (segment.table === undefined) yield* rangesOf(segment, segment.startOffset, segment.length)
   }
 
   /** All segments as they are now, to be gone through while they change. Ends the cut before. */
@@ -201,7 +201,7 @@ export class ContainerState {
         checkNext(segment, operation.offset)
         const { attributes } = segment
         const events = attributes.get(EVENT_COUNT) ?? 0
-        segment.marks.arrive(segment.length, eventsIn(attributes), operation.nowMs, this.size)
+        segment.sparseIndex.arrive(segment.length, eventsIn(attributes), operation.nowMs, this.size)
         segment.length += operation.length
         segment.lastModifiedMs = operation.nowMs
         segment.writers.set(operation.writerId, operation.eventNumber)
@@ -217,7 +217,7 @@ export class ContainerState {
       case 'truncate':
         release(effects, segment, operation.offset)
         segment.startOffset = operation.offset
-        segment.marks.truncate(operation.offset)
+        segment.sparseIndex.truncate(operation.offset)
         return dropRunsBefore(segment, operation.offset)
       case 'delete':
         release(effects, segment, segment.length)
@@ -268,7 +268,7 @@ export class ContainerState {
         effects.linked++
       }
     if (source.length > 0) {
-      target.marks.arrive(target.length, eventsIn(target.attributes), operation.nowMs, this.size)
+      target.sparseIndex.arrive(target.length, eventsIn(target.attributes), operation.nowMs, this.size)
     }
     target.length += source.length
     target.lastModifiedMs = operation.nowMs

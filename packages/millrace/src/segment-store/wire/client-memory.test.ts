@@ -220,8 +220,8 @@ test('reads that an append cannot answer are few, and a change of attributes wak
     segment: container.find(QUIET)!,
     offset: 0,
     isCancelled,
-    room: () => 1,
-    roomGrown: async () => undefined,
+    capacity: () => 1,
+    capacityGrown: async () => undefined,
   })
   container.submit({ kind: 'policy', name: QUIET, values: [{ id: 'a'.repeat(16), value: 1 }] })
   await allDurable(container)

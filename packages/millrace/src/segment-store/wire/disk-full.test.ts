@@ -24,7 +24,7 @@ test('once a megabyte is under way, small changes wait until it is known whether
     const { inFlightBytes } = store
     ok(inFlightBytes > 1_000_000 && inFlightBytes < 1_500_000, `${inFlightBytes} bytes are under way`)
     log.diskSpace = () => 'open'
-    store.onRoom()
+    store.onDiskSpace()
     await world.sleep(100)
     ok(store.inFlightBytes > 3_000_000)
     await server.close()
@@ -44,7 +44,7 @@ test('requests that wait for room are not decoded yet, which may take ten times 
     await world.sleep(100)
     strictEqual(server.stats().connections, 1)
     log.diskSpace = () => 'open'
-    store.onRoom()
+    store.onDiskSpace()
     await world.sleep(100)
     strictEqual(server.stats().connections, 0)
     await server.close()

@@ -9,7 +9,7 @@ import type { Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
 import type { ReadRequest, ReadResult } from '../container/reader.ts'
 import type { Segment } from '../state/segment.ts'
-import { READ_BYTES_MAX, READ_BYTES_SHORT, READS_FEW, READS_MAX, READS_UNDER_WAY_MAX } from '../limits.ts'
+import { READ_BYTES_MAX, READ_BYTES_SHORT, READS_FEW, READS_MAX, READS_IN_FLIGHT_MAX } from '../limits.ts'
 import { BLOCK_BYTES_MAX, LogError } from '../log/durable-log.ts'
 import { damageReply, errorMessage, refusalReply } from './replies.ts'
 import type { ClientConnection } from './client-connection.ts'
@@ -51,7 +51,7 @@ export class Reads {
 
   /** Whether so many reads are under way that no further requests should be taken. */
   get areMany(): boolean {
-    return this.#underWay > 0 && this.#underWay >= Math.min(READS_UNDER_WAY_MAX, this.#readsMax)
+    return this.#underWay > 0 && this.#underWay >= Math.min(READS_IN_FLIGHT_MAX, this.#readsMax)
   }
 
   get #readsMax(): number {
@@ -161,7 +161,7 @@ export class Reads {
     return bytes
   }
 
-  roomGrown(): Promise<void> {
+  capacityGrown(): Promise<void> {
     return new Promise((resolve) => {
       this.#waitingForRoom.push(resolve)
     })
@@ -270,12 +270,12 @@ class PendingRead implements ReadRequest {
     this.stillAuthorized = options.stillAuthorized
   }
 
-  room(): number {
+  capacity(): number {
     return this.#reads.grant(this)
   }
 
-  roomGrown(): Promise<void> {
-    return this.#reads.roomGrown()
+  capacityGrown(): Promise<void> {
+    return this.#reads.capacityGrown()
   }
 
   isCancelled(): boolean {

@@ -13,7 +13,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import { WireClient } from '../../testing/harness/wire-client.ts'
 import { Container } from '../container/container.ts'
 import type { ReadRequest } from '../container/reader.ts'
-import { READS_UNDER_WAY_MAX, WRITER_SESSION_BYTES } from '../limits.ts'
+import { READS_IN_FLIGHT_MAX, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { DiskSpace } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { type SegmentServer, startSegmentServer } from './segment-server.ts'
@@ -869,7 +869,7 @@ test('appends that wait for the disk keep their bytes, and count for the memory 
   const { unfinishedBytes } = server.stats()
   ok(unfinishedBytes >= data.length, `${unfinishedBytes} bytes count`)
   log.slow = false
-  store.onRoom()
+  store.onDiskSpace()
   for (const client of clients) await client.receive('data-appended')
   ok(/^x+$/.test(await read(clients[0]!, 0, 'shop/orders/0.#epoch.0')))
 })
@@ -890,7 +890,7 @@ test('a large request waits until it is known whether there is room for it', asy
   deepStrictEqual(client.pending, [])
   log.slow = false
   log.full = true
-  store.onRoom()
+  store.onDiskSpace()
   match((await client.receive('error-message')).message, /^disk-full: /)
 })
 
@@ -958,10 +958,10 @@ test('a client that asks for old bytes faster than they are read has a limited n
     await new Promise<void>((resolve) => waiting.push(resolve))
     return read.call(this, request)
   })
-  for (let i = 0; i < 2 * READS_UNDER_WAY_MAX; i++) client.send(readRequest(0))
+  for (let i = 0; i < 2 * READS_IN_FLIGHT_MAX; i++) client.send(readRequest(0))
   await turns(host)
-  strictEqual(waiting.length, READS_UNDER_WAY_MAX)
-  for (let answered = 0; answered < 2 * READS_UNDER_WAY_MAX; answered++) {
+  strictEqual(waiting.length, READS_IN_FLIGHT_MAX)
+  for (let answered = 0; answered < 2 * READS_IN_FLIGHT_MAX; answered++) {
     while (waiting.length === 0) await turns(host)
     waiting.shift()!()
     strictEqual((await client.receive('segment-read')).data.toString(), 'event')

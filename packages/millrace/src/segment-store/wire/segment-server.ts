@@ -88,7 +88,7 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
       if (reason !== undefined) options.onBroken?.(connection.remote, reason)
     },
   }
-  store.onRoom = () => {
+  store.onDiskSpace = () => {
     group.paused.regulateSoon()
   }
   const serve = (connection: Connection, authorizer?: Authorizer): void =>

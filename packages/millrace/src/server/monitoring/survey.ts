@@ -75,12 +75,12 @@ export async function surveyOf(store: SegmentStore): Promise<Survey> {
 }
 
 function sizeOf(segment: Segment): StreamSize {
-  const { startOffset, length, attributes, marks } = segment
+  const { startOffset, length, attributes, sparseIndex } = segment
   if (startOffset === length) return NOTHING
   return {
     bytes: length - startOffset,
     events: Math.round(eventsIn(attributes) - eventsBefore(segment, startOffset)),
-    oldestMs: marks.at(startOffset)?.fromMs ?? Infinity,
+    oldestMs: sparseIndex.at(startOffset)?.fromMs ?? Infinity,
   }
 }
 

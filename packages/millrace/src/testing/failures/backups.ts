@@ -75,7 +75,7 @@ class BackedUpStore {
         fileBytesMax: fileBytesFirst * random.pick([1, 4]),
         slots: random.between(1, 3),
       },
-      onDamage: this.#fail,
+      onCorruption: this.#fail,
     }
   }
 

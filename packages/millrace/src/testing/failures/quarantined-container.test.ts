@@ -617,8 +617,8 @@ test('two reads at once hear of the loss if a segment has only bytes of a log fi
     const request = {
       segment,
       offset: segment.startOffset,
-      room: () => 1000,
-      roomGrown: async () => undefined,
+      capacity: () => 1000,
+      capacityGrown: async () => undefined,
     }
     const lost = { code: 'damaged', message: /lost with a file/ }
     await Promise.all([1, 2].map(() => rejects(container.read(request), lost)))

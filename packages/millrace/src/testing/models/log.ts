@@ -108,7 +108,7 @@ export class ModelContainer implements FrameSource {
         return new Set([...this.#state.extents.values()].map((extent) => extent.file))
       },
       state: () => [encodeState(this.#state)],
-      damaged: (error) => {
+      corrupt: (error) => {
         ok(!ended, 'Damage comes instead of the end')
         ended = true
         this.damage = error

@@ -95,7 +95,7 @@ class Lives {
         slots: random.between(1, 3),
         sparseFrom: random.pick([0, 0.5, 2]),
       },
-      onDamage: (error) => {
+      onCorruption: (error) => {
         if (this.#sectorsLost === 0) this.#fail(error)
       },
     }
@@ -323,7 +323,7 @@ class Lives {
   ): Promise<ReadResult | undefined> {
     const segment = container.find(name)!
     try {
-      const request = { segment, offset, room: () => bytesMax, roomGrown: async () => undefined }
+      const request = { segment, offset, capacity: () => bytesMax, capacityGrown: async () => undefined }
       const answer = await container.read(request)
       if ('slices' in answer) {
         checkBytes(answer, bytes, offset)

@@ -13,7 +13,7 @@ import { Extents } from '../../segment-store/container/extents.ts'
 import type { AppendRequest } from '../../segment-store/state/requests.ts'
 import { Container } from '../../segment-store/container/container.ts'
 import { ContainerState } from '../../segment-store/state/state.ts'
-import { runsOfMerge, stretchesOfRelease } from '../../segment-store/state/merged-runs.ts'
+import { runsOfMerge, rangesOfRelease } from '../../segment-store/state/merged-runs.ts'
 import { Checkpoints } from '../../segment-store/log/checkpoints/checkpoints.ts'
 import { HEADER_BYTES } from '../../segment-store/log/format/frame.ts'
 import { Appends } from '../../segment-store/wire/appends.ts'
@@ -239,7 +239,7 @@ function freeAtOnce(): () => void {
   ContainerState.prototype.apply = function (this: ContainerState, operation, effects) {
     const { length } = effects.released
     apply.call(this, operation, effects)
-    for (const stretch of effects.released.slice(length).flatMap(stretchesOfRelease))
+    for (const stretch of effects.released.slice(length).flatMap(rangesOfRelease))
       extentsOf.get(this)?.release(stretch)
   }
   return () => {

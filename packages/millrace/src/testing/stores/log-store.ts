@@ -36,7 +36,7 @@ export class LogStore {
       fileBytesFirst: 32 * 1024,
       fileBytesMax: 128 * 1024,
       recover: (container) => recoveries[container]!,
-      onDamage: (error) => this.damage.push(error),
+      onCorruption: (error) => this.damage.push(error),
       ...options,
     })
     for (const container of this.containers) if (container.damage === undefined) container.open(this.log)

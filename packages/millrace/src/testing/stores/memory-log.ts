@@ -57,7 +57,7 @@ export class MemoryLog implements DurableLog {
     return this.full ? 'full' : 'open'
   }
 
-  async room(): Promise<number> {
+  async freeBytes(): Promise<number> {
     return this.full ? 0 : Number.POSITIVE_INFINITY
   }
 
@@ -92,7 +92,7 @@ export class MemoryLog implements DurableLog {
         })
       },
       unpin: (file) => void this.pinsOf(container).delete(file),
-      shut: () => undefined,
+      quarantine: () => undefined,
       beginCheckpoint: () => {
         const framesBefore = this.#framesTaken.get(container) ?? 0
         return {
@@ -160,7 +160,7 @@ export class MemoryLog implements DurableLog {
       this.#filesRecovered = this.#recover(container, recovery)
     } catch (error) {
       if (!(error instanceof LogError)) throw error
-      recovery.damaged(error)
+      recovery.corrupt(error)
       this.#filesRecovered = []
     }
     return this.#filesRecovered

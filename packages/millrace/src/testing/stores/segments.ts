@@ -40,8 +40,8 @@ export async function readAll(container: Container, name: string, from?: number)
     const answer = await container.read({
       segment,
       offset,
-      room: () => 100_000,
-      roomGrown: async () => undefined,
+      capacity: () => 100_000,
+      capacityGrown: async () => undefined,
     })
     if ('refused' in answer) throw new Error(`${name} at ${offset}: ${answer.refused.code}`)
     for (const slice of answer.slices) pieces.push(Buffer.from(slice))

@@ -117,6 +117,6 @@ test('a checkpoint that finds room for one of its files only leaves none', async
   })
 })
 
-function neverRepaired(damage: Error): void {
-  throw damage
+function neverRepaired(corruption: Error): void {
+  throw corruption
 }

@@ -5,7 +5,7 @@
 import { crc32 } from 'node:zlib'
 import { readSafeInt64, writeSafeInt64 } from '../../../base/bytes.ts'
 import type { File } from '../../../base/host.ts'
-import { readDamaged } from '../../read-damaged.ts'
+import { tolerantRead } from '../../tolerant-read.ts'
 import { LogError } from '../durable-log.ts'
 import { asLogError, isFull } from '../files/disk-failure.ts'
 import { type CheckpointId, checkpointNames } from '../format/names.ts'
@@ -19,7 +19,7 @@ import {
   withFile,
 } from '../files/files.ts'
 
-type Place = DiskDirectory & { readonly storeId: Buffer }
+type CheckpointDirectory = DiskDirectory & { readonly storeId: Buffer }
 
 const HEADER_BYTES = 64
 /** Damage is located to this precision. */
@@ -32,7 +32,7 @@ type Copies = readonly (0 | 1)[]
 
 /** On a full volume it leaves nothing, so that others may find room. */
 export async function writeCheckpoint(
-  target: Place,
+  target: CheckpointDirectory,
   id: CheckpointId,
   state: readonly Buffer[],
   copies: Copies = BOTH,
@@ -62,22 +62,22 @@ export async function removeCheckpoint(
  * process may open too few files, which is no damage: the start can be repeated.
  */
 export async function readCheckpoint(
-  source: Place,
+  source: CheckpointDirectory,
   id: CheckpointId,
-  onRepaired: (damage: LogError) => void,
+  onRepaired: (corruption: LogError) => void,
 ): Promise<Buffer> {
   const [name, copy] = checkpointNames(id)
   try {
     return await readState(source, name, id)
   } catch (error) {
     if (isFull(error)) throw asLogError(error)
-    const damage = asDamage(error, id)
+    const corruption = asCorruption(error, id)
     const state = await readState(source, copy, id).catch((failure: unknown) => {
       if (isFull(failure)) throw asLogError(failure)
       return undefined
     })
-    if (state === undefined) throw damage
-    onRepaired(damage)
+    if (state === undefined) throw corruption
+    onRepaired(corruption)
     await replaceFile(source, name, encode(id, source.storeId, [state])).catch((failure: unknown) => {
       if (!isFull(failure)) throw failure
       // Needs no room. Otherwise the copy might be taken for one that can be spared.
@@ -87,20 +87,20 @@ export async function readCheckpoint(
   }
 }
 
-async function moveCopy({ disk, directory }: Place, id: CheckpointId): Promise<void> {
+async function moveCopy({ disk, directory }: CheckpointDirectory, id: CheckpointId): Promise<void> {
   const [name, copy] = checkpointNames(id)
   await disk.rename(`${directory}/${copy}`, `${directory}/${name}`)
   await disk.syncDirectory(directory)
 }
 
 /** One that cannot even be opened counts as none. */
-export async function hasCopy({ disk, directory }: Place, id: CheckpointId): Promise<boolean> {
+export async function hasCopy({ disk, directory }: CheckpointDirectory, id: CheckpointId): Promise<boolean> {
   const bytes = await sizeOf(disk, `${directory}/${checkpointNames(id)[1]}`).catch(() => undefined)
   return bytes !== undefined
 }
 
 /** Whether the first of its files can be read. */
-export async function isIntact(source: Place, id: CheckpointId): Promise<boolean> {
+export async function isIntact(source: CheckpointDirectory, id: CheckpointId): Promise<boolean> {
   try {
     await readState(source, checkpointNames(id)[0], id)
     return true
@@ -112,13 +112,13 @@ export async function isIntact(source: Place, id: CheckpointId): Promise<boolean
 /** Whether so many bytes of a file are a checkpoint, of whatever store. */
 export async function isWhole(file: Pick<File, 'read'>, bytes: number): Promise<boolean> {
   const header = Buffer.alloc(HEADER_BYTES)
-  await readDamaged(file, header, 0)
+  await tolerantRead(file, header, 0)
   const stateBytes = isIntactHeader(header) ? readSafeInt64(header, 44) : undefined
   if (stateBytes === undefined || bytes !== fileBytesOf(stateBytes)) return false
   const stride = CHUNK_BYTES + CRC_BYTES
   for (let at = HEADER_BYTES, chunk = 0; at < bytes; at += stride, chunk++) {
     const part = Buffer.alloc(Math.min(stride, bytes - at))
-    await readDamaged(file, part, at)
+    await tolerantRead(file, part, at)
     if (!isIntactChunk(header, chunk, part)) return false
   }
   return true
@@ -129,7 +129,7 @@ function fileBytesOf(stateBytes: number): number {
 }
 
 /** Whether a copy of so many bytes differs from a checkpoint only where that was damaged since, and the copy is intact. */
-export async function isDamagedSince(
+export async function isCorruptSince(
   file: Pick<File, 'read'>,
   copy: Pick<File, 'read'>,
   bytes: number,
@@ -137,8 +137,8 @@ export async function isDamagedSince(
   if (!(await isWhole(copy, bytes))) return false
   const pair = (length: number): [Buffer, Buffer] => [Buffer.alloc(length), Buffer.alloc(length)]
   const read = async ([one, other]: [Buffer, Buffer], position: number): Promise<boolean> => {
-    await readDamaged(file, one, position)
-    await readDamaged(copy, other, position)
+    await tolerantRead(file, one, position)
+    await tolerantRead(copy, other, position)
     return one.equals(other)
   }
   const headers = pair(HEADER_BYTES)
@@ -153,7 +153,7 @@ export async function isDamagedSince(
   return true
 }
 
-function asDamage(error: unknown, { container }: CheckpointId): LogError {
+function asCorruption(error: unknown, { container }: CheckpointId): LogError {
   const failure = asLogError(error)
   if (failure.code === 'damaged' || failure.code === 'full') return failure
   const path = failure.path === undefined ? {} : { path: failure.path }
@@ -215,9 +215,9 @@ function isIntactChunk(header: Buffer, chunk: number, bytes: Buffer): boolean {
 }
 
 /** Rejects with `LogError` `damaged` if the file is not what was written. */
-async function readState(source: Place, name: string, id: CheckpointId): Promise<Buffer> {
+async function readState(source: CheckpointDirectory, name: string, id: CheckpointId): Promise<Buffer> {
   const path = `${source.directory}/${name}`
-  const damaged = (position: number): LogError =>
+  const corrupt = (position: number): LogError =>
     new LogError(
       'damaged',
       `The checkpoint of container ${id.container} is damaged: ${path} at ${position} is not what was written`,
@@ -225,21 +225,21 @@ async function readState(source: Place, name: string, id: CheckpointId): Promise
     )
   return withFile(source.disk, path, 'read', async (file) => {
     const header = Buffer.alloc(HEADER_BYTES)
-    await readDamaged(file, header, 0)
+    await tolerantRead(file, header, 0)
     const stateBytes = readCheckpointHeader(header, source.storeId, id)
-    if (stateBytes === undefined) throw damaged(0)
+    if (stateBytes === undefined) throw corrupt(0)
     const chunks = Math.ceil(stateBytes / CHUNK_BYTES)
-    if ((await file.size()) !== fileBytesOf(stateBytes)) throw damaged(HEADER_BYTES)
+    if ((await file.size()) !== fileBytesOf(stateBytes)) throw corrupt(HEADER_BYTES)
     const state = Buffer.allocUnsafeSlow(stateBytes)
     const stride = CHUNK_BYTES + CRC_BYTES
     const window = Buffer.allocUnsafe(Math.min(chunks, READ_CHUNKS) * stride)
     for (let chunk = 0; chunk < chunks; chunk++) {
       const inWindow = (chunk % READ_CHUNKS) * stride
-      if (inWindow === 0) await readDamaged(file, window, HEADER_BYTES + chunk * stride)
+      if (inWindow === 0) await tolerantRead(file, window, HEADER_BYTES + chunk * stride)
       const start = chunk * CHUNK_BYTES
       const length = Math.min(CHUNK_BYTES, stateBytes - start)
       const bytes = window.subarray(inWindow, inWindow + length + CRC_BYTES)
-      if (!isIntactChunk(header, chunk, bytes)) throw damaged(HEADER_BYTES + chunk * stride)
+      if (!isIntactChunk(header, chunk, bytes)) throw corrupt(HEADER_BYTES + chunk * stride)
       // Not `copy`: Node takes its offset modulo 4 GiB.
       state.set(bytes.subarray(0, length), start)
     }

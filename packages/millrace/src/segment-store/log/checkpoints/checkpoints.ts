@@ -10,11 +10,17 @@ import type { Clock, Timer } from '../../../base/host.ts'
 import { Mutex } from '../../../base/mutex.ts'
 import { CheckpointCopies, type Copy } from './checkpoint-copies.ts'
 import { lengthOf, removeCheckpoint, writeCheckpoint } from './checkpoint-file.ts'
-import { CheckpointRoom, roomFor } from './checkpoint-room.ts'
+import { CheckpointHeadroom, headroomFor } from './checkpoint-headroom.ts'
 import { asLogError, isFull } from '../files/disk-failure.ts'
 import type { FileNumber, LogError } from '../durable-log.ts'
-import { type Anchor, type AnchorEntry, encodeAnchor, type LogPoint, oldestFile } from '../format/anchor.ts'
-import { ANCHOR_NAME, type CheckpointId } from '../format/names.ts'
+import {
+  type Manifest,
+  type ManifestEntry,
+  encodeManifest,
+  type LogPoint,
+  oldestFile,
+} from '../format/manifest.ts'
+import { MANIFEST_NAME, type CheckpointId } from '../format/names.ts'
 import type { LogRun } from '../files/log-file.ts'
 import type { LogWriter, WriterContainer } from '../log-writer.ts'
 import type { RecoveredContainer } from '../recovery/containers.ts'
@@ -37,7 +43,7 @@ const RETRY_MS = 500
 /** A quota may have no room for a copy although the volume tells of some. The pauses between attempts double up to this. */
 const COPY_PAUSE_MS_MAX = 600_000
 /** How often to look whether there is room for a copy that is missing. */
-const COPY_LOOK_MS = 60_000
+const COPY_CHECK_MS = 60_000
 
 export interface CheckpointsOptions {
   readonly run: LogRun
@@ -52,18 +58,18 @@ export interface CheckpointsOptions {
   readonly freeBytes: () => Promise<number | undefined>
   /** Why nothing may be written any more. */
   readonly refusal: () => LogError | undefined
-  readonly onAnchored: () => void
+  readonly onManifestWritten: () => void
   /** Called some time after a checkpoint found no room, and every minute while one lacks its copy. */
   readonly onRetry: () => void
-  /** Called when `keepsRoom` may have changed, and again and again while it holds. */
-  readonly onRoom: () => void
+  /** Called when `keepsHeadroom` may have changed, and again and again while it holds. */
+  readonly onDiskSpace: () => void
 }
 
 interface Entry {
   /** Its `lastSequence` tells whether there are frames since the checkpoint. */
   container: Pick<WriterContainer, 'lastSequence'> & Partial<Pick<WriterContainer, 'source'>>
   /** Where the log was when the container was shut. Its checkpoint and earlier frames are kept. */
-  shutAt: LogPoint | undefined
+  quarantinedAt: LogPoint | undefined
   /** Number of the last checkpoint; 0 if there is none. */
   checkpoint: number
   /** Size of its state. */
@@ -95,20 +101,20 @@ export class Checkpoints {
   readonly #copies: CheckpointCopies
   #oldestNeeded: FileNumber
   /** The anchor tells that frames up to this one are durable. Before the first one of this process, 0. */
-  #anchoredThrough = 0
+  #manifestThrough = 0
   /** One checkpoint is saved after the other: a full volume may have room for one, but not for all at once. */
   readonly #saving = new Mutex()
-  readonly #anchor = new CoalescedRuns(() => this.#writeAnchor())
+  readonly #manifest = new CoalescedRuns(() => this.#writeManifest())
   /** Checkpoints wait for the anchor that they share. */
-  #isAnchorOwed = false
+  #isManifestDue = false
   #noting: Promise<unknown> = Promise.resolve()
   /** Those with a large state that has grown, and whose new checkpoint has found no room. */
   readonly #outgrown = new Set<Entry>()
-  readonly #room: CheckpointRoom
-  #roomTimer: Timer | undefined
+  readonly #headroom: CheckpointHeadroom
+  #headroomTimer: Timer | undefined
   #copyTimer: Timer | undefined
   /** Those of backups that are being made. */
-  readonly #held = new Set<Anchor>()
+  readonly #held = new Set<Manifest>()
   /** Checkpoints that are there only for these backups. */
   readonly #outdated: CheckpointId[] = []
 
@@ -116,11 +122,11 @@ export class Checkpoints {
     this.#options = options
     this.#oldestNeeded = options.oldestNeeded
     this.#copies = new CheckpointCopies(options.run, (id) => this.#isHeld(id))
-    this.#room = new CheckpointRoom({
+    this.#headroom = new CheckpointHeadroom({
       reserve: options.run.reserve,
       freeBytes: options.freeBytes,
       copyBytes: () => this.#copies.bytes(),
-      sizes: () => [...this.#entries.values()].filter(({ shutAt }) => shutAt === undefined),
+      sizes: () => [...this.#entries.values()].filter(({ quarantinedAt }) => quarantinedAt === undefined),
     })
     for (const found of options.containers) {
       const { container, checkpoint: number, checkpointBytes, hasCopy } = found
@@ -138,54 +144,54 @@ export class Checkpoints {
    * Whether the room that is left has to be kept for a checkpoint. Otherwise the log would take it, the state would grow further, and without a
    * checkpoint no later file can be freed, whatever is deleted.
    */
-  get keepsRoom(): boolean {
-    if (this.#room.refusesEvents) return true
+  get keepsHeadroom(): boolean {
+    if (this.#headroom.refusesEvents) return true
     if (this.#outgrown.size === 0) return false
-    return [...this.#outgrown].some((entry) => entry.shutAt === undefined && this.#keepsFiles(entry))
+    return [...this.#outgrown].some((entry) => entry.quarantinedAt === undefined && this.#keepsFiles(entry))
   }
 
   /** Whether small changes are refused for it, too. They may make the state larger. */
   get isScarce(): boolean {
-    return this.#room.refusesChanges
+    return this.#headroom.refusesChanges
   }
 
-  /** See `CheckpointRoom`. */
-  get hasPlentyOfRoom(): boolean {
-    return this.#room.isPlentiful
+  /** See `CheckpointHeadroom`. */
+  get hasAmpleSpace(): boolean {
+    return this.#headroom.isPlentiful
   }
 
-  /** See `CheckpointRoom`. */
+  /** See `CheckpointHeadroom`. */
   takesChangesAfter(bytes: number): boolean {
-    const takes = this.#room.takesChangesAfter(bytes)
+    const takes = this.#headroom.takesChangesAfter(bytes)
     // Room may have come since the last look. Whoever asks again gets it.
-    if (!takes) void this.lookAtRoom()
+    if (!takes) void this.checkHeadroom()
     return takes
   }
 
   /** Called before a change is accepted: by what is under way, the state may grow by several times the reserve. */
-  lookIfDue(pendingBytes: number): void {
+  checkIfDue(pendingBytes: number): void {
     const { run, writer } = this.#options
-    if (!this.#room.isNearlyFull && pendingBytes <= run.reserve.wantedBytes) return
-    if (this.#room.isLookDue(writer.counts.frameBytes + pendingBytes)) void this.lookAtRoom()
+    if (!this.#headroom.isNearlyFull && pendingBytes <= run.reserve.wantedBytes) return
+    if (this.#headroom.isCheckDue(writer.counts.frameBytes + pendingBytes)) void this.checkHeadroom()
   }
 
   /** Nobody tells when another program frees room, so this goes on while there is too little. */
-  async lookAtRoom(): Promise<void> {
-    const { clock, refusal, onRoom } = this.#options
+  async checkHeadroom(): Promise<void> {
+    const { clock, refusal, onDiskSpace } = this.#options
     for (const entry of this.#entries.values())
       entry.nextBytes = entry.container.source?.stateBytes ?? entry.bytes
-    const hasChanged = await this.#room.look()
+    const hasChanged = await this.#headroom.check()
     if (refusal() !== undefined) return
-    if (hasChanged) onRoom()
+    if (hasChanged) onDiskSpace()
     this.#watchCopies()
-    if (!this.keepsRoom || this.#roomTimer !== undefined) return
+    if (!this.keepsHeadroom || this.#headroomTimer !== undefined) return
     const again = (): void => {
-      this.#roomTimer = undefined
+      this.#headroomTimer = undefined
       if (refusal() !== undefined) return
-      onRoom()
-      void this.lookAtRoom()
+      onDiskSpace()
+      void this.checkHeadroom()
     }
-    this.#roomTimer = clock.setTimer(RETRY_MS, again, { weak: true })
+    this.#headroomTimer = clock.setTimer(RETRY_MS, again, { weak: true })
   }
 
   /** A quiet store has no other reason for a checkpoint, and one damaged byte would shut a container that has no copy. */
@@ -194,22 +200,22 @@ export class Checkpoints {
     const { clock, refusal, onRetry } = this.#options
     const again = async (): Promise<void> => {
       this.#copyTimer = undefined
-      await this.lookAtRoom()
+      await this.checkHeadroom()
       if (refusal() === undefined) onRetry()
     }
-    this.#copyTimer = clock.setTimer(COPY_LOOK_MS, () => void again(), { weak: true })
+    this.#copyTimer = clock.setTimer(COPY_CHECK_MS, () => void again(), { weak: true })
   }
 
   #lacksCopy(container: number): boolean {
-    const { checkpoint: number, shutAt } = this.#entries.get(container)!
-    return number > 0 && shutAt === undefined && !this.#copies.has({ container, number })
+    const { checkpoint: number, quarantinedAt } = this.#entries.get(container)!
+    return number > 0 && quarantinedAt === undefined && !this.#copies.has({ container, number })
   }
 
   /** The most that a log file should take of a full volume. A checkpoint that is being written has its room first. */
   async bytesForFile(): Promise<number> {
-    if (this.keepsRoom) await this.#saving.settled
-    await this.lookAtRoom()
-    return this.#room.bytesForFile
+    if (this.keepsHeadroom) await this.#saving.settled
+    await this.checkHeadroom()
+    return this.#headroom.bytesForFile
   }
 
   #keepsFiles(entry: Entry): boolean {
@@ -226,15 +232,15 @@ export class Checkpoints {
   }
 
   /** Keeps what there is of a container that cannot be rebuilt, though the log does not know it. */
-  addShut(container: RecoveredContainer): void {
+  addQuarantined(container: RecoveredContainer): void {
     this.#entries.set(container.container, newEntry(container, container))
   }
 
   /** Returns the first file with frames that the next start needs to rebuild the container. */
-  shut(container: number): FileNumber {
+  quarantine(container: number): FileNumber {
     const entry = this.#entries.get(container)!
-    entry.shutAt ??= this.#options.writer.point
-    return replayOf(entry, entry.shutAt).fileNumber
+    entry.quarantinedAt ??= this.#options.writer.point
+    return replayOf(entry, entry.quarantinedAt).fileNumber
   }
 
   /**
@@ -250,10 +256,10 @@ export class Checkpoints {
     for (const one of this.#entries.values()) bytes += one.bytes
     return (
       writer.isDiskFull ||
-      this.#room.refusesEvents ||
+      this.#headroom.refusesEvents ||
       this.#outgrown.has(entry) ||
       bytesFrom(entry.replay.fileNumber) >= bytes * LOG_PER_CHECKPOINT ||
-      entry.nextBytes - entry.bytes > Math.max(this.#room.freeBytes, run.reserve.bytes) * GROWTH_PER_FREE
+      entry.nextBytes - entry.bytes > Math.max(this.#headroom.freeBytes, run.reserve.bytes) * GROWTH_PER_FREE
     )
   }
 
@@ -267,7 +273,7 @@ export class Checkpoints {
     const wantsCopy =
       this.#lacksCopy(container) && this.#options.clock.monotonicMs() >= (entry.copyPause?.untilMs ?? 0)
     // Without room for both files, the attempt would take the reserve, and appends would be refused meanwhile.
-    if (wantsCopy && !this.keepsRoom && this.#room.freeBytes > 2 * entry.bytes) return true
+    if (wantsCopy && !this.keepsHeadroom && this.#headroom.freeBytes > 2 * entry.bytes) return true
     return entry.bytes - entry.nextBytes > Math.max(entry.nextBytes, SHRUNK_BYTES_MIN)
   }
 
@@ -279,7 +285,7 @@ export class Checkpoints {
     const entry = this.#entries.get(container)!
     const { point } = this.#options.writer
     entry.begun = point
-    entry.shutAt = undefined
+    entry.quarantinedAt = undefined
     return {
       save: async (state) => {
         const message = `A later checkpoint of container ${container} was begun, or this one saved`
@@ -295,8 +301,8 @@ export class Checkpoints {
    * Writes an anchor when a file has its first durable frame. A start that does not find this frame knows then that the file is
    * missing, also if it was the newest, which no later file tells of.
    */
-  noteFile(): void {
-    const noting = this.#lendToAnchor().catch((error: unknown) => this.#onFailed(error))
+  recordFile(): void {
+    const noting = this.#lendToManifest().catch((error: unknown) => this.#onFailed(error))
     this.#noting = this.#noting.then(() => noting)
   }
 
@@ -304,28 +310,28 @@ export class Checkpoints {
    * For a log that closes. Otherwise only the newest file would tell how far it goes, and a start would take the loss of its end for a torn write.
    * That is worth neither the reserve nor the copy of a checkpoint.
    */
-  async noteEnd(): Promise<void> {
+  async recordEnd(): Promise<void> {
     const { durableThrough, failure } = this.#options.writer
-    if (failure !== undefined || durableThrough === this.#anchoredThrough) return
-    await this.#anchor.run().catch((error: unknown) => this.#onFailed(error))
+    if (failure !== undefined || durableThrough === this.#manifestThrough) return
+    await this.#manifest.run().catch((error: unknown) => this.#onFailed(error))
   }
 
   /** Writes the anchor if there was no room for it after the last checkpoint: without it, the checkpoint frees nothing. */
-  retryAnchor(): void {
+  retryManifest(): void {
     // The last checkpoint may end while the log closes, and ask for more.
     if (this.#options.refusal() !== undefined) return
-    if ([...this.#entries.values()].some(isUnnamed)) this.noteFile()
+    if ([...this.#entries.values()].some(isUnnamed)) this.recordFile()
   }
 
   /** An anchor as it would be written now. The checkpoints that it names stay until `release`. */
-  hold(): Anchor {
-    const anchor = this.#makeAnchor()
-    this.#held.add(anchor)
-    return anchor
+  hold(): Manifest {
+    const manifest = this.#makeManifest()
+    this.#held.add(manifest)
+    return manifest
   }
 
-  release(anchor: Anchor): void {
-    this.#held.delete(anchor)
+  release(manifest: Manifest): void {
+    this.#held.delete(manifest)
     void this.#saving.run(async () => {
       try {
         for (const id of this.#outdated.splice(0)) await this.#remove(id)
@@ -359,8 +365,8 @@ export class Checkpoints {
       await last
     }
     await this.#noting
-    await this.#anchor.settle()
-    this.#roomTimer?.cancel()
+    await this.#manifest.settle()
+    this.#headroomTimer?.cancel()
     this.#copyTimer?.cancel()
     for (const { retryTimer } of this.#entries.values()) retryTimer?.cancel()
   }
@@ -380,8 +386,8 @@ export class Checkpoints {
       if (point.sequence > entry.replay.sequence) entry.replay = point
       if (this.#copies.has(next)) entry.copyPause = undefined
       // With each file of the log most containers make a checkpoint. Where there is room for all of them, they share an anchor.
-      if (this.#copies.has(next) && this.hasPlentyOfRoom) return { named: this.#nameLater(entry) }
-      await this.#lendToAnchor()
+      if (this.#copies.has(next) && this.hasAmpleSpace) return { named: this.#nameLater(entry) }
+      await this.#lendToManifest()
       if (!this.#copies.has(next)) await this.#writeCopy(next, state, entry)
       return {}
     } catch (error) {
@@ -393,18 +399,18 @@ export class Checkpoints {
       }
       throw this.#onFailed(error)
     } finally {
-      if (this.#room.refusesEvents || !this.#copies.has(next)) await this.lookAtRoom()
+      if (this.#headroom.refusesEvents || !this.#copies.has(next)) await this.checkHeadroom()
     }
   }
 
   /** Writes an anchor after the checkpoints that wait now, unless one has named this entry's by then. */
   #nameLater(entry: Entry): Promise<void> {
-    this.#isAnchorOwed = true
+    this.#isManifestDue = true
     return this.#saving.run(async () => {
       const { failure } = this.#options.writer
       if (failure !== undefined) throw failure
       try {
-        if (isUnnamed(entry)) await this.#lendToAnchor()
+        if (isUnnamed(entry)) await this.#lendToManifest()
       } catch (error) {
         if (isFull(error)) this.#pause(entry, 0)
         throw this.#onFailed(error)
@@ -432,13 +438,13 @@ export class Checkpoints {
       run.reserve.lend(async () => {
         this.#checkRefusal()
         // Otherwise checkpoints that do not count yet would fill the volume.
-        if (isUnnamed(entry)) await this.#anchor.run()
+        if (isUnnamed(entry)) await this.#manifest.run()
         try {
           await writeCheckpoint(run, next, state, files)
         } catch (error) {
-          if (!isFull(error) || !this.#isAnchorOwed) throw error
+          if (!isFull(error) || !this.#isManifestDue) throw error
           // A quota may leave less than the volume has told. The anchor frees earlier checkpoints, and unlike the reserve costs no append.
-          await this.#anchor.run()
+          await this.#manifest.run()
           await writeCheckpoint(run, next, state, files)
         }
       }, bytes)
@@ -448,7 +454,7 @@ export class Checkpoints {
       await write()
       return this.#copies.add(next, bytes)
     } catch (error) {
-      if (!isFull(error) || !(await this.#spareFor(roomFor(bytes), choice))) throw error
+      if (!isFull(error) || !(await this.#spareFor(headroomFor(bytes), choice))) throw error
     }
     await this.#sparing(() => write([0]), choice)
   }
@@ -508,19 +514,19 @@ export class Checkpoints {
   }
 
   /** It frees the checkpoints before those that it names. */
-  #lendToAnchor(): Promise<void> {
-    return this.#sparing(() => this.#options.run.reserve.lend(() => this.#anchor.run()))
+  #lendToManifest(): Promise<void> {
+    return this.#sparing(() => this.#options.run.reserve.lend(() => this.#manifest.run()))
   }
 
-  async #writeAnchor(): Promise<void> {
-    const { run, onAnchored } = this.#options
-    const anchor = this.#makeAnchor()
-    this.#isAnchorOwed = false
-    await writeTwice(run, ANCHOR_NAME, encodeAnchor(anchor, run.storeId))
-    this.#oldestNeeded = oldestFile(anchor)
-    this.#anchoredThrough = anchor.durableThrough
-    onAnchored()
-    for (const { container, checkpoint } of anchor.entries) {
+  async #writeManifest(): Promise<void> {
+    const { run, onManifestWritten } = this.#options
+    const manifest = this.#makeManifest()
+    this.#isManifestDue = false
+    await writeTwice(run, MANIFEST_NAME, encodeManifest(manifest, run.storeId))
+    this.#oldestNeeded = oldestFile(manifest)
+    this.#manifestThrough = manifest.durableThrough
+    onManifestWritten()
+    for (const { container, checkpoint } of manifest.entries) {
       const entry = this.#entries.get(container)!
       for (; entry.oldest < checkpoint; entry.oldest++)
         await this.#remove({ container, number: entry.oldest })
@@ -539,15 +545,15 @@ export class Checkpoints {
     )
   }
 
-  #makeAnchor(): Anchor {
+  #makeManifest(): Manifest {
     const { point: end, durableThrough } = this.#options.writer
-    const entries: AnchorEntry[] = []
+    const entries: ManifestEntry[] = []
     for (const [container, entry] of this.#entries) {
-      const { checkpoint, shutAt } = entry
+      const { checkpoint, quarantinedAt } = entry
       // It has logged nothing since, so a start need not look for its frames before this point, ever.
-      if (!needsReplay(entry) && shutAt === undefined && entry.begun === undefined) entry.replay = end
+      if (!needsReplay(entry) && quarantinedAt === undefined && entry.begun === undefined) entry.replay = end
       if (needsReplay(entry) || checkpoint > 0)
-        entries.push({ container, checkpoint, replay: replayOf(entry, shutAt ?? end), shutAt })
+        entries.push({ container, checkpoint, replay: replayOf(entry, quarantinedAt ?? end), quarantinedAt })
     }
     return { durableThrough, end, entries }
   }
@@ -573,12 +579,12 @@ function newEntry(
     checkpoint,
     checkpointBytes,
     replay,
-    shutAt,
-  }: Omit<AnchorEntry, 'container'> & Pick<RecoveredContainer, 'checkpointBytes'>,
+    quarantinedAt,
+  }: Omit<ManifestEntry, 'container'> & Pick<RecoveredContainer, 'checkpointBytes'>,
 ): Entry {
   return {
     container,
-    shutAt,
+    quarantinedAt,
     checkpoint,
     bytes: checkpointBytes,
     nextBytes: checkpointBytes,

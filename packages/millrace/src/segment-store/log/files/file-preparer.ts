@@ -15,7 +15,7 @@ import { PAGE_BYTES } from '../format/frame.ts'
 import {
   createLogFile,
   FIRST_FRAME_POSITION,
-  LAST_MARK_BYTES,
+  LAST_MARKER_BYTES,
   type LogFile,
   type LogRun,
 } from './log-file.ts'
@@ -142,16 +142,16 @@ export class FilePreparer {
     const isWelcome = spare.bytes >= this.#fileBytes / 2 && !this.#options.run.reserve.isShort
     if (isWelcome && this.#spares.length < SPARES_MAX) this.#spares.push(spare)
     else await removeIfThere(this.#options.run.disk, spare.path)
-    this.noteRoom()
+    this.onSpace()
   }
 
   /** The volume has more room than at the last attempt. */
-  noteRoom(): void {
+  onSpace(): void {
     this.#pausing?.abort()
   }
 
   /** Gives up the room of files that have nothing yet. The next one is small. */
-  async giveWay(): Promise<void> {
+  async releaseSpares(): Promise<void> {
     while (await this.#removeSpare());
     const file = this.#ready
     const { fileBytesFirst } = this.#options
@@ -229,7 +229,7 @@ export class FilePreparer {
       signal: this.#stopping.signal,
     })
     if (spare === undefined && !isSparse && made.bytes >= fileBytesMax / 2)
-      this.#noteZeros(made.bytes / (clock.monotonicMs() - startMs))
+      this.#recordZeros(made.bytes / (clock.monotonicMs() - startMs))
     try {
       if (!isLent) await run.reserve.grow(made.bytes)
     } catch (error) {
@@ -242,7 +242,7 @@ export class FilePreparer {
   }
 
   /** The best rate counts: what is written meanwhile slows others down, and no zeros are written once files are sparse. */
-  #noteZeros(rate: number): void {
+  #recordZeros(rate: number): void {
     this.#zerosRate = this.#zerosRate === Number.POSITIVE_INFINITY ? rate : Math.max(this.#zerosRate, rate)
   }
 
@@ -336,5 +336,5 @@ export class FilePreparer {
 
 /** Size of a file that has room for a frame. */
 function sizeFor(frameBytes: number): number {
-  return frameBytes === 0 ? 0 : roundUp(FIRST_FRAME_POSITION + frameBytes + LAST_MARK_BYTES, PAGE_BYTES)
+  return frameBytes === 0 ? 0 : roundUp(FIRST_FRAME_POSITION + frameBytes + LAST_MARKER_BYTES, PAGE_BYTES)
 }

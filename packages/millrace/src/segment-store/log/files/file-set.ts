@@ -10,7 +10,7 @@ import type { FilePreparer } from './file-preparer.ts'
 import { indexName, logName } from '../format/names.ts'
 import type { LogFile, LogRun } from './log-file.ts'
 import { removeIfThere, replaceFile } from './files.ts'
-import { untilRoom } from './until-room.ts'
+import { retryWhenFull } from './retry-when-full.ts'
 
 export interface FileSetOptions {
   readonly run: LogRun
@@ -137,10 +137,10 @@ export class FileSet {
     const { fileNumber } = file
     await file.closeSlots()
     if (run.reserve.isShort) await this.#trim(file)
-    await untilRoom(clock, this.#stopping.signal, async () => {
+    await retryWhenFull(clock, this.#stopping.signal, async () => {
       const { index } = file
       // An index with gaps is not written: the next start makes it anew, and the damage may have been repaired by then.
-      if (index === undefined || index.damage !== undefined) return
+      if (index === undefined || index.corruption !== undefined) return
       if (!this.#isNeeded(file) || this.#stopping.signal.aborted) return
       file.users++
       try {
@@ -159,7 +159,7 @@ export class FileSet {
     if (!this.#isNeeded(file) || this.#stopping.signal.aborted) return
     file.users++
     try {
-      if (await file.trim(run.disk)) preparer.noteRoom()
+      if (await file.trim(run.disk)) preparer.onSpace()
     } catch (error) {
       if (!isFull(error)) throw error
     } finally {
@@ -184,7 +184,7 @@ export class FileSet {
     const { run, clock, reader, preparer } = this.#options
     await file.closeSlots()
     await reader.forget(file.fileNumber)
-    await untilRoom(clock, this.#stopping.signal, async () => {
+    await retryWhenFull(clock, this.#stopping.signal, async () => {
       // The index goes first, or a start might find it after its file was used again.
       await removeIfThere(run.disk, `${run.directory}/${indexName(file.fileNumber)}`)
       await preparer.release({ path: file.path, bytes: file.filledBytes })

@@ -1,6 +1,6 @@
 /** What the log does with files as a whole: opens, reads, replaces and removes them. */
 import { type Disk, DiskError, type File } from '../../../base/host.ts'
-import { readDamaged } from '../../read-damaged.ts'
+import { tolerantRead } from '../../tolerant-read.ts'
 import { unfinishedName } from '../format/names.ts'
 
 /** A system call takes at most about a thousand pieces. */
@@ -67,7 +67,7 @@ async function writePieces(file: File, pieces: Iterable<Buffer>): Promise<void> 
 }
 
 /** Creates a file, in place of one that an earlier attempt may have left. */
-export async function createAnew(disk: Disk, path: string): Promise<File> {
+export async function createFresh(disk: Disk, path: string): Promise<File> {
   await removeIfThere(disk, path)
   return disk.open(path, 'create')
 }
@@ -116,7 +116,7 @@ export function readStart(disk: Disk, path: string, length: number): Promise<Buf
 
 async function readBytes(file: File, length: number): Promise<Buffer> {
   const bytes = Buffer.allocUnsafeSlow(length)
-  return bytes.subarray(0, await readDamaged(file, bytes, 0))
+  return bytes.subarray(0, await tolerantRead(file, bytes, 0))
 }
 
 /** Opens a file, and closes it once it has been used. */

@@ -15,7 +15,7 @@ import type { Reserve } from './reserve.ts'
 export const FIRST_FRAME_POSITION: number = PAGE_BYTES
 
 /** The last page is kept for the mark that `close` writes. */
-export const LAST_MARK_BYTES: number = PAGE_BYTES
+export const LAST_MARKER_BYTES: number = PAGE_BYTES
 
 export class LogFile {
   readonly fileNumber: number
@@ -86,13 +86,13 @@ export class LogFile {
    * them then. No further frames fit.
    */
   async cut(disk: Disk, position: number): Promise<void> {
-    this.#bytes = this.position + LAST_MARK_BYTES
+    this.#bytes = this.position + LAST_MARKER_BYTES
     await withFile(disk, this.path, 'write', (file) => file.truncate(position))
   }
 
   /** Gives back the room behind the last mark of a sealed file. Resolves with whether there was any to give. */
   async trim(disk: Disk): Promise<boolean> {
-    const bytes = Math.max(this.position, this.fixedBytes) + LAST_MARK_BYTES
+    const bytes = Math.max(this.position, this.fixedBytes) + LAST_MARKER_BYTES
     if (this.isSparse || bytes >= this.#bytes) return false
     await withFile(disk, this.path, 'write', async (file) => {
       await file.truncate(bytes)
@@ -208,7 +208,7 @@ async function writeLogFile(
   return withFile(disk, path, spare === undefined ? 'create' : 'write', async (file) => {
     await file.write([encodeLogHeader({ ...run, fileNumber })], 0)
     const position = fill === undefined ? FIRST_FRAME_POSITION : await fill(file)
-    const start = fill === undefined ? position : position + LAST_MARK_BYTES
+    const start = fill === undefined ? position : position + LAST_MARKER_BYTES
     const bytes = Math.max(bytesLeast, spare?.bytes ?? 0, start)
     if (isSparse === true) await file.truncate(bytes)
     else await writeZeros(file, { start: Math.max(start, spare?.bytes ?? 0), end: bytes, signal })

@@ -9,7 +9,7 @@ import { Mutex } from '../../../base/mutex.ts'
 import { isFull } from './disk-failure.ts'
 import { PAGE_BYTES } from '../format/frame.ts'
 import { RESERVE_NAME } from '../format/names.ts'
-import { createAnew, type DiskDirectory, removeIfThere, withFile } from './files.ts'
+import { createFresh, type DiskDirectory, removeIfThere, withFile } from './files.ts'
 
 /** File systems that compress do so in parts of this size at most. */
 const PIECE_BYTES = 128 * 1024
@@ -164,7 +164,7 @@ export class Reserve {
   async #write(wanted: number): Promise<void> {
     const { disk, directory } = this.#target
     const before = Math.min(this.#bytes, wanted)
-    const file = await (this.#bytes === 0 ? createAnew(disk, this.#path) : disk.open(this.#path, 'write'))
+    const file = await (this.#bytes === 0 ? createFresh(disk, this.#path) : disk.open(this.#path, 'write'))
     let full: unknown
     try {
       if (this.#bytes === 0) await disk.syncDirectory(directory)

@@ -34,7 +34,7 @@ export interface ReadEitherOptions<T> {
   /** Returns undefined for anything but a whole and intact copy. */
   readonly decode: (copy: Buffer) => T | undefined
   /** Only with it, a damaged file is written again: a backup may lie where nobody can write. */
-  readonly onRepair?: ((damage: LogError) => void) | undefined
+  readonly onRepair?: ((corruption: LogError) => void) | undefined
 }
 
 /** Reads the content from a copy that is intact. Undefined if neither is intact. */

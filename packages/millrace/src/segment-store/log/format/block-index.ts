@@ -29,7 +29,7 @@ export interface BlockKey {
  * reads from a file that is still written want recent blocks.
  */
 export class MemoryIndex {
-  #damage: LogError | undefined
+  #corruption: LogError | undefined
   #count = 0
   #offsets = new Float64Array(64)
   #positions = new Uint32Array(64)
@@ -39,12 +39,12 @@ export class MemoryIndex {
   readonly #last = new Map<number, Map<number, number>>()
 
   /** Set if blocks may be missing, because frames of the file are damaged. */
-  get damage(): LogError | undefined {
-    return this.#damage
+  get corruption(): LogError | undefined {
+    return this.#corruption
   }
 
-  addDamage(damage: LogError): void {
-    this.#damage ??= damage
+  addCorruption(corruption: LogError): void {
+    this.#corruption ??= corruption
   }
 
   get count(): number {

@@ -8,7 +8,7 @@ import {
   blocksPosition,
   bodyBytes,
   encodeHead,
-  encodeMark,
+  encodeMarker,
   endOf,
   ENTRY_BYTES,
   HEADER_BYTES,
@@ -81,13 +81,13 @@ test('a flipped bit in a header, a table or the metadata is noticed', () => {
 })
 
 test('a header counts only in its own store, file and position', () => {
-  const page = encodeMark(PLACE, { storeId: STORE_ID, last: false })
+  const page = encodeMarker(PLACE, { storeId: STORE_ID, last: false })
   strictEqual(readHeader(page, EXPECTED)?.kind, 'mark')
   strictEqual(readHeader(page, { ...EXPECTED, fileNumber: 1 }), undefined)
   strictEqual(readHeader(page, { ...EXPECTED, position: 0 }), undefined)
   strictEqual(readHeader(page, { ...EXPECTED, storeId: Buffer.alloc(16) }), undefined)
   strictEqual(readHeader(page.subarray(0, 100), EXPECTED), undefined)
-  strictEqual(readHeader(encodeMark(PLACE, { storeId: STORE_ID, last: true }), EXPECTED)?.kind, 'last-mark')
+  strictEqual(readHeader(encodeMarker(PLACE, { storeId: STORE_ID, last: true }), EXPECTED)?.kind, 'last-mark')
 })
 
 test('a frame that reaches beyond the end of its file is refused', () => {

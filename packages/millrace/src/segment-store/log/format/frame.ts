@@ -22,10 +22,10 @@ const MAGIC = 0x4d72_4672
 const EXTENT_MAX = 2 ** 48 - 1
 
 /** A header alone, which carries a newer `durableThrough`. It has no sequence of its own, so losing one leaves no gap. */
-const FLAG_MARK = 1
+const FLAG_MARKER = 1
 /** The mark written by `close`: no frame of this epoch follows. */
 const FLAG_LAST = 2
-const FLAGS_KNOWN = FLAG_MARK | FLAG_LAST
+const FLAGS_KNOWN = FLAG_MARKER | FLAG_LAST
 
 export interface FrameHeader {
   readonly kind: 'frame' | 'mark' | 'last-mark'
@@ -53,7 +53,7 @@ export interface FrameHeader {
 }
 
 /** The header fields that do not come from the frame itself. */
-export type FramePlace = Pick<
+export type FramePosition = Pick<
   FrameHeader,
   | 'container'
   | 'fileNumber'
@@ -67,7 +67,7 @@ export type FramePlace = Pick<
 >
 
 /** Those that a mark has, too. */
-type HeaderPlace = Omit<FramePlace, 'container' | 'containerPrevious'>
+type HeaderPosition = Omit<FramePosition, 'container' | 'containerPrevious'>
 
 /** Checks that a frame is within the limits, and returns its length without padding. */
 export function measureFrame(frame: Frame): number {
@@ -90,7 +90,7 @@ export function measureFrame(frame: Frame): number {
 /** The header, followed by the table of blocks. */
 export function encodeHead(
   frame: Frame,
-  place: FramePlace,
+  place: FramePosition,
   options: { storeId: Buffer; totalBytes: number },
 ): Buffer {
   const { blocks, metadata } = frame
@@ -116,8 +116,8 @@ export function encodeHead(
 }
 
 /** A page that says only how far the log is durable. `page` may be an earlier mark that is no longer needed. */
-export function encodeMark(
-  place: HeaderPlace,
+export function encodeMarker(
+  place: HeaderPosition,
   options: { storeId: Buffer; last: boolean },
   page: Buffer = Buffer.alloc(PAGE_BYTES),
 ): Buffer {
@@ -138,12 +138,12 @@ export function encodeMark(
 export function writeHeader(
   target: Buffer,
   storeId: Buffer,
-  place: HeaderPlace,
-  rest: Omit<FrameHeader, keyof HeaderPlace>,
+  place: HeaderPosition,
+  rest: Omit<FrameHeader, keyof HeaderPosition>,
 ): void {
   const last = rest.kind === 'last-mark' ? FLAG_LAST : 0
   target.writeUInt32BE(MAGIC, 0)
-  target.writeUInt32BE((rest.kind === 'frame' ? 0 : FLAG_MARK) | last, 8)
+  target.writeUInt32BE((rest.kind === 'frame' ? 0 : FLAG_MARKER) | last, 8)
   target.writeUInt32BE(rest.container, 12)
   target.set(storeId, 16)
   writeSafeInt64(target, place.fileNumber, 32)
@@ -178,7 +178,7 @@ export function readHeader(
   if (source.compare(expected.storeId, 0, 16, 16, 32) !== 0) return undefined
   const flags = source.readUInt32BE(8)
   const header: FrameHeader = {
-    kind: (flags & FLAG_LAST) !== 0 ? 'last-mark' : (flags & FLAG_MARK) !== 0 ? 'mark' : 'frame',
+    kind: (flags & FLAG_LAST) !== 0 ? 'last-mark' : (flags & FLAG_MARKER) !== 0 ? 'mark' : 'frame',
     container: source.readUInt32BE(12),
     fileNumber: readSafeInt64(source, 32) ?? -1,
     position: readSafeInt64(source, 40) ?? -1,
@@ -195,12 +195,12 @@ export function readHeader(
     totalBytes: source.readUInt32BE(108),
   }
   if (header.fileNumber !== expected.fileNumber || header.position !== expected.position) return undefined
-  if ((flags & ~FLAGS_KNOWN) !== 0 || !isSound(header, expected.fileBytes)) return undefined
+  if ((flags & ~FLAGS_KNOWN) !== 0 || !isValid(header, expected.fileBytes)) return undefined
   return header
 }
 
 /** A header with the right checksum was written by this program. This catches its mistakes before memory is allocated. */
-function isSound(header: FrameHeader, fileBytes: number): boolean {
+function isValid(header: FrameHeader, fileBytes: number): boolean {
   const { epoch, epochStart, sequence, durableThrough, containerPrevious, totalBytes } = header
   if (epoch < 1 || epochStart < 1 || sequence < epochStart) return false
   if (durableThrough < 0 || durableThrough >= sequence) return false

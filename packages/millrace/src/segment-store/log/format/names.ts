@@ -1,5 +1,5 @@
 /** File names in the directory of a log. Files that are not complete end in `.new`; the next start removes them. */
-export const ANCHOR_NAME = 'anchor'
+export const MANIFEST_NAME = 'anchor'
 export const RESERVE_NAME = 'reserve'
 export const INDEX_SUFFIX = '.index'
 
@@ -15,7 +15,7 @@ export function indexName(fileNumber: number): string {
 }
 
 /** A user who cannot put a missing log file back creates a file with this name, to go on without its frames. */
-export function givenUpName(fileNumber: number): string {
+export function abandonedName(fileNumber: number): string {
   return `${logName(fileNumber)}.lost`
 }
 
@@ -39,10 +39,10 @@ export interface LogDirectory {
   readonly fileNumbers: readonly number[]
   readonly indexes: ReadonlySet<number>
   /** Files that a user has given up. */
-  readonly givenUp: ReadonlySet<number>
+  readonly abandoned: ReadonlySet<number>
   /** Names of checkpoints and their copies. */
   readonly checkpoints: readonly string[]
-  readonly anchor: boolean
+  readonly manifest: boolean
   readonly unfinished: readonly string[]
 }
 
@@ -50,19 +50,19 @@ export interface LogDirectory {
 export function parseNames(names: readonly string[]): LogDirectory {
   const fileNumbers: number[] = []
   const indexes = new Set<number>()
-  const givenUp = new Set<number>()
+  const abandoned = new Set<number>()
   for (const name of names) {
     const log = /^log-(\d{10,15})(\.index|\.lost)?$/.exec(name)
     if (log === null) continue
     if (log[2] === undefined) fileNumbers.push(Number(log[1]))
-    else (log[2] === INDEX_SUFFIX ? indexes : givenUp).add(Number(log[1]))
+    else (log[2] === INDEX_SUFFIX ? indexes : abandoned).add(Number(log[1]))
   }
   return {
     fileNumbers: fileNumbers.toSorted((left, right) => left - right),
     indexes,
-    givenUp,
+    abandoned,
     checkpoints: names.filter((name) => /^checkpoint-\d{1,10}-\d{1,15}(\.copy)?$/.test(name)),
-    anchor: names.includes(ANCHOR_NAME),
+    manifest: names.includes(MANIFEST_NAME),
     unfinished: names.filter((name) => /^(log|checkpoint|anchor).*\.new$/.test(name)),
   }
 }

@@ -8,10 +8,10 @@
 import type { Disk } from '../../../base/host.ts'
 import { hasCopy, readCheckpoint } from '../checkpoints/checkpoint-file.ts'
 import { type ContainerRecovery, type FileNumber, LogError, type RecoveredFrame } from '../durable-log.ts'
-import type { AnchorEntry, LogPoint } from '../format/anchor.ts'
+import type { ManifestEntry, LogPoint } from '../format/manifest.ts'
 import { ENTRY_BYTES, type FrameBody, type FrameHeader, NO_CONTAINER, readEntry } from '../format/frame.ts'
 
-export interface RecoveredContainer extends AnchorEntry {
+export interface RecoveredContainer extends ManifestEntry {
   /** Sequence of its last frame; 0 if the start has read none. */
   readonly lastSequence: number
   /** Size of the state in its checkpoint. */
@@ -19,7 +19,7 @@ export interface RecoveredContainer extends AnchorEntry {
   /** Whether its checkpoint is there twice. */
   readonly hasCopy: boolean
   /** Why it stays shut. */
-  readonly damage: LogError | undefined
+  readonly corruption: LogError | undefined
   /** Those in which it has bytes. */
   readonly files: readonly FileNumber[]
   /** Its state, if it was shut and is whole again. */
@@ -37,9 +37,9 @@ interface Recovering extends RecoveredContainer {
   lastSequence: number
   checkpointBytes: number
   hasCopy: boolean
-  damage: LogError | undefined
+  corruption: LogError | undefined
   files: readonly FileNumber[]
-  shutAt: LogPoint | undefined
+  quarantinedAt: LogPoint | undefined
   state: readonly Buffer[] | undefined
 }
 
@@ -61,7 +61,7 @@ export class RecoveringContainers {
   /** Containers without an entry in the anchor have frames only after its `end`. */
   constructor(
     recover: (container: number) => ContainerRecovery,
-    { end, entries }: { end: LogPoint; entries: readonly AnchorEntry[] },
+    { end, entries }: { end: LogPoint; entries: readonly ManifestEntry[] },
   ) {
     this.#recover = recover
     this.#end = end
@@ -72,20 +72,20 @@ export class RecoveringContainers {
     disk: Disk
     directory: string
     storeId: Buffer
-    onDamage: (error: LogError) => void
+    onCorruption: (error: LogError) => void
   }): Promise<void> {
     for (const one of this.#containers.values()) {
       const { container, checkpoint } = one
       if (checkpoint === 0) continue
       try {
         const id = { container, number: checkpoint }
-        const state = await readCheckpoint(source, id, source.onDamage)
+        const state = await readCheckpoint(source, id, source.onCorruption)
         one.checkpointBytes = state.length
         one.recovery.checkpoint(state)
         one.hasCopy = await hasCopy(source, id)
       } catch (error) {
         if (!(error instanceof LogError && error.code === 'damaged')) throw error
-        shut(one, error)
+        quarantine(one, error)
       }
     }
   }
@@ -96,8 +96,8 @@ export class RecoveringContainers {
     this.explain(header.containerPrevious, container)
     const one = this.#get(container)
     one.lastSequence = sequence
-    if (sequence < one.replay.sequence || one.damage !== undefined) return
-    if (body instanceof LogError) shut(one, body)
+    if (sequence < one.replay.sequence || one.corruption !== undefined) return
+    if (body instanceof LogError) quarantine(one, body)
     else attempt(one, () => one.recovery.frame(recoveredFrame(header, body)))
   }
 
@@ -112,40 +112,41 @@ export class RecoveringContainers {
       if (sequence < gap.first || sequence > gap.last) continue
       explained.add(sequence)
       const one = this.#get(container)
-      if (sequence >= one.replay.sequence) shut(one, lossOf(gap, `A frame of container ${container} is`))
+      if (sequence >= one.replay.sequence)
+        quarantine(one, lossOf(gap, `A frame of container ${container} is`))
     }
   }
 
   /** Ends the recovery at the end of the log. */
   finish(end: LogPoint): RecoveredContainers {
-    const unexplained = this.#shutSuspects()
+    const unexplained = this.#quarantineSuspects()
     const containers = [...this.#containers.values()]
     for (const one of containers) {
       attempt(one, () => {
         // An anchor for a container that opens again would hide what unknown ones may have lost.
-        if (one.shutAt !== undefined && unexplained !== undefined) throw unexplained
+        if (one.quarantinedAt !== undefined && unexplained !== undefined) throw unexplained
         one.files = [...one.recovery.end()]
-        if (one.shutAt !== undefined) one.state = one.recovery.state()
+        if (one.quarantinedAt !== undefined) one.state = one.recovery.state()
       })
-      if (one.damage === undefined) continue
-      one.shutAt ??= end
+      if (one.corruption === undefined) continue
+      one.quarantinedAt ??= end
       // Its last frames may be among those that are lost.
-      one.lastSequence = one.shutAt.sequence - 1
+      one.lastSequence = one.quarantinedAt.sequence - 1
     }
     const unknown = {
       checkpoint: 0,
       replay: this.#end,
-      shutAt: end,
+      quarantinedAt: end,
       lastSequence: end.sequence - 1,
       checkpointBytes: 0,
       hasCopy: false,
       files: [],
       state: undefined,
     }
-    return { containers, unknown: unexplained && { ...unknown, damage: unexplained } }
+    return { containers, unknown: unexplained && { ...unknown, corruption: unexplained } }
   }
 
-  #shutSuspects(): LogError | undefined {
+  #quarantineSuspects(): LogError | undefined {
     let unexplained: LogError | undefined
     for (const [gap, explained] of this.#gaps) {
       if (explained.size === gap.last - gap.first + 1) continue
@@ -154,9 +155,12 @@ export class RecoveringContainers {
         // A later frame would have told of a loss.
         if (one.lastSequence > gap.last || one.replay.sequence > gap.last) continue
         // One that is shut needs only the frames from its checkpoint up to that point, which may be none.
-        if (one.shutAt !== undefined && one.shutAt.sequence <= Math.max(gap.first, one.replay.sequence))
+        if (
+          one.quarantinedAt !== undefined &&
+          one.quarantinedAt.sequence <= Math.max(gap.first, one.replay.sequence)
+        )
           continue
-        shut(one, lossOf(gap, `Frames, perhaps of container ${one.container}, are`))
+        quarantine(one, lossOf(gap, `Frames, perhaps of container ${one.container}, are`))
       }
     }
     return unexplained
@@ -166,16 +170,16 @@ export class RecoveringContainers {
     return this.#containers.get(container) ?? this.#add({ container, checkpoint: 0, replay: this.#end })
   }
 
-  #add(entry: AnchorEntry): Recovering {
+  #add(entry: ManifestEntry): Recovering {
     const recovery = this.#recover(entry.container)
     const added: Recovering = {
-      shutAt: undefined,
+      quarantinedAt: undefined,
       ...entry,
       recovery,
       lastSequence: 0,
       checkpointBytes: 0,
       hasCopy: false,
-      damage: undefined,
+      corruption: undefined,
       files: [],
       state: undefined,
     }
@@ -184,20 +188,20 @@ export class RecoveringContainers {
   }
 }
 
-function shut(container: Recovering, damage: LogError): void {
-  if (container.damage !== undefined) return
-  container.damage = damage
-  container.recovery.damaged(damage)
+function quarantine(container: Recovering, corruption: LogError): void {
+  if (container.corruption !== undefined) return
+  container.corruption = corruption
+  container.recovery.corrupt(corruption)
 }
 
 /** Runs a step of a recovery, unless the container is shut. */
 function attempt(container: Recovering, step: () => void): void {
-  if (container.damage !== undefined) return
+  if (container.corruption !== undefined) return
   try {
     step()
   } catch (error) {
     if (!(error instanceof LogError) || error.code !== 'damaged') throw error
-    shut(container, error)
+    quarantine(container, error)
   }
 }
 

@@ -3,7 +3,7 @@
  * the frames after a destroyed header, and skips zeros and frames of an earlier use of the file.
  */
 import type { DiskError, File } from '../../../base/host.ts'
-import { readDamaged } from '../../read-damaged.ts'
+import { tolerantRead } from '../../tolerant-read.ts'
 import {
   bodyBytes,
   endOf,
@@ -109,7 +109,7 @@ export class FrameScanner {
   }
 
   #read(target: Buffer, position: number, onUnreadable?: (page: number) => void): Promise<number> {
-    return readDamaged(this.#of.file, target, position, (error, at) => {
+    return tolerantRead(this.#of.file, target, position, (error, at) => {
       this.unreadable = error
       onUnreadable?.(at)
     })

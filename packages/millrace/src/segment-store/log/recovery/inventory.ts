@@ -3,13 +3,13 @@
  * then only a damaged copy of the anchor is restored.
  */
 import type { Disk } from '../../../base/host.ts'
-import { readDamaged } from '../../read-damaged.ts'
-import { type Anchor, ANCHOR_BYTES_MAX, decodeAnchor } from '../format/anchor.ts'
+import { tolerantRead } from '../../tolerant-read.ts'
+import { type Manifest, MANIFEST_BYTES_MAX, decodeManifest } from '../format/manifest.ts'
 import { LogError } from '../durable-log.ts'
 import { FrameScanner } from './frame-scanner.ts'
 import { decodeLogHeader, type LogHeader } from '../files/log-file.ts'
 import {
-  ANCHOR_NAME,
+  MANIFEST_NAME,
   checkpointNames,
   indexName,
   logName,
@@ -37,14 +37,14 @@ export interface Inventory {
   /** Sorted by file number. */
   readonly files: readonly FoundFile[]
   /** Undefined if the log was never used. */
-  readonly anchor: Anchor | undefined
+  readonly manifest: Manifest | undefined
 }
 
 export interface InventoryOptions {
   readonly disk: Disk
   readonly directory: string
   readonly storeId: Buffer
-  readonly onDamage: (error: LogError) => void
+  readonly onCorruption: (error: LogError) => void
 }
 
 const HEADER_BYTES = 64
@@ -56,18 +56,18 @@ export async function takeInventory(options: InventoryOptions): Promise<Inventor
   const files: FoundFile[] = []
   for (const fileNumber of names.fileNumbers)
     files.push(await inspect(options, { fileNumber, hasIndex: names.indexes.has(fileNumber) }))
-  if (names.anchor) {
-    const anchor = await readAnchor(options)
-    checkAge(options, names, anchor)
-    return { names, files, anchor }
+  if (names.manifest) {
+    const manifest = await readManifest(options)
+    checkAge(options, names, manifest)
+    return { names, files, manifest }
   }
   await checkUnused(options, names, files)
-  return { names, files, anchor: undefined }
+  return { names, files, manifest: undefined }
 }
 
 async function checkVersions(options: InventoryOptions, names: LogDirectory): Promise<void> {
   const checks: { kind: FileKind; name: string }[] = []
-  if (names.anchor) checks.push({ kind: 'anchor', name: ANCHOR_NAME })
+  if (names.manifest) checks.push({ kind: 'anchor', name: MANIFEST_NAME })
   for (const fileNumber of names.fileNumbers) checks.push({ kind: 'log', name: logName(fileNumber) })
   for (const fileNumber of names.indexes) checks.push({ kind: 'index', name: indexName(fileNumber) })
   for (const name of names.checkpoints) checks.push({ kind: 'checkpoint', name })
@@ -98,30 +98,30 @@ async function inspect(
   options: InventoryOptions,
   { fileNumber, hasIndex }: { fileNumber: number; hasIndex: boolean },
 ): Promise<FoundFile> {
-  const { disk, directory, storeId, onDamage } = options
+  const { disk, directory, storeId, onCorruption } = options
   const path = `${directory}/${logName(fileNumber)}`
   return withFile(disk, path, 'read', async (file) => {
     const bytes = await file.size()
     const start = Buffer.alloc(HEADER_BYTES)
-    await readDamaged(file, start, 0)
+    await tolerantRead(file, start, 0)
     const isOurs = readPreface(start, 'log') !== undefined
     const header = isOurs ? decodeLogHeader(start, { storeId, fileNumber }) : undefined
     if (header !== undefined) return { fileNumber, path, bytes, header, hasIndex }
     const frame = await new FrameScanner({ file, storeId, fileNumber, bytes }).next()
     const message = `The header of ${path} is damaged; its frames say the same, so nothing is lost`
-    if (frame !== undefined) onDamage(new LogError('damaged', message, { path, position: 0 }))
+    if (frame !== undefined) onCorruption(new LogError('damaged', message, { path, position: 0 }))
     return { fileNumber, path, bytes, header: frame, hasIndex }
   })
 }
 
-async function readAnchor(options: InventoryOptions): Promise<Anchor> {
-  const path = `${options.directory}/${ANCHOR_NAME}`
-  const anchor = await readEither(options, ANCHOR_NAME, {
-    bytesMax: ANCHOR_BYTES_MAX,
-    decode: (bytes) => decodeAnchor(bytes, options.storeId),
-    onRepair: options.onDamage,
+async function readManifest(options: InventoryOptions): Promise<Manifest> {
+  const path = `${options.directory}/${MANIFEST_NAME}`
+  const manifest = await readEither(options, MANIFEST_NAME, {
+    bytesMax: MANIFEST_BYTES_MAX,
+    decode: (bytes) => decodeManifest(bytes, options.storeId),
+    onRepair: options.onCorruption,
   })
-  if (anchor !== undefined) return anchor
+  if (manifest !== undefined) return manifest
   const message = `${path} is damaged or of another store; without it the log cannot be read`
   throw new LogError('damaged', message, { path, position: 0 })
 }
@@ -130,7 +130,11 @@ async function readAnchor(options: InventoryOptions): Promise<Anchor> {
  * A checkpoint stays until a durable anchor names a later one. So if only a later one is there, somebody has put an older anchor back, and a start
  * would remove what the last one names.
  */
-function checkAge({ directory }: InventoryOptions, { checkpoints }: LogDirectory, { entries }: Anchor): void {
+function checkAge(
+  { directory }: InventoryOptions,
+  { checkpoints }: LogDirectory,
+  { entries }: Manifest,
+): void {
   const found = new Set(checkpoints)
   for (const { container, checkpoint: number } of entries) {
     if (number === 0 || checkpointNames({ container, number }).some((name) => found.has(name))) continue
@@ -139,7 +143,7 @@ function checkAge({ directory }: InventoryOptions, { checkpoints }: LogDirectory
       (name) => name.startsWith(prefix) && Number.parseInt(name.slice(prefix.length), 10) > number,
     )
     if (later === undefined) continue
-    const path = `${directory}/${ANCHOR_NAME}`
+    const path = `${directory}/${MANIFEST_NAME}`
     const message = `${path} is older than ${directory}/${later}. Put the last one back, or restore a backup; nothing was changed`
     throw new LogError('damaged', message, { path })
   }
@@ -151,7 +155,7 @@ async function checkUnused(
   names: LogDirectory,
   files: readonly FoundFile[],
 ): Promise<void> {
-  const path = `${directory}/${ANCHOR_NAME}`
+  const path = `${directory}/${MANIFEST_NAME}`
   const missing = (witness: string): LogError =>
     new LogError('damaged', `${path} is missing, but ${witness} shows that the log was used`, { path })
   for (const name of names.checkpoints) throw missing(`${directory}/${name}`)

@@ -3,12 +3,12 @@
  * them back creates a file that gives them up.
  */
 import { LogError } from '../durable-log.ts'
-import type { Anchor } from '../format/anchor.ts'
+import type { Manifest } from '../format/manifest.ts'
 import { type FrameHeader, lastSequence } from '../format/frame.ts'
 import { logName } from '../format/names.ts'
 import type { FoundFile, Inventory } from './inventory.ts'
 
-export type FoundLog = Pick<Inventory, 'files' | 'names'> & { readonly anchor: Anchor }
+export type FoundLog = Pick<Inventory, 'files' | 'names'> & { readonly manifest: Manifest }
 
 /** The disk cannot read a place where frames were written that may be acknowledged. */
 export class HiddenFrames extends LogError {
@@ -26,8 +26,8 @@ export class HiddenFrames extends LogError {
 }
 
 /** Whether a user goes on without the end of the log. What they gave up earlier says nothing about the present end. */
-export function isGivenUp({ names, anchor }: FoundLog): boolean {
-  return [...names.givenUp].some((fileNumber) => fileNumber >= anchor.end.fileNumber)
+export function isAbandoned({ names, manifest }: FoundLog): boolean {
+  return [...names.abandoned].some((fileNumber) => fileNumber >= manifest.end.fileNumber)
 }
 
 /**
@@ -35,18 +35,18 @@ export function isGivenUp({ names, anchor }: FoundLog): boolean {
  * what was in it. Going on without it would cut its frames for good, also for a user who can still put it back.
  */
 export function checkNewestFile(
-  { files, anchor }: FoundLog,
+  { files, manifest }: FoundLog,
   { directory, headers }: { directory: string; headers: readonly FrameHeader[] },
 ): void {
-  const { fileNumber, epoch } = anchor.end
+  const { fileNumber, epoch } = manifest.end
   // A start that has begun a later epoch had all files.
   const isKnown = (file: FoundFile): boolean =>
     file.header !== undefined && (file.fileNumber === fileNumber || file.header.epoch > epoch)
   if (files.some(isKnown)) return
   // An earlier epoch may have headers of frames that were cut, and whose sequences were used again.
   const isLast = (header: FrameHeader): boolean =>
-    header.epoch >= epoch && lastSequence(header) >= anchor.durableThrough
-  if (anchor.durableThrough === 0 || headers.some(isLast)) return
+    header.epoch >= epoch && lastSequence(header) >= manifest.durableThrough
+  if (manifest.durableThrough === 0 || headers.some(isLast)) return
   const path = `${directory}/${logName(fileNumber)}`
   throw new LogError(
     'damaged',

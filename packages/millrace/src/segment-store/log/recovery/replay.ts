@@ -4,7 +4,7 @@
  */
 import type { Disk } from '../../../base/host.ts'
 import { type ContainerRecovery, type FileNumber, LogError } from '../durable-log.ts'
-import { type Anchor, type AnchorEntry, type LogPoint, oldestFile } from '../format/anchor.ts'
+import { type Manifest, type ManifestEntry, type LogPoint, oldestFile } from '../format/manifest.ts'
 import { MemoryIndex } from '../format/block-index.ts'
 import { blocksPosition, type FrameHeader, lastSequence } from '../format/frame.ts'
 import { FIRST_FRAME_POSITION } from '../files/log-file.ts'
@@ -17,13 +17,13 @@ export interface ReplayOptions {
   readonly disk: Disk
   readonly directory: string
   readonly storeId: Buffer
-  readonly anchor: Anchor
+  readonly manifest: Manifest
   /** By file number, with the file of the new epoch. */
   readonly files: readonly FoundFile[]
   /** The end of the log. */
   readonly end: LogPoint
   readonly recover: (container: number) => ContainerRecovery
-  readonly onDamage: (error: LogError) => void
+  readonly onCorruption: (error: LogError) => void
   readonly onProgress: (progress: { doneBytes: number; totalBytes: number }) => void
 }
 
@@ -64,13 +64,13 @@ class Replay {
   }
 
   constructor(options: ReplayOptions) {
-    const { anchor, files, recover } = options
+    const { manifest, files, recover } = options
     this.#options = options
-    const end = this.#withoutCut(anchor.end)
-    const entries = anchor.entries.map(({ replay: from, shutAt, ...entry }) => ({
+    const end = this.#withoutCut(manifest.end)
+    const entries = manifest.entries.map(({ replay: from, quarantinedAt, ...entry }) => ({
       ...entry,
       replay: this.#withoutCut(from),
-      shutAt: shutAt && this.#keptUpTo(shutAt),
+      quarantinedAt: quarantinedAt && this.#keptUpTo(quarantinedAt),
     }))
     this.#containers = new RecoveringContainers(recover, { end, entries })
     this.#expected = Math.min(end.sequence, ...entries.map((entry) => entry.replay.sequence))
@@ -97,8 +97,10 @@ class Replay {
    * Files are kept for a shut container up to this point. If it was shut at frame 12 while 10 and 11 were not synced, a later start has cut these or
    * written them again, and only the file of that start says so. So that file has to be kept, too.
    */
-  #keptUpTo(shutAt: LogPoint): LogPoint {
-    return this.#sequenceAfter(shutAt.epoch) < shutAt.sequence ? this.#options.end : shutAt
+  #keptUpTo(quarantinedAt: LogPoint): LogPoint {
+    return this.#sequenceAfter(quarantinedAt.epoch) < quarantinedAt.sequence
+      ? this.#options.end
+      : quarantinedAt
   }
 
   /** The first sequence of the later epochs. Frames of this epoch do not count from there on. */
@@ -107,19 +109,20 @@ class Replay {
     for (const { header } of this.#options.files)
       if (header !== undefined && header.epoch > epoch) first = Math.min(first, header.epochStart)
     // The files that a container was shut after are kept, but perhaps none of the epoch in which that happened.
-    for (const { shutAt } of this.#options.anchor.entries)
-      if (shutAt !== undefined && shutAt.epoch > epoch) first = Math.min(first, shutAt.sequence)
+    for (const { quarantinedAt } of this.#options.manifest.entries)
+      if (quarantinedAt !== undefined && quarantinedAt.epoch > epoch)
+        first = Math.min(first, quarantinedAt.sequence)
     return first
   }
 
   async #readFiles(): Promise<void> {
-    const { anchor, onProgress } = this.#options
-    const points = [anchor.end, ...anchor.entries.map((entry) => entry.replay)]
-    const oldest = oldestFile(anchor)
+    const { manifest, onProgress } = this.#options
+    const points = [manifest.end, ...manifest.entries.map((entry) => entry.replay)]
+    const oldest = oldestFile(manifest)
     const first = Math.min(...points.map(({ fileNumber }) => fileNumber))
     const files = this.#options.files.filter(
       ({ fileNumber }) =>
-        fileNumber >= oldest || anchor.entries.some((entry) => isKeptFor(entry, fileNumber)),
+        fileNumber >= oldest || manifest.entries.some((entry) => isKeptFor(entry, fileNumber)),
     )
     const totalBytes = files.reduce((total, { bytes }) => total + bytes, 0)
     let doneBytes = 0
@@ -151,7 +154,7 @@ class Replay {
         isReadable = scanner.unreadable === undefined
         return read
       })
-    if (!isReadable || found.reached < filledTo) index?.addDamage(holeAt(file, found.reached))
+    if (!isReadable || found.reached < filledTo) index?.addCorruption(holeAt(file, found.reached))
     const isEmpty = isReadable && found.frames === 0 && start === FIRST_FRAME_POSITION
     this.#files.set(file.fileNumber, { index, isEmpty })
   }
@@ -172,7 +175,7 @@ class Replay {
       if (header === undefined || lastSequence(header) >= sequenceAfter) break
       if (scanner.hasSkipped) {
         // What was skipped may have been a frame.
-        index?.addDamage(holeAt(file, position))
+        index?.addCorruption(holeAt(file, position))
         this.#expectedAt = { file, position, indexes }
       }
       if (header.kind === 'frame') {
@@ -192,8 +195,8 @@ class Replay {
   async #readFrame({ file, scanner, index }: Reading, header: FrameHeader): Promise<void> {
     this.#checkMissing(header)
     this.#expected = Math.max(this.#expected, header.sequence + 1)
-    const body = (await scanner.body(header)) ?? damagedFrame(file, header)
-    if (body instanceof LogError) index?.addDamage(body)
+    const body = (await scanner.body(header)) ?? corruptFrame(file, header)
+    if (body instanceof LogError) index?.addCorruption(body)
     else index?.add(header.container, body.table, blocksPosition(header))
     this.#containers.addFrame(header, body)
   }
@@ -208,15 +211,17 @@ class Replay {
   /** Everything from the expected sequence to `last` is missing. */
   #addGap(last: number): void {
     const { file, position, indexes } = this.#expectedAt
-    for (const index of indexes) index.addDamage(holeAt(file, position))
+    for (const index of indexes) index.addCorruption(holeAt(file, position))
     this.#containers.addGap({ first: this.#expected, last, path: file.path, position })
     this.#expected = last + 1
   }
 }
 
 /** Whether the file may have frames that are needed to rebuild a container that is shut. */
-function isKeptFor({ replay: from, shutAt }: AnchorEntry, fileNumber: FileNumber): boolean {
-  return shutAt !== undefined && fileNumber >= from.fileNumber && fileNumber <= shutAt.fileNumber
+function isKeptFor({ replay: from, quarantinedAt }: ManifestEntry, fileNumber: FileNumber): boolean {
+  return (
+    quarantinedAt !== undefined && fileNumber >= from.fileNumber && fileNumber <= quarantinedAt.fileNumber
+  )
 }
 
 function holeAt({ path }: FoundFile, position: number): LogError {
@@ -224,7 +229,7 @@ function holeAt({ path }: FoundFile, position: number): LogError {
   return new LogError('damaged', message, { path, position })
 }
 
-function damagedFrame({ path }: FoundFile, { position, sequence, container }: FrameHeader): LogError {
+function corruptFrame({ path }: FoundFile, { position, sequence, container }: FrameHeader): LogError {
   const message = `${path} at ${position} is damaged: frame ${sequence} of container ${container} is not what was written`
   return new LogError('damaged', message, { path, position })
 }

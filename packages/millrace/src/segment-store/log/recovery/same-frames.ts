@@ -1,5 +1,5 @@
 /** Tells the copy of a log file that was damaged since from that of another file with the same name. */
-import { readDamaged } from '../../read-damaged.ts'
+import { tolerantRead } from '../../tolerant-read.ts'
 import { endOf, type FrameHeader, HEADER_BYTES, PAGE_BYTES, readHeader } from '../format/frame.ts'
 import { FrameScanner, type ScannedFile } from './frame-scanner.ts'
 import { isIntact } from './tail.ts'
@@ -47,7 +47,7 @@ async function* intactFrames(of: ScannedFile): AsyncGenerator<{ header: FrameHea
   const scanner = new FrameScanner(of)
   for (let header = await scanner.next(); header !== undefined; header = await scanner.next()) {
     const bytes = Buffer.alloc(header.totalBytes)
-    await readDamaged(of.file, bytes, header.position)
+    await tolerantRead(of.file, bytes, header.position)
     if (header.kind !== 'frame' || isIntact(header, bytes)) yield { header, bytes }
   }
 }

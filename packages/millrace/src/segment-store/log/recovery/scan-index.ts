@@ -15,8 +15,8 @@ export async function scanIndex(of: ScannedFile): Promise<MemoryIndex> {
     if (body !== undefined && !scanner.hasSkipped) continue
     const { position } = header
     const message = `${path} is damaged: the frame at ${position}, or one before it, is not what was written`
-    index.addDamage(new LogError('damaged', message, { path, position }))
+    index.addCorruption(new LogError('damaged', message, { path, position }))
   }
-  if (scanner.unreadable !== undefined) index.addDamage(asLogError(scanner.unreadable))
+  if (scanner.unreadable !== undefined) index.addCorruption(asLogError(scanner.unreadable))
   return index
 }

@@ -1,9 +1,9 @@
 /** Creates a log, or recovers the one that is in the directory. */
 import type { Disk } from '../../../base/host.ts'
 import type { FileNumber, LogError } from '../durable-log.ts'
-import { type Anchor, encodeAnchor, oldestFile } from '../format/anchor.ts'
+import { type Manifest, encodeManifest, oldestFile } from '../format/manifest.ts'
 import { NO_CONTAINER } from '../format/frame.ts'
-import { ANCHOR_NAME, checkpointNames, givenUpName, indexName } from '../format/names.ts'
+import { MANIFEST_NAME, checkpointNames, abandonedName, indexName } from '../format/names.ts'
 import { createLogFile, FIRST_FRAME_POSITION, LogFile, type LogRun } from '../files/log-file.ts'
 import { removeIfThere } from '../files/files.ts'
 import type { Reserve } from '../files/reserve.ts'
@@ -20,7 +20,7 @@ export interface StartOptions extends Pick<ReplayOptions, 'recover' | 'onProgres
   readonly slots: number
   readonly fileBytesFirst: number
   readonly reserve: Reserve
-  readonly onDamage: (error: LogError) => void
+  readonly onCorruption: (error: LogError) => void
 }
 
 export interface StartedLog {
@@ -45,12 +45,12 @@ export async function startLog(options: StartOptions): Promise<StartedLog> {
   const { reserve, fileBytesFirst } = options
   const inventory = await takeInventory(options)
   const { files } = inventory
-  const anchor = withoutGivenUp(inventory)
+  const manifest = withoutAbandoned(inventory)
   await reserve.open(fileBytesFirst)
   await reserve.lend(() => removeLeftovers(options, inventory))
-  const started = await (anchor === undefined
+  const started = await (manifest === undefined
     ? createLog(options, files)
-    : recoverLog(options, { ...inventory, anchor }))
+    : recoverLog(options, { ...inventory, manifest }))
   // Not `Math.max` of all: a large store has more files than a call may have arguments.
   const largest = started.sealedFiles.reduce((most, { bytes }) => Math.max(most, bytes), started.file.bytes)
   await started.file.orClose(reserve.restore(largest))
@@ -59,28 +59,28 @@ export async function startLog(options: StartOptions): Promise<StartedLog> {
 }
 
 /** If a user has given up the newest file, the log ends with the last frame that is there. */
-function withoutGivenUp({ names, anchor }: Inventory): Anchor | undefined {
-  if (anchor === undefined || !names.givenUp.has(anchor.end.fileNumber)) return anchor
-  return { ...anchor, durableThrough: 0 }
+function withoutAbandoned({ names, manifest }: Inventory): Manifest | undefined {
+  if (manifest === undefined || !names.abandoned.has(manifest.end.fileNumber)) return manifest
+  return { ...manifest, durableThrough: 0 }
 }
 
 /** Removes what a crash left of files that were being made or removed. */
 async function removeLeftovers(
   { disk, directory }: StartOptions,
-  { names, anchor }: Inventory,
+  { names, manifest }: Inventory,
 ): Promise<void> {
   const numbers = new Set(names.fileNumbers)
   const indexes = [...names.indexes].filter((fileNumber) => !numbers.has(fileNumber)).map(indexName)
   const current = new Set(
-    anchor?.entries.flatMap(({ container, checkpoint }) =>
+    manifest?.entries.flatMap(({ container, checkpoint }) =>
       checkpointNames({ container, number: checkpoint }),
     ),
   )
   const checkpoints = names.checkpoints.filter((name) => !current.has(name))
-  const givenUp = [...names.givenUp]
-    .filter((fileNumber) => fileNumber !== anchor?.end.fileNumber)
-    .map(givenUpName)
-  for (const name of [...names.unfinished, ...indexes, ...checkpoints, ...givenUp])
+  const abandoned = [...names.abandoned]
+    .filter((fileNumber) => fileNumber !== manifest?.end.fileNumber)
+    .map(abandonedName)
+  for (const name of [...names.unfinished, ...indexes, ...checkpoints, ...abandoned])
     await removeIfThere(disk, `${directory}/${name}`)
 }
 
@@ -93,7 +93,7 @@ async function createLog(options: StartOptions, files: readonly FoundFile[]): Pr
   const end = { epoch: 1, fileNumber, position: FIRST_FRAME_POSITION, sequence: 1 }
   // The anchor comes last: a log without one never had a frame.
   await file.orClose(
-    writeTwice(run, ANCHOR_NAME, encodeAnchor({ durableThrough: 0, end, entries: [] }, storeId)),
+    writeTwice(run, MANIFEST_NAME, encodeManifest({ durableThrough: 0, end, entries: [] }, storeId)),
   )
   return {
     run,
@@ -109,15 +109,15 @@ async function createLog(options: StartOptions, files: readonly FoundFile[]): Pr
 
 async function recoverLog(
   options: StartOptions,
-  found: Inventory & { readonly anchor: Anchor },
+  found: Inventory & { readonly manifest: Manifest },
 ): Promise<StartedLog> {
   const { directory } = options
-  const { anchor } = found
+  const { manifest } = found
   const { run, file, sequenceLast, lastContainer, files: old } = await beginEpoch(options, found)
   const { fileNumber } = file
   const added: FoundFile = { fileNumber, path: file.path, bytes: file.bytes, header: run, hasIndex: false }
   const end = { epoch: run.epoch, fileNumber, position: file.position, sequence: sequenceLast + 1 }
-  const replayed = await file.orClose(replay({ ...options, anchor, files: [...old, added], end }))
+  const replayed = await file.orClose(replay({ ...options, manifest, files: [...old, added], end }))
   const { containers, unknown } = replayed
   file.index = replayed.files.get(fileNumber)?.index
   file.blocks = file.index?.count ?? 0
@@ -131,7 +131,7 @@ async function recoverLog(
     sealed.isEmpty = unknown === undefined && replayed.files.get(number)?.isEmpty === true
     return sealed
   })
-  const oldestNeeded = oldestFile(anchor)
+  const oldestNeeded = oldestFile(manifest)
   return {
     run,
     file,

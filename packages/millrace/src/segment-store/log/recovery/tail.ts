@@ -11,16 +11,16 @@
  */
 import { roundUp } from '../../../base/bytes.ts'
 import type { Disk, File } from '../../../base/host.ts'
-import { readDamaged } from '../../read-damaged.ts'
+import { tolerantRead } from '../../tolerant-read.ts'
 import { isFull } from '../files/disk-failure.ts'
 import { LogError } from '../durable-log.ts'
-import type { Anchor } from '../format/anchor.ts'
+import type { Manifest } from '../format/manifest.ts'
 import { blockCrc } from '../format/block-crc.ts'
 import { FrameScanner } from './frame-scanner.ts'
 import {
   blocksPosition,
   bodyBytes,
-  encodeMark,
+  encodeMarker,
   endOf,
   ENTRY_BYTES,
   type FrameHeader,
@@ -33,7 +33,7 @@ import {
   writeHeader,
 } from '../format/frame.ts'
 import type { FoundFile } from './inventory.ts'
-import { checkNewestFile, type FoundLog, HiddenFrames, isGivenUp } from './lost-end.ts'
+import { checkNewestFile, type FoundLog, HiddenFrames, isAbandoned } from './lost-end.ts'
 import { removeIfThere, withFile } from '../files/files.ts'
 import { createLogFile, FIRST_FRAME_POSITION, type LogFile, type LogRun } from '../files/log-file.ts'
 
@@ -95,7 +95,7 @@ interface TailOptions extends Omit<LogRun, 'epoch' | 'epochStart'> {
 /** Writes the tail of the log to a new file, and removes files that are of no use then. */
 export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<NewEpoch> {
   const { disk, reserve } = options
-  const { files, anchor } = log
+  const { files, manifest } = log
   const { lastEpoch, found, tail, lastFile, unused } = await findTail(options, log)
   const left = new Set(files)
   const remove = async (file: FoundFile): Promise<void> => {
@@ -107,8 +107,8 @@ export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<N
   await reserve.restore()
   if (reserve.isShort && (await trimLastFile(disk, { found, tail }).catch(unlessImpossible)))
     await reserve.restore()
-  const epoch = Math.max(lastEpoch, anchor.end.epoch) + 1
-  const fileNumber = Math.max(anchor.end.fileNumber, files.at(-1)?.fileNumber ?? 0) + 1
+  const epoch = Math.max(lastEpoch, manifest.end.epoch) + 1
+  const fileNumber = Math.max(manifest.end.fileNumber, files.at(-1)?.fileNumber ?? 0) + 1
   const copy = (frames: Tail): Promise<Omit<NewEpoch, 'files'>> =>
     copyTail(options, { tail: frames, found, epoch, fileNumber })
   if (lastFile !== undefined) {
@@ -130,7 +130,7 @@ export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<N
         continue
       }
       // One page is a bad sector. More may be a fault that passes, so nothing is decided then.
-      if (!(error instanceof HiddenFrames) || (error.pages > 1 && !isGivenUp(log))) throw error
+      if (!(error instanceof HiddenFrames) || (error.pages > 1 && !isAbandoned(log))) throw error
       // The frames stay where they are, with those before them, because a later start may be able to read them.
       await syncFiles(disk, found)
       rest = tailAfter(error.through, found, error.through)
@@ -212,10 +212,10 @@ function unlessImpossible(error: unknown): undefined {
  * Searches the files of the last epoch from the end, until it finds the frames that follow `durableThrough`.
  */
 async function findTail(options: TailOptions, log: FoundLog): Promise<FoundTail> {
-  const { files, anchor } = log
+  const { files, manifest } = log
   const last = files.findLast((file) => file.header !== undefined)?.header
-  const epoch = last?.epoch ?? anchor.end.epoch
-  let durableThrough = Math.max(anchor.durableThrough, (last?.epochStart ?? 1) - 1)
+  const epoch = last?.epoch ?? manifest.end.epoch
+  let durableThrough = Math.max(manifest.durableThrough, (last?.epochStart ?? 1) - 1)
   let found: TailFrame[] = []
   const unused: FoundFile[] = []
   for (const file of files.toReversed()) {
@@ -226,7 +226,7 @@ async function findTail(options: TailOptions, log: FoundLog): Promise<FoundTail>
     const isEndHidden = next === undefined && hiddenPages > 1
     // Without a header, it had no frames that could be read a moment ago.
     const hasReturned = file.header === undefined && frames.length > 0
-    if ((isEndHidden || hasReturned) && !isGivenUp(log))
+    if ((isEndHidden || hasReturned) && !isAbandoned(log))
       throw new HiddenFrames(file, end, { through: Number.POSITIVE_INFINITY, pages: hiddenPages })
     if (frames.length === 0 && next === undefined && !file.hasIndex) unused.push(file)
     if (next !== undefined) found[0] = { ...next, hiddenBefore: next.hiddenBefore + hiddenPages }
@@ -238,7 +238,7 @@ async function findTail(options: TailOptions, log: FoundLog): Promise<FoundTail>
   // If the last durable frame is missing, it may be in a file that only seems unused.
   const isWhole = durableThrough === 0 || found.some(({ header }) => lastSequence(header) === durableThrough)
   const tail = tailAfter(durableThrough, found, durableThrough)
-  const lastFile = sparseLastFile(options, { anchor, found, durableThrough })
+  const lastFile = sparseLastFile(options, { manifest, found, durableThrough })
   return { lastEpoch: epoch, found, tail, lastFile, unused: isWhole ? unused : [] }
 }
 
@@ -248,7 +248,11 @@ async function findTail(options: TailOptions, log: FoundLog): Promise<FoundTail>
  */
 function sparseLastFile(
   { fileBytesFirst }: TailOptions,
-  { anchor, found, durableThrough }: { anchor: Anchor; found: readonly TailFrame[]; durableThrough: number },
+  {
+    manifest,
+    found,
+    durableThrough,
+  }: { manifest: Manifest; found: readonly TailFrame[]; durableThrough: number },
 ): LastFile | undefined {
   const [first] = found
   if (first === undefined || found.some(({ file }) => file !== first.file)) return undefined
@@ -256,7 +260,11 @@ function sparseLastFile(
   if (position !== FIRST_FRAME_POSITION || sequence > durableThrough + 1) return undefined
   // Each has a page at least, and there may be tens of thousands.
   if ((durableThrough - sequence) * PAGE_BYTES > fileBytesFirst / 2) return undefined
-  if (anchor.entries.some(({ shutAt }) => shutAt !== undefined && shutAt.sequence > sequence))
+  if (
+    manifest.entries.some(
+      ({ quarantinedAt }) => quarantinedAt !== undefined && quarantinedAt.sequence > sequence,
+    )
+  )
     return undefined
   const tail = tailAfter(sequence - 1, found, durableThrough)
   const isSparse = tail.frames.length >= tail.synced && bytesOf(tail.frames) <= fileBytesFirst / 2
@@ -358,7 +366,7 @@ async function copyTail(
       durableThrough,
       previousContainer: lastContainer,
     }
-    await target.write([encodeMark(mark, { storeId, last: false })], position)
+    await target.write([encodeMarker(mark, { storeId, last: false })], position)
     return position
   }
   const create = (bytes: number): Promise<LogFile> => createLogFile(run, { fileNumber, bytes, fill })
@@ -387,7 +395,7 @@ async function* intactFrames(
       }
       const bytes = Buffer.allocUnsafeSlow(header.totalBytes)
       const unread: number[] = []
-      const filled = await readDamaged(opened, bytes, header.position, (_, position) =>
+      const filled = await tolerantRead(opened, bytes, header.position, (_, position) =>
         unread.push(position - header.position),
       )
       if (filled < bytes.length || !isIntact(header, bytes, isWritten ? unread : [])) return

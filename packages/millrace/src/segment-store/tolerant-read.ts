@@ -7,7 +7,7 @@ const PAGE_BYTES = 4096
  * Reads like `File.read`, but pages that the disk cannot read come as zeros, for which no checksum is right. So one bad sector does
  * not hide what is around it. `onUnreadable` hears why a page cannot be read, and where the read of it began.
  */
-export async function readDamaged(
+export async function tolerantRead(
   file: Pick<File, 'read'>,
   target: Uint8Array,
   position: number,
@@ -28,7 +28,7 @@ export async function readDamaged(
     target.fill(0)
     return target.length
   }
-  const filled = await readDamaged(file, target.subarray(0, split), position, onUnreadable)
+  const filled = await tolerantRead(file, target.subarray(0, split), position, onUnreadable)
   if (filled < split) return filled
-  return split + (await readDamaged(file, target.subarray(split), position + split, onUnreadable))
+  return split + (await tolerantRead(file, target.subarray(split), position + split, onUnreadable))
 }

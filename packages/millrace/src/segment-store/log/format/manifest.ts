@@ -16,21 +16,21 @@ export interface LogPoint {
   readonly sequence: number
 }
 
-export interface AnchorEntry {
+export interface ManifestEntry {
   readonly container: number
   /** Number of the checkpoint; 0 if there is none. */
   readonly checkpoint: number
   readonly replay: LogPoint
   /** Set while the container cannot be rebuilt: where the log was when it was shut. It has no frames from there on. */
-  readonly shutAt?: LogPoint | undefined
+  readonly quarantinedAt?: LogPoint | undefined
 }
 
-export interface Anchor {
+export interface Manifest {
   /** All frames up to this sequence are durable. */
   readonly durableThrough: number
   /** The end of the log when the anchor was made. Containers without an entry have frames only after it. */
   readonly end: LogPoint
-  readonly entries: readonly AnchorEntry[]
+  readonly entries: readonly ManifestEntry[]
 }
 
 const HEADER_BYTES = 80
@@ -39,18 +39,18 @@ const FOOTER_BYTES = 4
 /** Far more containers than a process can have. */
 const ENTRIES_MAX = 1_000_000
 
-export const ANCHOR_BYTES_MAX: number = HEADER_BYTES + ENTRIES_MAX * ENTRY_BYTES + FOOTER_BYTES
+export const MANIFEST_BYTES_MAX: number = HEADER_BYTES + ENTRIES_MAX * ENTRY_BYTES + FOOTER_BYTES
 
-export function encodeAnchor(anchor: Anchor, storeId: Buffer): Buffer {
+export function encodeManifest(manifest: Manifest, storeId: Buffer): Buffer {
   // A second entry of the same container has the point at which it was shut.
-  const entries = anchor.entries.flatMap((entry) =>
-    entry.shutAt === undefined ? [entry] : [entry, { ...entry, replay: entry.shutAt }],
+  const entries = manifest.entries.flatMap((entry) =>
+    entry.quarantinedAt === undefined ? [entry] : [entry, { ...entry, replay: entry.quarantinedAt }],
   )
   const bytes = Buffer.alloc(HEADER_BYTES + entries.length * ENTRY_BYTES + FOOTER_BYTES)
   writePreface(bytes, 'anchor')
   storeId.copy(bytes, PREFACE_BYTES)
-  writeSafeInt64(bytes, anchor.durableThrough, 32)
-  writePoint(bytes, anchor.end, 40)
+  writeSafeInt64(bytes, manifest.durableThrough, 32)
+  writePoint(bytes, manifest.end, 40)
   bytes.writeUInt32BE(entries.length, 72)
   let at = HEADER_BYTES
   for (const entry of entries) {
@@ -63,27 +63,27 @@ export function encodeAnchor(anchor: Anchor, storeId: Buffer): Buffer {
 }
 
 /** Undefined if the anchor is damaged or of another store. */
-export function decodeAnchor(bytes: Buffer, storeId: Buffer): Anchor | undefined {
+export function decodeManifest(bytes: Buffer, storeId: Buffer): Manifest | undefined {
   if (bytes.length < HEADER_BYTES + FOOTER_BYTES) return undefined
   if (readPreface(bytes, 'anchor') !== FORMAT_VERSION) return undefined
   const end = bytes.length - FOOTER_BYTES
   if (crc32(bytes.subarray(0, end)) !== bytes.readUInt32BE(end)) return undefined
   if (bytes.compare(storeId, 0, 16, PREFACE_BYTES, 32) !== 0) return undefined
   if (end !== HEADER_BYTES + bytes.readUInt32BE(72) * ENTRY_BYTES) return undefined
-  const entries: AnchorEntry[] = []
+  const entries: ManifestEntry[] = []
   for (let at = HEADER_BYTES; at < end; at += ENTRY_BYTES) {
     const container = bytes.readUInt32BE(at)
     const point = readPoint(bytes, at + 12)
     const last = entries.at(-1)
-    if (last?.container === container) entries[entries.length - 1] = { ...last, shutAt: point }
+    if (last?.container === container) entries[entries.length - 1] = { ...last, quarantinedAt: point }
     else entries.push({ container, checkpoint: readSafeInt64(bytes, at + 4) ?? 0, replay: point })
   }
   return { durableThrough: readSafeInt64(bytes, 32) ?? 0, end: readPoint(bytes, 40), entries }
 }
 
 /** The first file with frames of containers that are open. */
-export function oldestFile({ end, entries }: Anchor): FileNumber {
-  const open = entries.filter(({ shutAt }) => shutAt === undefined)
+export function oldestFile({ end, entries }: Manifest): FileNumber {
+  const open = entries.filter(({ quarantinedAt }) => quarantinedAt === undefined)
   return Math.min(end.fileNumber, ...open.map(({ replay }) => replay.fileNumber))
 }
 

@@ -10,7 +10,7 @@ import { withFile } from '../log/files/files.ts'
 import { openSegmentStore } from '../open-store.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { type CopiedStore, copyStore, type CopyStoreOptions } from './copy-store.ts'
-import { FILES_NAME, readManifest, writeManifest } from './manifest.ts'
+import { FILES_NAME, readBackupManifest, writeBackupManifest } from './backup-manifest.ts'
 import { restoreStore } from './restore-store.ts'
 
 const NAME = 'events'
@@ -153,9 +153,9 @@ for (const [where, bytes] of [
       // So that the start's file stays one that is needed.
       disk.inject({ action: 'open', path: (path) => path.includes('checkpoint'), code: 'full' })
       await append(store, 2, Buffer.alloc(bytes, 1))
-      const damage: LogError[] = []
-      await backUp(store, { onDamage: (error) => damage.push(error) })
-      deepStrictEqual(damage, [])
+      const corruption: LogError[] = []
+      await backUp(store, { onCorruption: (error) => corruption.push(error) })
+      deepStrictEqual(corruption, [])
       await restoreStore({ host, from: 'backup', to: 'restored' })
       const restored = await open(host, 'restored')
       ok((await readAll(store.containers[0]!, NAME)).equals(await readAll(restored.containers[0]!, NAME)))
@@ -175,7 +175,9 @@ test('a bad sector does not hide that a store went back', async () => {
     const recover = disk.losePage(`older/${name}`, bytes - 1)
     await backUp(store)
     recover()
-    const { copy } = (await readManifest(host.disk, 'backup'))!.files.find((file) => file.name === name)!
+    const { copy } = (await readBackupManifest(host.disk, 'backup'))!.files.find(
+      (file) => file.name === name,
+    )!
     match(copy, /\.2$/)
   })
 })
@@ -290,8 +292,8 @@ test('an index that the store has lost stays beside a log file with a bad sector
     await host.disk.remove(`data/log/${name}`)
     const backUpAndTell = async (): Promise<readonly [isKept: boolean, told: string]> => {
       const told: string[] = []
-      await backUp(store, { to: 'later', onDamage: ({ message }) => told.push(message) })
-      const { files } = (await readManifest(host.disk, 'later'))!
+      await backUp(store, { to: 'later', onCorruption: ({ message }) => told.push(message) })
+      const { files } = (await readBackupManifest(host.disk, 'later'))!
       return [files.some((file) => file.name === `log/${name}`), told.at(-1)!]
     }
     const problem = `data/log/${name} is missing or damaged`
@@ -313,9 +315,9 @@ test('damage to the header of the last frame in a backup shuts only the containe
     }
     await world.sleep(500)
     await backUp(store)
-    const { copy, bytes } = (await readManifest(host.disk, 'backup'))!.files.find(({ grows }) => grows)!
+    const { copy, bytes } = (await readBackupManifest(host.disk, 'backup'))!.files.find(({ grows }) => grows)!
     disk.flipBit(`backup/${FILES_NAME}/${copy}`, bytes - 4096 + 120, 1)
-    await restoreStore({ host, from: 'backup', to: 'restored', onDamage: () => undefined })
+    await restoreStore({ host, from: 'backup', to: 'restored', onCorruption: () => undefined })
     const { containers } = await start('restored')
     deepStrictEqual(
       containers.map(({ failure }) => failure !== undefined),
@@ -326,10 +328,10 @@ test('damage to the header of the last frame in a backup shuts only the containe
 
 test('a backup is complete without the copies of indexes', async () => {
   await withBackup(async (_, { host, disk }) => {
-    const folder = `backup/${FILES_NAME}`
-    const [missing, damaged] = (await host.disk.list(folder)).filter((name) => name.includes('.index'))
-    await host.disk.remove(`${folder}/${missing}`)
-    disk.flipBit(`${folder}/${damaged}`, 70, 1)
+    const directory = `backup/${FILES_NAME}`
+    const [missing, damaged] = (await host.disk.list(directory)).filter((name) => name.includes('.index'))
+    await host.disk.remove(`${directory}/${missing}`)
+    disk.flipBit(`${directory}/${damaged}`, 70, 1)
     strictEqual(await restoredEvents(host, 'restored'), 40)
   })
 })
@@ -424,7 +426,7 @@ test('a backup that is damaged, incomplete or newer is refused, and leaves the f
 
 test('a backup that somebody has altered makes no files but those of a store', async () => {
   await withBackup(async (_, { host }) => {
-    const manifest = (await readManifest(host.disk, 'backup'))!
+    const manifest = (await readBackupManifest(host.disk, 'backup'))!
     const [file] = manifest.files
     const altered = [
       { name: 'users' },
@@ -434,13 +436,13 @@ test('a backup that somebody has altered makes no files but those of a store', a
     ]
     for (const change of altered) {
       const files = [...manifest.files, { ...file!, ...change }]
-      await writeManifest(host.disk, 'backup', { ...manifest, files })
+      await writeBackupManifest(host.disk, 'backup', { ...manifest, files })
       await rejects(
         restoreStore({ host, from: 'backup', to: 'restored' }),
         refusal('damaged', /manifest is not what was written/),
       )
     }
-    await writeManifest(host.disk, 'backup', manifest)
+    await writeBackupManifest(host.disk, 'backup', manifest)
     strictEqual(await restoredEvents(host, 'restored'), 40)
   })
 })
@@ -484,10 +486,10 @@ test('what the disk of a store cannot read is told, and does not hinder a backup
     const { files } = await store.holdFiles()
     const log = files.find(({ grows }) => grows === false)!
     disk.losePage(`data/${log.name}`, 20_000)
-    const damage: LogError[] = []
-    await backUp(store, { onDamage: (error) => damage.push(error) })
+    const corruption: LogError[] = []
+    await backUp(store, { onCorruption: (error) => corruption.push(error) })
     deepStrictEqual(
-      damage.map(({ position }) => position),
+      corruption.map(({ position }) => position),
       [16_384],
     )
     await restoreStore({ host, from: 'backup', to: 'restored' })
@@ -508,9 +510,9 @@ for (const first of [20 * 1024, 100 * 1024])
       const log = held.files.find(({ grows, bytes }) => grows === false && bytes > 200_000)!
       const second = 120 * 1024
       const damagedAt = async (): Promise<(number | undefined)[]> => {
-        const damage: LogError[] = []
-        await backUp(store, { onDamage: (error) => damage.push(error) })
-        return damage.map(({ position }) => position)
+        const corruption: LogError[] = []
+        await backUp(store, { onCorruption: (error) => corruption.push(error) })
+        return corruption.map(({ position }) => position)
       }
       const recover = disk.losePage(`data/${log.name}`, first)
       deepStrictEqual(await damagedAt(), [first])
@@ -526,14 +528,14 @@ for (const first of [20 * 1024, 100 * 1024])
     })
   })
 
-for (const isShut of [false, true])
-  test(`a log file that ${isShut ? 'shuts a container' : 'has only events'} and is missing stays in the backup, and is there again after a restore`, async () => {
+for (const isQuarantined of [false, true])
+  test(`a log file that ${isQuarantined ? 'shuts a container' : 'has only events'} and is missing stays in the backup, and is there again after a restore`, async () => {
     await simulate('missing file', async (world) => {
       const node = world.node('server')
       const first = await open(node.host)
       // Without new checkpoints, a start needs the frames of all files.
       const isCheckpoint = (path: string): boolean => path.includes('checkpoint')
-      if (isShut) node.disk.inject({ action: 'open', path: isCheckpoint, code: 'full' })
+      if (isQuarantined) node.disk.inject({ action: 'open', path: isCheckpoint, code: 'full' })
       await write(first, 0, 80)
       await backUp(first)
       await first.close()
@@ -541,10 +543,10 @@ for (const isShut of [false, true])
       const removed = 'data/log/log-0000000003'
       await host.disk.remove(removed)
       const store = await open(host)
-      strictEqual(store.containers[0]!.failure !== undefined, isShut)
+      strictEqual(store.containers[0]!.failure !== undefined, isQuarantined)
       for (let backups = 0; backups < 2; backups++) {
         const lost: (string | undefined)[] = []
-        await backUp(store, { onDamage: ({ path }) => lost.push(path) })
+        await backUp(store, { onCorruption: ({ path }) => lost.push(path) })
         ok(lost.includes(removed))
       }
       strictEqual(await restoredEvents(host, 'restored'), 80)
@@ -582,7 +584,7 @@ test('a file that is missing in the store and in the backup is named, and the re
     await host.disk.remove(`backup/${FILES_NAME}/log-0000000003.1`)
     const store = await open(host)
     const lost: string[] = []
-    await backUp(store, { onDamage: ({ message }) => lost.push(message) })
+    await backUp(store, { onCorruption: ({ message }) => lost.push(message) })
     deepStrictEqual(lost, ['data/log/log-0000000003 is missing, and so is its copy in the backup'])
     await restoreStore({ host, from: 'backup', to: 'restored' })
     await store.close()
@@ -601,7 +603,7 @@ test('a log file that is damaged after a backup does not replace its copy', asyn
       const { name, bytes } = held.files.find((file) => file.grows === false && file.bytes > 100_000)!
       disk.flipBit(`data/${name}`, from === 'start' ? position : bytes - position, 3)
       const damaged: (string | undefined)[] = []
-      await backUp(store, { onDamage: ({ path }) => damaged.push(path) })
+      await backUp(store, { onCorruption: ({ path }) => damaged.push(path) })
       deepStrictEqual(damaged, [`data/${name}`])
       strictEqual(await restoredEvents(host, 'restored'), 40)
     })
@@ -625,7 +627,7 @@ for (const [what, bytes] of [
       const damagedStore = await open(host)
       for (let backups = 0; backups < 2; backups++) {
         const damaged: (string | undefined)[] = []
-        await backUp(damagedStore, { onDamage: ({ path }) => damaged.push(path) })
+        await backUp(damagedStore, { onCorruption: ({ path }) => damaged.push(path) })
         deepStrictEqual(damaged, [`data/${name}`])
       }
       await damagedStore.close()
@@ -635,10 +637,12 @@ for (const [what, bytes] of [
 
 test('a copy that is damaged outside of its frames is made anew, and the store is not blamed', async () => {
   await withBackup(async (_, { host, disk }, store) => {
-    const { copy } = (await readManifest(host.disk, 'backup'))!.files.find(({ grows }) => grows === false)!
+    const { copy } = (await readBackupManifest(host.disk, 'backup'))!.files.find(
+      ({ grows }) => grows === false,
+    )!
     disk.flipBit(`backup/${FILES_NAME}/${copy}`, 20, 1)
     const told: string[] = []
-    await backUp(store, { onDamage: ({ message }) => told.push(message) })
+    await backUp(store, { onCorruption: ({ message }) => told.push(message) })
     deepStrictEqual(told, [])
     strictEqual(await restoredEvents(host, 'restored'), 40)
   })
@@ -668,7 +672,7 @@ test('a checkpoint that is damaged after a backup does not replace its copies', 
       ok(damagedStore.containers[0]!.failure !== undefined)
       for (let backups = 0; backups < 2; backups++) {
         const damaged: (string | undefined)[] = []
-        await backUp(damagedStore, { onDamage: ({ path }) => damaged.push(path) })
+        await backUp(damagedStore, { onCorruption: ({ path }) => damaged.push(path) })
         deepStrictEqual(new Set(damaged), new Set(checkpoints.map((name) => `data/log/${name}`)))
       }
       await damagedStore.close()
@@ -683,9 +687,9 @@ test('what is intact of a damaged backup can be restored', async () => {
     disk.losePage(`backup/files/${log}`, 90_000)
     const options = { host, from: 'backup', to: 'restored' }
     await rejects(restoreStore(options), refusal('damaged', /restore what is intact with --damaged/))
-    const damage: LogError[] = []
-    await restoreStore({ ...options, onDamage: (error) => damage.push(error) })
-    strictEqual(damage.length, 1)
+    const corruption: LogError[] = []
+    await restoreStore({ ...options, onCorruption: (error) => corruption.push(error) })
+    strictEqual(corruption.length, 1)
     const store = await open(host, 'restored')
     const [container] = store.containers
     let events = 0
@@ -694,8 +698,8 @@ test('what is intact of a damaged backup can be restored', async () => {
       const at = {
         segment,
         offset: event * EVENT_BYTES,
-        room: () => EVENT_BYTES,
-        roomGrown: async () => undefined,
+        capacity: () => EVENT_BYTES,
+        capacityGrown: async () => undefined,
       }
       const answer = await container!.read(at).catch(() => undefined)
       if (answer === undefined || 'refused' in answer) continue
@@ -759,7 +763,7 @@ test('a backup is not replaced by one that lacks a newer checkpoint, and another
       strictEqual(await restoredEvents(node.host, 'restored'), 40)
       for (let backups = 0; backups < 2; backups++) {
         const said: string[] = []
-        await backUp(store, { to: 'other', onDamage: ({ message }) => said.push(message) })
+        await backUp(store, { to: 'other', onCorruption: ({ message }) => said.push(message) })
         match(said.join(), /is lost or damaged/)
       }
     })

@@ -1,7 +1,7 @@
 import { ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../testing/sim/simulate.ts'
-import { readDamaged } from './read-damaged.ts'
+import { tolerantRead } from './tolerant-read.ts'
 
 const PAGE = 4096
 
@@ -21,7 +21,7 @@ test('only pages that cannot be read come as zeros, wherever a read begins and e
       }
       const start = random.integer(expected.length)
       const target = Buffer.alloc(random.between(1, expected.length - start), 'y')
-      strictEqual(await readDamaged(file, target, start), target.length)
+      strictEqual(await tolerantRead(file, target, start), target.length)
       ok(
         target.equals(expected.subarray(start, start + target.length)),
         `${start} to ${start + target.length}`,

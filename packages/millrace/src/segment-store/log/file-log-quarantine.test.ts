@@ -117,7 +117,7 @@ test('a container that fails while the log is open keeps no later files, and is 
       if (seed % 3 > 0) await putDurably(failed)
       const { through } = failed
       failed.onCheckpointDue = () => undefined
-      failed.log.shut()
+      failed.log.quarantine()
       await churn(busy)
       await world.sleep(100)
       ok(store.log.stats.files <= FILES_MAX, `${store.log.stats.files} files`)
@@ -164,7 +164,7 @@ test('a container that has failed comes back, though a start begins in a later f
     await busy.checkpoint()
     await untilFile(5, failed)
     const { through } = failed
-    failed.log.shut()
+    failed.log.quarantine()
     await untilFile(6, busy)
     for (let run = 0; run < 3; run++) {
       await world.sleep(1000)

@@ -9,7 +9,7 @@
  */
 import { firstIndexWhere } from '../../base/binary-search.ts'
 
-export interface Stretch {
+export interface IndexedRange {
   /** Where it begins. */
   readonly offset: number
   /** Events of the segment before it, also those that are truncated away. */
@@ -35,16 +35,16 @@ const MS_MIN = 1000
 /** A stretch lasts at most this part of its age, so that streams which are kept for a year forget by the day. */
 const PART_OF_AGE = 1 / 200
 /** So many numbers take 256 KB. With more stretches, old ones become longer than `BYTES_OLD`. */
-const STRETCHES_MAX = 8000
-/** What all segments of a container may have together. Each may have `STRETCHES_MIN`, for which `SEGMENT_BYTES` has room. */
-const STRETCHES_OF_ALL = 128 * 1024
-const STRETCHES_MIN = 16
+const RANGES_MAX = 8000
+/** What all segments of a container may have together. Each may have `RANGES_MIN`, for which `SEGMENT_BYTES` has room. */
+const RANGES_PER_CONTAINER = 128 * 1024
+const RANGES_MIN = 16
 /** Recent stretches become longer only when old ones are already so many times as long as they should be. */
 const RECENT_LAST = 64
 /** How many come together before old ones are joined. */
 const JOINED_EVERY = 64
 
-export class Marks {
+export class SparseIndex {
   #numbers: number[] = []
 
   /** Four for each stretch, for a checkpoint. */
@@ -74,9 +74,9 @@ export class Marks {
       return
     }
     numbers.push(offset, events, atMs, atMs)
-    const share = Math.max(STRETCHES_MIN, Math.floor(STRETCHES_OF_ALL / segments))
+    const share = Math.max(RANGES_MIN, Math.floor(RANGES_PER_CONTAINER / segments))
     if (this.#count % Math.min(JOINED_EVERY, share) !== 0) return
-    this.#join(offset, atMs, Math.min(STRETCHES_MAX, share))
+    this.#join(offset, atMs, Math.min(RANGES_MAX, share))
   }
 
   /**
@@ -98,13 +98,13 @@ export class Marks {
   }
 
   /** The stretch that has the event with this number, or the last one. */
-  ofEvent(event: number): Stretch | undefined {
-    return this.#stretch(this.#indexOf(EVENTS, event))
+  ofEvent(event: number): IndexedRange | undefined {
+    return this.#range(this.#indexOf(EVENTS, event))
   }
 
   /** The stretch that has this offset, or the last one. */
-  at(offset: number): Stretch | undefined {
-    return this.#stretch(this.#indexOf(OFFSET, offset))
+  at(offset: number): IndexedRange | undefined {
+    return this.#range(this.#indexOf(OFFSET, offset))
   }
 
   /**
@@ -126,8 +126,8 @@ export class Marks {
   }
 
   /** The first stretch with an event that may have arrived at this time or later. */
-  since(ms: number): Stretch | undefined {
-    return this.#stretch(firstIndexWhere(this.#count, (index) => this.#numbers[index * SIZE + UNTIL]! >= ms))
+  since(ms: number): IndexedRange | undefined {
+    return this.#range(firstIndexWhere(this.#count, (index) => this.#numbers[index * SIZE + UNTIL]! >= ms))
   }
 
   /** The last stretch whose number is not above the value, or the first one. */
@@ -136,7 +136,7 @@ export class Marks {
     return Math.max(0, behind - 1)
   }
 
-  #stretch(index: number): Stretch | undefined {
+  #range(index: number): IndexedRange | undefined {
     if (index >= this.#count) return undefined
     const [offset, events, fromMs, untilMs] = this.#numbers.slice(index * SIZE, (index + 1) * SIZE)
     return { offset: offset!, events: events!, fromMs: fromMs!, untilMs: untilMs! }

@@ -53,9 +53,12 @@ for (const [what, positionIn] of HEADER_PARTS) {
         node.disk.flipBit(FIRST, positionIn(frame), 3)
         await store.open(node.restart())
         deepStrictEqual(store.damaged, [frame.container])
-        const damage = store.container(frame.container).damage
-        deepStrictEqual([damage?.code, damage?.path, damage?.position], ['damaged', FIRST, frame.position])
-        match(damage?.message ?? '', new RegExp(`container ${frame.container} `))
+        const corruption = store.container(frame.container).damage
+        deepStrictEqual(
+          [corruption?.code, corruption?.path, corruption?.position],
+          ['damaged', FIRST, frame.position],
+        )
+        match(corruption?.message ?? '', new RegExp(`container ${frame.container} `))
         throws(() => store.log.openContainer(frame.container, store.container(frame.container)), {
           code: 'damaged',
         })
@@ -490,7 +493,7 @@ test('a checkpoint that is damaged or missing with its copy shuts its container,
       await store.open(host)
       deepStrictEqual(store.damaged, [])
       deepStrictEqual(
-        store.damage.map((damage) => damage.path),
+        store.damage.map((corruption) => corruption.path),
         [path],
       )
       for (const container of store.containers) await container.verify()

@@ -1,10 +1,10 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Anchor, decodeAnchor, encodeAnchor, oldestFile } from './anchor.ts'
+import { type Manifest, decodeManifest, encodeManifest, oldestFile } from './manifest.ts'
 
 const STORE_ID = Buffer.from('0123456789abcdef')
 
-const ANCHOR: Anchor = {
+const ANCHOR: Manifest = {
   durableThrough: 2 ** 50,
   end: { epoch: 3, fileNumber: 12, position: 2 ** 33, sequence: 2 ** 50 + 1 },
   entries: [
@@ -18,27 +18,27 @@ const ANCHOR: Anchor = {
       container: 7,
       checkpoint: 5,
       replay: { epoch: 1, fileNumber: 3, position: 4096, sequence: 12 },
-      shutAt: { epoch: 2, fileNumber: 4, position: 8192, sequence: 15 },
+      quarantinedAt: { epoch: 2, fileNumber: 4, position: 8192, sequence: 15 },
     },
   ],
 }
 
 test('an anchor is read as it was written, with containers and without', () => {
-  deepStrictEqual(decodeAnchor(encodeAnchor(ANCHOR, STORE_ID), STORE_ID), ANCHOR)
+  deepStrictEqual(decodeManifest(encodeManifest(ANCHOR, STORE_ID), STORE_ID), ANCHOR)
   const empty = { ...ANCHOR, entries: [] }
-  deepStrictEqual(decodeAnchor(encodeAnchor(empty, STORE_ID), STORE_ID), empty)
+  deepStrictEqual(decodeManifest(encodeManifest(empty, STORE_ID), STORE_ID), empty)
   strictEqual(oldestFile(ANCHOR), 9)
   strictEqual(oldestFile(empty), 12)
 })
 
 test('an anchor with a flipped bit, of another length or of another store is refused', () => {
-  const bytes = encodeAnchor(ANCHOR, STORE_ID)
+  const bytes = encodeManifest(ANCHOR, STORE_ID)
   for (let bit = 0; bit < bytes.length * 8; bit++) {
     const flipped = Buffer.from(bytes)
     flipped[bit >> 3] = flipped[bit >> 3]! ^ (1 << (bit & 7))
-    strictEqual(decodeAnchor(flipped, STORE_ID), undefined, `bit ${bit}`)
+    strictEqual(decodeManifest(flipped, STORE_ID), undefined, `bit ${bit}`)
   }
   for (let length = 0; length < bytes.length; length++)
-    strictEqual(decodeAnchor(bytes.subarray(0, length), STORE_ID), undefined)
-  strictEqual(decodeAnchor(bytes, Buffer.alloc(16)), undefined)
+    strictEqual(decodeManifest(bytes.subarray(0, length), STORE_ID), undefined)
+  strictEqual(decodeManifest(bytes, Buffer.alloc(16)), undefined)
 })

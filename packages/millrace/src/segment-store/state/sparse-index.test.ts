@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
-import { Marks } from './marks.ts'
+import { SparseIndex } from './sparse-index.ts'
 
 const SECOND = 1000
 const DAY = 24 * 3600 * SECOND
@@ -16,25 +16,25 @@ interface Arrival {
 
 /** Lets events arrive as the function says, until it says nothing more. */
 function filled(next: (last: Arrival) => { bytes: number; ms: number } | undefined): {
-  marks: Marks
+  sparseIndex: SparseIndex
   arrivals: Arrival[]
   end: number
 } {
-  const marks = new Marks()
+  const sparseIndex = new SparseIndex()
   const arrivals: Arrival[] = []
   let last: Arrival = { offset: 0, events: 0, atMs: 1_000_000 }
   for (;;) {
-    marks.arrive(last.offset, last.events, last.atMs)
+    sparseIndex.arrive(last.offset, last.events, last.atMs)
     arrivals.push(last)
     const step = next(last)
-    if (step === undefined) return { marks, arrivals, end: last.offset + 100 }
+    if (step === undefined) return { sparseIndex, arrivals, end: last.offset + 100 }
     last = { offset: last.offset + step.bytes, events: last.events + 1, atMs: last.atMs + step.ms }
   }
 }
 
 test('a time is found to the second where events are recent, and to 1 % of their age before', () => {
   const random = new SimRandom('marks')
-  const { marks, arrivals } = filled(({ atMs }) =>
+  const { sparseIndex, arrivals } = filled(({ atMs }) =>
     atMs > 100 * DAY ? undefined : { bytes: 100, ms: random.pick([100, 5000, 600_000]) },
   )
   const nowMs = arrivals.at(-1)!.atMs
@@ -42,22 +42,22 @@ test('a time is found to the second where events are recent, and to 1 % of their
     const ageMs = random.pick([SECOND, 60 * SECOND, DAY, 90 * DAY]) * random.ratio()
     const ms = Math.floor(nowMs - ageMs)
     const first = arrivals.find(({ atMs }) => atMs >= ms)!
-    const found = marks.since(ms)!
+    const found = sparseIndex.since(ms)!
     ok(found.offset <= first.offset, 'No event from that time on is left out')
     const tooOld = arrivals.find(({ offset }) => offset === found.offset)!
     ok(ms - tooOld.atMs <= Math.max(SECOND, ageMs / 100), `${ms - tooOld.atMs} ms too early at ${ageMs}`)
   }
-  strictEqual(marks.since(nowMs + 1), undefined)
+  strictEqual(sparseIndex.since(nowMs + 1), undefined)
 })
 
 test('an event is found by its number within 1 MiB in the newest GiB, and within 16 MiB before', () => {
   const random = new SimRandom('numbers')
-  const { marks, arrivals, end } = filled(({ offset }) =>
+  const { sparseIndex, arrivals, end } = filled(({ offset }) =>
     offset > 20 * GIB ? undefined : { bytes: random.integer(MIB / 2), ms: 10 },
   )
   for (let tries = 0; tries < 300; tries++) {
     const { offset, events } = random.pick(arrivals)
-    const found = marks.ofEvent(events)!
+    const found = sparseIndex.ofEvent(events)!
     ok(found.events <= events && found.offset <= offset)
     const isRecent = end - offset < GIB - 16 * MIB
     ok(offset - found.offset <= (isRecent ? 1 : 16) * MIB, `${offset - found.offset} bytes to read`)
@@ -67,48 +67,48 @@ test('an event is found by its number within 1 MiB in the newest GiB, and within
 })
 
 test('the index of a large, old segment stays below 256 KiB', () => {
-  const { marks } = filled(({ offset }) =>
+  const { sparseIndex } = filled(({ offset }) =>
     offset > 1024 * GIB ? undefined : { bytes: 4 * MIB, ms: offset % 3 === 0 ? 3000 : 100 },
   )
-  ok(marks.numbers.length * 8 <= 256 * 1024, `${marks.numbers.length * 8} bytes`)
+  ok(sparseIndex.numbers.length * 8 <= 256 * 1024, `${sparseIndex.numbers.length * 8} bytes`)
 })
 
 test('what is truncated is forgotten, up to the stretch in which the segment begins now', () => {
-  const { marks, arrivals, end } = filled(({ offset }) =>
+  const { sparseIndex, arrivals, end } = filled(({ offset }) =>
     offset > 100_000 ? undefined : { bytes: 1000, ms: 2 * SECOND },
   )
-  marks.truncate(50_500)
-  deepStrictEqual(marks.at(0)?.offset, 50_000)
-  strictEqual(marks.since(0)?.offset, 50_000)
-  marks.truncate(end)
-  strictEqual(marks.numbers.length, 4)
-  strictEqual(marks.at(end)?.offset, arrivals.at(-1)!.offset)
+  sparseIndex.truncate(50_500)
+  deepStrictEqual(sparseIndex.at(0)?.offset, 50_000)
+  strictEqual(sparseIndex.since(0)?.offset, 50_000)
+  sparseIndex.truncate(end)
+  strictEqual(sparseIndex.numbers.length, 4)
+  strictEqual(sparseIndex.at(end)?.offset, arrivals.at(-1)!.offset)
 })
 
 test('times never decrease, also while the clock was set back', () => {
-  const marks = new Marks()
+  const sparseIndex = new SparseIndex()
   for (const [offset, ms] of [
     [0, 50_000],
     [10, 20_000],
     [20, 30_000],
     [30, 60_000],
   ] as const)
-    marks.arrive(offset, offset, ms)
-  strictEqual(marks.since(25_000)?.offset, 0)
-  strictEqual(marks.since(50_001)?.offset, 30)
+    sparseIndex.arrive(offset, offset, ms)
+  strictEqual(sparseIndex.since(25_000)?.offset, 0)
+  strictEqual(sparseIndex.since(50_001)?.offset, 30)
 })
 
 test('with many segments each has a smaller part of the index, and knows less of what is old', () => {
-  const marks = new Marks()
+  const sparseIndex = new SparseIndex()
   let most = 0
   for (let number = 0; number < 100_000; number++) {
-    marks.arrive(number * 100, number, number * 5000, 10_000)
-    most = Math.max(most, marks.numbers.length / 4)
+    sparseIndex.arrive(number * 100, number, number * 5000, 10_000)
+    most = Math.max(most, sparseIndex.numbers.length / 4)
   }
   ok(most <= 32, `${most} stretches`)
   const nowMs = 100_000 * 5000
   for (const ageMs of [10_000, 3_600_000, DAY]) {
-    const found = marks.since(nowMs - ageMs)!
+    const found = sparseIndex.since(nowMs - ageMs)!
     ok(found.events <= (nowMs - ageMs) / 5000, 'No event from that time on is left out')
   }
 })

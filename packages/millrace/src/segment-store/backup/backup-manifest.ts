@@ -1,12 +1,12 @@
 /** What is in a backup (docs/formats/backup.md). It is replaced as a whole, so it always tells of the last backup that is complete. */
 import { crc32 } from 'node:zlib'
 import type { Disk } from '../../base/host.ts'
-import { type EndMark, LogError } from '../log/durable-log.ts'
+import { type EndMarker, LogError } from '../log/durable-log.ts'
 import { readStart, sizeOf } from '../log/files/files.ts'
 import { FORMAT_VERSION, PREFACE_BYTES, readPreface, writePreface } from '../log/format/preface.ts'
 import { readEither, writeTwice } from '../log/files/two-copies.ts'
 
-export const MANIFEST_NAME = 'manifest'
+export const BACKUP_MANIFEST_NAME = 'manifest'
 /** The directory of the files that a manifest names. */
 export const FILES_NAME = 'files'
 
@@ -29,12 +29,12 @@ export interface CopiedFile {
   readonly crc: number
   /** As in `HeldFile`. */
   readonly grows?: boolean
-  readonly mark?: EndMark | undefined
+  readonly mark?: EndMarker | undefined
   /** Pages that the disk of the store could not read begin here. The copy has zeros there. */
   readonly gaps?: readonly number[]
 }
 
-export interface Manifest {
+export interface BackupManifest {
   /** Counts the backups in a folder. 0: none is complete. */
   readonly number: number
   /** Everything is in it that was acknowledged before. */
@@ -45,20 +45,23 @@ export interface Manifest {
   readonly lost?: readonly string[]
 }
 
-export function writeManifest(disk: Disk, directory: string, manifest: Manifest): Promise<void> {
+export function writeBackupManifest(disk: Disk, directory: string, manifest: BackupManifest): Promise<void> {
   const preface = Buffer.alloc(PREFACE_BYTES)
   writePreface(preface, 'backup')
   const content = Buffer.concat([preface, Buffer.from(JSON.stringify(manifest))])
   const crc = Buffer.alloc(CRC_BYTES)
   crc.writeUInt32BE(crc32(content))
-  return writeTwice({ disk, directory }, MANIFEST_NAME, Buffer.concat([content, crc]))
+  return writeTwice({ disk, directory }, BACKUP_MANIFEST_NAME, Buffer.concat([content, crc]))
 }
 
 /** Undefined if there is none. Rejects with `LogError`: `damaged` or `unknown-version`. */
-export async function readManifest(disk: Disk, directory: string): Promise<Manifest | undefined> {
-  const path = `${directory}/${MANIFEST_NAME}`
+export async function readBackupManifest(disk: Disk, directory: string): Promise<BackupManifest | undefined> {
+  const path = `${directory}/${BACKUP_MANIFEST_NAME}`
   if ((await sizeOf(disk, path)) === undefined) return undefined
-  const manifest = await readEither({ disk, directory }, MANIFEST_NAME, { bytesMax: BYTES_MAX, decode })
+  const manifest = await readEither({ disk, directory }, BACKUP_MANIFEST_NAME, {
+    bytesMax: BYTES_MAX,
+    decode,
+  })
   if (manifest !== undefined) return manifest
   const version = readPreface(await readStart(disk, path, PREFACE_BYTES), 'backup')
   if (version !== undefined && version !== FORMAT_VERSION)
@@ -71,10 +74,10 @@ export async function readManifest(disk: Disk, directory: string): Promise<Manif
   throw new LogError('damaged', message, { path })
 }
 
-function decode(bytes: Buffer): Manifest | undefined {
+function decode(bytes: Buffer): BackupManifest | undefined {
   const end = bytes.length - CRC_BYTES
   if (end < PREFACE_BYTES || readPreface(bytes, 'backup') !== FORMAT_VERSION) return undefined
   if (crc32(bytes.subarray(0, end)) !== bytes.readUInt32BE(end)) return undefined
-  const manifest = JSON.parse(bytes.toString('utf8', PREFACE_BYTES, end)) as Manifest
+  const manifest = JSON.parse(bytes.toString('utf8', PREFACE_BYTES, end)) as BackupManifest
   return manifest.files.every(({ name, copy }) => NAME.test(name) && COPY.test(copy)) ? manifest : undefined
 }

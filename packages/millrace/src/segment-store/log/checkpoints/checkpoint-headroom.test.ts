@@ -1,14 +1,14 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
-import { CheckpointRoom, type StateSize } from './checkpoint-room.ts'
+import { CheckpointHeadroom, type StateSize } from './checkpoint-headroom.ts'
 
 const MiB = 1024 * 1024
 const RESERVE = { wantedBytes: 64 * MiB, usableBytes: 64 * MiB, isShort: false }
 
 /** Sizes are in MiB. Each checkpoint has its copy. */
-function roomOf(volume: { free: number; saved: number; next: number }): CheckpointRoom {
+function roomOf(volume: { free: number; saved: number; next: number }): CheckpointHeadroom {
   const size = (): StateSize => ({ bytes: volume.saved * MiB, nextBytes: volume.next * MiB })
-  return new CheckpointRoom({
+  return new CheckpointHeadroom({
     reserve: RESERVE,
     freeBytes: async () => volume.free * MiB,
     copyBytes: () => size().bytes,
@@ -16,7 +16,7 @@ function roomOf(volume: { free: number; saved: number; next: number }): Checkpoi
   })
 }
 
-function refused({ refusesEvents, refusesChanges }: CheckpointRoom): string {
+function refused({ refusesEvents, refusesChanges }: CheckpointHeadroom): string {
   if (refusesChanges) return 'changes'
   return refusesEvents ? 'events' : 'nothing'
 }
@@ -32,29 +32,29 @@ test('as the margin shrinks, first events are refused, then small changes', asyn
     { free: 0, saved: 0, next: 23, refused: 'changes' },
   ]
   for (const one of cases) {
-    const room = roomOf(one)
-    await room.look()
-    deepStrictEqual({ ...one, refused: refused(room) }, one)
+    const headroom = roomOf(one)
+    await headroom.check()
+    deepStrictEqual({ ...one, refused: refused(headroom) }, one)
   }
 })
 
 test('a state that has grown counts before the volume has told what it has free, and room only afterwards', async () => {
   const volume = { free: 80, saved: 100, next: 100 }
-  const room = roomOf(volume)
-  await room.look()
+  const headroom = roomOf(volume)
+  await headroom.check()
   Object.assign(volume, { free: 10_000, next: 200 })
-  const looking = room.look()
-  deepStrictEqual(refused(room), 'changes')
-  deepStrictEqual([await looking, refused(room)], [true, 'nothing'])
+  const looking = headroom.check()
+  deepStrictEqual(refused(headroom), 'changes')
+  deepStrictEqual([await looking, refused(headroom)], [true, 'nothing'])
 })
 
 test('log files on a full volume leave the room for the next checkpoint, however many are made', async () => {
   const volume = { free: 0, saved: 100, next: 120 }
-  const room = roomOf(volume)
+  const headroom = roomOf(volume)
   for (let files = 0; files < 20; files++) {
-    await room.look()
-    ok(room.bytesForFile > 0)
-    volume.free -= room.bytesForFile / MiB
+    await headroom.check()
+    ok(headroom.bytesForFile > 0)
+    volume.free -= headroom.bytesForFile / MiB
   }
   ok(volume.free + 64 + volume.saved > volume.next + 20)
 })
