@@ -1,8 +1,8 @@
-/** The calls that one run of a program makes on its store, with all that it has opened there. */
+/** Tracks the calls that one application instance makes on its store, and on the handles opened from it. */
 import { HandedSegment } from '../../client/group/handout.ts'
 
 export class Call {
-  /** As in `stream('shop/orders').read().next()`. */
+  /** The call chain, such as `stream('shop/orders').read().next()`. */
   readonly name: string
   readonly #stack = new Error('A call')
 
@@ -10,19 +10,19 @@ export class Call {
     this.name = name
   }
 
-  /** Where the program made the call: the first line of the stack that is not in this file. */
-  get place(): string {
+  /** The application's stack frame that made the call, as `at fn (file:line:column)`. */
+  get callSite(): string {
     const lines = (this.#stack.stack ?? '').split('\n').filter((line) => /^\s+at /.test(line))
-    return lines.find((line) => !line.includes('/test-store/calls.'))?.trim() ?? 'at an unknown place'
+    return lines.find((line) => !line.includes('/test-store/calls.'))?.trim() ?? 'at an unknown location'
   }
 }
 
 export interface CallHooks {
   readonly onCall: () => void
-  readonly onAnswer: (call: Call, answer: unknown) => void
+  readonly onResponse: (call: Call, answer: unknown) => void
 }
 
-/** Members that lead to further calls. */
+/** Members that return handles, whose calls are tracked too. */
 const HANDLES: ReadonlySet<string | symbol> = new Set([
   'clock',
   'stream',
@@ -38,13 +38,13 @@ const HANDLES: ReadonlySet<string | symbol> = new Set([
   'openTransaction',
   Symbol.asyncIterator,
 ])
-/** Members that change more than what the program itself holds. Everything else of a dead program ends at its dead machine. */
+/** Members that act on the server directly. Other calls of a killed instance stop at its crashed machine. */
 const ON_SERVER: ReadonlySet<string | symbol> = new Set(['crash', 'failSync'])
 const ARGUMENT_MAX = 60
 
 /**
- * A program cannot be killed inside the process of its test. Instead its calls never settle any more after `end`, so it stops wherever it
- * waits for the store.
+ * An application cannot really be killed inside the test process. Instead, its calls never settle after `end`, so it
+ * stops at the next point where it awaits the store.
  */
 export class Calls {
   readonly #hooks: CallHooks
@@ -55,7 +55,7 @@ export class Calls {
     this.#hooks = hooks
   }
 
-  /** Those that have not been answered, oldest first. */
+  /** Pending calls, oldest first. */
   get waiting(): readonly Call[] {
     return [...this.#waiting]
   }
@@ -64,7 +64,7 @@ export class Calls {
     this.#ended = true
   }
 
-  /** Returns an object for the program to use in the place of this one. */
+  /** Returns a proxy of `target` that tracks its calls. */
   watch<T extends object>(target: T, name = ''): T {
     return new Proxy(target, {
       get: (_, key) => {
@@ -81,7 +81,7 @@ export class Calls {
     if (this.#ended && ON_SERVER.has(key)) return new Promise(() => undefined)
     const result = call()
     const asHandle = (value: unknown): unknown => {
-      // `stream.segments` gives a plain list, and `group.segments` one by one what has a call of its own.
+      // `stream.segments` returns a plain array. `group.segments` yields handles whose `ack` must be tracked.
       if (HANDLES.has(key) && !Array.isArray(value)) return this.watch(value as object, name)
       const next = key === 'next' ? (value as IteratorResult<unknown>) : undefined
       return next?.value instanceof HandedSegment ? { ...next, value: this.watch(next.value, name) } : value
@@ -102,7 +102,7 @@ export class Calls {
       result.then(
         (value) =>
           settle(() => {
-            this.#hooks.onAnswer(call, value)
+            this.#hooks.onResponse(call, value)
             resolve(shown(value))
           }),
         (error: unknown) => settle(() => reject(error)),
@@ -112,7 +112,7 @@ export class Calls {
 }
 
 function nameOf(owner: string, key: string | symbol, args?: readonly unknown[]): string {
-  // The iterator of a reader is no step that programs write.
+  // Applications do not spell out `Symbol.asyncIterator`, so it is left out of the name.
   if (typeof key === 'symbol') return owner
   const member = owner === '' ? key : `${owner}.${key}`
   if (args === undefined) return member

@@ -4,7 +4,7 @@ import { setTimeout } from 'node:timers/promises'
 import type { StreamCut } from '../../client/read/cuts.ts'
 import type { Stream } from '../../client/stream.ts'
 import { crashTest } from './crash-test.ts'
-import { CrashRun, HANG_LIMITS, type HangLimits, type Program } from './run.ts'
+import { CrashRun, HANG_LIMITS, type HangLimits, type Application } from './run.ts'
 import type { TestStore } from './sim-server.ts'
 
 const NUMBERS: readonly number[] = Array.from({ length: 10 }, (_, index) => index)
@@ -31,7 +31,7 @@ function ascending(numbers: readonly number[]): number[] {
   return numbers.toSorted((one, other) => one - other)
 }
 
-/** Wrong: a crash between the bill and the record of its order makes a second bill. */
+/** Buggy: a crash between writing the bill and committing the order's position bills the order twice. */
 async function billTwice(store: TestStore): Promise<void> {
   for await (const { value } of ordersIn(store).group('billing').reader({ id: 'worker', until: 'tail' }))
     await billsIn(store).write(value)
@@ -55,7 +55,7 @@ async function failureOf(testing: Promise<void>): Promise<Failure> {
   return failure as Failure
 }
 
-test('a program that hands out segments, and acknowledges each when its results are stored, leaves out nothing', async () => {
+test('crashTest: passes an application that acknowledges each segment after storing its results', async () => {
   const bills = new Set<number>()
   await crashTest(
     async (store) => {
@@ -79,45 +79,45 @@ test('a program that hands out segments, and acknowledges each when its results 
   )
 })
 
-test('a program that keeps its place together with its results passes', async () => {
-  let place: StreamCut | undefined
+test('crashTest: passes an application that stores its position atomically with its results', async () => {
+  let position: StreamCut | undefined
   let bills: number[] = []
   let starts = 0
   await crashTest(
     async (store) => {
       starts++
-      const reader = ordersIn(store).read({ from: place ?? 'head', until: 'tail' })
+      const reader = ordersIn(store).read({ from: position ?? 'head', until: 'tail' })
       for await (const { value } of reader) {
         bills.push(value)
-        place = reader.cut()
+        position = reader.cut()
       }
     },
     {
       seeds: 30,
       prepare: async (store) => {
-        place = undefined
+        position = undefined
         bills = []
         await order(store)
       },
       check: async () => deepStrictEqual(ascending(bills), NUMBERS),
     },
   )
-  ok(starts > 40, `30 lives have ${starts} starts`)
+  ok(starts > 40, `30 runs had ${starts} starts`)
 })
 
-test('a program that writes and acknowledges without a transaction is caught, and its seed gives the same life', async () => {
+test('crashTest: catches a duplicate write after redelivery, and the seed reproduces the run', async () => {
   const options = { prepare: order, check: checkBills }
   const failure = await failureOf(crashTest(billTwice, { seeds: 30, ...options }))
   match(failure.message, new RegExp(`\\{ seed: ${failure.seed} \\}`))
-  match(failure.message, /ms {2}the program is killed while it waits for stream\('shop\/\w+'\)\.\w+/)
-  match(failure.message, /an event comes again from stream\('shop\/orders'\)\.group\('billing'\)/)
+  match(failure.message, /ms {2}application killed while awaiting stream\('shop\/\w+'\)\.\w+/)
+  match(failure.message, /event redelivered by stream\('shop\/orders'\)\.group\('billing'\)/)
   strictEqual(failure.cause.name, 'AssertionError')
   match(failure.cause.stack ?? '', /checkBills/)
   const again = await failureOf(crashTest(billTwice, { seed: failure.seed, ...options }))
   strictEqual(again.message, failure.message)
 })
 
-test('a program that collects events, and asks for the next ones before it has stored them, is caught', async () => {
+test('crashTest: catches an application that reads on before it has stored its buffered events', async () => {
   const bills = new Set<number>()
   const collect = async (store: TestStore): Promise<void> => {
     let some: number[] = []
@@ -140,14 +140,14 @@ test('a program that collects events, and asks for the next ones before it has s
   strictEqual(cause.name, 'AssertionError')
 })
 
-/** Plays a life with a program that gets orders, and resolves with its timeline. */
-async function play(seed: number, program: Program, limits?: HangLimits): Promise<string> {
-  const life = new CrashRun(seed, { prepare: order, program }, limits)
-  await life.play()
-  return life.timeline.toString()
+/** Plays one run on a store with orders. Resolves with its timeline. */
+async function play(seed: number, application: Application, limits?: HangLimits): Promise<string> {
+  const run = new CrashRun(seed, { prepare: order, application }, limits)
+  await run.play()
+  return run.timeline.toString()
 }
 
-test('a life does not depend on how long the program works without the store', async () => {
+test('crashTest: a run does not depend on real time spent outside the store', async () => {
   const bill = async (store: TestStore, pauseMs: number | undefined): Promise<void> => {
     for await (const { value } of ordersIn(store).group('billing').reader({ id: 'worker', until: 'tail' })) {
       if (pauseMs !== undefined) await setTimeout(pauseMs)
@@ -159,10 +159,10 @@ test('a life does not depend on how long the program works without the store', a
   notStrictEqual(await play(4, (store) => bill(store, undefined)), timeline)
 })
 
-test('what a dead program still does has no effect', async () => {
+test('crashTest: calls from a killed application have no effect', async () => {
   const dead: TestStore[] = []
   let called = 0
-  const program = async (store: TestStore): Promise<void> => {
+  const application = async (store: TestStore): Promise<void> => {
     for (const zombie of dead) {
       called++
       zombie.failSync()
@@ -180,11 +180,11 @@ test('what a dead program still does has no effect', async () => {
     await billsIn(store).create()
     deepStrictEqual(await numbersIn(billsIn(store)), [])
   }
-  await crashTest(program, { seeds: 20, prepare: async () => void dead.splice(0), check })
-  ok(called > 10, `${called} dead programs acted`)
+  await crashTest(application, { seeds: 20, prepare: async () => void dead.splice(0), check })
+  ok(called > 10, `${called} killed instances made calls`)
 })
 
-test('an error of the program fails the test at once, but not one that faults can cause', async () => {
+test('crashTest: fails on an application error, but restarts after an error caused by a fault', async () => {
   let starts = 0
   const wrong = async (store: TestStore): Promise<void> => {
     starts++
@@ -202,7 +202,7 @@ test('an error of the program fails the test at once, but not one that faults ca
   ok(starts > 10)
 })
 
-test('a program may stop waiting for the store after some real time', async () => {
+test('crashTest: lets an application abandon a call after a real-time timeout', async () => {
   const untilQuiet = async (store: TestStore): Promise<void> => {
     const events = ordersIn(store).read()[Symbol.asyncIterator]()
     while ((await Promise.race([events.next(), setTimeout(20)])) !== undefined);
@@ -210,22 +210,22 @@ test('a program may stop waiting for the store after some real time', async () =
   await play(1, untilQuiet, { ...HANG_LIMITS, ms: 1000 })
 })
 
-const IMPATIENCE: HangLimits = { ms: 30_000, events: 4000, turns: 100 }
+const LOW_LIMITS: HangLimits = { ms: 30_000, events: 4000, iterations: 100 }
 
-test('a program that never finishes is found, and what it waits for is named', async () => {
+test('crashTest: detects a hang and names the pending call', async () => {
   const follow = async (store: TestStore): Promise<void> => {
     for await (const _ of ordersIn(store).read());
   }
   await rejects(
-    play(1, follow, IMPATIENCE),
-    /does not finish.*\n.*waits for stream\('shop\/orders'\)\.read\(\)\.next\(\), called at .*follow.*crash-test\.test/,
+    play(1, follow, LOW_LIMITS),
+    /did not finish.*\n.*waiting for stream\('shop\/orders'\)\.read\(\)\.next\(\), called at .*follow.*crash-test\.test/,
   )
   const ask = async (store: TestStore): Promise<void> => {
     for (;;) await ordersIn(store).info()
   }
-  await rejects(play(1, ask, { ...IMPATIENCE, ms: 1e9 }), /waits for stream\('shop\/orders'\)\.info\(\)/)
+  await rejects(play(1, ask, { ...LOW_LIMITS, ms: 1e9 }), /waiting for stream\('shop\/orders'\)\.info\(\)/)
   await rejects(
-    play(1, () => new Promise(() => undefined), IMPATIENCE),
-    /something else than the store/,
+    play(1, () => new Promise(() => undefined), LOW_LIMITS),
+    /something other than the store/,
   )
 })

@@ -1,6 +1,6 @@
 /**
- * One life of a program under `crashTest`: it runs on simulated machines, dies and starts again while faults strike, and must finish once
- * they have ended. The seed decides every fault and its moment.
+ * One run of `crashTest`. The application runs on simulated machines, is killed and restarted while faults are
+ * injected, and must finish once they stop. The seed determines every fault and its timing.
  */
 import { deferred } from '../../base/deferred.ts'
 import { sleep } from '../../base/waiting.ts'
@@ -13,40 +13,48 @@ import { SimServer, type TestStore } from './sim-server.ts'
 import { FaultInjector } from './fault-injector.ts'
 import { FailureTimeline } from './timeline.ts'
 
-export type Program = (store: TestStore) => Promise<void>
+export type Application = (store: TestStore) => Promise<void>
 
-export interface Programs {
-  /** Runs once at the start of each life, without faults: writes what the program works on, and resets what it keeps elsewhere. */
-  readonly prepare?: Program | undefined
-  readonly program: Program
-  /** Runs once when the program has finished, without faults. Its errors fail the test. */
-  readonly check?: Program | undefined
+export interface Phases {
+  /**
+   * Called at the start of each run, before any fault. Use it to write the input events and to reset state that the
+   * application keeps outside the store, such as variables or a database.
+   */
+  readonly prepare?: Application | undefined
+  readonly application: Application
+  /** Called at the end of each run, after the application has finished and the faults have stopped. Throw to fail. */
+  readonly check?: Application | undefined
 }
 
-/** When a program counts as one that never finishes. */
+/** Thresholds for deciding that an application hangs. */
 export interface HangLimits {
   /** Simulated time without a new call. */
   readonly ms: number
-  /** Turns of the real event loop after that, or while no call is under way: the program may wait for a file or a real timer. */
-  readonly turns: number
-  /** Events of the simulation since the last fault: some for each call. */
+  /** Real event-loop iterations to wait after `ms`, or with no call in flight. Allows for files and real timers. */
+  readonly iterations: number
+  /** Simulation events since the last fault, several per call. Catches an endless loop of calls. */
   readonly events: number
 }
 
-/** A program that runs now. */
+/** The running instance of the application. */
 interface Instance {
   readonly process: string
   readonly calls: Calls
   readonly kill: () => void
 }
 
-/** Errors that faults cause, also in a program without mistakes. It is then started again, as a supervisor does. */
-const CAUSED: readonly ErrorCode[] = ['unavailable', 'unknown-outcome', 'txn-aborted', 'reader-replaced']
-/** The mean time until the program starts again. After the longest, the leases of transactions and of readers have run out. */
+/** Errors that faults cause even in a correct application. It is restarted, as a supervisor would do. */
+const FAULT_ERRORS: readonly ErrorCode[] = [
+  'unavailable',
+  'unknown-outcome',
+  'txn-aborted',
+  'reader-replaced',
+]
+/** Mean restart delays. The longest outlasts the leases of transactions and readers. */
 const RESTARTS_MS: readonly number[] = [10, 10, 10, 1000, 40_000]
-/** How often it starts on another machine: then a group has to wait until it misses the readers of the last one. */
+/** Probability of a restart on another machine, where a group must wait for the old readers to time out. */
 const MOVES_CHANCE = 0.3
-export const HANG_LIMITS: HangLimits = { ms: 600_000, turns: 300_000, events: 500_000 }
+export const HANG_LIMITS: HangLimits = { ms: 600_000, iterations: 300_000, events: 500_000 }
 const WATCH_MS = 1000
 
 export class CrashRun {
@@ -54,25 +62,25 @@ export class CrashRun {
   readonly #world: World
   readonly #server: SimServer
   readonly #faults: FaultInjector
-  readonly #programs: Programs
+  readonly #phases: Phases
   readonly #limits: HangLimits
   #run: Instance | undefined
   #runs = 0
-  /** Where the program runs. */
+  /** The machine that the application last started on. */
   #machine: SimNode | undefined
-  /** Events of the simulation at the last fault, or at the start of a part without faults. */
+  /** Count of simulation events at the last fault, or at the start of the current phase. */
   #events = 0
-  /** The time of the program's last call, or until which it lets time pass by itself. */
+  /** Time of the application's last call, or the end of its `clock.advance`. */
   #calledMs = 0
-  /** Turns of the event loop for which the simulation has waited. */
-  #turns = 0
+  /** Consecutive event-loop iterations spent waiting for work outside the store. */
+  #iterations = 0
 
-  constructor(seed: number, programs: Programs, limits: HangLimits = HANG_LIMITS) {
+  constructor(seed: number, phases: Phases, limits: HangLimits = HANG_LIMITS) {
     const world = new World(`crashTest ${seed}`)
     world.network.conditions.rechunkChance = 0
     this.#world = world
     this.#server = new SimServer(world)
-    this.#programs = programs
+    this.#phases = phases
     this.#limits = limits
     this.timeline = new FailureTimeline(() => world.nowMs)
     this.#faults = new FaultInjector({
@@ -81,18 +89,18 @@ export class CrashRun {
       timeline: this.timeline,
       process: () => this.#run?.process,
       kill: () => this.#kill(),
-      holdUp: (ms) => {
-        this.#noteCall(ms)
+      stall: (ms) => {
+        this.#recordCall(ms)
         this.#run?.calls.end()
       },
-      onStruck: () => this.#mark(),
+      onFault: () => this.#mark(),
     })
   }
 
   async play(): Promise<void> {
     const played = Promise.race([this.#play(), this.#watch()])
     try {
-      await this.#world.run(played, Number.POSITIVE_INFINITY, () => this.#isElsewhere())
+      await this.#world.run(played, Number.POSITIVE_INFINITY, () => this.#isWaitingElsewhere())
     } finally {
       this.#run?.kill()
       for (const node of this.#world.nodes) node.crash()
@@ -100,37 +108,37 @@ export class CrashRun {
   }
 
   async #play(): Promise<void> {
-    const { prepare, program, check } = this.#programs
+    const { prepare, application, check } = this.#phases
     await this.#server.start()
     if (prepare !== undefined) await this.#start(prepare)
     this.#mark()
     const injecting = this.#faults.run()
-    const finished = this.#untilFinished(program)
+    const finished = this.#untilFinished(application)
     await Promise.race([finished, injecting.then(() => finished)])
     await this.#faults.end()
     this.#mark()
     if (check !== undefined) await this.#start(check)
   }
 
-  async #untilFinished(program: Program): Promise<void> {
+  async #untilFinished(application: Application): Promise<void> {
     for (let isFinished = false; !isFinished; ) {
-      const isExcused = !this.#faults.isOver
+      const areFaultsActive = !this.#faults.isOver
       if (this.#server.failed) await this.#server.crash()
-      this.timeline.record('the program starts')
+      this.timeline.record('application started')
       try {
-        isFinished = await this.#start(program)
+        isFinished = await this.#start(application)
       } catch (error) {
-        if (!isExcused || !isCaused(error)) throw error
-        this.timeline.record(`the program ends with an error: ${(error as Error).message}`)
+        if (!areFaultsActive || !isCausedByFault(error)) throw error
+        this.timeline.record(`application failed: ${(error as Error).message}`)
       }
       const { random } = this.#world
       if (!isFinished) await this.#world.sleep(random.exponential(random.pick(RESTARTS_MS)))
     }
-    this.timeline.record('the program has finished')
+    this.timeline.record('application finished')
   }
 
-  /** Runs a program in a process of its own. Resolves with false if it was killed. */
-  async #start(program: Program): Promise<boolean> {
+  /** Runs one phase in a new simulated process. Resolves with false if it was killed. */
+  async #start(application: Application): Promise<boolean> {
     const on = this.#world.random.chance(MOVES_CHANCE) ? undefined : this.#machine
     const node = this.#world.node(`program ${++this.#runs}`, on === undefined ? {} : { on })
     this.#machine = on ?? node
@@ -138,13 +146,13 @@ export class CrashRun {
     const killed = deferred<false>()
     const calls = new Calls({
       onCall: () => {
-        this.#noteCall(0)
+        this.#recordCall(0)
         this.#faults.countCall()
       },
-      onAnswer: (call, answer) => this.timeline.onResponse(call, answer),
+      onResponse: (call, answer) => this.timeline.onResponse(call, answer),
     })
     const advance = (ms: number): Promise<void> => {
-      this.#noteCall(ms)
+      this.#recordCall(ms)
       return sleep(host.clock, ms)
     }
     const report = (diagnostic: Diagnostic): void => this.#report(diagnostic)
@@ -156,8 +164,8 @@ export class CrashRun {
       killed.resolve(false)
     }
     const work = async (): Promise<true> => {
-      await program(store)
-      // Like a program that ends in an orderly way: what it has acknowledged is recorded.
+      await application(store)
+      // A clean shutdown commits the positions that the application has acknowledged.
       await store.close()
       return true
     }
@@ -172,59 +180,59 @@ export class CrashRun {
   #kill(): void {
     if (this.#run === undefined) return
     const { calls, kill } = this.#run
+    const pending = calls.waiting.at(-1)
     this.timeline.record(
-      `the program is killed while it waits for ${calls.waiting.at(-1)?.name ?? 'nothing'}`,
+      `application killed${pending === undefined ? '' : ` while awaiting ${pending.name}`}`,
     )
     kill()
   }
 
   #report(diagnostic: Diagnostic): void {
-    if (diagnostic.kind === 'connection-lost')
-      this.timeline.record(`the program loses a connection: ${diagnostic.reason}`)
+    if (diagnostic.kind === 'connection-lost') this.timeline.record(`connection lost: ${diagnostic.reason}`)
     nodeReport(diagnostic)
   }
 
-  #noteCall(forMs: number): void {
+  #recordCall(forMs: number): void {
     this.#calledMs = Math.max(this.#calledMs, this.#world.nowMs + forMs)
   }
 
   /**
-   * Whether the program does something else than wait for the store. Time stands still meanwhile, so that a life does not depend on how long
-   * that takes.
+   * Whether the application is waiting for something other than the store. Simulated time stands still meanwhile, so
+   * a run does not depend on how long that takes.
    */
-  #isElsewhere(): boolean {
-    const { ms, turns } = this.#limits
-    const isElsewhere =
+  #isWaitingElsewhere(): boolean {
+    const { ms, iterations } = this.#limits
+    const isWaitingElsewhere =
       this.#run !== undefined &&
       (this.#run.calls.waiting.length === 0 || this.#world.nowMs - this.#calledMs >= ms)
-    this.#turns = isElsewhere ? this.#turns + 1 : 0
-    return isElsewhere && this.#turns < turns
+    this.#iterations = isWaitingElsewhere ? this.#iterations + 1 : 0
+    return isWaitingElsewhere && this.#iterations < iterations
   }
 
   #mark(): void {
     this.#events = this.#world.trace.entries
   }
 
-  /** Rejects if the program does not finish. */
+  /** Rejects if the application hangs. */
   async #watch(): Promise<never> {
-    const { turns, events } = this.#limits
-    while (this.#turns < turns && this.#world.trace.entries - this.#events < events)
+    const { iterations, events } = this.#limits
+    while (this.#iterations < iterations && this.#world.trace.entries - this.#events < events)
       await this.#world.sleep(WATCH_MS)
     const seconds = Math.round((this.#world.nowMs - this.#calledMs) / 1000)
     throw new Error(
-      `The program does not finish. Its last call was ${seconds} s ago, in simulated time.\n${this.#waiting}`,
+      `The application did not finish. Its last store call was ${seconds} s ago in simulated time.\n${this.#waiting}`,
     )
   }
 
-  /** What the program waits for, in lines. */
+  /** The application's pending calls, one per line. */
   get #waiting(): string {
     const waiting = this.#run?.calls.waiting ?? []
-    if (waiting.length === 0) return 'It waits for something else than the store.'
-    return waiting.map(({ name, place }) => `It waits for ${name}, called ${place}`).join('\n')
+    if (waiting.length === 0) return 'It is waiting for something other than the store.'
+    return waiting.map(({ name, callSite }) => `It is waiting for ${name}, called ${callSite}`).join('\n')
   }
 }
 
-function isCaused(error: unknown): boolean {
-  if (isMillraceError(error) && CAUSED.includes(error.code)) return true
-  return error instanceof Error && error.cause !== undefined && isCaused(error.cause)
+function isCausedByFault(error: unknown): boolean {
+  if (isMillraceError(error) && FAULT_ERRORS.includes(error.code)) return true
+  return error instanceof Error && error.cause !== undefined && isCausedByFault(error.cause)
 }

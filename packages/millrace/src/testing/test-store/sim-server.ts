@@ -1,4 +1,4 @@
-/** A server on a simulated machine, and the stores that tests get from it. */
+/** A server on a simulated machine, and the `TestStore` handles that connect to it. */
 import type { Host } from '../../base/host.ts'
 import type { Report } from '../../client/diagnostics.ts'
 import { invalidArgument, MillraceError } from '../../client/errors.ts'
@@ -8,41 +8,49 @@ import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { type Server, startServer } from '../../server/server.ts'
 import type { SimNode, World } from '../sim/world.ts'
 
+/** The simulated clock of a {@link TestStore}. */
 export interface TestClock {
   /**
-   * Lets time pass in the store without waiting for it: leases end, streams scale by themselves, readers of a group notice each
-   * other's changes. Resolves when everything that came due is done.
+   * Advances simulated time without waiting in real time. Leases expire, auto-scaling and retention run, and the readers
+   * of a group see each other's changes. Resolves when all work that became due has finished.
+   *
+   * @param ms Milliseconds; finite and not negative.
+   * @throws `MillraceError` with code `invalid-argument` for any other value.
    */
   advance(ms: number): Promise<void>
 }
 
 /**
- * A store like the one that `open` returns, with a simulated disk and clock. It never waits for real time, and fake timers do not
- * affect it.
+ * A {@link Store} with a simulated disk and clock, and methods to inject faults. It never waits for real time, and a
+ * test runner's fake timers do not affect it.
  *
- * Disk and network take no time, so most calls finish by themselves. If a call has to pause briefly, for example until a scale is done,
- * the clock of the store skips the pause, some milliseconds. Everything else that takes time waits for `clock.advance`: leases,
- * auto-scaling, the polling of `watch`, and changes that readers of other `group` handles make.
+ * With `testStore`, disk and network take no time, so most calls finish without help. The clock skips brief internal
+ * pauses, such as the wait for a scale operation. Anything longer needs `clock.advance`: leases, auto-scaling, the
+ * polling of `watch`, and changes made by readers of other `group` handles.
  *
- * In `crashTest` disk and network take time, and it passes by itself.
+ * In `crashTest`, disk and network have latency, and time advances automatically.
  */
 export interface TestStore extends Store {
+  /** Controls simulated time. */
   readonly clock: TestClock
   /**
-   * Cuts the power of the machine that the store runs on and starts it again. Whatever was not synced is lost. Resolves when the store
-   * has recovered. Calls that are under way continue as after any lost connection, and all handles stay usable.
+   * Simulates a power cut on the server and restarts it. Data that was not fsynced can be lost; acknowledged writes
+   * survive. Resolves when recovery has finished. Calls in flight are retried as after any lost connection, and all
+   * handles stay usable.
+   *
+   * @throws `MillraceError` with code `closed` if the store from `testStore` has been closed.
    */
   crash(): Promise<void>
   /**
-   * Makes the next sync of the store's log fail, and with it the store. What was to be synced is lost. From then on every call rejects
-   * with `unavailable`, until `crash` has started the store again. Readers, writers and transactions that got this error have ended;
-   * streams and groups stay usable.
+   * Makes the next fsync of the log fail, which stops the store. Writes waiting for that fsync are not acknowledged.
+   * From then on every call rejects with `unavailable`, until `crash()` restarts the store. Readers, writers and
+   * transactions that received this error are finished; stream and group handles stay usable.
    */
   failSync(): void
 }
 
 export interface ClientParts {
-  /** Lets time pass. */
+  /** Advances simulated time. */
   readonly advance: (ms: number) => Promise<void>
   readonly report: Report
   /** Called last when the store closes. */
@@ -52,7 +60,7 @@ export interface ClientParts {
 export const SERVER = 'server'
 const CONTROLLER = { host: SERVER, port: 9090 }
 const SEGMENT_STORE = { host: SERVER, port: 12_345 }
-/** What a program meets does not depend on their number, and each takes time at every start. */
+/** Applications cannot observe the number of containers, and each one slows down every restart. */
 const CONTAINERS = 1
 const FILES = { fileBytesFirst: 64 * 1024, fileBytesMax: 4 * 1024 * 1024 }
 
@@ -61,7 +69,7 @@ export class SimServer {
   readonly #world: World
   readonly #gate: Gate = new Gate()
   #server: Server | undefined
-  /** Settles after the last restart: they run one at a time. */
+  /** Serializes restarts. */
   #starting: Promise<void> = Promise.resolve()
   #closed = false
   #failed = false
@@ -72,7 +80,7 @@ export class SimServer {
     this.#node = world.node(SERVER)
   }
 
-  /** Whether the store has failed, so that every call rejects until `crash` has started it again. */
+  /** Whether the store has failed. Every call then rejects until `crash` restarts it. */
   get failed(): boolean {
     return this.#failed
   }
@@ -93,7 +101,7 @@ export class SimServer {
     this.#gate.open()
   }
 
-  /** A store for a program on this machine. */
+  /** Creates a client on `machine`. */
   connect(machine: Host, { advance, report, onClose }: ClientParts): TestStore {
     const host = this.#gate.host(machine)
     const store = createStore({
@@ -135,7 +143,7 @@ export class SimServer {
     await this.#server?.close()
   }
 
-  /** Ends a server whose store has failed, and makes the calls that wait for it reject. */
+  /** Stops a server whose store has failed, and rejects the pending calls. */
   #fail(cause: Error): void {
     const message = `The store has failed and has to be opened again: ${cause.message}`
     this.#failed = true
@@ -146,7 +154,7 @@ export class SimServer {
   #losePower(): void {
     this.#healDisk()
     this.#server = undefined
-    // Otherwise clients would notice only some seconds later.
+    // Otherwise clients would need a timeout of several seconds to notice.
     this.#world.network.breakConnections(SERVER)
     this.#node.crash({ power: true })
   }
@@ -165,5 +173,5 @@ export class SimServer {
 
 function checkedMs(ms: number): number {
   if (Number.isFinite(ms) && ms >= 0) return ms
-  throw invalidArgument(`The clock goes forward by a number of milliseconds, not ${ms}`)
+  throw invalidArgument(`clock.advance() expects a non-negative number of milliseconds, got ${ms}`)
 }

@@ -36,7 +36,7 @@ function hasCode(code: string): (error: unknown) => boolean {
   return (error) => isMillraceError(error) && error.code === code
 }
 
-test('writes, scales, commits and reads without a call of `clock.advance`', async () => {
+test('testStore: writes, scales, commits and reads without `clock.advance`', async () => {
   await using store = await testStore()
   const orders = ordersOf(store)
   await orders.writeAll(numbered(0, 50))
@@ -50,7 +50,7 @@ test('writes, scales, commits and reads without a call of `clock.advance`', asyn
   strictEqual(ids.length, 110)
 })
 
-test('a writer that lost its connection continues after its segment was sealed', async () => {
+test('testStore: a disconnected writer continues after its segment was sealed', async () => {
   await using store = await testStore()
   const orders = ordersOf(store)
   await orders.write({ id: 0, customer: 'ada' })
@@ -60,7 +60,7 @@ test('a writer that lost its connection continues after its segment was sealed',
   deepStrictEqual(await idsIn(orders), [0, 1])
 })
 
-test('acknowledged events survive a crash, and all handles stay usable', async () => {
+test('testStore: acknowledged events survive a crash, and all handles stay usable', async () => {
   await using store = await testStore()
   const orders = ordersOf(store)
   const writer = orders.writer()
@@ -79,7 +79,7 @@ test('acknowledged events survive a crash, and all handles stay usable', async (
   deepStrictEqual(await idsIn(orders), [0, 1, 2])
 })
 
-test('after a failed sync every call rejects, until the store has started again', async () => {
+test('testStore: after a failed fsync every call rejects until the restart', async () => {
   await using store = await testStore()
   const orders = ordersOf(store)
   await orders.write({ id: 0, customer: 'ada' })
@@ -94,7 +94,7 @@ test('after a failed sync every call rejects, until the store has started again'
   deepStrictEqual(await idsIn(orders), [0, 3])
 })
 
-test('calls that are under way when a sync fails reject', async () => {
+test('testStore: a failed fsync rejects calls in flight', async () => {
   await using store = await testStore()
   const orders = ordersOf(store)
   await orders.write({ id: 0, customer: 'ada' })
@@ -114,7 +114,7 @@ test('calls that are under way when a sync fails reject', async () => {
   ok((await idsIn(orders)).includes(0))
 })
 
-test('a store that has failed can be closed', async () => {
+test('testStore: a failed store can be closed', async () => {
   const store = await testStore()
   store.failSync()
   await rejects(ordersOf(store).write({ id: 0, customer: 'ada' }), hasCode('unavailable'))
@@ -122,7 +122,7 @@ test('a store that has failed can be closed', async () => {
   await rejects(store.crash(), hasCode('closed'))
 })
 
-test('the store renews the lease of an open transaction while time passes', async () => {
+test('testStore: renews the lease of an open transaction as time advances', async () => {
   await using store = await testStore()
   const orders = ordersOf(store)
   const { id } = await orders.transaction({ leaseMs: 20_000 })
@@ -130,7 +130,7 @@ test('the store renews the lease of an open transaction while time passes', asyn
   strictEqual(await orders.transactionStatus(id), 'open')
 })
 
-test('`clock.advance` resolves when everything that came due is done', async () => {
+test('testStore: `clock.advance` resolves when all due work has finished', async () => {
   const start = new Date('2030-05-06T07:08:09Z')
   await using store = await testStore({ start })
   const orders = ordersOf(store)
@@ -151,7 +151,7 @@ test('`clock.advance` resolves when everything that came due is done', async () 
   await rejects(store.clock.advance(-1), hasCode('invalid-argument'))
 })
 
-test('the same seed gives the same store, another seed a different one', async () => {
+test('testStore: the seed determines the results', async () => {
   async function idOf(seed: number): Promise<string> {
     await using store = await testStore({ seed })
     const orders = ordersOf(store)
@@ -164,7 +164,7 @@ test('the same seed gives the same store, another seed a different one', async (
   notStrictEqual(await idOf(8), first)
 })
 
-test('the store works while fake timers stand still', async () => {
+test('testStore: works under fake timers', async () => {
   mock.timers.enable()
   try {
     await using store = await testStore()
@@ -179,7 +179,7 @@ test('the store works while fake timers stand still', async () => {
   }
 })
 
-test('the store works if timers were replaced before it was loaded', async () => {
+test('testStore: works if timers were replaced before the import', async () => {
   const program = `
     import { syncBuiltinESMExports } from 'node:module'
     import timers from 'node:timers'
@@ -217,14 +217,14 @@ test('the test in README.md passes', async () => {
   match(stdout, /fail 0\n/)
 })
 
-/** Runs a TypeScript module as if it were in this folder. */
+/** Runs a TypeScript module as if it were in this directory. */
 function runModule(program: string): Promise<{ stdout: string }> {
   const { NODE_TEST_CONTEXT: _, ...env } = process.env
   const options = ['--input-type=module-typescript', '--test-reporter=spec', '-e', program]
   return promisify(execFile)(process.execPath, options, { cwd: import.meta.dirname, env })
 }
 
-test('retention deletes old events as the clock of the store goes on', async () => {
+test('testStore: retention deletes old events as time advances', async () => {
   await using store = await testStore()
   const orders = store.stream<number>('shop/orders', {
     key: null,
@@ -240,7 +240,7 @@ test('retention deletes old events as the clock of the store goes on', async () 
   deepStrictEqual(values, [4])
 })
 
-test('a test hears of options that do not exist', async () => {
+test('testStore: rejects unknown options', async () => {
   await rejects(testStore({ seeds: 1 } as never), hasCode('invalid-argument'))
   await rejects(
     crashTest(async () => undefined, { sed: 7 } as never),

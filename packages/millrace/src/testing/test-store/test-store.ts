@@ -1,4 +1,4 @@
-/** The test store of `millrace/testing`: client, controller and segment store on simulated machines in memory. */
+/** `testStore`: a client, controller and segment store on simulated machines in memory. */
 import { invalidArgument } from '../../client/errors.ts'
 import { nodeReport } from '../../client/node-diagnostics.ts'
 import { checkOptions } from '../../client/options.ts'
@@ -6,20 +6,31 @@ import { LiveTime } from '../sim/live-time.ts'
 import { World } from '../sim/world.ts'
 import { SERVER, SimServer, type TestStore } from './sim-server.ts'
 
+/** Options of {@link testStore}. */
 export interface TestStoreOptions {
-  /** Decides everything random in the store: the same seed and the same program give the same run. 1 if absent. */
+  /** Seeds all randomness in the store. The same seed and the same calls give the same results. Default: 1. */
   readonly seed?: number | undefined
-  /** The time on the clock of the store when it opens. 1 January 2026 if absent. */
+  /** Initial time of the store's simulated clock. Default: 2026-01-01T00:00:00Z. */
   readonly start?: Date | undefined
 }
 
-/** Opens an empty store in memory. Closing it ends all calls that are under way. */
+/**
+ * Opens an empty in-memory store for a test. It runs the real client and server on a simulated disk, network and
+ * clock, and needs no files or ports. Closing it ends all calls in flight and discards the data.
+ *
+ * @throws `MillraceError` with code `invalid-argument` for an unknown or invalid option.
+ * @example
+ * await using store = await testStore()
+ * const orders = store.stream<string>('shop/orders', { key: String })
+ * await orders.write('A1')
+ * await store.crash() // a power cut: acknowledged events survive
+ */
 export async function testStore(options: TestStoreOptions = {}): Promise<TestStore> {
   checkOptions('testStore()', options, { seed: true, start: true })
   const { seed = 1, start } = options
-  if (!Number.isFinite(seed)) throw invalidArgument(`seed is a number, not ${seed}`)
+  if (!Number.isFinite(seed)) throw invalidArgument(`seed must be a finite number, got ${seed}`)
   const startMs = start?.getTime()
-  if (Number.isNaN(startMs)) throw invalidArgument('start is no valid date')
+  if (Number.isNaN(startMs)) throw invalidArgument('start must be a valid Date')
   const world = new World(`testStore ${seed}`, { startMs })
   const time = new LiveTime(world.timeline)
   world.network.conditions.latencyMs = 0
@@ -31,7 +42,7 @@ export async function testStore(options: TestStoreOptions = {}): Promise<TestSto
     report: nodeReport,
     onClose: async () => {
       await server.close()
-      // Drops all timers that are still pending.
+      // Cancels all pending timers.
       for (const node of world.nodes) node.crash()
     },
   })

@@ -1,4 +1,4 @@
-/** What happened in a life, to explain its failure. */
+/** The timeline of a `crashTest` run, shown in the error message when the run fails. */
 import type { Event } from '../../client/read/events.ts'
 import type { Call } from './calls.ts'
 
@@ -7,14 +7,14 @@ const SHOWN = 20
 export class FailureTimeline {
   readonly #nowMs: () => number
   readonly #lines: { readonly ms: number; readonly what: string; times: number }[] = []
-  /** The events that each group has delivered, by their pointers. */
+  /** Pointers of the events that each group has delivered. */
   readonly #delivered = new Map<string, Set<string>>()
 
   constructor(nowMs: () => number) {
     this.#nowMs = nowMs
   }
 
-  /** The last lines, oldest first. */
+  /** The most recent entries, oldest first. */
   toString(): string {
     const earlier = this.#lines.length - SHOWN
     const lines = this.#lines
@@ -23,7 +23,7 @@ export class FailureTimeline {
         ({ ms, what, times }) =>
           `${ms.toFixed(1).padStart(10)} ms  ${what}${times > 1 ? ` (${times} times)` : ''}`,
       )
-    return [...(earlier > 0 ? [`  (${earlier} earlier lines)`] : []), ...lines].join('\n')
+    return [...(earlier > 0 ? [`  (${earlier} earlier entries)`] : []), ...lines].join('\n')
   }
 
   record(what: string): void {
@@ -32,7 +32,7 @@ export class FailureTimeline {
     else this.#lines.push({ ms: this.#nowMs(), what, times: 1 })
   }
 
-  /** Tells if a group delivers events again. */
+  /** Records a redelivery if the response contains an event that the same group has delivered before. */
   onResponse({ name }: Call, answer: unknown): void {
     const [, group] = /^(.*\.group\('.*'\))\.reader\(/.exec(name) ?? []
     const value = (answer as IteratorResult<Event<unknown> | readonly Event<unknown>[]> | undefined)?.value
@@ -43,7 +43,7 @@ export class FailureTimeline {
       (event) => (event as Event<unknown>).pointer,
     )
     for (const pointer of pointers) {
-      if (delivered.has(pointer)) this.record(`an event comes again from ${group}`)
+      if (delivered.has(pointer)) this.record(`event redelivered by ${group}`)
       delivered.add(pointer)
     }
   }
