@@ -1,17 +1,17 @@
-/** Thrown for a bug in the program itself. The owner of the broken state must stop instead of using it further. */
+/** Signals a bug in Millrace. The component whose invariant is broken must stop rather than keep using its state. */
 export class AssertionError extends Error {
   override readonly name = 'AssertionError'
 }
 
 /**
- * States what must hold unless the program has a bug. Wrong input from network, disk or callers throws typed errors instead. The message is
- * made also if all is well, so on hot paths it has no values in it.
+ * Checks an invariant. Invalid input from the network, the disk or a caller throws a typed error instead. The message
+ * is built even when the check passes, so keep it constant on hot paths.
  */
 export function assert(condition: boolean, message: string): asserts condition {
   if (!condition) throw new AssertionError(message)
 }
 
-/** The default case of a switch that handles every member of a union. */
+/** For the default case of an exhaustive switch: fails to compile if a member of the union is not handled. */
 export function unreachable(value: never): never {
   throw new AssertionError(`No case for ${JSON.stringify(value)}`)
 }

@@ -2,7 +2,7 @@ import { strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { firstIndexWhere } from './binary-search.ts'
 
-test('the first index is found wherever it is, also if there is none', () => {
+test('firstIndexWhere: finds the first match at any index, and returns the length if there is none', () => {
   for (let length = 0; length <= 9; length++)
     for (let first = 0; first <= length; first++)
       strictEqual(

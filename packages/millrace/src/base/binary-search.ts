@@ -1,6 +1,6 @@
 /**
- * The first index below `length` for which `holds` is true, or `length` if there is none. Where it is true for an index, it must be
- * true for all later ones.
+ * Binary search. Returns the first index below `length` for which `holds` is true, or `length` if there is none.
+ * `holds` must be monotonic: once true, it is true for all later indexes.
  */
 export function firstIndexWhere(length: number, holds: (index: number) => boolean): number {
   let low = 0

@@ -2,7 +2,7 @@ import { deepStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { readSafeInt64, roundUp, shortLived, writeSafeInt64 } from './bytes.ts'
 
-test('an int64 can be read as it was written, and one outside the safe range is undefined', () => {
+test('int64: round-trips, and reads as undefined outside the safe range', () => {
   const buffer = Buffer.alloc(8)
   for (const value of [0, 1, -1, 2 ** 32, -(2 ** 32) - 5, Number.MAX_SAFE_INTEGER, Number.MIN_SAFE_INTEGER]) {
     strictEqual(writeSafeInt64(buffer, value, 0), 8)
@@ -15,20 +15,20 @@ test('an int64 can be read as it was written, and one outside the safe range is 
   }
 })
 
-test('an int64 that does not fit is refused', () => {
+test('int64: rejects a value that does not fit', () => {
   const buffer = Buffer.alloc(8)
   for (const position of [-1, 1]) throws(() => writeSafeInt64(buffer, 0, position), RangeError)
   for (const value of [2 ** 63, Number.NaN]) throws(() => writeSafeInt64(buffer, value, 0), RangeError)
 })
 
-test('rounding up keeps multiples', () => {
+test('roundUp: leaves multiples unchanged', () => {
   deepStrictEqual(
     [0, 1, 4096, 4097].map((value) => roundUp(value, 4096)),
     [0, 4096, 4096, 8192],
   )
 })
 
-test('short-lived buffers share their memory, but no byte of it', () => {
+test('shortLived: buffers share a slab but do not overlap', () => {
   const buffers = Array.from({ length: 250 }, (_, nth) => shortLived(nth * 20).fill(nth))
   for (const [nth, buffer] of buffers.entries()) deepStrictEqual(buffer, Buffer.alloc(nth * 20, nth))
   strictEqual(new Set(buffers.slice(1, 50).map(({ buffer }) => buffer)).size <= 2, true)

@@ -1,6 +1,6 @@
 /**
- * 64-bit integers as JavaScript numbers. Offsets, lengths and sequence numbers stay below 2^53 (9 PB), so a pair of
- * 32-bit halves is both exact and several times faster than a BigInt.
+ * Buffer helpers for hot paths. 64-bit integers are JavaScript numbers: offsets, lengths and sequence numbers stay
+ * below 2^53 (9 PB), so two 32-bit halves are exact, and several times faster than a BigInt.
  */
 
 const TWO_32 = 0x1_0000_0000
@@ -14,7 +14,7 @@ export function readSafeInt64(buffer: Buffer, position: number): number | undefi
 /** Writes a safe integer as a big-endian int64 and returns the position after it. */
 export function writeSafeInt64(buffer: Buffer, value: number, position: number): number {
   const high = Math.floor(value / TWO_32)
-  // Each append takes a dozen of these, and Buffer's own methods check far more.
+  // Called a dozen times per append. Buffer's own methods spend much longer validating their arguments.
   if ((high | 0) !== high || position < 0 || position + 8 > buffer.length)
     throw new RangeError(`${value} does not fit into 8 bytes at ${position} of ${buffer.length}`)
   writeWord(buffer, high, position)
@@ -29,7 +29,7 @@ function writeWord(buffer: Buffer, word: number, position: number): void {
   buffer[position + 3] = word
 }
 
-/** Eight bytes as latin1 characters. Each append has three such, and `toString` takes four times as long for so few. */
+/** Reads 8 bytes as a latin1 string, four times faster than `toString`. Called three times per append. */
 export function readLatin8(bytes: Buffer, at: number): string {
   // biome-ignore format: a table
   return String.fromCharCode(
@@ -37,7 +37,7 @@ export function readLatin8(bytes: Buffer, at: number): string {
   )
 }
 
-/** The same for sixteen. Two halves that are joined would be no flat text, which maps have to make of their keys. */
+/** Reads 16 bytes as a latin1 string. Two joined halves would be a rope, which V8 must flatten to use as a map key. */
 export function readLatin16(bytes: Buffer, at: number): string {
   // biome-ignore format: a table
   return String.fromCharCode(
@@ -46,7 +46,7 @@ export function readLatin16(bytes: Buffer, at: number): string {
   )
 }
 
-/** Longer texts are worth the call into Node. */
+/** Above this length, the native `Buffer.write` is faster than a loop. */
 const SHORT_TEXT_MAX = 48
 
 /** Writes each character as one byte, and returns the position after them. */
@@ -69,8 +69,8 @@ let slab: Buffer = Buffer.alloc(0)
 let slabUsed = 0
 
 /**
- * Memory with unknown content, for what lives about as long as its neighbours, such as the small parts of the log's frames: each keeps a whole
- * slab. Node's own pool is too small for them in a server.
+ * Allocates uninitialized memory from a shared slab. Use it only for short-lived buffers, such as the small parts of
+ * log frames: each one keeps its whole slab alive. Node's own buffer pool is too small for a server's allocation rate.
  */
 export function shortLived(bytes: number): Buffer {
   if (bytes > SLAB_BYTES / 16) return Buffer.allocUnsafe(bytes)

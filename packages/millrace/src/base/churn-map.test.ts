@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { SimRandom } from '../testing/sim/sim-random.ts'
 import { ChurnMap } from './churn-map.ts'
 
-test('it has what a plain map has, while it grows and shrinks', () => {
+test('ChurnMap: matches a plain Map as it grows and shrinks', () => {
   const random = new SimRandom('churn')
   const [map, plain] = [new ChurnMap<object>(), new Map<string, object>()]
   for (const share of [0.9, 0.5, 0.1, 0.7, 0])
@@ -18,7 +18,7 @@ test('it has what a plain map has, while it grows and shrinks', () => {
     }
 })
 
-test('it keeps no key once all are deleted', (t) => {
+test('ChurnMap: keeps no tombstones once all keys are deleted', (t) => {
   const map = new ChurnMap<object>()
   const keys = Array.from({ length: 3000 }, (_, index) => `key ${index}`)
   for (const key of keys) map.set(key, {})

@@ -1,21 +1,21 @@
 /**
- * A map for keys that may be deleted and set again without end. V8 leaves a deleted entry in the chain of its bucket until it builds the table anew, which
- * in a large map is after hundreds of thousands of deletions: each look at that key would pass all of them. Here a deleted key keeps its entry until many
- * others are deleted, too.
+ * A map for hot keys that are repeatedly deleted and set again. V8 leaves a deleted entry in its bucket chain until the
+ * next rehash, which in a large map takes hundreds of thousands of deletions. Every lookup of a hot key would walk all
+ * its dead entries. This map keeps one reusable tombstone per deleted key and purges the tombstones in batches.
  */
 
-/** V8 builds smaller ones anew soon enough. */
+/** V8 rehashes smaller maps often enough. */
 const LARGE = 1000
 const DELETED_MAX = 10_000
-/** No limit counts the memory of deleted keys, so it is a small part of what present ones take. */
+/** Tombstone bytes allowed per live key. No memory limit accounts for tombstones, so they must stay small. */
 const DELETED_BYTES_PER_KEY = 32
 const ENTRY_BYTES = 64
 
 export class ChurnMap<V extends object> {
   readonly #values = new Map<string, V | undefined>()
   /**
-   * Each with the copy of its text that it was set with last. A value may hold that copy, as a segment does its name, so in the end it replaces the
-   * older one in the map: otherwise a long key would be in memory twice.
+   * Tombstoned keys, each mapped to the string instance it was last used with. A value may reference that instance, as
+   * a segment does its name. The purge makes it the map's key, so a long key is not kept in memory twice.
    */
   #deleted: Map<string, string> | undefined
   #deletedBytes = 0

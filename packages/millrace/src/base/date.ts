@@ -1,9 +1,9 @@
-/** For the public API only. The present time comes from `Host.clock`, so the linter allows `Date` in no other file like this one. */
+/** For the public API only. The current time must come from `Host.clock`, so the linter restricts `Date` elsewhere. */
 export function dateOf(ms: number): Date {
   return new Date(ms)
 }
 
-/** NaN if the text is no date. */
+/** Milliseconds since the Unix epoch, or NaN if the text is not a date. */
 export function msOfDate(text: string): number {
   return Date.parse(text)
 }

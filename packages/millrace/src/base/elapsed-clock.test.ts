@@ -2,7 +2,7 @@ import { strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { elapsedClock } from './elapsed-clock.ts'
 
-test('time goes on while the machine sleeps, and never back', () => {
+test('elapsedClock: counts system suspend and never goes backwards', () => {
   let wallMs = 1_000_000
   let awakeMs = 500
   const real = {

@@ -1,16 +1,17 @@
 /**
- * While a machine sleeps or a virtual one is paused, its monotonic clock and its timers stand still, but leases that other machines
- * watch end. This clock counts such times: whenever the wall clock has moved on by more than the monotonic clock, it takes the
- * difference for sleep. If the wall clock was merely set ahead, leases seem to end early, which is safe.
+ * A clock whose monotonic time includes system suspend. While a machine sleeps or a VM is paused, its monotonic clock
+ * and timers stop, but leases tracked by other machines still expire. Any gain of the wall clock over the monotonic
+ * clock therefore counts as sleep. If the wall clock was only stepped forward, leases appear to expire early, which is
+ * safe.
  */
 import type { Clock } from './host.ts'
 
-/** Smaller differences come from corrections of the wall clock, a little at a time. */
+/** Smaller differences are gradual corrections of the wall clock, such as NTP slewing. */
 const SLEEP_MS_MIN = 1000
 
 export function elapsedClock(clock: Clock): Clock {
   let sleptMs = 0
-  /** How far the wall clock was ahead of the monotonic clock. */
+  /** Last known offset of the wall clock from the monotonic clock. */
   let aheadMs = clock.now() - clock.monotonicMs()
   return {
     now: () => clock.now(),

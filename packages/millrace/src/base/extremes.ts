@@ -1,4 +1,4 @@
-/** `Math.min(...numbers)` and `Math.max(...numbers)` for lists that may be longer than a call can have arguments, some 100,000. */
+/** Minimum and maximum of large arrays. `Math.min(...numbers)` overflows the stack at about 100,000 arguments. */
 
 export function leastOf(numbers: readonly number[]): number {
   return numbers.reduce((least, one) => Math.min(least, one), Number.POSITIVE_INFINITY)

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { LongList } from './long-list.ts'
 
-test('a long list has what an array would have, whatever is added and removed', () => {
+test('LongList: matches an array under random insertions and removals', () => {
   const share = fc.oneof(fc.constantFrom(0, 1), fc.double({ min: 0, max: 1, noNaN: true }))
   const step = fc.record({
     kind: fc.constantFrom('push', 'splice', 'set'),
@@ -38,7 +38,7 @@ test('a long list has what an array would have, whatever is added and removed', 
   fc.assert(property, { numRuns: 200 })
 })
 
-test('whatever is removed at the end, a long list knows its last item', () => {
+test('LongList: tracks the last item after removals at the end', () => {
   const list = new LongList<number>([])
   for (let item = 0; item < 5000; item++) list.push(item)
   for (let item = 4999; item >= 0; item--) {
@@ -48,7 +48,7 @@ test('whatever is removed at the end, a long list knows its last item', () => {
   strictEqual(list.last, undefined)
 })
 
-test('a long list is not kept in one array', () => {
+test('LongList: splits a long list into several arrays', () => {
   const array: number[] = []
   const list = new LongList(array)
   for (let item = 0; item < 100_000; item++) list.push(item)

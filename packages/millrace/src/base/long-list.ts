@@ -1,6 +1,6 @@
 import { firstIndexWhere } from './binary-search.ts'
 
-/** Items that a change may have to move. */
+/** Bounds the number of items that one insertion or removal moves within a part. */
 const PART_ITEMS_MAX = 2048
 
 interface Part<T> {
@@ -10,18 +10,18 @@ interface Part<T> {
 }
 
 /**
- * A list in which items are added and removed anywhere, and which clients can make very long. An array would move a million items each time, for
- * milliseconds. Most lists are short, and are little more than an array.
+ * A chunked list with cheap insertion and removal at any index. Clients can grow such lists to millions of items, where
+ * `Array.splice` takes milliseconds. A short list is just one array.
  */
 export class LongList<T> {
-  /** All items but the last ones; none of the parts is empty. */
+  /** Every part before `#end`. None is empty. */
   #parts: Part<T>[] | undefined
   #end: T[]
   #endStart = 0
 
   /**
-   * V8 keeps plain numbers in an array only while no code treats it like one of objects. So each caller writes a new `[]` here, and items
-   * are read with `at` instead of brackets.
+   * Each caller passes its own `[]` literal. V8 stores numbers unboxed only while no allocation or access site mixes
+   * them with objects. For the same reason, items are read with `at` instead of brackets.
    */
   constructor(empty: T[]) {
     this.#end = empty
@@ -35,7 +35,7 @@ export class LongList<T> {
     return this.get(this.length - 1)
   }
 
-  /** Undefined outside of the list. */
+  /** Returns undefined if the index is out of range. */
   get(index: number): T | undefined {
     if (index < 0) return undefined
     if (index >= this.#endStart) return this.#end.at(index - this.#endStart)
@@ -43,7 +43,7 @@ export class LongList<T> {
     return items.at(index - start)
   }
 
-  /** -1 if the item does not come at or after `from`. */
+  /** Returns the first index of `item` at or after `from`, or -1. */
   indexOf(item: T, from: number): number {
     const parts = this.#parts
     if (parts !== undefined && from < this.#endStart)
@@ -66,7 +66,7 @@ export class LongList<T> {
     else this.splice(this.length, 0, [item])
   }
 
-  /** Puts a few items in the place of any number of others, and returns those. */
+  /** Like `Array.splice`. `count` may be large, but `items` must be few. */
   splice(first: number, count: number, items: readonly T[] = []): T[] {
     if (first >= this.#endStart && this.#end.length + items.length <= PART_ITEMS_MAX)
       return this.#end.splice(first - this.#endStart, count, ...items)
@@ -75,7 +75,7 @@ export class LongList<T> {
     const from = partWith(parts, first)
     let to = partWith(parts, first + count) + 1
     let { start } = parts[from]!
-    // A part that has become small is joined with the next, so that there are never many.
+    // Merge a small part with its successor to keep the number of parts low.
     if (parts[from]!.items.length < PART_ITEMS_MAX / 4) to++
     const changed = joined(parts.slice(from, to))
     const removed = changed.splice(first - start, count, ...items)
@@ -97,18 +97,18 @@ export class LongList<T> {
   }
 }
 
-/** The last part for an index behind all. */
+/** Index of the part that contains item `index`; the last part if `index` is past the end. */
 function partWith(parts: readonly Part<unknown>[], index: number): number {
   return firstIndexWhere(parts.length, (at) => parts[at]!.start > index) - 1
 }
 
-/** Of one part, its own array. */
+/** Concatenates the parts. For a single part, returns its array without copying. */
 function joined<T>(parts: readonly Part<T>[]): T[] {
   const [first, ...others] = parts.map(({ items }) => items)
   return others.length === 0 ? first! : first!.concat(...others)
 }
 
-/** Of equal size, so that each has room for more. */
+/** Splits the items evenly, so that each part has spare capacity. */
 function partsOf<T>(items: T[]): Part<T>[] {
   const count = Math.ceil(items.length / PART_ITEMS_MAX)
   if (count === 1) return [{ start: 0, items }]

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { deferred } from './deferred.ts'
 import { type Caller, Fifo, KeyedQueue, CoalescedRuns, inParallel } from './queues.ts'
 
-test('work on one key runs in order, even after a failure, and other keys do not wait for it', async () => {
+test('KeyedQueue: serializes work per key, even after a failure, without blocking other keys', async () => {
   const queue = new KeyedQueue()
   const gate = deferred<void>()
   const log: string[] = []
@@ -26,7 +26,7 @@ test('work on one key runs in order, even after a failure, and other keys do not
   strictEqual(queue.busy, 0)
 })
 
-test('work that shares a turn runs at once, after what came before and before what comes later', async () => {
+test('KeyedQueue: runs shared tasks concurrently, ordered against exclusive ones', async () => {
   const queue = new KeyedQueue()
   const gates = [deferred<void>(), deferred<void>()] as const
   const log: string[] = []
@@ -56,7 +56,7 @@ test('work that shares a turn runs at once, after what came before and before wh
   strictEqual(queue.busy, 0)
 })
 
-test('who leaves before any of their work has begun leaves the queue at once, and keeps nobody from their turn', async () => {
+test('KeyedQueue: a caller that cancels before its work starts leaves immediately and blocks no others', async () => {
   const gate = deferred<void>()
   const log: string[] = []
   const callers = ['one', 'two', 'three'].map((name) => ({ name, left: new AbortController() }))
@@ -67,7 +67,7 @@ test('who leaves before any of their work has begun leaves the queue at once, an
     caller = { signal: left.signal }
     return queue.run('key', async () => void log.push(name))
   })
-  // Its first work has begun elsewhere, so the rest is carried out, too.
+  // Its first task has already started on another key, so the rest runs to completion.
   caller = { signal: callers[2]!.left.signal }
   await queue.run('other', async () => void log.push('begun'))
   const rest = queue.run('key', async () => void log.push('rest'))
@@ -83,7 +83,7 @@ test('who leaves before any of their work has begun leaves the queue at once, an
   strictEqual(queue.busy, 0)
 })
 
-test('callers share the next run, since the one under way may miss what has changed, and a failure ends nothing', async () => {
+test('CoalescedRuns: callers share the next run, not the one in flight, and a failure does not stop later runs', async () => {
   const gates = [deferred<void>(), deferred<void>(), deferred<void>()]
   let begun = 0
   const runs = new CoalescedRuns(async () => {
@@ -102,7 +102,7 @@ test('callers share the next run, since the one under way may miss what has chan
   strictEqual(await runs.run(), 2)
 })
 
-test('every item is processed once, and no more than the limit at a time', async () => {
+test('inParallel: processes every item once, within the concurrency limit', async () => {
   let running = 0
   let most = 0
   const done: number[] = []
@@ -116,7 +116,7 @@ test('every item is processed once, and no more than the limit at a time', async
   deepStrictEqual(done, [1, 2, 3, 4, 5, 6, 7])
 })
 
-test('after a failure no more work starts, and the call waits for what is running', async () => {
+test('inParallel: after a failure, starts no new work and waits for work in flight', async () => {
   const begun: number[] = []
   let isOver = false
   const gate = deferred<void>()
@@ -132,7 +132,7 @@ test('after a failure no more work starts, and the call waits for what is runnin
   deepStrictEqual(begun, [1, 2])
 })
 
-test('a queue gives back its items in their order, however many there are', () => {
+test('Fifo: returns items in order at any length', () => {
   const queue = new Fifo<number>()
   let [next, expected] = [0, 0]
   for (const pushes of [1, 5, 0, 1000, 3, 0, 0]) {

@@ -1,18 +1,18 @@
-/** Who waits for work. */
+/** The request on whose behalf work is queued. */
 export interface Caller {
-  /** When it is aborted, work that has not begun is given up. Undefined from the first work on that has: the rest belongs to that. */
+  /** Cancels queued work. Cleared when the caller's first task starts, so a started operation runs to completion. */
   signal: AbortSignal | undefined
 }
 
-/** Runs work on the same key one after the other, and work on different keys concurrently. */
+/** A per-key lock: serializes work on the same key, and runs work on different keys concurrently. */
 export class KeyedQueue {
-  /** Settles when the last queued work of the key has ended. */
+  /** Per key, a promise that resolves when the last queued task has finished. */
   readonly #tails = new Map<string, Promise<void>>()
-  /** For tails whose work shares its turn: when that begins. */
-  readonly #sharedTurns = new WeakMap<Promise<void>, Promise<void>>()
+  /** Maps the tail of a shared task to the start of its batch, so that the next shared task can join the batch. */
+  readonly #sharedStarts = new WeakMap<Promise<void>, Promise<void>>()
   readonly #caller: () => Caller | undefined
 
-  /** `caller` tells who asks for the work that is queued now. */
+  /** `caller` returns the current caller at the moment a task is queued. */
   constructor(caller: () => Caller | undefined = () => undefined) {
     this.#caller = caller
   }
@@ -22,38 +22,38 @@ export class KeyedQueue {
     return this.#tails.size
   }
 
-  /** Rejects with the reason of the caller's signal if that is aborted before anything has begun. */
+  /** Runs `work` exclusively. Rejects with the abort reason if the caller cancels before any of its work starts. */
   run<T>(key: string, work: () => Promise<T>): Promise<T> {
     const before = this.#tails.get(key) ?? Promise.resolve()
-    return this.#add(key, { before, turn: this.#turnAfter(before) }, work)
+    return this.#add(key, { before, start: this.#waitFor(before) }, work)
   }
 
-  /** Runs beside the work that was queued last, if that was queued this way, too. The caller's signal is ignored. */
+  /** Runs `work` concurrently with adjacent shared tasks, as under a read lock. Ignores the caller's signal. */
   runShared<T>(key: string, work: () => Promise<T>): Promise<T> {
     const before = this.#tails.get(key) ?? Promise.resolve()
-    const turn = this.#sharedTurns.get(before) ?? before
-    const result = this.#add(key, { before, turn }, work)
-    this.#sharedTurns.set(this.#tails.get(key)!, turn)
+    const start = this.#sharedStarts.get(before) ?? before
+    const result = this.#add(key, { before, start }, work)
+    this.#sharedStarts.set(this.#tails.get(key)!, start)
     return result
   }
 
   #add<T>(
     key: string,
-    { before, turn }: Record<'before' | 'turn', Promise<void>>,
+    { before, start }: Record<'before' | 'start', Promise<void>>,
     work: () => Promise<T>,
   ): Promise<T> {
-    const result = turn.then(work)
+    const result = start.then(work)
     const leave = (): void => {
       if (this.#tails.get(key) === tail) this.#tails.delete(key)
     }
-    // Who leaves early, or ends before those beside it, does not make the turn of the next one come earlier.
-    const tail = (turn === before ? result : before.then(() => result)).then(leave, leave)
+    // A task that is cancelled, or finishes before the rest of its batch, must not let the next task start early.
+    const tail = (start === before ? result : before.then(() => result)).then(leave, leave)
     this.#tails.set(key, tail)
     return result
   }
 
-  /** Whoever has gone leaves at once: what they have asked for would take memory until their turn. */
-  #turnAfter(before: Promise<void>): Promise<void> {
+  /** Waits for `before`. A cancelled caller leaves the queue immediately, which frees the memory of its request. */
+  #waitFor(before: Promise<void>): Promise<void> {
     const caller = this.#caller()
     const signal = caller?.signal
     if (caller === undefined || signal === undefined) return before
@@ -76,8 +76,8 @@ export class KeyedQueue {
 }
 
 /**
- * Work whose result many need at once. A run that is under way may miss what has just changed, so callers wait for the next one, and
- * share it.
+ * Coalesces concurrent requests for the same work. A run in flight may have missed a recent change, so new callers
+ * wait for the next run and share its result.
  */
 export class CoalescedRuns<T> {
   readonly #work: () => Promise<T>
@@ -98,19 +98,19 @@ export class CoalescedRuns<T> {
     return this.#next
   }
 
-  /** Resolves when the run that is under way has ended. */
+  /** Resolves when the run in flight has finished. */
   async settle(): Promise<void> {
     await this.#running
   }
 }
 
 /**
- * Runs `work` for every item, at most `atOnce` at a time. After a failure it starts no more work, waits for what is running,
- * and rejects with the first error.
+ * Runs `work` for every item, at most `concurrency` at a time. After a failure it starts no new work, waits for the
+ * work in flight, and rejects with the first error.
  */
 export async function inParallel<T>(
   items: readonly T[],
-  atOnce: number,
+  concurrency: number,
   work: (item: T) => Promise<void>,
 ): Promise<void> {
   const left = items.values()
@@ -125,24 +125,24 @@ export async function inParallel<T>(
       if (failed !== undefined) return
     }
   }
-  await Promise.all(Array.from({ length: Math.min(atOnce, items.length) }, worker))
+  await Promise.all(Array.from({ length: Math.min(concurrency, items.length) }, worker))
   if (failed !== undefined) throw failed.error
 }
 
-/** The same, with the results in the order of the items. */
+/** Like `inParallel`, but returns the results in the order of the items. */
 export async function mapInParallel<T, R>(
   items: readonly T[],
-  atOnce: number,
+  concurrency: number,
   work: (item: T) => Promise<R>,
 ): Promise<R[]> {
   const results: R[] = []
-  await inParallel([...items.entries()], atOnce, async ([index, item]) => {
+  await inParallel([...items.entries()], concurrency, async ([index, item]) => {
     results[index] = await work(item)
   })
   return results
 }
 
-/** First in, first out. `Array.shift` moves all that is left each time, which takes long with thousands of items. */
+/** A queue with amortized O(1) `shift`. `Array.shift` moves every remaining item, which is slow for long arrays. */
 export class Fifo<T> {
   #items: (T | undefined)[] = []
   #first = 0

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { Clock } from './host.ts'
 import { visitInSlices } from './slices.ts'
 
-test('long work is done in slices of a millisecond, with longer pauses between them', async () => {
+test('visitInSlices: works in 1 ms slices with longer pauses between them', async () => {
   let nowMs = 0
   let visited = 0
   const slices: number[] = []

@@ -4,10 +4,10 @@ import { sleep } from './waiting.ts'
 const SLICE_MS = 1
 /** Ratio of the pause after a slice to the slice. */
 const PAUSE_FACTOR = 3
-/** Visits between two looks at the clock. */
-const LOOK_EVERY = 32
+/** Number of visits between two reads of the clock. */
+const CHECK_EVERY = 32
 
-/** Visits many items, about a millisecond at a time, with pauses in which the event loop does everything else. */
+/** Visits the items in time slices of about 1 ms, pausing between slices so that the event loop stays responsive. */
 export async function visitInSlices<T>(
   clock: Clock,
   items: Iterable<T>,
@@ -17,7 +17,7 @@ export async function visitInSlices<T>(
   let visits = 0
   for (const item of items) {
     visit(item)
-    if (++visits % LOOK_EVERY !== 0) continue
+    if (++visits % CHECK_EVERY !== 0) continue
     const tookMs = clock.monotonicMs() - beganMs
     if (tookMs < SLICE_MS) continue
     await sleep(clock, tookMs * PAUSE_FACTOR)

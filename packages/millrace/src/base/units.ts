@@ -1,15 +1,15 @@
-/** Reads spans of time and sizes as people write them. A text in any other form is NaN. */
+/** Parses human-readable durations and sizes. Invalid input gives NaN. */
 
-const SPANS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
+const DURATIONS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
 const SIZES: Readonly<Record<string, number>> = { '': 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3, t: 1024 ** 4 }
 
-/** `90s`, `1.5h` or `7d` in milliseconds. */
+/** Converts a duration such as `90s`, `1.5h` or `7d` to milliseconds. */
 export function readSpan(text: string): number {
   const match = /^(\d+(?:\.\d+)?)\s*(ms|s|m|h|d)$/.exec(text.trim())
-  return match === null ? Number.NaN : Math.round(Number(match[1]) * SPANS[match[2]!]!)
+  return match === null ? Number.NaN : Math.round(Number(match[1]) * DURATIONS[match[2]!]!)
 }
 
-/** `4096`, `10GiB` or `1.5m` in bytes. Units are powers of 1024. */
+/** Converts a size such as `4096`, `10GiB` or `1.5m` to bytes. All units are powers of 1024. */
 export function readSize(text: string): number {
   const match = /^(\d+(?:\.\d+)?)\s*([kmgt]?)(?:i?b)?$/i.exec(text.trim())
   return match === null ? Number.NaN : Math.round(Number(match[1]) * SIZES[match[2]!.toLowerCase()]!)

@@ -5,7 +5,7 @@ import { simulate } from '../testing/sim/simulate.ts'
 import { deferred } from './deferred.ts'
 import { orAborted, pause, sleep } from './waiting.ts'
 
-test('a signal ends a pause early, and makes a sleep reject', async () => {
+test('waiting: an abort resolves a pause and rejects a sleep', async () => {
   await simulate(1, async (world) => {
     const { clock } = world.node('a').host
     const stop = new AbortController()
@@ -21,7 +21,7 @@ test('a signal ends a pause early, and makes a sleep reject', async () => {
   })
 })
 
-test('a signal has one listener however many calls wait for it, and none afterwards', async () => {
+test('waiting: any number of waits share one listener per signal, which is removed afterwards', async () => {
   const stop = new AbortController()
   const listeners = (): number => getEventListeners(stop.signal, 'abort').length
   const done = deferred<string>()

@@ -1,14 +1,14 @@
-/** Waiting that signals can abort. An aborted function rejects with the reason of the signal. */
+/** Abortable waits and retry backoff. An aborted wait rejects with the signal's reason, unless stated otherwise. */
 import type { Clock, Host } from './host.ts'
 
-/** Programs in JavaScript may pass `null`, as to `fetch`. */
+/** JavaScript callers may pass `null`, as `fetch` allows. */
 type MaybeSignal = AbortSignal | undefined | null
 
 export function isSignal(signal: MaybeSignal): signal is AbortSignal {
   return signal !== undefined && signal !== null
 }
 
-/** Aborted when the first of them is. */
+/** Returns a signal that aborts when any of the given signals does. */
 export function anyOf(...signals: readonly MaybeSignal[]): AbortSignal {
   const given = signals.filter(isSignal)
   return given.length === 1 ? given[0]! : AbortSignal.any(given)
@@ -25,7 +25,7 @@ export function sleep(clock: Clock, delayMs: number, ...signals: readonly MaybeS
   }, signals)
 }
 
-/** Resolves in the next turn of the event loop, so that others have theirs. */
+/** Yields to the event loop, so that other work can run. */
 export function nextLoopIteration(clock: Pick<Clock, 'defer'>): Promise<void> {
   return new Promise((resolve) => clock.defer(resolve))
 }
@@ -41,11 +41,11 @@ export function pause(
     if (signal.aborted) return resolve()
     const end = (): void => {
       timer.cancel()
-      forget()
+      unregister()
       resolve()
     }
     const timer = clock.setTimer(delayMs, end, options)
-    const forget = onAborted(signal, end)
+    const unregister = onAborted(signal, end)
   })
 }
 
@@ -55,12 +55,12 @@ interface Waiting {
 }
 
 /**
- * What waits for each signal. A signal looks through all of its listeners whenever one is added, which takes long if thousands of calls wait
- * for it. So each has one listener.
+ * Abort callbacks by signal, multiplexed over one listener each. `addEventListener` scans all existing listeners, which
+ * is quadratic when thousands of calls wait on the same signal.
  */
 const waitingFor = new WeakMap<AbortSignal, Waiting>()
 
-/** Calls back when the signal, which is not aborted yet, is aborted. Returns a function that prevents it. */
+/** Registers an abort callback on a signal that has not aborted yet. Returns a function that unregisters it. */
 function onAborted(signal: AbortSignal, callback: () => void): () => void {
   const waiting = waitingFor.get(signal) ?? beginToWait(signal)
   const { callbacks, onAbort } = waiting
@@ -68,7 +68,7 @@ function onAborted(signal: AbortSignal, callback: () => void): () => void {
   return () => {
     callbacks.delete(callback)
     if (callbacks.size > 0) return
-    // A signal that has listeners may stay in memory.
+    // A remaining listener can keep the signal from being garbage collected.
     signal.removeEventListener('abort', onAbort)
     if (waitingFor.get(signal) === waiting) waitingFor.delete(signal)
   }
@@ -88,7 +88,7 @@ function beginToWait(signal: AbortSignal): Waiting {
 /** Settles like `promise`, unless a signal is aborted first; then the result of `promise` is ignored. */
 export function orAborted<T>(promise: Promise<T>, ...signals: readonly MaybeSignal[]): Promise<T> {
   if (!signals.some(isSignal)) return promise
-  // If a signal is aborted already, nothing else handles a rejection.
+  // Avoids an unhandled rejection if a signal has already aborted.
   promise.catch(() => undefined)
   return untilAborted<T>((resolve, reject) => {
     promise.then(resolve, reject)
@@ -96,8 +96,8 @@ export function orAborted<T>(promise: Promise<T>, ...signals: readonly MaybeSign
 }
 
 /**
- * Returns a promise that `start` settles, unless a signal is aborted first. Then the function that `start` returned is called to
- * undo what `start` began.
+ * Returns a promise that `start` settles, unless a signal aborts first. `start` may return a cleanup function, which is
+ * called on abort.
  */
 export function untilAborted<T>(
   start: (resolve: (value: T) => void, reject: (error: unknown) => void) => (() => void) | void,
@@ -105,12 +105,12 @@ export function untilAborted<T>(
 ): Promise<T> {
   return new Promise((resolve, reject) => {
     throwIfAborted(signals)
-    const forgets: (() => void)[] = []
+    const unregisters: (() => void)[] = []
     let settled = false
     const settle = <V>(how: (value: V) => void): ((value: V) => void) => {
       return (value) => {
         settled = true
-        for (const forget of forgets) forget()
+        for (const unregister of unregisters) unregister()
         how(value)
       }
     }
@@ -120,29 +120,27 @@ export function untilAborted<T>(
       cancel?.()
       settle(reject)(signals.find((signal) => signal?.aborted)?.reason)
     }
-    for (const signal of signals) if (isSignal(signal)) forgets.push(onAborted(signal, onAbort))
+    for (const signal of signals) if (isSignal(signal)) unregisters.push(onAborted(signal, onAbort))
   })
 }
 
 export interface Pauses {
   readonly delayMsMin: number
   readonly delayMsMax: number
-  /** Ratio of each pause to the previous one. */
+  /** Factor by which each delay exceeds the previous one. */
   readonly growth: number
 }
 
 /**
- * Pauses after a failed call. They grow slowly, to a quarter of the time since the failure and at most a second, so that a server
- * that returns soon is found soon.
+ * Retry delays after a failed call. They grow slowly, to about a quarter of the time since the failure and at most one
+ * second, so clients reconnect quickly after a short outage.
  */
 const AFTER_FAILURE: Pauses = { delayMsMin: 10, delayMsMax: 1000, growth: 1.25 }
 
-/** Pauses between questions to a controller whether an operation is finished. Most take some milliseconds. */
+/** Delays for polling the controller until an operation finishes. Most operations take a few milliseconds. */
 export const UNTIL_DONE: Pauses = { delayMsMin: 2, delayMsMax: 100, growth: 2 }
 
-/**
- * Growing pauses between attempts. Their lengths are random, so that clients that lost the same server do not return all at once.
- */
+/** Exponential backoff with jitter, so that clients that lost the same server do not all retry at the same moment. */
 export class Backoff {
   readonly #host: Pick<Host, 'clock' | 'random'>
   readonly #pauses: Pauses
@@ -154,7 +152,7 @@ export class Backoff {
     this.#delayMs = pauses.delayMsMin
   }
 
-  /** Starts again with the shortest pause. */
+  /** Returns to the shortest delay. */
   reset(): void {
     this.#delayMs = this.#pauses.delayMsMin
   }

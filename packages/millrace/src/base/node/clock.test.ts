@@ -2,7 +2,7 @@ import { strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeClock } from './clock.ts'
 
-test('fake timers and dates of the program do not affect the clock', async (t) => {
+test('clock: is not affected by fake timers or a fake Date', async (t) => {
   t.mock.timers.enable()
   strictEqual(Date.now(), 0)
   strictEqual(nodeClock.now() > 1e12, true)

@@ -1,18 +1,18 @@
 import type { Clock } from '../host.ts'
 
-// Saved when this module loads, so that a test that replaces the global timers or Date does not stop an embedded store.
+// Captured at load time, so that an application's fake timers or fake Date cannot stall an embedded store.
 const { setTimeout, clearTimeout, setImmediate } = globalThis
 const now = Date.now.bind(Date)
 const monotonicMs = performance.now.bind(performance)
 
-/** With a longer delay Node calls back at once. */
+/** Node fires longer timers immediately. */
 const DELAY_MS_MAX = 2 ** 31 - 1
 
 export const nodeClock: Clock = {
   now,
   monotonicMs,
   setTimer(delayMs, callback, options) {
-    // Node counts whole milliseconds and may call back a fraction too early, so add one.
+    // Node counts whole milliseconds and may fire a fraction early, so add one.
     let restMs = Math.ceil(Math.max(delayMs, 0)) + 1
     let timeout: NodeJS.Timeout
     const arm = (): void => {

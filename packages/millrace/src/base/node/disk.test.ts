@@ -13,7 +13,7 @@ import { nodeDisk } from './disk.ts'
 const FULL_DEVICE = '/dev/full'
 
 if (existsSync(FULL_DEVICE)) {
-  test('a full disk is named as such, and a plain write may be tried again', async () => {
+  test('disk: reports a full disk as `full`, and allows a plain write to be retried', async () => {
     const file = await nodeDisk.open(FULL_DEVICE, 'write')
     const piece = Buffer.alloc(10)
     await fails(file.write([piece], 0), 'full')
@@ -21,7 +21,7 @@ if (existsSync(FULL_DEVICE)) {
     await file.close()
   })
 
-  test('a durable write that fails poisons the file: nothing after it is tried', async () => {
+  test('disk: a failed durable write poisons the file', async () => {
     const file = await nodeDisk.open(FULL_DEVICE, 'write')
     const piece = Buffer.alloc(10)
     const both = [file.writeDurable([piece], 0), file.writeDurable([piece], 10)]
@@ -47,7 +47,7 @@ if (existsSync(FULL_DEVICE)) {
   })
 }
 
-test('closing a file waits for running calls, and later calls throw', async (t) => {
+test('disk: close waits for calls in flight, and later calls throw', async (t) => {
   const path = join(await makeDirectory(t), 'a')
   const file = await nodeDisk.open(path, 'create')
   const writing = file.writeDurable([Buffer.alloc(1_000_000)], 0)
@@ -57,7 +57,7 @@ test('closing a file waits for running calls, and later calls throw', async (t) 
   await rejects(file.size(), AssertionError)
 })
 
-test('new files and directories are for their owner only, and existing ones keep their permissions', async (t) => {
+test('disk: creates files and directories owner-only, and keeps existing permissions', async (t) => {
   const top = await makeDirectory(t)
   const modes = async (names: string[]): Promise<string[]> =>
     Promise.all(names.map(async (name) => ((await stat(join(top, name))).mode & 0o777).toString(8)))
@@ -72,7 +72,7 @@ test('new files and directories are for their owner only, and existing ones keep
   await lock.release()
 })
 
-test('a directory can be made below one that this user may enter but not list', async (t) => {
+test('disk: creates a directory below a parent without read permission', async (t) => {
   const above = await makeDirectory(t)
   await chmod(above, 0o333)
   // Root may list everything.
@@ -88,13 +88,13 @@ test('a directory can be made below one that this user may enter but not list', 
 })
 
 if (existsSync('/proc/self/cwd')) {
-  test('a directory may lie on a file system whose directories cannot be synced', async () => {
+  test('disk: accepts a directory whose parent file system cannot fsync directories', async () => {
     await nodeDisk.makeDirectory('/proc/self/cwd')
     await fails(nodeDisk.makeDirectory('/proc/none/data'), 'not-found')
   })
 }
 
-test('a file cannot be listed or locked as a directory', async (t) => {
+test('disk: refuses to list or lock a file as a directory', async (t) => {
   const path = join(await makeDirectory(t), 'a')
   await writeFile(path, '')
   await fails(nodeDisk.list(path), 'io')

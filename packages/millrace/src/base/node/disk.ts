@@ -1,14 +1,15 @@
 /**
- * Files by node:fs, with its callback functions: promises would make a read or write cost several times as much.
+ * `Disk` on top of node:fs. It uses the callback API, because fs/promises costs several times as much per call.
  *
- * New files and directories are for their owner only, because events may be secret. Existing ones keep their permissions.
+ * New files and directories are accessible only to their owner, since events may be confidential. Existing ones keep
+ * their permissions.
  *
- * On Linux `writeDurable` needs only one task of the thread pool: the file is opened a second time with O_DSYNC, so that one
- * system call writes and syncs. Elsewhere a sync follows the write.
+ * On Linux, `writeDurable` uses a second descriptor opened with O_DSYNC, so a write and its sync take one system call
+ * and one thread-pool task. Other systems write and then fsync.
  *
- * Linux reports a failed write-back only once per open file description, to the first call that asks. Therefore (1) durable calls
- * on a File run one after the other, so that none receives the error of another; (2) the first failure poisons the File, because
- * a second sync would succeed although the data is lost.
+ * Linux reports a failed write-back only once per open file description, to the first call that checks. Two rules
+ * follow. Durable calls on a File are serialized, so none consumes another's error. And the first failure poisons the
+ * File, because a second fsync would succeed even though the data is lost.
  */
 import * as fs from 'node:fs'
 import { dirname, resolve } from 'node:path'
@@ -22,7 +23,7 @@ const { O_CREAT, O_DIRECTORY, O_DSYNC, O_EXCL, O_RDONLY, O_RDWR } = fs.constants
 
 const OPEN_FLAGS = { read: O_RDONLY, write: O_RDWR, create: O_RDWR | O_CREAT | O_EXCL }
 
-/** A system call takes at most 1024 pieces. More would need several calls, each with its own sync. */
+/** `writev` accepts at most 1024 buffers (IOV_MAX). More would take several calls, each with its own sync. */
 const PIECES_MAX = 1000
 
 const CODES: Readonly<Record<string, DiskErrorCode>> = {
@@ -48,8 +49,8 @@ export const nodeDisk: Disk = {
   async makeDirectory(path) {
     const full = resolve(path)
     const first = await createWithParents(full)
-    // A new directory is durable once its parent is synced. Even if nothing was created, the parent is synced: a process that was
-    // killed may have created the directory without syncing it.
+    // A new directory is durable once its parent is fsynced. Sync the parent even if the directory already existed: a
+    // killed process may have created it without syncing.
     const top = dirname(first ?? full)
     for (let child = full; ; child = dirname(child)) {
       await syncName(child)
@@ -81,7 +82,7 @@ class NodeFile implements File {
   readonly path: string
   readonly #descriptor: number
   readonly #writable: boolean
-  /** Opened with O_DSYNC at the first durable write; 'none' if the system does not support that. */
+  /** Opened with O_DSYNC on the first durable write; 'none' if that is not possible. */
   #durableDescriptor: number | 'none' | undefined
   readonly #durableCalls = new Mutex()
   #poison: DiskError | undefined
@@ -143,7 +144,7 @@ class NodeFile implements File {
   async close(): Promise<void> {
     if (this.#closed) return
     this.#closed = true
-    // If a descriptor is closed during a call, the system may already use its number for another file.
+    // Wait for calls in flight. Otherwise they could hit another file that has reused the descriptor number.
     if (this.#callsRunning > 0) {
       await new Promise<void>((resolveIdle) => {
         this.#onIdle = resolveIdle
@@ -167,7 +168,7 @@ class NodeFile implements File {
     }
   }
 
-  /** Waits for its turn, then calls `body`. Only a failure of that poisons the file, none to open it for durable writes. */
+  /** Serializes durable calls. A failure of `body` poisons the file; a failed open with O_DSYNC does not. */
   #durableCall({ isWrite }: { isWrite: boolean }, body: () => Promise<void>): Promise<void> {
     return this.#call(() =>
       this.#durableCalls.run(async () => {
@@ -185,7 +186,7 @@ class NodeFile implements File {
 
   #checkPoison(): void {
     if (this.#poison === undefined) return
-    const message = `${this.path} cannot be used since a sync of it failed; open it again to see what it holds`
+    const message = `${this.path} cannot be used after a failed fsync; reopen it to see what reached the disk`
     throw new DiskError('io', this.path, message, { cause: this.#poison })
   }
 
@@ -193,10 +194,10 @@ class NodeFile implements File {
     assert(this.#writable, `${this.path} was opened for reading only`)
     if (process.platform !== 'linux') return 'none'
     try {
-      // Not by the path, because the file may have been renamed.
+      // Reopen through /proc, because the file may have been renamed.
       return await open(`/proc/self/fd/${this.#descriptor}`, O_RDWR | O_DSYNC)
     } catch (error) {
-      // This system has no /proc, or the process has too many files open.
+      // No /proc, or no free descriptor: fall back to write and fsync.
       if (error instanceof DiskError && (error.code === 'not-found' || error.code === 'full')) return 'none'
       throw error
     }
@@ -218,7 +219,8 @@ async function writeAll(
       if (batch.length === 1) fs.write(descriptor, batch[0]!, 0, batch[0]!.length, start, done)
       else fs.writev(descriptor, batch, start, done)
     })
-    if (written === 0) throw new DiskError('io', path, `Cannot write ${path}: it took no bytes at ${at}`)
+    if (written === 0)
+      throw new DiskError('io', path, `Cannot write ${path}: 0 bytes written at offset ${at}`)
     at += written
     rest = dropBytes(rest, written)
   }
@@ -235,15 +237,15 @@ function dropBytes(pieces: readonly Uint8Array[], count: number): Uint8Array[] {
 }
 
 async function syncData(path: string, descriptor: number): Promise<void> {
-  // On macOS fdatasync leaves data in the cache of the drive; Node's fsync flushes that, too.
+  // On macOS, fdatasync leaves data in the drive's cache. Node's fsync flushes that too.
   const sync = process.platform === 'darwin' ? fs.fsync : fs.fdatasync
   await attempt<void>(path, 'sync', (done) => sync(descriptor, done))
 }
 
 /**
- * Makes the name of a directory durable. That takes a sync of its parent, which is impossible if this user may not list it, or if
- * its file system has no such sync, as read-only ones. Then the directory itself is synced: where names are journaled, that makes
- * its own name durable, too.
+ * Makes a directory's own entry durable by fsyncing its parent. That fails without read permission on the parent, or on
+ * a file system that cannot fsync directories, such as a read-only one. The fallback is to fsync the directory itself,
+ * which also persists its entry on journaling file systems.
  */
 async function syncName(directory: string): Promise<void> {
   try {
@@ -256,7 +258,7 @@ async function syncName(directory: string): Promise<void> {
 }
 
 async function syncDirectory(path: string): Promise<void> {
-  // Windows cannot sync a directory; its file systems journal names by themselves.
+  // Windows cannot fsync a directory. Its file systems journal directory entries.
   if (process.platform === 'win32') return
   const descriptor = await open(path, O_RDONLY | O_DIRECTORY)
   try {
@@ -277,8 +279,8 @@ async function open(path: string, flags: number): Promise<number> {
 }
 
 /**
- * Resolves with the topmost directory that was created, if any was. Node's own recursion never ends where a directory is there but takes no new
- * ones, such as /proc.
+ * `mkdir -p`. Resolves with the topmost directory that it created, if any. Node's `recursive` option loops forever
+ * below a directory that exists but accepts no new entries, such as /proc.
  */
 async function createWithParents(path: string): Promise<string | undefined> {
   const create = (): Promise<void> =>
@@ -298,14 +300,14 @@ async function createWithParents(path: string): Promise<string | undefined> {
   }
 }
 
-/** Another process may have created it, or it is the root, or a volume that cannot be written. */
+/** Ignores a mkdir error if the directory exists: another process won the race, or it is the root or read-only. */
 function unlessDirectory(path: string): (error: unknown) => Promise<void> {
   return async (error) => {
     const stats = await new Promise<fs.Stats | undefined>((done) => {
       fs.stat(path, (_, found) => done(found))
     })
     if (stats?.isDirectory() === true) return
-    throw stats === undefined ? error : new DiskError('exists', path, `${path} is a file, not a folder`)
+    throw stats === undefined ? error : new DiskError('exists', path, `${path} is a file, not a directory`)
   }
 }
 
@@ -327,7 +329,7 @@ function hasTooManyFiles(errno: string | undefined): boolean {
   return errno === 'EMFILE' || errno === 'ENFILE'
 }
 
-/** The system's own name for the failure that a DiskError tells of. */
+/** The errno name behind a DiskError, such as `ENOSPC`. */
 function errnoOf(error: unknown): string | undefined {
   return ((error as DiskError).cause as NodeJS.ErrnoException).code
 }
@@ -335,7 +337,7 @@ function errnoOf(error: unknown): string | undefined {
 function diskError(path: string, action: string, error: NodeJS.ErrnoException): DiskError {
   const code = CODES[error.code ?? ''] ?? 'io'
   const advice = hasTooManyFiles(error.code)
-    ? 'allow this process more open files'
+    ? 'raise the open-file limit of this process (ulimit -n)'
     : 'free space on its volume'
   const remedy = code === 'full' ? `; ${advice}` : error.code === 'EACCES' ? `. ${OTHER_OWNER}` : ''
   return new DiskError(code, path, `Cannot ${action} ${path}: ${error.message}${remedy}`, { cause: error })

@@ -1,10 +1,10 @@
-/** Gets small documents of JSON from servers of others. */
+/** Fetches small JSON documents from external servers, such as an OIDC provider. */
 import { text } from 'node:stream/consumers'
 
 const WAIT_MS_MAX = 5000
 const LENGTH_MAX = 1024 ** 2
 
-/** Rejects with an error whose message names the address, also if the document is too long or elsewhere. */
+/** Rejects with an error that names the URL on any failure, including a timeout, a redirect or an oversized body. */
 export async function fetchJson(url: string, closing: AbortSignal): Promise<unknown> {
   try {
     const signal = AbortSignal.any([closing, AbortSignal.timeout(WAIT_MS_MAX)])
@@ -13,7 +13,7 @@ export async function fetchJson(url: string, closing: AbortSignal): Promise<unkn
       redirect: 'error',
       signal,
     })
-    if (!ok) throw new Error(`the answer has the status ${status}`)
+    if (!ok) throw new Error(`HTTP status ${status}`)
     return JSON.parse(await text(limited(body ?? [])))
   } catch (error) {
     const { message, cause } = error as Error
@@ -28,7 +28,7 @@ async function* limited(
   let length = 0
   for await (const piece of pieces) {
     length += piece.length
-    if (length > LENGTH_MAX) throw new Error(`it has more than ${LENGTH_MAX} bytes`)
+    if (length > LENGTH_MAX) throw new Error(`the response exceeds ${LENGTH_MAX} bytes`)
     yield piece
   }
 }

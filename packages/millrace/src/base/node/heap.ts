@@ -1,6 +1,6 @@
 import { getHeapStatistics } from 'node:v8'
 
-/** Half of what the heap may grow to. `NODE_OPTIONS=--max-old-space-size=MIB` changes it. */
+/** Half of V8's heap limit, in bytes. `NODE_OPTIONS=--max-old-space-size=MIB` sets the limit. */
 export function halfOfHeap(): number {
   return Math.floor(getHeapStatistics().heap_size_limit / 2)
 }

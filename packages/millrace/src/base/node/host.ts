@@ -5,7 +5,7 @@ import { nodeNetwork } from './network.ts'
 import { nodeProcesses } from './processes.ts'
 import { nodeRandom } from './random.ts'
 
-/** The host of the real machine. */
+/** The `Host` backed by the real operating system. */
 export function nodeHost(): Host {
   return {
     clock: nodeClock,

@@ -8,7 +8,7 @@ import { createInterface } from 'node:readline'
 import { test, type TestContext } from 'node:test'
 import { lockDirectory } from './lock.ts'
 
-test('the lock of a killed process can be taken at once, twenty times in a row', async (t) => {
+test('lock: can be taken immediately after its holder is killed', async (t) => {
   const directory = await makeDirectory(t)
   let last = await startContender(t, directory)
   match(await last.ask('lock'), /^done/)
@@ -23,7 +23,7 @@ test('the lock of a killed process can be taken at once, twenty times in a row',
   }
 })
 
-test('root does not take a directory that another user has used, and leaves nothing there', async (t) => {
+test("lock: refuses root in another user's directory, and leaves no files behind", async (t) => {
   const directory = await makeDirectory(t)
   await (await lockDirectory(directory, 'its user')).release()
   if (process.geteuid!() === 0) await chown(join(directory, 'lock'), 65_534, 65_534)
@@ -31,12 +31,12 @@ test('root does not take a directory that another user has used, and leaves noth
   for (let times = 0; times < 2; times++)
     await rejects(lockDirectory(directory, 'root'), {
       code: 'io',
-      message: /belongs to the user \d+.*sudo -u/,
+      message: /belongs to uid \d+.*sudo -u/,
     })
   deepStrictEqual(await readdir(directory), ['lock'])
 })
 
-test('of two processes that start together exactly one gets the lock, twenty times in a row', async (t) => {
+test('lock: goes to exactly one of two processes that start together', async (t) => {
   const directory = await makeDirectory(t)
   const contenders = await Promise.all([startContender(t, directory), startContender(t, directory)])
   for (let round = 0; round < 20; round++) {
@@ -47,7 +47,7 @@ test('of two processes that start together exactly one gets the lock, twenty tim
   }
 })
 
-test('a released lock leaves only an empty file, and loading SQLite prints no warning', async (t) => {
+test('lock: leaves only an empty file after release, and loads SQLite without a warning', async (t) => {
   const directory = await makeDirectory(t)
   const contender = await startContender(t, directory)
   await contender.ask('lock')
@@ -57,7 +57,7 @@ test('a released lock leaves only an empty file, and loading SQLite prints no wa
   strictEqual(contender.warnings(), '')
 })
 
-test('whoever locks a directory changes no file to which somebody has put a link there', async (t) => {
+test('lock: does not follow a symlink planted in the directory', async (t) => {
   const directory = await makeDirectory(t)
   const other = join(await makeDirectory(t), 'other')
   await writeFile(other, 'precious')
@@ -66,7 +66,7 @@ test('whoever locks a directory changes no file to which somebody has put a link
   strictEqual(await readFile(other, 'utf8'), 'precious')
 })
 
-test('a process that reads all files of the directory it has locked, as a copy does, keeps its lock', async (t) => {
+test('lock: survives its holder reading every file in the directory', async (t) => {
   const directory = await makeDirectory(t)
   const [holder, other] = [await startContender(t, directory), await startContender(t, directory)]
   await holder.ask('lock')
@@ -76,7 +76,7 @@ test('a process that reads all files of the directory it has locked, as a copy d
   match(await other.ask('lock'), /^done/)
 })
 
-test('the holder of a directory that was deleted notices, and leaves the lock of a new one alone', async (t) => {
+test('lock: detects a deleted directory, and does not disturb the lock of its replacement', async (t) => {
   const directory = join(await makeDirectory(t), 'data')
   await mkdir(directory)
   const lock = await lockDirectory(directory, 'the old one')

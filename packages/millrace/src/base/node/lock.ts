@@ -1,23 +1,23 @@
 /**
- * Makes sure that only one process uses a directory. The lock must end with its holder, however that dies, and must also work
- * between containers that share a volume. Node offers no such lock, and the obvious ways fail:
+ * The directory lock: only one process may use a data directory. The lock must be released however its holder dies, and
+ * must work between OS containers that share a volume. Node has no such lock, and each obvious option has a flaw:
  *
- * - A process id, a time or a socket in the directory outlives `kill -9` or a power cut.
- * - A child process that holds the lock may be killed alone, and costs time and memory for every store.
- * - SQLite, which Node includes, locks files with fcntl on POSIX systems. But the kernel drops such a lock as soon as the process
- *   closes any descriptor of that file, as a program does that copies the directory of its own open store.
- * - flock locks belong to the open file, so only closing that one ends them. But Node cannot take them on Linux; the program `flock`
- *   can, and a minimal image does not have it.
+ * - A PID file, a timestamp or a socket in the directory outlives `kill -9` or a power cut.
+ * - A child process that holds the lock can be killed on its own, and costs time and memory for every store.
+ * - SQLite, which ships with Node, takes fcntl locks on POSIX systems. The kernel drops them when the process closes
+ *   any descriptor of the file, which happens when an application copies the directory of its own open store.
+ * - A flock belongs to the open file description, so it has no such problem. But on Linux Node can take one only
+ *   through the `flock` command, which minimal images lack.
  *
- * So a holder has two locks: SQLite's, an open exclusive transaction on the file `lock`, which stays empty, and the flock of the
- * file `lock-holder`, which tells people who holds the lock. Copying the directory drops the first and not the second. Where there
- * is no `flock`, and on Windows, whose locks have no such weakness, the first is all there is.
+ * The holder therefore takes two locks: an exclusive SQLite transaction on the empty file `lock`, and a flock on the
+ * file `lock-holder`, which describes the holder for error messages. Copying the directory drops only the first. Without
+ * `flock`, and on Windows, whose locks do not have the fcntl flaw, only the first is taken.
  *
- * The second file also has the name of the holder's process, and is emptied when the lock is released. So whoever finds a name there knows that this
- * process is gone (processes.ts).
+ * `lock-holder` also contains the holder's process name, and is emptied on release. If the next holder finds a name
+ * there, that process must have died (see processes.ts).
  *
- * It does not protect against two machines that share a directory through a file system without common locks, or against deleting
- * both files while they are locked.
+ * The lock does not protect against two machines that share a file system without distributed locking, or against
+ * deleting both files while they are locked.
  */
 import { spawnSync } from 'node:child_process'
 import {
@@ -42,8 +42,7 @@ import { markExited, processName } from './processes.ts'
 import { nodeRandom } from './random.ts'
 import { sleep } from '../waiting.ts'
 
-export const OTHER_OWNER =
-  'If it belongs to another user, do this as that one, or change the owner with chown -R'
+export const OTHER_OWNER = 'If another user owns it, run this as that user, or change the owner with chown -R'
 
 // SQLite's result codes.
 const BUSY = 5
@@ -51,15 +50,15 @@ const READ_ONLY = 8
 const CANNOT_OPEN = 14
 
 /**
- * One refusal proves nothing: two processes that start together may both be refused, and a killed process may take a moment to
- * die.
+ * A single failed attempt proves nothing: two processes that start together can both fail, and a killed process takes a
+ * moment to exit.
  */
 const ATTEMPTS_MAX = 6
 
-/** For the text about the holder; longer ones are of no use. */
+/** Maximum number of bytes read from `lock-holder`. */
 const HOLDER_BYTES_MAX = 2000
 
-/** Flag of `open` on macOS that takes the flock at once. */
+/** macOS flag that makes `open` take the flock atomically. */
 const O_EXLOCK = 0x20
 
 export async function lockDirectory(directory: string, holder: string): Promise<Lock> {
@@ -70,7 +69,7 @@ export async function lockDirectory(directory: string, holder: string): Promise<
       throw new DiskError(
         'locked',
         directory,
-        `${directory} is in use by ${readHolder(directory)}. Stop that one first, or choose another directory.`,
+        `${directory} is in use by ${readHolder(directory)}. Stop that process first, or choose another directory.`,
       )
     await sleep(nodeClock, 2 ** attempt * (1 + nodeRandom.ratio()))
   }
@@ -94,14 +93,14 @@ function tryLock(directory: string, holder: string): Lock | undefined {
     return undefined
   }
   if (holderFile !== undefined) {
-    noteFormer(holderFile)
+    markPreviousHolder(holderFile)
     writeHolder(holderFile, holder)
   }
   let released = false
   return {
     check: async () => {
       if (identify(path) === identity) return
-      const message = `${directory} was deleted, moved or replaced while it was in use, so nothing more is written there`
+      const message = `${directory} was deleted, moved or replaced while it was in use; writes to it have stopped`
       throw new DiskError('io', directory, message)
     },
     release: async () => {
@@ -111,7 +110,7 @@ function tryLock(directory: string, holder: string): Lock | undefined {
         if (holderFile !== undefined) ftruncateSync(holderFile)
         if (holderFile !== undefined && identify(holderPath) === identify(holderFile)) rmSync(holderPath)
       } catch {
-        // The text may stay: it is the open file that is locked.
+        // Stale content is harmless: closing the descriptor releases the lock.
       }
       if (holderFile !== undefined) closeSync(holderFile)
       database.close()
@@ -119,23 +118,24 @@ function tryLock(directory: string, holder: string): Lock | undefined {
   }
 }
 
-/** Root can write anywhere, but the files that it would leave shut out the user who has written there so far. */
+/** Refuses to run as root in another user's directory: that user could not open the files that root creates. */
 function refusalOfRoot(directory: string, lockPath: string): DiskError | undefined {
   if (process.geteuid?.() !== 0) return undefined
   const { uid = 0 } = statSync(lockPath, { throwIfNoEntry: false }) ?? {}
   if (uid === 0) return undefined
   const message =
-    `${directory} belongs to the user ${uid}, who could not use what root writes there, so nothing was done. Do it as that user ` +
-    `(sudo -u '#${uid}'), or while a server of that user has the store open. To take it over for good: chown -R root ${directory}`
+    `Refusing to use ${directory} as root: it belongs to uid ${uid}, which could not open files created by root. ` +
+    `Run this as that user (sudo -u '#${uid}'), or while that user's server has the store open. ` +
+    `To transfer ownership: chown -R root ${directory}`
   return new DiskError('io', directory, message)
 }
 
 /**
- * Opens a file, which is created if needed, and takes its flock. Returns undefined if it cannot be opened, which is no reason to
- * refuse the directory: the volume may be full.
+ * Opens or creates a file and takes its flock. Returns undefined if it cannot be opened. The caller continues without
+ * the flock in that case, because a store must be able to start on a full volume.
  */
 function openLocked(path: string): number | 'locked' | undefined {
-  // Somebody else may have put a link there, to a file that would be emptied.
+  // O_NOFOLLOW: another user could plant a symlink here to make us truncate its target.
   const { O_CREAT, O_NOFOLLOW, O_NONBLOCK, O_RDWR } = constants
   const lockNow = process.platform === 'darwin' ? O_EXLOCK | O_NONBLOCK : 0
   let descriptor: number
@@ -145,13 +145,13 @@ function openLocked(path: string): number | 'locked' | undefined {
     return (error as NodeJS.ErrnoException).code === 'EAGAIN' ? 'locked' : undefined
   }
   const isLocked = process.platform === 'linux' && !flock(descriptor)
-  // The last holder may have removed the file after it was opened here.
+  // The previous holder may have unlinked the file since we opened it.
   if (!isLocked && identify(descriptor) === identify(path)) return descriptor
   closeSync(descriptor)
   return 'locked'
 }
 
-/** The same for two descriptors or paths only if they belong to the same file; undefined if there is none. */
+/** The device and inode of a descriptor or path; undefined if the file does not exist. */
 function identify(file: number | string): string | undefined {
   const options = { bigint: true, throwIfNoEntry: false } as const
   const stats = typeof file === 'number' ? fstatSync(file, options) : statSync(file, options)
@@ -159,34 +159,34 @@ function identify(file: number | string): string | undefined {
 }
 
 /**
- * Returns false if another process has the flock of this file. The lock belongs to the open file, which the child process shares, so
- * it stays when that ends.
+ * Returns false if another process holds the flock. The lock belongs to the open file description, which the child
+ * process shares with us, so it outlives the child.
  */
 function flock(descriptor: number): boolean {
   try {
     const { status, stderr } = spawnSync('flock', ['-n', '3'], {
       stdio: ['ignore', 'ignore', 'pipe', descriptor],
     })
-    // Every other failure, such as a file system without these locks, comes with a message.
+    // A conflict exits silently with 1. Other failures, such as a file system without flock, print a message.
     return status !== 1 || stderr.length > 0
   } catch {
-    return true // This process may not start others.
+    return true // This process is not permitted to spawn children.
   }
 }
 
-/** A holder that released the lock has left nothing. */
-function noteFormer(descriptor: number): void {
+/** Records that the previous holder has died, if it left its name behind. A clean release empties the file. */
+function markPreviousHolder(descriptor: number): void {
   const text = Buffer.alloc(HOLDER_BYTES_MAX)
   try {
     const length = readSync(descriptor, text, 0, HOLDER_BYTES_MAX, 0)
     const [, name] = text.toString('utf8', 0, length).split('\n')
     if (name !== undefined) markExited(name)
   } catch {
-    // Nothing is known then.
+    // The previous holder's state stays unknown.
   }
 }
 
-/** Tells people who has the lock. On a full volume they have to do without. */
+/** Describes the holder for other processes' error messages. Best effort: the volume may be full. */
 function writeHolder(descriptor: number, holder: string): void {
   const since = new Date(nodeClock.now()).toISOString()
   try {
@@ -194,7 +194,7 @@ function writeHolder(descriptor: number, holder: string): void {
     const text = `${holder} (process ${process.pid} on ${hostname()}, since ${since})`
     writeSync(descriptor, `${text}\n${processName()}\n`, 0)
   } catch {
-    // The lock is held all the same.
+    // The lock is held regardless.
   }
 }
 
@@ -213,7 +213,7 @@ function lockDatabase(directory: string): Sqlite.DatabaseSync | undefined {
     const result = error instanceof Error && 'errcode' in error ? Number(error.errcode) & 0xff : undefined
     if (result === BUSY) return undefined
     if (result === CANNOT_OPEN && !existsSync(directory))
-      throw new DiskError('not-found', directory, `Cannot lock ${directory}: there is no such directory`)
+      throw new DiskError('not-found', directory, `Cannot lock ${directory}: no such directory`)
     if (result === CANNOT_OPEN || result === READ_ONLY)
       throw new DiskError(
         result === READ_ONLY ? 'read-only' : 'io',
@@ -225,12 +225,12 @@ function lockDatabase(directory: string): Sqlite.DatabaseSync | undefined {
   }
 }
 
-/** SQLite would let every user read the file, and whoever may read it can keep it locked. */
+/** Creates the file with mode 0600. SQLite would make it world-readable, and read access is enough to hold a lock. */
 function createForOwner(path: string): void {
   try {
     closeSync(openSync(path, 'wx', 0o600))
   } catch {
-    // It exists, or SQLite will fail to open it, too.
+    // Either it exists, or SQLite will report the error when it opens the file.
   }
 }
 
@@ -247,14 +247,14 @@ function loadSqlite(): typeof Sqlite {
   }
 }
 
-/** Who has the directory, for people. */
+/** A human-readable description of the process that holds the lock. */
 export function readHolder(directory: string): string {
   try {
     const [text] = readFileSync(join(directory, HOLDER_NAME), 'utf8').split('\n')
     if (text !== undefined && text !== '') return text
   } catch (error) {
     // The holder may not have written the file yet, or may have just removed it.
-    return `another process (which has not said who it is: ${(error as NodeJS.ErrnoException).code})`
+    return `another process (its identity is unreadable: ${(error as NodeJS.ErrnoException).code})`
   }
   return 'another process'
 }

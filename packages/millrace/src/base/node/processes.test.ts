@@ -25,7 +25,7 @@ async function start(): Promise<{ child: ChildProcess; name: string }> {
   return { child, name: line.toString().trim() }
 }
 
-test('a run of this process is gone when it has ended', () => {
+test('processes: an ended run of this process is gone', () => {
   const [one, other] = [nodeProcesses.begin(), nodeProcesses.begin()]
   match(one.name, /^[a-z0-9.]+$/)
   notStrictEqual(one.name, other.name)
@@ -37,7 +37,7 @@ test('a run of this process is gone when it has ended', () => {
   other.end()
 })
 
-test('what a process did is gone as soon as it was killed', async () => {
+test('processes: the runs of a killed process are gone immediately', async () => {
   const { child, name } = await start()
   const before = nodeProcesses.stateOf(name)
   child.kill('SIGKILL')
@@ -47,14 +47,14 @@ test('what a process did is gone as soon as it was killed', async () => {
   if (process.platform === 'linux') strictEqual(before, 'living')
 })
 
-test('a thread that was ended is gone, although its process lives', async () => {
+test('processes: a terminated worker thread is gone while its process lives', async () => {
   const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(PROGRAM)}`))
   const [name] = (await once(worker, 'message')) as [string]
   await worker.terminate()
   if (process.platform === 'linux') strictEqual(nodeProcesses.stateOf(name), 'gone')
 })
 
-test('nothing is known of other machines, and of other processes with the same id', () => {
+test('processes: does not vouch for other machines or for a reused PID', () => {
   const { name, end } = nodeProcesses.begin()
   const [place, id, start] = name.split('.')
   strictEqual(nodeProcesses.stateOf(`0123456789abcdef.${id}.${start}.1.1`), undefined)
@@ -62,7 +62,7 @@ test('nothing is known of other machines, and of other processes with the same i
   end()
 })
 
-test('whoever takes the lock of a directory knows that a holder which did not release it is gone, wherever that was', async (t) => {
+test('processes: taking over an unreleased lock marks its holder as gone, even in another container', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'millrace-processes-'))
   t.after(() => rmSync(directory, { recursive: true }))
   const [killed, released] = ['0123456789abcdef.1.7.aa', '0123456789abcdef.1.8.bb']

@@ -1,16 +1,17 @@
 /**
- * Names each process by what no other has in common with it: the machine since its last start, the container, the process id, and when
- * the process started. A process id alone says little, since each container counts its own from 1, and ids are used again.
+ * Detects whether a process on this machine is still alive, so that a group can take over from a dead reader without
+ * waiting for a timeout. A process name combines the boot id, the PID namespace, the PID and the process start time. A
+ * PID alone is ambiguous: each OS container counts from 1, and PIDs are reused.
  *
- * A process of another container cannot be seen from here, so nothing is known of it, and neither of one that ran before the machine started
- * anew. There is one exception: whoever takes the lock of a directory knows that its last holder is gone (lock.ts). So a container with a
- * store of its own knows at once what its former life did.
+ * The state of a process in another OS container, or from before a reboot, is unknown. The one exception: a process
+ * that takes a directory lock knows that the previous holder has exited (lock.ts). A restarted container with its own
+ * store therefore knows immediately that its previous incarnation is dead.
  *
- * Two machines that were both woken from a copy of one that was running pass for the same machine: there, readers of one group
- * may take each other for dead.
+ * Two VMs resumed from the same live snapshot look like one machine. Readers of one group on such VMs may consider each
+ * other dead.
  *
- * On Linux all of this is in /proc. macOS tells whether a process id is in use, which is enough to know that one is gone. On other systems
- * nothing is known.
+ * Linux has all of this in /proc. macOS reports only whether a PID is in use, which is enough to detect an exit. On
+ * other systems the state is always unknown.
  */
 import { spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -21,15 +22,15 @@ import type { Processes, RunState } from '../host.ts'
 import { nodeRandom } from './random.ts'
 
 interface Self {
-  /** The machine since its last start, and the container. Undefined if the system does not say enough. */
-  readonly place: string | undefined
+  /** Identifies this boot of the machine and the PID namespace. Undefined if the system does not expose them. */
+  readonly hostId: string | undefined
   readonly name: string
 }
 
 let self: Self | undefined
 let runs = 0
 const running = new Set<string>()
-/** Processes that had a lock which another one has taken since. */
+/** Processes known to have exited, because this process took over their lock. */
 const gone = new Set<string>()
 
 export const nodeProcesses: Processes = {
@@ -42,59 +43,59 @@ export const nodeProcesses: Processes = {
   stateOf(name) {
     self ??= findSelf()
     if (name.startsWith(`${self.name}.`)) return running.has(name) ? 'living' : 'gone'
-    const [place, id, start] = name.split('.')
-    if (place === undefined || place !== self.place)
+    const [hostId, id, start] = name.split('.')
+    if (hostId === undefined || hostId !== self.hostId)
       return gone.has(name.slice(0, name.lastIndexOf('.'))) ? 'gone' : undefined
     return process.platform === 'linux' ? stateOnLinux(Number(id), start) : stateById(Number(id))
   },
 }
 
-/** What the names of all runs of this process begin with. */
+/** The name of this process, which is the prefix of the names of all its runs. */
 export function processName(): string {
   self ??= findSelf()
   return self.name
 }
 
-/** To be called with the `processName` of a process that has certainly ended. */
+/** Records that the process with this `processName` has exited. The caller must be certain. */
 export function markExited(name: string): void {
   gone.add(name)
 }
 
 function findSelf(): Self {
-  // Two copies of this module in one process know nothing of each other's runs.
+  // Two copies of this module in one process do not share `running`, so they need different names.
   const copy = nodeRandom.bytes(6).toString('hex')
   try {
     const found = process.platform === 'linux' ? findOnLinux() : findOnMac()
-    if (found !== undefined) return { place: found.place, name: `${found.place}.${found.process}.${copy}` }
+    if (found !== undefined) return { hostId: found.hostId, name: `${found.hostId}.${found.process}.${copy}` }
   } catch {
-    // The system hides what is needed.
+    // /proc or sysctl is not accessible.
   }
-  return { place: undefined, name: `x.${copy}` }
+  return { hostId: undefined, name: `x.${copy}` }
 }
 
 interface Found {
-  readonly place: string
+  readonly hostId: string
   readonly process: string
 }
 
 function findOnMac(): Found | undefined {
-  // Threads have no ids there that others see.
+  // On macOS, other processes cannot see thread ids.
   if (process.platform !== 'darwin' || !isMainThread) return undefined
   const { stdout } = spawnSync('sysctl', ['-n', 'kern.bootsessionuuid'], { encoding: 'utf8' })
   const boot = stdout.trim()
-  return boot === '' ? undefined : { place: nameOf(boot), process: `${process.pid}.0` }
+  return boot === '' ? undefined : { hostId: nameOf(boot), process: `${process.pid}.0` }
 }
 
 function findOnLinux(): Found | undefined {
-  // The thread has an id of its own, which is that of the process for the main thread.
+  // Use the thread id, so that a terminated worker counts as dead. For the main thread it equals the PID.
   const [id, , thread] = readlinkSync('/proc/thread-self').split('/')
-  // If these differ, /proc shows the processes of another container.
+  // If these differ, /proc belongs to another PID namespace.
   const started = Number(id) === process.pid ? readStat(Number(thread)) : undefined
   if (started === undefined) return undefined
   const boot = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8')
-  // The start of a process is counted in the time of its container, which may differ as well.
-  const place = nameOf(boot, readlinkSync('/proc/self/ns/pid'), readlinkSync('/proc/self/ns/time'))
-  return { place, process: `${thread}.${started.start}` }
+  // Process start times are relative to the time namespace, so that is part of the identity too.
+  const hostId = nameOf(boot, readlinkSync('/proc/self/ns/pid'), readlinkSync('/proc/self/ns/time'))
+  return { hostId, process: `${thread}.${started.start}` }
 }
 
 function nameOf(...facts: readonly string[]): string {
@@ -106,12 +107,12 @@ function stateOnLinux(id: number, start: string | undefined): RunState | undefin
   const found = readStat(id)
   // Some systems hide the processes of other users.
   if (found === undefined) return stateById(id)
-  // A process that was killed stays visible until its parent takes note.
+  // A killed process remains as a zombie until its parent reaps it.
   if (found.start !== start || 'ZXx'.includes(found.state)) return 'gone'
   return 'Tt'.includes(found.state) ? 'stopped' : 'living'
 }
 
-/** A process with this id may be another one, which has it now. */
+/** Can only prove an exit: a PID that is in use may have been reused by another process. */
 function stateById(id: number): 'gone' | undefined {
   try {
     process.kill(id, 0)
@@ -125,7 +126,7 @@ function stateById(id: number): 'gone' | undefined {
 function readStat(id: number): { readonly state: string; readonly start: string } | undefined {
   try {
     const stat = readFileSync(`/proc/${id}/stat`, 'latin1')
-    // The name of the program comes second, in parentheses, and may have any characters.
+    // The second field is the command name in parentheses, and can contain any character.
     const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
     const [state, start] = [fields[0], fields[19]]
     return state === undefined || start === undefined ? undefined : { state, start }

@@ -3,15 +3,15 @@ import type { Random } from '../host.ts'
 
 const TWO_48 = 2 ** 48
 
-/** Cryptographic random numbers. Small ones come from a pool, because each call of the generator takes microseconds. */
+/** Cryptographically secure random numbers. Small requests use a pool, because each refill takes microseconds. */
 class NodeRandom implements Random {
   readonly #pool = Buffer.allocUnsafeSlow(4096)
   #used = this.#pool.length
 
   integer(bound: number): number {
     if (!Number.isSafeInteger(bound) || bound < 1 || bound > TWO_48)
-      throw new RangeError(`A random bound is a whole number from 1 to 2^48, not ${bound}`)
-    // Values above the last multiple of the bound are drawn again: their remainders would favour small numbers.
+      throw new RangeError(`The bound must be an integer from 1 to 2^48, got ${bound}`)
+    // Rejection sampling avoids modulo bias.
     const fair = TWO_48 - (TWO_48 % bound)
     for (;;) {
       const value = this.#draw(6).readUIntBE(0, 6)

@@ -5,7 +5,7 @@ import type { Connection } from '../host.ts'
 import { nodeNetwork } from './network.ts'
 import { statesIn } from './tcp-table.ts'
 
-test('a machine without power answers neither data nor probes', () => {
+test('tcp table: a powered-off peer acknowledges neither data nor probes', () => {
   const row = (sending: string, probes: number, inode: number): string =>
     `   1: 0101A8C0:1B58 0201A8C0:A17E 01 ${sending}     0        ${probes} ${inode} 2 00000000869a4ac1 20 0 0 10 -1\n`
   const table = [
@@ -24,7 +24,7 @@ test('a machine without power answers neither data nor probes', () => {
   )
 })
 
-test('the system answers for a process that takes nothing', async (t) => {
+test('tcp table: the kernel answers for a process that does not read', async (t) => {
   const accepted = deferred<Connection>()
   const listener = await nodeNetwork.listen({ host: '127.0.0.1', port: 0 }, accepted.resolve)
   t.after(() => listener.close())

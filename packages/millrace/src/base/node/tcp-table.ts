@@ -1,20 +1,21 @@
 /**
- * Which TCP connections the other machine answers. An open connection says little: Linux sends no keep-alive probes while sent bytes are
- * unacknowledged, and gives them up only after a quarter of an hour. Its table of connections shows such bytes, and unanswered probes.
+ * Reads Linux's TCP table to find out whether the peer's machine still responds. An open connection proves little:
+ * Linux sends no keep-alive probes while data is unacknowledged, and retransmits for about 15 minutes before it gives
+ * up. The table shows unacknowledged bytes, retransmissions and unanswered probes.
  */
 import { readFile } from 'node:fs/promises'
 
 const TABLES = ['/proc/net/tcp', '/proc/net/tcp6']
 const ESTABLISHED = '01'
-/** Linux doubles the pause each time, so this takes several seconds at least. A link that is only slow loses less. */
+/** Retransmissions after which a peer counts as unreachable. They back off exponentially, so this takes seconds. */
 const REPEATS_UNHEARD = 4
 
-/** By inode: `unheard` if the system has repeated the same bytes again and again. Sockets between the two are missing. */
+/** By socket inode. `answered`: nothing is outstanding. `unheard`: repeated retransmissions. Others are omitted. */
 export type SocketStates = ReadonlyMap<number, 'answered' | 'unheard'>
 
 let reading: Promise<SocketStates> | undefined
 
-/** Empty on other systems than Linux. Callers that ask at the same time share one look at the tables. */
+/** Empty on systems other than Linux. Concurrent callers share one read of the tables. */
 export function socketStates(): Promise<SocketStates> {
   reading ??= Promise.all(TABLES.map((path) => readFile(path, 'latin1').catch(() => ''))).then((tables) => {
     reading = undefined
