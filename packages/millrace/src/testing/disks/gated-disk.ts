@@ -1,7 +1,7 @@
 import type { Disk } from '../../base/host.ts'
 import { wrapDisk, wrapFile } from './wrapped-disk.ts'
 
-/** A disk that holds durable writes back until the test releases them, in whatever order the test likes. */
+/** A disk that holds back durable writes until the test releases them, in any order. */
 export class GatedDisk {
   readonly disk: Disk
   readonly #waiting: { path: string; position: number; go: () => void }[] = []

@@ -1,9 +1,9 @@
 /**
- * A real disk on which a SIGKILL loses what a power cut would lose. Normally the kernel's page cache saves the writes of a killed
- * process; here they stay in the memory of the process until they are synced. Reads see them. By chance a part of a write reaches
- * the real file early, as sectors do.
+ * Wraps a real disk so that a SIGKILL loses what a power cut would. Normally the page cache preserves the writes of a
+ * killed process. Here they stay in process memory, visible to reads, until they are fsynced. At random, a prefix of a
+ * write reaches the real file early, like a torn write.
  *
- * Unsynced bytes beyond `unsyncedBytesMax` (256 MiB) go to the real file, oldest first, without a sync.
+ * Unsynced bytes beyond `unsyncedBytesMax` (256 MiB) spill to the real file, oldest first, without an fsync.
  */
 import type { Disk, File } from '../../base/host.ts'
 import { type PowerNode, PowerNames } from './power-names.ts'
@@ -11,7 +11,7 @@ import { SimRandom } from '../sim/sim-random.ts'
 
 export interface PowerDiskOptions {
   readonly seed: number | string
-  /** A planted bug: syncs succeed at once and do nothing. A crash test must detect it. */
+  /** A planted bug: fsync succeeds without doing anything. A crash test must detect it. */
   readonly syncDoesNothing?: boolean
   readonly unsyncedBytesMax?: number
 }
@@ -40,7 +40,7 @@ export function powerDisk(disk: Disk, options: PowerDiskOptions): Disk {
         return new PowerFile(memory, node, { path, real: real! })
       }
       return names.use(path, async (node) => {
-        // Opened for writing in every mode: a sync through any open file writes what the others wrote.
+        // Always open for writing: an fsync through any handle flushes the writes of all handles.
         const real = await disk.open(node.realPath, 'write')
         node.length ??= await real.size()
         return new PowerFile(memory, node, { path, real })
@@ -85,7 +85,7 @@ class PowerFile implements File {
 
   async read(target: Uint8Array, position: number): Promise<number> {
     const length = Math.min(target.length, Math.max(this.#length - position, 0))
-    // Taken before the read: writes that reach the real file meanwhile may or may not be in what is read.
+    // Snapshot first: the read may miss writes that are flushed to the real file while it runs.
     const unsynced = [...this.#node.unsynced]
     const within = target.subarray(0, length)
     const count = await this.#real.read(within, position)
@@ -105,7 +105,7 @@ class PowerFile implements File {
     const tears = random.chance(TEAR_CHANCE)
     if (!tears && this.#memory.unsyncedBytes <= this.#memory.unsyncedBytesMax) return
     const sectors = random.integer(Math.ceil(write.bytes.length / SECTOR_BYTES) + 1)
-    await this.#inTurn(async () => {
+    await this.#serialized(async () => {
       if (tears && this.#node.unsynced.includes(write))
         await this.#real.write([write.bytes.subarray(0, sectors * SECTOR_BYTES)], position)
       await this.#enforceLimit()
@@ -114,9 +114,9 @@ class PowerFile implements File {
 
   async writeDurable(pieces: readonly Uint8Array[], position: number): Promise<void> {
     const write = this.#keep(pieces, position)
-    if (this.#memory.syncDoesNothing) return this.#inTurn(() => this.#enforceLimit())
+    if (this.#memory.syncDoesNothing) return this.#serialized(() => this.#enforceLimit())
     const end = position + write.bytes.length
-    await this.#inTurn(async () => {
+    await this.#serialized(async () => {
       const older: UnsyncedWrite[] = []
       for (const other of this.#node.unsynced) {
         if (other === write) break
@@ -131,7 +131,7 @@ class PowerFile implements File {
 
   async sync(): Promise<void> {
     if (this.#memory.syncDoesNothing) return
-    await this.#inTurn(async () => {
+    await this.#serialized(async () => {
       const unsynced = [...this.#node.unsynced]
       for (const write of unsynced) await this.#real.write([write.bytes], write.position)
       await this.#real.sync()
@@ -139,9 +139,9 @@ class PowerFile implements File {
     })
   }
 
-  /** Truncates the real file at once: one of the outcomes that a power cut may have. */
+  /** Truncates the real file immediately, which is one possible outcome after a power cut. */
   async truncate(length: number): Promise<void> {
-    await this.#inTurn(async () => {
+    await this.#serialized(async () => {
       for (const write of this.#node.unsynced.splice(0)) {
         this.#memory.unsyncedBytes -= write.bytes.length
         const rest = write.bytes.subarray(0, Math.max(length - write.position, 0))
@@ -176,7 +176,7 @@ class PowerFile implements File {
     }
   }
 
-  #inTurn<T>(action: () => Promise<T>): Promise<T> {
+  #serialized<T>(action: () => Promise<T>): Promise<T> {
     const turn = this.#node.turn.then(action)
     this.#node.turn = turn.catch(() => undefined)
     return turn

@@ -1,7 +1,7 @@
 /**
- * The file names of a power disk. Calls see a view in memory; the real directory follows when it is synced, or earlier by chance,
- * as a kernel may write its journal at any time. Until then a new file has a hidden name in the real directory. Hidden files that
- * are left after a kill are creations that were lost; they are removed when the directory is first used.
+ * The directory entries of a power disk. Calls see an in-memory view. The real directory catches up on fsync, or earlier
+ * at random, as a kernel may commit its journal at any time. Until then a new file has a hidden name. Hidden files left
+ * after a kill are lost creations, and are removed when the directory is first used.
  */
 import { posix } from 'node:path'
 import { type Disk, DiskError } from '../../base/host.ts'
@@ -13,14 +13,14 @@ const { basename, dirname, join } = posix
 const HIDDEN_PREFIX = '.unsynced-'
 const FOLLOW_CHANCE = 0.3
 
-/** A file or a directory, and where the real disk has it now. */
+/** A file or directory, with its current path on the real disk. */
 export interface PowerNode {
   realPath: string
   /** Bytes written and not synced, oldest first; see power-disk.ts. */
   readonly unsynced: { readonly position: number; readonly bytes: Buffer }[]
   /** Length as calls see it; undefined until the file is first opened. */
   length: number | undefined
-  /** Settles after the last call on the real file: they run one at a time. */
+  /** Serializes calls on the real file. */
   turn: Promise<unknown>
 }
 
@@ -48,7 +48,7 @@ export class PowerNames {
     return [...view.names.keys()].toSorted()
   }
 
-  /** Runs an action on a file or directory, whose real path does not change meanwhile. */
+  /** Runs an action on a file or directory, keeping its real path stable meanwhile. */
   use<T>(path: string, action: (node: PowerNode) => Promise<T>): Promise<T> {
     return this.#mutex.run(async () => action(await this.#find(path)))
   }

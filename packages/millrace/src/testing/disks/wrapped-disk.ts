@@ -1,6 +1,6 @@
 /**
- * A disk, or a file of one, with some calls replaced by a test. Every other call is passed on by name: the originals are instances
- * of classes, whose methods a spread would leave out.
+ * Wraps a disk or a file so that a test can override some methods. The rest are forwarded explicitly, because a spread
+ * would omit the prototype methods of a class instance.
  */
 import type { Disk, File } from '../../base/host.ts'
 

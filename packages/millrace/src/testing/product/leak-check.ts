@@ -1,6 +1,6 @@
 /**
- * At rest everything is zero: once no client waits for anything, a server and its clients have given back all that they took, and the
- * disk has only what the state needs. Every simulation of the whole product ends with this check. It names what is left.
+ * The leak check that ends every whole-system simulation. Once all clients are idle, the server and the clients must have
+ * released every resource, and the disk must hold only what the state needs. A failure names what is left.
  */
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import type { Store, StoreStats } from '../../client/store.ts'
@@ -13,11 +13,11 @@ import type { SimDisk } from '../sim/sim-disk.ts'
 import type { SimNode, World } from '../sim/world.ts'
 
 /**
- * Leases of transactions whose clients were killed run out, and lost connections are noticed: after a quarter of an hour, if the system repeats
- * what a machine without power has not taken.
+ * Long enough for the transaction leases of killed clients to expire, and for dead connections to be detected. That
+ * takes about 15 minutes if the kernel is retransmitting to a powered-off machine.
  */
 const REST_MS_MAX = 1_000_000
-/** Calls to the disk and messages that are under way end. Every timer of a closed client or server must be cancelled. */
+/** Time for disk calls and messages in flight to finish. A closed client or server must cancel all its timers. */
 const CLOSING_MS_MAX = 1000
 const STEP_MS = 100
 /** Small files, to save time. */
@@ -25,10 +25,10 @@ const LOG = { fileBytesFirst: 64 * 1024, fileBytesMax: 256 * 1024 }
 /** A log keeps the current file, the next one, and some for reuse, besides those with live bytes. */
 export const EMPTY_FILES_MAX = 5
 
-/** Closes the clients of a program that has nothing to do any more. */
+/** Checks that idle clients hold no resources, then closes them. */
 export async function closeAndCheckLeaks(world: World, stores: readonly Store[]): Promise<void> {
   const left = (): string[] => stores.flatMap((store) => leftIn(takenBy(store.stats())))
-  await untilNone(world, 'Clients that wait for nothing', left)
+  await untilNone(world, 'Idle clients', left)
   await closeAll(world, stores)
 }
 
@@ -45,7 +45,7 @@ function takenBy({ calls, pendingBytes, writeBufferBytes, open }: StoreStats): R
   return { calls, pendingBytes, writeBufferBytes, open }
 }
 
-/** Closes a server whose clients are all closed or dead. */
+/** Stops a server subject clients are all closed or dead, and checks its memory, handles and files for leaks. */
 export async function stopAndCheckLeaks(world: World, node: SimNode, server: Server): Promise<void> {
   const { store } = server
   await untilNone(world, 'A server without clients', () => leftInServer(server))
@@ -57,11 +57,11 @@ export async function stopAndCheckLeaks(world: World, node: SimNode, server: Ser
   await untilNothingHeld(world)
 }
 
-/** Processes that have closed everything have no timer, port, connection, file or lock. */
+/** Waits until no running process holds a timer, port, connection, file or lock. Throws if one remains. */
 export async function untilNothingHeld(world: World, nodes: readonly SimNode[] = world.nodes): Promise<void> {
   const left = (): string[] =>
     nodes.flatMap((node) => (node.running ? node.held.map((what) => `${node.name}: ${what}`) : []))
-  await untilNone(world, 'Processes that have closed everything', left, CLOSING_MS_MAX)
+  await untilNone(world, 'Closed processes', left, CLOSING_MS_MAX)
 }
 
 function leftInServer(server: Server): string[] {
@@ -74,9 +74,9 @@ function leftInServer(server: Server): string[] {
   return [...leftIn({ clients, ...taken, inFlightBytes, replyBytes, pinnedBytes, full }), ...transients]
 }
 
-/** Files of the log that hold nothing, where there are too many of them. */
+/** Log files without live bytes, if there are more than the log should keep. */
 function leftInLog({ directory, containers }: SegmentStore, disk: SimDisk): string[] {
-  // All files are kept that may have bytes of a damaged container.
+  // The log keeps every file that may hold bytes of a quarantined container.
   if (containers.some(({ failure }) => failure !== undefined)) return []
   const path = `${directory}/log`
   const { fileNumbers } = parseNames([...disk.tree.directory(path).names.keys()])
@@ -85,18 +85,18 @@ function leftInLog({ directory, containers }: SegmentStore, disk: SimDisk): stri
   return empty.length > EMPTY_FILES_MAX ? empty.map((file) => `file ${file} without live bytes`) : []
 }
 
-/** The next start must find the same live bytes, and no file may be there that has no purpose. */
+/** Checks that no temporary files remain, and that recovery finds the same live bytes. */
 async function checkFiles({ host, disk }: SimNode, store: SegmentStore): Promise<void> {
   const { directory, containers } = store
   const path = `${directory}/log`
   const { unfinished } = parseNames([...disk.tree.directory(path).names.keys()])
   deepStrictEqual(unfinished, [], 'A closed log has temporary files')
-  const sound = containers.filter(({ failure }) => failure?.code === 'closed')
-  const before = liveBytes({ containers: sound, disk, path })
+  const healthy = containers.filter(({ failure }) => failure?.code === 'closed')
+  const before = liveBytes({ containers: healthy, disk, path })
   const again = await openSegmentStore({ host, directory, log: LOG })
-  if (sound.length === containers.length)
-    strictEqual(again.stateMemory.bytes, store.stateMemory.bytes, 'A start counts other memory')
-  checkLiveBytes(before, { containers: sound.map(({ id }) => again.containers[id]!), disk, path })
+  if (healthy.length === containers.length)
+    strictEqual(again.stateMemory.bytes, store.stateMemory.bytes, 'State memory differs after recovery')
+  checkLiveBytes(before, { containers: healthy.map(({ id }) => again.containers[id]!), disk, path })
   await again.close()
 }
 
@@ -112,7 +112,7 @@ interface LiveBytesOptions {
   readonly disk: SimDisk
   /** The directory of the log. */
   readonly path: string
-  /** What later files hold counts as if this one held it. */
+  /** Bytes in later files are attributed to this file. */
   readonly lastFile?: number
 }
 
@@ -138,16 +138,16 @@ export function totalsOf(bytes: LiveBytes): LiveBytes {
   }))
 }
 
-/** Checks that a start has found what was there before. It may have copied the last file to a new one. */
+/** Checks that recovery found the same live bytes. It may have copied the last file to a new one. */
 export function checkLiveBytes(before: LiveBytes, options: Omit<LiveBytesOptions, 'lastFile'>): void {
   const lastFile = Math.max(...before.map(({ file }) => file))
-  deepStrictEqual(liveBytes({ ...options, lastFile }), before, 'A start finds other live bytes')
+  deepStrictEqual(liveBytes({ ...options, lastFile }), before, 'Live bytes differ after recovery')
 }
 
 /** Waits until nothing is left. */
 async function untilNone(
   world: World,
-  whose: string,
+  subject: string,
   left: () => readonly string[],
   msMax = REST_MS_MAX,
 ): Promise<void> {
@@ -155,12 +155,13 @@ async function untilNone(
   for (;;) {
     const now = left()
     if (now.length === 0) return
-    if (world.nowMs >= endMs) throw new Error(`${whose} should have nothing left at rest: ${now.join(', ')}`)
+    if (world.nowMs >= endMs)
+      throw new Error(`${subject} should have nothing left at rest: ${now.join(', ')}`)
     await world.sleep(STEP_MS)
   }
 }
 
-/** Names what is not zero. */
+/** Describes the non-zero entries. */
 export function leftIn(taken: Readonly<Record<string, number>>): string[] {
   return Object.entries(taken)
     .filter(([, amount]) => amount !== 0)

@@ -1,6 +1,6 @@
 /**
- * Bugs that a store like this might have. The simulation must detect each of them; otherwise a run without a finding would prove
- * nothing. They are planted through the host or the controller where that is possible, and else by replacing a method for a while.
+ * Mutation tests for the simulator: plausible bugs that it must detect, or else a clean run would prove nothing. Each is
+ * planted through the host or the controller if possible, and otherwise by temporarily patching a method.
  */
 import { crc32 } from 'node:zlib'
 import { writeSafeInt64 } from '../../base/bytes.ts'
@@ -22,7 +22,7 @@ import { wrapDisk, wrapFile } from '../disks/wrapped-disk.ts'
 import type { Planted } from './crashing-server.ts'
 
 export interface PlantedBug {
-  /** The scenario that detects it; `elastic` if absent. */
+  /** The scenario that detects it. Default: `elastic`. */
   readonly scenario?: 'containers' | 'groups'
   readonly planted?: Planted
   /** Plants the bug and returns a function that removes it. */
@@ -48,9 +48,9 @@ export type BugName =
   | 'writers of closed connections kept'
   /** A client that is closed keeps its connections to the server. */
   | 'connections of closed clients kept'
-  /** Memory is used for other bytes while a reader still holds it. */
+  /** A buffer is reused while a reader still holds it. */
   | 'memory reused too early'
-  /** A start skips what became durable while the last checkpoint was written. */
+  /** Recovery skips operations that became durable while the last checkpoint was being written. */
   | 'checkpoint claims too much'
   /** The bytes of a deleted segment are freed before the deletion is durable. */
   | 'bytes freed too early'
@@ -58,11 +58,11 @@ export type BugName =
   | 'append after the seal'
   /** Two readers change the state of their group at once. */
   | 'conditional append not checked'
-  /** A server goes on in a folder that somebody has put in the place of its own. */
-  | 'replaced folder not noticed'
-  /** What could not be written because the disk was full counts as written. */
+  /** A server keeps writing after its data directory has been replaced. */
+  | 'replaced directory not noticed'
+  /** A write that failed with ENOSPC counts as written. */
   | 'full disk not noticed'
-  /** Now and then readers take those on other machines for dead, since they do not see their processes. */
+  /** Readers sometimes consider peers on other machines dead, because they cannot see their processes. */
   | 'unseen process taken for gone'
   /** A truncation frees the first byte after it, too. */
   | 'truncation frees too much'
@@ -91,7 +91,7 @@ export const PLANTED_BUGS: Readonly<Record<BugName, PlantedBug>> = {
     replace: () => changeAppends((request) => ({ ...request, expectedOffset: -1 })),
   },
   'unseen process taken for gone': { scenario: 'groups', planted: { client: seeingNothing } },
-  'replaced folder not noticed': { planted: { host: withoutCheck } },
+  'replaced directory not noticed': { planted: { host: withoutCheck } },
   'full disk not noticed': { scenario: 'containers', planted: { host: (host) => onLog(host, unlessFull) } },
   'truncation frees too much': { scenario: 'containers', replace: freeOneMore },
 }
@@ -152,7 +152,7 @@ function unlessFull(file: File): File {
 
 const FRAME_MAGIC = 0x4d72_4672
 
-/** Writes epoch 1 into every header, of files as well as of frames and marks, with a matching checksum. */
+/** Writes epoch 1 into every header of a file, frame or end marker, with a matching checksum. */
 function inFirstEpoch(file: File): File {
   const changed = (pieces: readonly Uint8Array[], position: number): Uint8Array[] => {
     const [first, ...rest] = pieces

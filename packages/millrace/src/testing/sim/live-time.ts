@@ -1,10 +1,10 @@
 /**
- * Runs a simulated world inside an ordinary program, which calls it and awaits the answers. `Timeline.run` is for the opposite
- * case: a scenario that runs inside the world.
+ * Drives a simulated world from ordinary code that calls into it and awaits the results, as `testStore` needs.
+ * `Timeline.run` covers the opposite case: a scenario that runs inside the world.
  *
- * Events that are due run by themselves, one per turn of the event loop, so calls that need only disk and network complete
- * while virtual time stands still. Time also skips over short pauses, such as the one between two attempts of a call.
- * Everything else, such as the end of a lease, waits for `advance`.
+ * Due events run automatically, one per event-loop iteration, so calls that need only disk and network complete while
+ * virtual time stands still. Time also skips short pauses, such as a retry backoff. Anything longer, such as the expiry
+ * of a lease, waits for `advance`.
  */
 import { assert } from '../../base/assert.ts'
 import type { Timeline } from './sim-clock.ts'
@@ -17,9 +17,9 @@ interface Advance {
 
 export class LiveTime {
   readonly #timeline: Timeline
-  /** In the order of the calls, and so of their targets. */
+  /** In call order, which is also the order of their target times. */
   readonly #advances: Advance[] = []
-  /** Whether a turn is scheduled. */
+  /** Whether an iteration is scheduled. */
   #awake = false
 
   constructor(timeline: Timeline) {
@@ -27,7 +27,7 @@ export class LiveTime {
     timeline.onScheduled = () => this.#wake()
   }
 
-  /** Lets time pass. Resolves when everything that came due has run, and all that it led to without a further pause. */
+  /** Advances time. Resolves when all due events have run, including those that they scheduled without a delay. */
   advance(delayMs: number): Promise<void> {
     assert(Number.isFinite(delayMs) && delayMs >= 0, `Time cannot pass for ${delayMs} ms`)
     const fromUs = this.#advances.at(-1)?.targetUs ?? this.#timeline.nowUs
@@ -40,16 +40,16 @@ export class LiveTime {
   #wake(): void {
     if (this.#awake) return
     this.#awake = true
-    nextLoopIteration(() => this.#turn())
+    nextLoopIteration(() => this.#iterate())
   }
 
-  #turn(): void {
+  #iterate(): void {
     this.#awake = false
     const { nextUs } = this.#timeline
     const targetUs = this.#advances[0]?.targetUs
     const due = nextUs !== undefined && nextUs <= Math.max(this.#timeline.nowUs, targetUs ?? 0)
     if (due || (targetUs === undefined && this.#timeline.hasUrgent)) {
-      // Before the event runs: if its callback throws, the others still run.
+      // Wake first, so that later events still run if this callback throws.
       this.#wake()
       this.#timeline.step()
     } else if (targetUs !== undefined) {

@@ -1,6 +1,6 @@
 /**
- * Turns of the event loop that fake timers do not stop. Test libraries replace setTimeout and setImmediate, both as globals and in
- * their modules, before or after this module loads. They do not replace `MessageChannel`.
+ * A `setImmediate` that fake timers cannot stop. Test libraries replace setTimeout and setImmediate, both as globals and
+ * in their modules, before or after this module loads. They do not replace `MessageChannel`.
  */
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 
@@ -8,12 +8,12 @@ let ports: { readonly send: MessagePort; readonly receive: MessagePort } | undef
 let callbacks: (() => void)[] = []
 
 /**
- * Calls back in a later turn, when all promises that can settle have settled. Keeps the process alive until then. An error
- * that the callback throws is an uncaught exception.
+ * Calls back in a later event-loop iteration, after all microtasks have drained. Keeps the process alive until then. An
+ * error thrown by the callback is an uncaught exception.
  */
 export function nextLoopIteration(callback: () => void): void {
   ports ??= open()
-  // One message serves all callbacks of a turn.
+  // One message serves all callbacks of an iteration.
   if (callbacks.push(callback) > 1) return
   ports.receive.ref()
   ports.send.postMessage(undefined)

@@ -6,16 +6,16 @@ import { nextLoopIteration } from './loop-iteration.ts'
 /** Simulated time starts on a fixed day, so that timestamps are the same in every run. */
 export const START_MS: number = Date.UTC(2026, 0, 1)
 
-/** `LiveTime` skips over shorter timers by itself; longer ones wait for its `advance`. */
+/** `LiveTime` skips shorter timers automatically; longer ones need its `advance`. */
 const PAUSE_MS_MAX = 1000
 
-/** One run of a simulated process. Its callbacks never run once it has ended, and are held back while it is paused. */
+/** One incarnation of a simulated process. Its callbacks are deferred while it is paused, and dropped once it ends. */
 export class SimProcess {
   readonly name: string
   readonly machine: string
-  /** Until then the process computes without a pause: its own clock has moved on, and its callbacks wait. */
+  /** The process is CPU-bound until this time: its clock has already advanced, and its callbacks are delayed. */
   busyUntilUs = 0
-  /** The whole machine sleeps, and answers nothing. */
+  /** The whole machine is suspended, so not even its kernel responds. */
   asleep = false
   #ended = false
   #held: (() => void)[] | undefined
@@ -42,7 +42,7 @@ export class SimProcess {
     this.#held ??= []
   }
 
-  /** Returns the callbacks that came due during the pause. */
+  /** Returns the callbacks that became due during the pause. */
   resume(): readonly (() => void)[] {
     const held = this.#held ?? []
     this.#held = undefined
@@ -70,15 +70,15 @@ export class DeadlockError extends Error {
 }
 
 /**
- * Virtual time in whole microseconds: a queue of events, ordered by time and then by insertion. Between two events the real
- * event loop takes a whole turn, so that every promise that can settle has settled.
+ * The discrete-event scheduler. Virtual time is in whole microseconds, and events are ordered by time, then by
+ * insertion. A full iteration of the real event loop runs between two events, so all pending microtasks have drained.
  */
 export class Timeline {
   /** Called after each `schedule`. */
   onScheduled: () => void = () => undefined
   readonly #trace: Trace
   readonly #queue: Event[] = []
-  /** Future events that `LiveTime` advances to by itself. */
+  /** Future events that `LiveTime` advances to automatically. */
   readonly #urgent = new Set<Event>()
   #nowUs = 0
   #orderLast = 0
@@ -110,7 +110,7 @@ export class Timeline {
 
   /**
    * Runs the callback after the delay, unless the process has ended by then. Returns a function that cancels it.
-   * `LiveTime` does not advance to a `patient` event by itself.
+   * `LiveTime` does not advance to a `patient` event automatically.
    */
   schedule(
     kind: string,
@@ -119,7 +119,7 @@ export class Timeline {
     callback: () => void,
     { patient = false }: { patient?: boolean } = {},
   ): () => void {
-    assert(delayMs >= 0, `Nothing can be scheduled ${delayMs} ms ahead`)
+    assert(delayMs >= 0, `Invalid delay: ${delayMs} ms`)
     const timeUs = this.#nowUs + Math.ceil(delayMs * 1000)
     const event: Event = { timeUs, order: ++this.#orderLast, kind, process, callback }
     this.#push(event)
@@ -131,7 +131,7 @@ export class Timeline {
     }
   }
 
-  /** What a process has scheduled, with the time that is left. What is on its way to it from the network does not count. */
+  /** Describes the pending events of a process, for the leak check. Network deliveries are excluded. */
   pendingOf(process: SimProcess): string[] {
     return this.#queue
       .filter((event) => event.process === process && isAlive(event) && !event.kind.startsWith('net-'))
@@ -151,8 +151,8 @@ export class Timeline {
   }
 
   /**
-   * Runs events until `main` settles. Rejects if no event is left, or after `limitMs` of virtual time. While `isHeld` returns true, virtual
-   * time stands still and only the real event loop goes on.
+   * Runs events until `main` settles. Rejects if no event is left, or after `limitMs` of virtual time. While `isHeld`
+   * returns true, virtual time stands still and only the real event loop runs.
    */
   run<T>(main: Promise<T>, limitMs: number, isHeld: () => boolean = () => false): Promise<T> {
     return new Promise((resolve, reject) => {
@@ -192,7 +192,7 @@ export class Timeline {
     }
     this.#urgent.delete(event)
     this.#trace.note(event.timeUs, event.kind, event.process.name, event.order)
-    // A paused process runs it later, unless it cancels it first.
+    // Read the callback late: a paused process may cancel the event before it resumes.
     event.process.run(() => event.callback?.())
   }
 
@@ -245,14 +245,14 @@ function isBefore(left: Event, right: Event): boolean {
 
 /** The clock of one process. */
 export class SimClock implements Clock {
-  /** May be changed at any time: the wall clock then jumps, `monotonicMs` does not. */
+  /** Changing this steps the wall clock without affecting `monotonicMs`. */
   wallOffsetMs = 0
   readonly #timeline: Timeline
   readonly #process: SimProcess
   readonly #bootMs: number
   readonly #startMs: number
   #sleptMs = 0
-  /** The time that `monotonicMs` shows while the machine sleeps. */
+  /** The value of `monotonicMs` while the machine is suspended. */
   #stoppedMs: number | undefined
 
   constructor(timeline: Timeline, process: SimProcess, options: { bootMs: number; startMs: number }) {
@@ -274,7 +274,7 @@ export class SimClock implements Clock {
     return Math.max(this.#timeline.nowUs, this.#process.busyUntilUs) / 1000
   }
 
-  /** The machine falls asleep: the wall clock goes on, but `monotonicMs` and timers stand still. */
+  /** Suspends the machine: the wall clock keeps running, but `monotonicMs` and timers stop. */
   stop(): void {
     this.#stoppedMs ??= this.monotonicMs()
   }

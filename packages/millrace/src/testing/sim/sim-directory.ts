@@ -1,6 +1,7 @@
 /**
- * The file names of the simulated disk, in two versions: as calls see them, and as a power cut would leave them. A creation,
- * rename or removal is pending until its directory is synced; a power cut keeps some pending changes and loses the others.
+ * The directory entries of the simulated disk, in two versions: the visible one, and the durable one that survives a
+ * power cut. A create, rename or unlink is pending until its directory is fsynced. A power cut keeps some pending
+ * changes and loses the others.
  */
 import { DiskError } from '../../base/host.ts'
 import { Inode } from './sim-inode.ts'
@@ -23,12 +24,12 @@ type Change =
       readonly node: Inode | Directory
     }
 
-/** The root and all below it. */
+/** All directories of one disk. */
 export class DirectoryTree {
   readonly #root = new Directory()
   #pending: Change[] = []
 
-  /** Every file that has a name. */
+  /** Every file that is still linked. */
   get inodes(): Inode[] {
     return [...inodesBelow(this.#root)]
   }
@@ -37,7 +38,7 @@ export class DirectoryTree {
     let node: Inode | Directory | undefined = this.#root
     for (const name of namesOf(path)) node = node instanceof Directory ? node.names.get(name) : undefined
     if (node instanceof Directory) return node
-    throw new DiskError(node === undefined ? 'not-found' : 'io', path, `${path} is no directory`)
+    throw new DiskError(node === undefined ? 'not-found' : 'io', path, `${path} is not a directory`)
   }
 
   inode(path: string): Inode {
@@ -57,7 +58,7 @@ export class DirectoryTree {
     return node
   }
 
-  /** The new directories are durable at once, as `Disk.makeDirectory` promises. */
+  /** The new directories are durable immediately, as `Disk.makeDirectory` promises. */
   makeDirectory(path: string): void {
     let directory = this.#root
     for (const name of namesOf(path)) {
@@ -96,7 +97,7 @@ export class DirectoryTree {
     this.#pending.push({ kind: 'remove', directory, name })
   }
 
-  /** Whether the path leads to this directory, and not to another that has its name now. */
+  /** Whether the path still resolves to this directory, rather than to a replacement. */
   isAt(path: string, directory: Directory): boolean {
     try {
       return this.directory(path) === directory
@@ -105,14 +106,14 @@ export class DirectoryTree {
     }
   }
 
-  /** Removes a directory with all that is in it, durably. */
+  /** Removes a directory recursively and durably. */
   removeTree(path: string): void {
     const { directory, name } = this.#locate(path)
     directory.names.delete(name)
     directory.durable.delete(name)
   }
 
-  /** Moves a directory durably, with all that is in it. */
+  /** Moves a directory and its contents durably. */
   moveTree(from: string, to: string): void {
     const moved = this.directory(from)
     this.removeTree(from)
@@ -121,7 +122,7 @@ export class DirectoryTree {
     directory.durable.set(name, moved)
   }
 
-  /** The changes that a sync of this directory makes durable if it begins now. */
+  /** The changes that an fsync of this directory would make durable if it started now. */
   pendingIn(directory: Directory): readonly Change[] {
     return this.#pending.filter(
       (change) =>
@@ -135,7 +136,7 @@ export class DirectoryTree {
     this.#pending = this.#pending.filter((change) => !committed.has(change))
   }
 
-  /** Applies a power cut: a journaling file system keeps a prefix of the pending changes, others keep any of them. */
+  /** Applies a power cut: a journaling file system keeps a prefix of the pending changes, others keep any subset. */
   loseUnsynced(random: SimRandom): void {
     const ordered = random.chance(0.5)
     const prefix = random.integer(this.#pending.length + 1)

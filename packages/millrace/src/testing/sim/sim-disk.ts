@@ -1,8 +1,8 @@
 /**
  * The disk of one simulated machine. It outlives the processes on it: `attach` gives each process its own view.
  *
- * A call takes effect at a random moment and answers later, so overlapping calls take effect in any order. If the process
- * dies before a call took effect, the call may have happened, or half of it, or nothing.
+ * A call takes effect after a random delay, so concurrent calls take effect in any order. If the process dies first,
+ * the call is applied fully, partly or not at all.
  */
 import { assert } from '../../base/assert.ts'
 import { type Disk, DiskError, type DiskErrorCode, type File, type Lock } from '../../base/host.ts'
@@ -37,15 +37,15 @@ const USES_NAMES: ReadonlySet<DiskAction> = new Set([
   'sync-directory',
 ])
 
-/** Makes calls fail. `write` includes durable writes, and `sync` the sync within them. */
+/** An injected I/O error. `write` also matches durable writes, and `sync` also matches the sync inside them. */
 export interface DiskFault {
   readonly action: DiskAction
-  /** Every path if absent. */
+  /** Default: every path. */
   readonly path?: (path: string) => boolean
   readonly code?: DiskErrorCode
-  /** Probability that a matching call fails; 1 if absent. */
+  /** Probability that a matching call fails. Default: 1. */
   readonly chance?: number
-  /** Number of calls that fail; without limit if absent. */
+  /** Number of calls that fail. Default: unlimited. */
   readonly times?: number
 }
 
@@ -71,9 +71,9 @@ export class SimDisk {
   /** May be changed at any time. */
   delays: DiskDelays = DELAYS
   capacityBytes: number = Number.POSITIVE_INFINITY
-  /** Whether that is the quota of a user, which many file systems do not count when they are asked for what is free. */
+  /** Whether `capacityBytes` is a user quota, which many file systems leave out of their reported free space. */
   hasQuota = false
-  /** Whether every write needs new room, also where the file has bytes already, as on btrfs and ZFS. */
+  /** Whether overwrites also need free space, as on btrfs and ZFS. */
   copyOnWrite = false
   readonly tree: DirectoryTree = new DirectoryTree()
   readonly random: SimRandom
@@ -83,7 +83,7 @@ export class SimDisk {
   readonly #locks = new Map<Directory, { holder: string; process: SimProcess }>()
   /** Open files, with the process that opened them. */
   readonly #open = new Map<File, SimProcess>()
-  /** Calls that have not taken effect. `half` runs, by chance, if the process dies now. */
+  /** Calls in flight. If the process dies, `half` may run to apply a call partly. */
   readonly #unfinished = new Set<{
     process: SimProcess
     action: DiskAction
@@ -103,7 +103,7 @@ export class SimDisk {
     return new SimDiskView(this, process)
   }
 
-  /** Makes calls fail from now on. Returns a function that ends it. */
+  /** Injects a fault. Returns a function that removes it. */
   inject(fault: DiskFault): () => void {
     const entry = { fault, timesLeft: fault.times ?? Number.POSITIVE_INFINITY }
     this.#faults.push(entry)
@@ -112,7 +112,7 @@ export class SimDisk {
     }
   }
 
-  /** Calls back once, as soon as `writes` writes are under way at the same time. Returns a function that cancels it. */
+  /** Calls back once, when `writes` writes are in flight together. Returns a function that cancels the callback. */
   whenWriting(writes: number, callback: () => void): () => void {
     this.#awaited = { writes, callback }
     return () => {
@@ -120,7 +120,7 @@ export class SimDisk {
     }
   }
 
-  /** Ends the calls and locks of a process that died. The page cache stays, with everything that was not synced. */
+  /** Ends the calls and locks of a dead process. The page cache survives, including unsynced data. */
   kill(process: SimProcess): void {
     for (const call of this.#unfinished) {
       if (call.process !== process) continue
@@ -146,7 +146,7 @@ export class SimDisk {
     this.#open.delete(file)
   }
 
-  /** Applies a power cut: any part of what was not synced may be left. */
+  /** Applies a power cut: any subset of the unsynced data may survive. */
   losePower(process: SimProcess): void {
     this.kill(process)
     this.tree.loseUnsynced(this.random)
@@ -169,27 +169,27 @@ export class SimDisk {
     })
   }
 
-  /** Makes the page with this byte unreadable, as a bad sector does, until it is written again, or the function called that is returned. */
+  /** Makes the page at `position` unreadable, like a bad sector. A write or the returned function repairs it. */
   losePage(path: string, position: number): () => void {
     return this.tree.inode(path).losePage(position)
   }
 
-  /** Copies a block to where it does not belong, as a misdirected write does. */
+  /** Copies a block to the wrong position, like a misdirected write. */
   misdirect(path: string, block: { from: number; to: number; length: number }): void {
     this.damage(path, (bytes) => bytes.copyWithin(block.to, block.from, block.from + block.length))
   }
 
-  /** Deletes a directory with all that is in it, as a person may at any time. Files that are open can still be used. */
+  /** Deletes a directory recursively, as an operator might. Open files stay usable. */
   removeTree(path: string): void {
     this.tree.removeTree(path)
   }
 
-  /** Moves a directory, as a person may at any time. Files that are open stay open. */
+  /** Moves a directory, as an operator might. Open files stay usable. */
   moveTree(from: string, to: string): void {
     this.tree.moveTree(from, to)
   }
 
-  /** Whether a call is under way that finds a file by its name. */
+  /** Whether a call that resolves a path is in flight. */
   get usesNames(): boolean {
     for (const { action } of this.#unfinished) if (USES_NAMES.has(action)) return true
     return false
@@ -201,7 +201,7 @@ export class SimDisk {
     return total
   }
 
-  /** The number of bytes that a write at this position has room for. */
+  /** How many bytes a write at this position can store before the disk is full. */
   writableBytes(inode: Inode, position: number): number {
     if (this.capacityBytes === Number.POSITIVE_INFINITY) return Number.POSITIVE_INFINITY
     const newBytes = Math.max(this.capacityBytes - this.usedBytes, 0)
@@ -216,7 +216,7 @@ export class SimDisk {
     meanMs: number
     size?: number
     effect: () => T
-    /** What may have happened if the process dies before the effect. */
+    /** The partial effect that may apply if the process dies before `effect`. */
     half?: (() => void) | undefined
     /** The second step, for calls that wait for the platter. */
     after?: { meanMs: number; effect: (first: T) => void; half?: (() => void) | undefined } | undefined
@@ -224,11 +224,11 @@ export class SimDisk {
     const { process, action, path, after } = call
     return new Promise<T>((resolve, reject) => {
       const step = (meanMs: number, half: (() => void) | undefined, effect: () => void): void => {
-        // What a process had in hand when it died may still call. Such a call never takes effect.
+        // Promise callbacks of a dead process can still make calls. These never take effect.
         if (process.ended) return
         const unfinished = { process, action, half }
         this.#unfinished.add(unfinished)
-        this.#tellOfWrites()
+        this.#checkAwaitedWrites()
         this.#timeline.schedule(`disk-${action}`, process, this.#delay(meanMs), () => {
           this.#unfinished.delete(unfinished)
           try {
@@ -240,7 +240,7 @@ export class SimDisk {
       }
       step(call.meanMs, call.half, () => {
         this.#trace.note(this.#timeline.nowUs, action, path, call.size ?? 0)
-        // An injected failure of a sync comes at its end, in `#writeBack`.
+        // An injected fsync failure is raised at the end of the call, in `#writeBack`.
         if (action !== 'sync') this.failIfInjected(action, path)
         const first = call.effect()
         if (after === undefined) return resolve(first)
@@ -281,12 +281,12 @@ export class SimDisk {
     }
   }
 
-  #tellOfWrites(): void {
+  #checkAwaitedWrites(): void {
     if (this.#awaited === undefined) return
     const { writes, callback } = this.#awaited
-    let under = 0
-    for (const { action } of this.#unfinished) if (action === 'write') under++
-    if (under < writes) return
+    let inFlight = 0
+    for (const { action } of this.#unfinished) if (action === 'write') inFlight++
+    if (inFlight < writes) return
     this.#awaited = undefined
     callback()
   }
@@ -311,11 +311,11 @@ class SimDiskView implements Disk {
     const file = (inode: Inode): File =>
       new SimFile(this.#disk, this.#process, { path, inode, writable: mode !== 'read' })
     if (mode === 'create') return this.#change('open', path, () => tree.create(path)).then(file)
-    return this.#look('open', path, () => tree.inode(path)).then(file)
+    return this.#query('open', path, () => tree.inode(path)).then(file)
   }
 
   list(path: string): Promise<string[]> {
-    return this.#look('list', path, () => [...this.#disk.tree.directory(path).names.keys()].toSorted())
+    return this.#query('list', path, () => [...this.#disk.tree.directory(path).names.keys()].toSorted())
   }
 
   makeDirectory(path: string): Promise<void> {
@@ -343,7 +343,7 @@ class SimDiskView implements Disk {
   }
 
   space(path: string): Promise<{ freeBytes: number; totalBytes: number }> {
-    return this.#look('free-bytes', path, () => {
+    return this.#query('free-bytes', path, () => {
       const { capacityBytes, usedBytes, hasQuota } = this.#disk
       const totalBytes = hasQuota ? Number.POSITIVE_INFINITY : capacityBytes
       return { freeBytes: Math.max(totalBytes - usedBytes, 0), totalBytes }
@@ -351,10 +351,10 @@ class SimDiskView implements Disk {
   }
 
   lock(directory: string, holder: string): Promise<Lock> {
-    return this.#look('lock', directory, () => this.#disk.takeLock(directory, holder, this.#process))
+    return this.#query('lock', directory, () => this.#disk.takeLock(directory, holder, this.#process))
   }
 
-  #look<T>(action: DiskAction, path: string, effect: () => T): Promise<T> {
+  #query<T>(action: DiskAction, path: string, effect: () => T): Promise<T> {
     return this.#disk.perform({
       process: this.#process,
       action,
@@ -370,7 +370,7 @@ class SimDiskView implements Disk {
       try {
         effect()
       } catch (error) {
-        // The process that called has died, so its last call has no one to fail to.
+        // The caller is dead, so there is nowhere to report the error.
         assert(error instanceof DiskError, String(error))
       }
     }

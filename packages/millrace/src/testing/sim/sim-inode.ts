@@ -1,12 +1,12 @@
 /**
- * The bytes of one file of the simulated disk, in two versions: the page cache, which calls see, and the platter, which a power
- * cut leaves. A page of 4 KiB that was changed and not yet synced is dirty.
+ * The contents of one simulated file, in two versions: the page cache, which calls see, and the platter, which survives
+ * a power cut. A 4 KiB page that has changed since its last sync is dirty.
  *
- * A page carries the version of its last change. A sync copies the dirty pages when it begins and puts the copy on the
- * platter when it ends; it never overwrites a newer version, and a page that changed meanwhile stays dirty.
+ * Each page carries the version of its last change. An fsync snapshots the dirty pages when it starts and writes the
+ * snapshot to the platter when it ends. It never overwrites a newer version, and a page changed meanwhile stays dirty.
  *
- * A failed sync does what Linux does (measured on 6.18 with ext4): the pages count as clean though the platter has the
- * old bytes, each open file reports the error once, and the next sync succeeds.
+ * A failed fsync behaves as on Linux (measured on 6.18 with ext4): the pages are marked clean although the platter has
+ * the old bytes, each open file reports the error once, and the next fsync succeeds.
  */
 import { assert } from '../../base/assert.ts'
 import type { DiskErrorCode } from '../../base/host.ts'
@@ -15,13 +15,13 @@ import type { SimRandom } from './sim-random.ts'
 const PAGE_BYTES = 4096
 const SECTOR_BYTES = 512
 
-/** A copy of dirty pages, on its way to the platter. */
+/** A copy of dirty pages that is being written back. */
 export interface Snapshot {
   readonly pages: readonly { readonly index: number; readonly version: number; readonly bytes: Buffer }[]
   /** The length that becomes durable with the pages. */
   readonly length: number
   readonly lengthVersion: number
-  /** The length may only grow: another sync may have made a longer one durable. */
+  /** If set, the length may only grow: a concurrent sync may have made a greater length durable. */
   readonly extendOnly: boolean
 }
 
@@ -34,25 +34,25 @@ export class Inode {
   #versionLast = 0
   #lengthVersion = 0
   #platterLengthVersion = 0
-  /** Pages that the platter cannot read, and that are in no cache. */
+  /** Pages on bad sectors that are not cached. */
   readonly #unreadable = new Set<number>()
-  /** Parts that were never written, in order. They take no room. */
+  /** Ranges that were never written, in order. They use no disk space. */
   #holes: readonly { readonly start: number; readonly end: number }[] = []
   /** Counts failed write-backs, as the kernel's errseq does. */
   #errors = 0
-  /** Why the last one failed, which every open file is told. */
+  /** The error code of the last failed write-back, reported to every open file. */
   lastError: DiskErrorCode = 'io'
 
   get length(): number {
     return this.#cache.length
   }
 
-  /** The room that the file takes on the volume. */
+  /** Allocated size: the length minus the holes. */
   get usedBytes(): number {
     return this.#holes.reduce((used, { start, end }) => used - (end - start), this.length)
   }
 
-  /** How many bytes can be written from a position on if there is room for so many new ones. */
+  /** How many bytes can be written at `position` if `newBytes` of free space are available. */
   writableBytes(position: number, newBytes: number): number {
     let at = position
     let left = newBytes
@@ -80,7 +80,7 @@ export class Inode {
     return true
   }
 
-  /** Makes the page with this byte unreadable until it is written again, or the function called that is returned. */
+  /** Makes the page at `position` unreadable. A write or the returned function repairs it. */
   losePage(position: number): () => void {
     const index = Math.floor(position / PAGE_BYTES)
     this.#unreadable.add(index)
@@ -103,7 +103,7 @@ export class Inode {
     else this.#cutHoles(length, old)
     this.#cache.resize(length)
     this.#lengthVersion = ++this.#versionLast
-    // If the file grows again, the part that was cut off reads as zeros, also after a crash.
+    // If the file grows again, the truncated range must read as zeros, even after a crash.
     if (length < old) this.#touch(length, old)
   }
 

@@ -1,6 +1,6 @@
 /**
- * The network between the nodes of a world. A node's name is its host name; any other name, such as 127.0.0.1, is the node
- * itself. Bytes arrive late and in other pieces than they were sent, connections break, and nodes can be cut off.
+ * The simulated network. A node's name is its host name; any other name, such as 127.0.0.1, means the node itself.
+ * Bytes are delayed and re-chunked, connections break, and nodes can be partitioned.
  */
 import {
   type Address,
@@ -24,15 +24,15 @@ import type { Trace } from './trace.ts'
 
 /** Probabilities and delays; may be changed at any time. */
 export interface NetworkConditions {
-  /** Mean one-way delay between nodes; within a node a tenth of it. */
+  /** Mean one-way delay between machines. Within a machine it is a tenth of this. */
   latencyMs: number
   /** Probability that a transfer breaks its connection. */
   breakChance: number
   /** Probability that a connection attempt is refused. */
   refuseChance: number
-  /** Probability that a transfer arrives in other pieces than it was written in. */
+  /** Probability that a transfer arrives in different chunks than it was written in. */
   rechunkChance: number
-  /** Readers take only a few chunks per turn. */
+  /** Readers consume only a few chunks per event-loop iteration. */
   slowReaders: boolean
 }
 
@@ -42,11 +42,11 @@ interface End {
 }
 
 interface Link {
-  /** The side that has connected, and the one that has accepted it. */
+  /** The connecting end, then the accepting end. */
   readonly ends: readonly [End, End]
-  /** What is sent is lost, and nobody is told. */
+  /** Data is dropped silently. */
   isLost: boolean
-  /** Set while the side that has accepted it gets no answer. */
+  /** Set while the accepting end gets no TCP acknowledgements. */
   silence: { readonly sinceUs: number } | undefined
 }
 
@@ -55,8 +55,8 @@ const CONNECT_TIMEOUT_MS = 3000
 /** As on a real machine (`PROBES` in base/node/network.ts). */
 const PROBES_MS = 6000
 const QUIET_MS = 3000
-/** How long Linux repeats what was sent. It sends no probes meanwhile. */
-const REPEATS_MS = 924_000
+/** How long Linux retransmits unacknowledged data. It sends no keep-alive probes meanwhile. */
+const RETRANSMIT_MS = 924_000
 
 export class SimNetwork {
   readonly conditions: NetworkConditions = {
@@ -108,8 +108,8 @@ export class SimNetwork {
   }
 
   /**
-   * Notes which connections have no answer from the other side now. If that stays so, the system of the side that had accepted them gives
-   * them up: soon if it probes a quiet connection, and late if it repeats what was sent.
+   * Updates which connections are unresponsive. If one stays so, the kernel at its accepting end drops it: after seconds
+   * if keep-alive probes fail, but only after about 15 minutes if it is retransmitting data.
    */
   probe(): void {
     for (const link of this.#links) {
@@ -118,26 +118,27 @@ export class SimNetwork {
       if (!isSilent) link.silence = undefined
       else if (link.silence === undefined) {
         link.silence = { sinceUs: this.#timeline.nowUs }
-        this.#giveUpLater(link, PROBES_MS)
+        this.#dropLater(link, PROBES_MS)
       }
     }
   }
 
-  #giveUpLater(link: Link, delayMs: number): void {
+  #dropLater(link: Link, delayMs: number): void {
     const { silence } = link
     const [near, far] = link.ends
-    const giveUp = (): void => {
+    const drop = (): void => {
       if (link.silence !== silence || !this.#links.has(link)) return
-      if (far.connection.unsentBytes > 0 && delayMs < REPEATS_MS) return this.#giveUpLater(link, REPEATS_MS)
+      if (far.connection.unsentBytes > 0 && delayMs < RETRANSMIT_MS)
+        return this.#dropLater(link, RETRANSMIT_MS)
       this.#links.delete(link)
       far.connection.breakOff(reset(far.connection))
       if (link.isLost) return
       this.#carry(far.process, near.process, () => near.connection.breakOff(reset(near.connection)))
     }
-    this.#timeline.schedule('net-probe', far.process, delayMs, giveUp, { patient: delayMs === REPEATS_MS })
+    this.#timeline.schedule('net-probe', far.process, delayMs, drop, { patient: delayMs === RETRANSMIT_MS })
   }
 
-  /** A machine that was without power knows nothing of its former connections, and says so when it is asked again. */
+  /** After a power cut, a machine answers packets of its former connections with a reset. */
   #resetLost(machine: string): void {
     for (const link of this.#links) {
       const [near, far] = link.ends
@@ -148,7 +149,7 @@ export class SimNetwork {
     }
   }
 
-  /** Cuts every node of one side off from every node of the other, both ways. */
+  /** Blocks all traffic between the two sides, in both directions. */
   partition(side: readonly string[], otherSide: readonly string[]): void {
     for (const one of side) {
       for (const other of otherSide) {
@@ -175,10 +176,7 @@ export class SimNetwork {
     }
   }
 
-  /**
-   * What is sent on the open connections from a node to this address is lost from now on, and nobody is told, as if a firewall had forgotten
-   * them.
-   */
+  /** Silently drops all further data on a node's open connections to this address, like a firewall that lost its state. */
   forgetConnections(from: string, to: Address): void {
     for (const link of this.#links) {
       const [{ process, connection }] = link.ends
@@ -188,8 +186,8 @@ export class SimNetwork {
   }
 
   /**
-   * Closes the connections of a process that died. Peers notice at once. If the machine lost power, those that had connected to it notice late,
-   * and those that had accepted its connections only by `probe`.
+   * Closes the connections of a dead process. Peers notice immediately, unless the machine lost power. Then its clients
+   * notice after a delay, and the servers it was connected to notice only through `probe`.
    */
   end(process: SimProcess, options: { power: boolean }): void {
     for (const [key, listener] of this.#listeners)
@@ -213,7 +211,7 @@ export class SimNetwork {
         const delayMs = options.power
           ? this.#random.integer(RESET_DELAY_MS_MAX)
           : this.#latency(process, other.process)
-        // The system ends the connections of a process that was killed in the same way as the process would.
+        // The kernel closes the connections of a killed process normally, without an error.
         const error = options.power ? reset(other.connection) : undefined
         const breakOff = (): void => other.connection.breakOff(error)
         this.#timeline.schedule('net-reset', other.process, delayMs, () =>
@@ -319,7 +317,7 @@ export class SimNetwork {
     }
   }
 
-  /** Whether a system has noted the silence. */
+  /** Whether the peer has been unresponsive long enough for the kernel to show it. */
   #isSilent({ silence }: Link): boolean {
     return silence !== undefined && this.#timeline.nowUs - silence.sinceUs >= QUIET_MS * 1000
   }
@@ -363,7 +361,7 @@ export class SimNetwork {
     const pieces: Buffer[] = []
     const pieceMax = this.#random.pick([3, 30, 1000, 65_536])
     let start = 0
-    // More cuts than this cost time and find nothing new.
+    // More than 50 chunks cost time and find no more bugs.
     while (start < whole.length && pieces.length < 50) {
       const end = Math.min(start + this.#random.between(1, pieceMax), whole.length)
       pieces.push(whole.subarray(start, end))

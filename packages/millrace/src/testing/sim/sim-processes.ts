@@ -1,7 +1,7 @@
 import type { Processes } from '../../base/host.ts'
 import type { SimProcess } from './sim-clock.ts'
 
-/** A machine has another one after each power cut. */
+/** One boot of a machine. A power cut starts a new one. */
 interface Boot {
   readonly atMs: number
 }
@@ -12,7 +12,7 @@ interface Entry {
   readonly running: Set<string>
 }
 
-/** All processes of a world, also those that have ended. Each sees those of its own machine since that was switched on. */
+/** The simulated process table. A process sees only the processes of its own machine and boot. */
 export class SimProcesses {
   readonly #entries: Entry[] = []
   readonly #boots = new Map<string, Boot>()

@@ -5,8 +5,8 @@ const TWO_32 = 2 ** 32
 const TWO_48 = 2 ** 48
 
 /**
- * Chris Doty-Humphrey's sfc32: small, fast, with long periods and only 32-bit arithmetic. A fork is a separate sequence that
- * depends only on the seed and its label, so drawing more numbers from one does not change the others.
+ * A seeded PRNG: Chris Doty-Humphrey's sfc32, which is small, fast and needs only 32-bit arithmetic. A fork is an
+ * independent sequence that depends only on the seed and its label, so drawing from one does not affect the others.
  */
 export class SimRandom implements Random {
   readonly #seed: string
@@ -32,7 +32,7 @@ export class SimRandom implements Random {
       Number.isSafeInteger(bound) && bound >= 1 && bound <= TWO_48,
       `Not a bound for random numbers: ${bound}`,
     )
-    // The bias of a remainder is below 2^-16 for every bound a simulation uses.
+    // The modulo bias is below 2^-16 for every bound that simulations use.
     if (bound <= TWO_32) return bound === TWO_32 ? this.word() : this.word() % bound
     return ((this.word() & 0xffff) * TWO_32 + this.word()) % bound
   }
@@ -52,7 +52,7 @@ export class SimRandom implements Random {
     return probability > 0 && this.ratio() < probability
   }
 
-  /** A whole number from `low` to `high`, both included. */
+  /** An integer from `low` to `high`, inclusive. */
   between(low: number, high: number): number {
     return low + this.integer(high - low + 1)
   }

@@ -1,9 +1,9 @@
 import { World } from './world.ts'
 
 export interface SimulationOptions {
-  /** The scenario fails if it takes longer than this, in virtual time. */
+  /** The scenario fails after this much virtual time. Default: one hour. */
   readonly limitMs?: number
-  /** The command that runs a seed again, without its ` --seed S`. */
+  /** The command that reproduces a run, without ` --seed S`. */
   readonly command?: string
 }
 
@@ -31,7 +31,7 @@ export class SimulationError extends Error {
   }
 }
 
-/** Runs a scenario in a world of its own. An error names the seed and the command that runs it again. */
+/** Runs a scenario in a new world. A failure names the seed and the command that reproduces it. */
 export async function simulate<T>(
   seed: string | number,
   scenario: (world: World) => Promise<T>,
@@ -46,7 +46,7 @@ export async function simulate<T>(
     const reason = error instanceof Error ? error.message : String(error)
     throw new SimulationError(
       `Seed ${seed} failed after ${world.nowMs} ms of simulated time: ${reason}\n` +
-        `Play it again: ${options?.command ?? COMMAND} --seed ${seed}`,
+        `To reproduce: ${options?.command ?? COMMAND} --seed ${seed}`,
       { seed: String(seed), recent: world.trace.recent, cause: error },
     )
   }

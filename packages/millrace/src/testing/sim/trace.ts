@@ -1,8 +1,8 @@
 const RECENT_MAX = 200
 
 /**
- * A running hash of all that happens in a simulation: two runs of one seed that differ in any entry end with different hashes.
- * The last entries are kept as text, to help explain a failure.
+ * A running hash of every event in a simulation, used to detect nondeterminism: two runs of one seed must end with the
+ * same hash. The most recent entries are also kept as text, to explain a failure.
  */
 export class Trace {
   #low = 0x811c9dc5 | 0

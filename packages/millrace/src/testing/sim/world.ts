@@ -7,7 +7,7 @@ import { SimProcesses } from './sim-processes.ts'
 import { SimRandom } from './sim-random.ts'
 import { Trace } from './trace.ts'
 
-/** Simulated machines, the network between them and their virtual time. The seed decides everything random. */
+/** Simulated machines, the network between them and their virtual time. The seed determines all randomness. */
 export class World {
   readonly seed: string
   /** For the scenario's own choices. */
@@ -18,12 +18,12 @@ export class World {
   readonly #root: SimRandom
   readonly #nodes = new Map<string, SimNode>()
   readonly #processes = new Map<string, SimProcess>()
-  readonly #lives = new SimProcesses()
+  readonly #processTable = new SimProcesses()
   /** Owns the timers of the scenario itself; never ends. */
   readonly #scenario = new SimProcess('scenario')
   readonly #startMs: number
 
-  /** `startMs`: what the wall clocks of all machines show at the start. */
+  /** `startMs` is the initial wall-clock time of all machines. */
   constructor(seed: string, { startMs = START_MS }: { startMs?: number | undefined } = {}) {
     this.seed = seed
     this.#startMs = startMs
@@ -39,8 +39,8 @@ export class World {
   }
 
   /**
-   * The machine of this name; the first call starts it. With `on` it is one more process on that machine, and shares its disk: before the
-   * power of that is cut, all of its processes have to be killed.
+   * Returns the node with this name, starting it on the first call. With `on`, the node is another process on that
+   * machine and shares its disk. Kill all processes of a machine before cutting its power.
    */
   node(name: string, { on }: { on?: SimNode } = {}): SimNode {
     let node = this.#nodes.get(name)
@@ -49,7 +49,7 @@ export class World {
         machine: on,
         timeline: this.timeline,
         network: this.network,
-        lives: this.#lives,
+        processTable: this.#processTable,
         trace: this.trace,
         random: this.#root.fork(`node ${name}`),
         startMs: this.#startMs,
@@ -84,7 +84,7 @@ export interface SimNodeOptions {
   readonly machine: SimNode | undefined
   readonly timeline: Timeline
   readonly network: SimNetwork
-  readonly lives: SimProcesses
+  readonly processTable: SimProcesses
   readonly trace: Trace
   readonly random: SimRandom
   readonly startMs: number
@@ -116,14 +116,14 @@ export class SimNode {
     return !this.#current.process.ended
   }
 
-  /** What the current process holds: timers and other callbacks to come, ports, connections, files and locks. */
+  /** Resources of the current process: pending timers and callbacks, ports, connections, files and locks. */
   get held(): readonly string[] {
     const { process } = this.#current
     const { timeline, network } = this.#options
     return [...timeline.pendingOf(process), ...network.openOf(process), ...this.disk.openOf(process)]
   }
 
-  /** Kills the process. With `power` the machine loses power, and its disk may lose whatever was not synced. */
+  /** Kills the process. With `power`, the machine loses power and its disk may lose anything that was not fsynced. */
   crash(options?: { power?: boolean }): void {
     if (!this.running) return
     const power = options?.power === true
@@ -138,7 +138,7 @@ export class SimNode {
     this.#options.network.end(process, { power })
     if (power) {
       this.disk.losePower(process)
-      this.#options.lives.losePower(process.machine)
+      this.#options.processTable.losePower(process.machine)
     } else this.disk.kill(process)
   }
 
@@ -150,8 +150,8 @@ export class SimNode {
   }
 
   /**
-   * Stops the process as SIGSTOP does. Callbacks that come due run after `resume`. With `asleep` all of the machine sleeps: its monotonic
-   * clock and its timers stand still.
+   * Stops the process like SIGSTOP. Callbacks that become due run after `resume`. With `asleep`, the whole machine is
+   * suspended, which also stops its monotonic clock and timers.
    */
   pause({ asleep = false }: { asleep?: boolean } = {}): void {
     this.#current.process.pause()
@@ -169,20 +169,20 @@ export class SimNode {
     for (const callback of process.resume()) this.#options.timeline.schedule('resume', process, 0, callback)
   }
 
-  /** The running callback computes for this long, while nothing else in its process runs. */
+  /** Blocks the process's event loop for this long. */
   compute(forMs: number): void {
     const { process } = this.#current
     const nowUs = Math.max(this.#options.timeline.nowUs, process.busyUntilUs)
     process.busyUntilUs = nowUs + Math.ceil(forMs * 1000)
   }
 
-  /** Makes the wall clock of this machine jump. */
+  /** Steps the wall clock of this node. */
   shiftClock(byMs: number): void {
     this.#current.clock.wallOffsetMs += byMs
   }
 
   #begin(): { process: SimProcess; clock: SimClock; host: Host } {
-    const { timeline, network, lives, random, startMs, onStart } = this.#options
+    const { timeline, network, processTable, random, startMs, onStart } = this.#options
     const processRandom = random.fork(`life ${++this.#starts}`)
     const process = new SimProcess(this.name, this.#options.machine?.name)
     onStart(process)
@@ -192,7 +192,7 @@ export class SimNode {
       disk: this.disk.attach(process),
       network: network.attach(process),
       random: processRandom.fork('host'),
-      processes: lives.attach(process, () => timeline.nowUs / 1000),
+      processes: processTable.attach(process, () => timeline.nowUs / 1000),
     }
     return { process, clock, host }
   }
