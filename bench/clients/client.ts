@@ -4,15 +4,15 @@
  */
 import { Session } from 'node:inspector/promises'
 import { readFileSync, writeFileSync } from 'node:fs'
+import { createHistogram, type RecordableHistogram } from 'node:perf_hooks'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import type * as Millrace from 'millrace'
 import type { Store, Stream, Writer } from 'millrace'
-import { Histogram } from '../../packages/millrace/src/base/histogram.ts'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { EventChecker, EventSource, intendedMsOf, KEYS, keysOf } from './events.ts'
-import { type Latencies, latenciesOf } from './latencies.ts'
+import { type Latencies, latenciesOf, recordMs } from './latencies.ts'
 import { push, type Pusher, pushersOf } from './pace.ts'
 import { type RunSpec, readArguments, readRunSpec } from './workload.ts'
 
@@ -129,13 +129,13 @@ export function report(event: string, fields: object = {}): void {
 interface Outcome {
   readonly events: number
   readonly seconds: number
-  readonly ack: Histogram
+  readonly ack: RecordableHistogram
   readonly acknowledged: readonly number[]
 }
 
 async function runSingle(stream: Stream<Buffer>, spec: RunSpec, phases: Phases): Promise<Outcome> {
   const source = new EventSource({ eventBytes: spec.eventBytes, writer: 0 })
-  const ack = new Histogram()
+  const ack = createHistogram()
   let beganMs = 0
   let now = performance.now()
   while (now < phases.endMs) {
@@ -144,14 +144,14 @@ async function runSingle(stream: Stream<Buffer>, spec: RunSpec, phases: Phases):
     now = performance.now()
     if (!phases.measuring(before)) continue
     beganMs ||= before
-    ack.record((now - before) * 1000)
+    recordMs(ack, now - before)
   }
   await phases.end()
   return { events: ack.count, seconds: (now - beganMs) / 1000, ack, acknowledged: [source.made] }
 }
 
 async function runMax(stream: Stream<Buffer>, spec: RunSpec, phases: Phases): Promise<Outcome> {
-  const ack = new Histogram()
+  const ack = createHistogram()
   const pushers = pushersOf(stream, spec)
   // Events that were under way when the measurement began are not counted, so that the rate is never overstated.
   let madeBefore = 0
@@ -191,14 +191,14 @@ async function runMax(stream: Stream<Buffer>, spec: RunSpec, phases: Phases): Pr
 /** Measures one flush after another. */
 async function sampleFlushes(
   writer: Writer<Buffer>,
-  options: { phases: Phases; ack: Histogram; signal: AbortSignal },
+  options: { phases: Phases; ack: RecordableHistogram; signal: AbortSignal },
 ): Promise<void> {
   const { phases, ack, signal } = options
   while (!signal.aborted) {
     await setTimeout(SAMPLE_MS)
     const before = performance.now()
     await writer.flush()
-    if (phases.measuring(before)) ack.record((performance.now() - before) * 1000)
+    if (phases.measuring(before)) recordMs(ack, performance.now() - before)
   }
 }
 
@@ -211,7 +211,7 @@ async function runPaced(
   const pushers = pushersOf(stream, spec)
   await Promise.all(pushers.map((pusher) => pusher.open(KEYS / spec.writers)))
   phases.start()
-  const ack = new Histogram()
+  const ack = createHistogram()
   const openedEvents = madeBy(pushers)
   const startMs = performance.now()
   let beganMs = 0
@@ -241,7 +241,7 @@ function madeBy(pushers: readonly Pusher[]): number {
 /** Each writer has one transaction open at a time. */
 async function runTransactions(stream: Stream<Buffer>, spec: RunSpec, phases: Phases): Promise<Outcome> {
   const { transactionEvents = 1 } = spec
-  const commit = new Histogram()
+  const commit = createHistogram()
   const sources = Array.from(
     { length: spec.writers },
     (_, writer) => new EventSource({ eventBytes: spec.eventBytes, writer }),
@@ -253,7 +253,7 @@ async function runTransactions(stream: Stream<Buffer>, spec: RunSpec, phases: Ph
         const counts = phases.measuring(now)
         if (counts && beganMs === 0) beganMs = now
         const tookMs = await runTransaction(stream, source, transactionEvents)
-        if (counts) commit.record(tookMs * 1000)
+        if (counts) recordMs(commit, tookMs)
       }
     }),
   )
@@ -276,7 +276,7 @@ async function runTransaction(stream: Stream<Buffer>, source: EventSource, event
 
 /** Reads all events during the load. */
 class TailReader {
-  readonly times: Histogram = new Histogram()
+  readonly times: RecordableHistogram = createHistogram()
   readonly checker: EventChecker
   readonly #reader: ReturnType<Stream<Buffer>['read']>
   readonly #done: Promise<void>
@@ -305,7 +305,7 @@ class TailReader {
       for (const { value } of batch) {
         this.checker.see(value)
         const dueMs = intendedMsOf(value)
-        if (dueMs >= phases.warmupEndMs && dueMs < phases.endMs) this.times.record((now - dueMs) * 1000)
+        if (dueMs >= phases.warmupEndMs && dueMs < phases.endMs) recordMs(this.times, now - dueMs)
       }
     }
   }
@@ -319,8 +319,8 @@ async function run(spec: RunSpec, profile: string | undefined): Promise<ClientRe
   const readers = Array.from({ length: spec.readers }, () => new TailReader(stream, spec, phases))
   const outcome = await runLoad(stream, spec, phases)
   const problems = await Promise.all(readers.map((reader) => reader.finish(outcome.acknowledged)))
-  const times = new Histogram()
-  for (const reader of readers) times.merge(reader.times)
+  const times = createHistogram()
+  for (const reader of readers) times.add(reader.times)
   const eventsPerSecond = outcome.events / outcome.seconds
   return {
     events: outcome.events,

@@ -3,8 +3,8 @@
  * writes at a fixed rate to a stream that has `backlog` events of writer 0. After `measureMs` it also reads the stream, until it has all
  * events of the backlog. Reports `result`.
  */
+import { createHistogram } from 'node:perf_hooks'
 import type { Stream } from 'millrace'
-import { Histogram } from '../../packages/millrace/src/base/histogram.ts'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { connectFrom, report, streamOf } from './client.ts'
 import { EventSource, KEYS, writerOf } from './events.ts'
@@ -41,8 +41,8 @@ await using store = await connectFrom({ checkout: need('checkout'), uri: need('u
 const stream = streamOf(store, { scope: need('scope'), stream: need('stream') }, 1, 2)
 const pusher = new Pusher(stream, new EventSource({ eventBytes: number('eventBytes'), writer: 1 }))
 await pusher.open(KEYS)
-const before = new Histogram()
-const during = new Histogram()
+const before = createHistogram()
+const during = createHistogram()
 const warmupEndMs = performance.now() + number('warmupMs')
 const drainAtMs = warmupEndMs + number('measureMs')
 let draining: Promise<void> | undefined

@@ -3,13 +3,13 @@
  * risesMs=... staysMs=... mergeMsMax=...`: our client on a stream with auto-scaling. It writes at a rising rate, reads the events, and records
  * the number of segments over time. Then it waits until one segment is left, writes and reads once more, and reports `result`.
  */
+import { createHistogram, type RecordableHistogram } from 'node:perf_hooks'
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { connect, type Stream, type Writer } from 'millrace'
-import { Histogram } from '../../packages/millrace/src/base/histogram.ts'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { BYTES, report } from './client.ts'
 import { EventChecker, EventSource, intendedMsOf, keysOf } from './events.ts'
-import { type Latencies, latenciesOf } from './latencies.ts'
+import { type Latencies, latenciesOf, recordMs } from './latencies.ts'
 import { dueAtMs, dueBy, endMsOf, type Ramp, type SegmentsSeen } from './ramp.ts'
 import { readArguments } from './workload.ts'
 
@@ -77,8 +77,8 @@ class SegmentWatch {
 
 /** Reads all events during the load. */
 class RampReader {
-  readonly times: Histogram = new Histogram()
-  readonly windows: Histogram[] = []
+  readonly times: RecordableHistogram = createHistogram()
+  readonly windows: RecordableHistogram[] = []
   readonly checker: EventChecker
   readonly #reader: ReturnType<Stream<Buffer>['read']>
   readonly #done: Promise<void>
@@ -106,10 +106,10 @@ class RampReader {
         this.checker.see(value)
         const dueMs = intendedMsOf(value) - beginMs
         if (dueMs >= endMs) continue
-        const window = (this.windows[Math.floor(dueMs / WINDOW_MS)] ??= new Histogram())
-        const tookUs = (now - beginMs - dueMs) * 1000
-        window.record(tookUs)
-        this.times.record(tookUs)
+        const window = (this.windows[Math.floor(dueMs / WINDOW_MS)] ??= createHistogram())
+        const tookMs = now - beginMs - dueMs
+        recordMs(window, tookMs)
+        recordMs(this.times, tookMs)
       }
     }
   }

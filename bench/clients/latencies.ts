@@ -1,5 +1,5 @@
 /** Percentiles of latencies, in milliseconds. */
-import type { Histogram } from '../../packages/millrace/src/base/histogram.ts'
+import type { RecordableHistogram } from 'node:perf_hooks'
 
 export interface Latencies {
   readonly count: number
@@ -11,7 +11,7 @@ export interface Latencies {
 }
 
 /** Reads the percentiles from a histogram of microseconds. */
-export function latenciesOf(histogram: Histogram): Latencies {
+export function latenciesOf(histogram: RecordableHistogram): Latencies {
   const at = (percent: number): number => histogram.percentile(percent) / 1000
   return {
     count: histogram.count,
@@ -21,4 +21,9 @@ export function latenciesOf(histogram: Histogram): Latencies {
     p999: at(99.9),
     max: histogram.max / 1000,
   }
+}
+
+/** Records a duration in whole microseconds, at least 1: the histogram accepts only positive integers. */
+export function recordMs(histogram: RecordableHistogram, durationMs: number): void {
+  histogram.record(Math.max(1, Math.round(durationMs * 1000)))
 }

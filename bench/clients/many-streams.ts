@@ -2,12 +2,12 @@
  * `node bench/clients/many-streams.ts checkout=... uri=... streams=A,B,... eventBytes=... atOnce=... warmupMs=... measureMs=...`: creates the
  * streams, with one segment each, and then writes one event a second to each. Reports `result`.
  */
-import { Histogram } from '../../packages/millrace/src/base/histogram.ts'
+import { createHistogram } from 'node:perf_hooks'
 import { inParallel } from '../../packages/millrace/src/base/queues.ts'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { connectFrom, report, streamOf } from './client.ts'
 import { EventSource, KEYS } from './events.ts'
-import { type Latencies, latenciesOf } from './latencies.ts'
+import { type Latencies, latenciesOf, recordMs } from './latencies.ts'
 import { push, Pusher } from './pace.ts'
 import { argument, readArguments } from './workload.ts'
 
@@ -29,12 +29,12 @@ const names = need('streams').split(',')
 const writers = names.length / KEYS
 const streams = names.map((stream) => streamOf(store, { scope: need('scope'), stream }, 1, writers))
 
-const create = new Histogram()
+const create = createHistogram()
 const began = performance.now()
 await inParallel(streams, number('atOnce'), async (stream) => {
   const before = performance.now()
   await stream.create({ scaling: { segments: 1 } })
-  create.record((performance.now() - before) * 1000)
+  recordMs(create, performance.now() - before)
 })
 const createdPerSecond = (streams.length / (performance.now() - began)) * 1000
 
@@ -44,7 +44,7 @@ const sources = Array.from(
 )
 const pushers = streams.map((stream, index) => new Pusher(stream, sources[Math.floor(index / KEYS)]!))
 await Promise.all(pushers.map((pusher) => pusher.open(1)))
-const ack = new Histogram()
+const ack = createHistogram()
 const warmupEndMs = performance.now() + number('warmupMs')
 const endMs = warmupEndMs + number('measureMs')
 await push(pushers, {

@@ -1,8 +1,9 @@
 /** Writes events at a fixed rate. */
+import type { RecordableHistogram } from 'node:perf_hooks'
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import type { Stream, Writer } from 'millrace'
-import type { Histogram } from '../../packages/millrace/src/base/histogram.ts'
 import { EventSource } from './events.ts'
+import { recordMs } from './latencies.ts'
 
 const TICK_MS = 1
 /** The costs of a flush grow with the number of flushes under way. */
@@ -11,7 +12,7 @@ const FLUSHES_MAX = 16
 export interface Pace {
   readonly perSecond: number
   /** Called in each tick. Returns where to record the latencies of its events, if they count. */
-  times(nowMs: number): Histogram | undefined
+  times(nowMs: number): RecordableHistogram | undefined
   over(nowMs: number): boolean
 }
 
@@ -21,7 +22,7 @@ export class Pusher {
   readonly writer: Writer<Buffer>
   readonly #flushes = new Set<Promise<void>>()
   /** Events whose latency the next flush tells, by when they were due. */
-  #noted: { readonly dueMs: number; readonly times: Histogram }[] = []
+  #noted: { readonly dueMs: number; readonly times: RecordableHistogram }[] = []
 
   constructor(stream: Stream<Buffer>, source: EventSource) {
     this.source = source
@@ -35,7 +36,7 @@ export class Pusher {
   }
 
   /** Records the time until all events so far are acknowledged. */
-  note(dueMs: number, times: Histogram): void {
+  note(dueMs: number, times: RecordableHistogram): void {
     this.#noted.push({ dueMs, times })
     this.#flush()
   }
@@ -51,7 +52,7 @@ export class Pusher {
     this.#noted = []
     const flush = this.writer.flush().then(() => {
       const nowMs = performance.now()
-      for (const { dueMs, times } of noted) times.record((nowMs - dueMs) * 1000)
+      for (const { dueMs, times } of noted) recordMs(times, nowMs - dueMs)
       this.#flushes.delete(flush)
       this.#flush()
     })

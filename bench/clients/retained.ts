@@ -2,7 +2,7 @@
  * `node bench/clients/retained.ts checkout=... uri=... streams=... busy=... eventBytes=... perSecond=... ageMs=... warmupMs=... measureMs=...`:
  * creates streams that keep events for `ageMs`, or for ever with 0, and writes to some of them at a fixed rate. Reports `measuring` and `result`.
  */
-import { Histogram } from '../../packages/millrace/src/base/histogram.ts'
+import { createHistogram } from 'node:perf_hooks'
 import { inParallel } from '../../packages/millrace/src/base/queues.ts'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { connectFrom, report, streamOf } from './client.ts'
@@ -31,7 +31,7 @@ await inParallel(streams, CREATED_AT_ONCE, async (stream) => {
 })
 const source = new EventSource({ eventBytes: number('eventBytes'), writer: 0 })
 const pushers = streams.slice(0, number('busy')).map((stream) => new Pusher(stream, source))
-const ack = new Histogram()
+const ack = createHistogram()
 const warmupEndMs = performance.now() + number('warmupMs')
 const endMs = warmupEndMs + number('measureMs')
 setTimeout(() => report('measuring'), number('warmupMs'))

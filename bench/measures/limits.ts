@@ -3,10 +3,10 @@
  * interface that the store uses.
  */
 import { closeSync, fdatasyncSync, fsyncSync, openSync, rmSync, writeSync } from 'node:fs'
+import { createHistogram } from 'node:perf_hooks'
 import { join } from 'node:path'
-import { Histogram } from '../../packages/millrace/src/base/histogram.ts'
 import { nodeDisk } from '../../packages/millrace/src/base/node/disk.ts'
-import { type Latencies, latenciesOf } from '../clients/latencies.ts'
+import { type Latencies, latenciesOf, recordMs } from '../clients/latencies.ts'
 
 const KIB = 1024
 const MIB = 1024 * KIB
@@ -47,13 +47,13 @@ function fill(path: string): void {
 function rawSyncs(path: string, durationMs: number): Latencies {
   const file = openSync(path, 'r+')
   const page = noise(PAGE_BYTES)
-  const times = new Histogram()
+  const times = createHistogram()
   const begin = performance.now()
   for (let before = begin, count = 0; before - begin < durationMs; count++) {
     writeSync(file, page, 0, PAGE_BYTES, (count * PAGE_BYTES) % FILE_BYTES)
     fdatasyncSync(file)
     const now = performance.now()
-    if (now - begin > durationMs * WARMUP_PART) times.record((now - before) * 1000)
+    if (now - begin > durationMs * WARMUP_PART) recordMs(times, now - before)
     before = now
   }
   closeSync(file)
@@ -63,12 +63,12 @@ function rawSyncs(path: string, durationMs: number): Latencies {
 async function hostSyncs(path: string, durationMs: number): Promise<Latencies> {
   const file = await nodeDisk.open(path, 'write')
   const page = [noise(PAGE_BYTES)]
-  const times = new Histogram()
+  const times = createHistogram()
   const begin = performance.now()
   for (let before = begin, count = 0; before - begin < durationMs; count++) {
     await file.writeDurable(page, (count * PAGE_BYTES) % FILE_BYTES)
     const now = performance.now()
-    if (now - begin > durationMs * WARMUP_PART) times.record((now - before) * 1000)
+    if (now - begin > durationMs * WARMUP_PART) recordMs(times, now - before)
     before = now
   }
   await file.close()

@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { AssertionError } from './assert.ts'
@@ -32,34 +32,6 @@ test('a release admits as many requests as fit, in order', async () => {
   budget.release(5)
   await all[2]
   strictEqual(budget.bytesUsed, 10)
-})
-
-test('users take turns, however many requests one of them has made', async () => {
-  const budget = new ByteBudget({ bytesMax: 10 })
-  const served: string[] = []
-  const use = async (user: string, bytes: number): Promise<void> => {
-    await budget.of(user).acquire(bytes)
-    served.push(user)
-    await new Promise((resolve) => setImmediate(resolve))
-    budget.of(user).release(bytes)
-  }
-  const large = Array.from({ length: 20 }, () => use('eve', 10))
-  await new Promise((resolve) => setImmediate(resolve))
-  await Promise.all([...large, use('alice', 1)])
-  ok(served.indexOf('alice') <= 3, served.join())
-  strictEqual(budget.bytesUsed, 0)
-})
-
-test('a request that waits behind another one of its user can be aborted', async () => {
-  const budget = new ByteBudget({ bytesMax: 10 }).of('eve')
-  await budget.acquire(10)
-  const second = budget.acquire(10)
-  const stop = new AbortController()
-  const third = budget.acquire(10, { signal: stop.signal })
-  stop.abort(new Error('enough'))
-  await rejects(third, /enough/)
-  budget.release(10)
-  await second
 })
 
 test('a request beyond the budget gets the whole budget', async () => {

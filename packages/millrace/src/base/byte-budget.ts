@@ -1,7 +1,5 @@
 import { assert } from './assert.ts'
 
-export type Budget = Pick<ByteBudget, 'bytesMax' | 'tryAcquire' | 'acquire' | 'release'>
-
 /**
  * Limits the memory for one purpose. Callers acquire bytes before they read more input, so queues cannot grow with what clients
  * send.
@@ -15,8 +13,6 @@ export class ByteBudget {
   #bytesUsed = 0
   /** In the order of their requests. */
   readonly #waiters = new Set<Waiter>()
-  /** For each user who waits, see `of`. */
-  #places: Map<string, ByteBudget> | undefined
 
   constructor(options: { bytesMax: number }) {
     assert(
@@ -32,16 +28,6 @@ export class ByteBudget {
 
   get waiters(): number {
     return this.#waiters.size
-  }
-
-  /** The same budget for one of several users, who take turns: only one request of each waits here, and their others behind that. */
-  of(user: string): Budget {
-    return {
-      bytesMax: this.bytesMax,
-      tryAcquire: (bytes) => this.tryAcquire(bytes),
-      acquire: (bytes, options) => this.#acquireInTurn(user, bytes, options),
-      release: (bytes) => this.release(bytes),
-    }
   }
 
   /** Acquires the bytes if this is possible at once. */
@@ -80,22 +66,6 @@ export class ByteBudget {
     this.#bytesUsed -= this.#share(bytes)
     assert(this.#bytesUsed >= 0, 'Only acquired bytes are released')
     this.#admit()
-  }
-
-  async #acquireInTurn(
-    user: string,
-    bytes: number,
-    options?: { signal?: AbortSignal | undefined },
-  ): Promise<void> {
-    const places = (this.#places ??= new Map<string, ByteBudget>())
-    const place = places.get(user) ?? new ByteBudget({ bytesMax: 1 })
-    places.set(user, place)
-    try {
-      await place.acquire(1, options)
-      await this.acquire(bytes, options).finally(() => place.release(1))
-    } finally {
-      if (place.bytesUsed === 0 && places.get(user) === place) places.delete(user)
-    }
   }
 
   #share(bytes: number): number {

@@ -1,7 +1,6 @@
 /** A stream cut is a position in a stream: an offset in each of a set of segments that covers all keys. */
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { ByteReader } from './byte-reader.ts'
-import { collide } from './colliding-ids.ts'
 import {
   encodeVersioned,
   readCompactLong,
@@ -65,7 +64,6 @@ export function parseStreamCut(text: string): StreamCut {
     throw malformed(`has ${numbers.length} segments, ${epochs.length} epochs and ${offsets.length} offsets`)
   // The lists have the same length.
   const ids = numbers.map((number, index) => idOf(number, epochs[index]!))
-  checkIds(ids)
   const positions = new Map<bigint, number>()
   for (const [index, id] of ids.entries()) {
     if (positions.has(id))
@@ -95,12 +93,7 @@ export function decodeStreamCut(bytes: Buffer): StreamCut {
     first,
     (fields) => [readSegmentId(fields), checkOffset(readPosition(fields))] as const,
   )
-  checkIds(entries.map(([id]) => id))
   return { scope, stream: name, positions: new Map(entries) }
-}
-
-function checkIds(ids: readonly bigint[]): void {
-  if (collide(ids)) throw malformed('names segments that no stream has')
 }
 
 function readSegmentId(reader: ByteReader): bigint {

@@ -3,9 +3,8 @@
  * over a network in memory; ports are opened only if `listen` is given.
  */
 import { deferred } from '../base/deferred.ts'
-import type { Histogram } from '../base/histogram.ts'
 import type { Address, Clock, Host, ServerTls } from '../base/host.ts'
-import { LoopDelay } from '../base/loop-delay.ts'
+import { LoopDelay, type LoopDelays } from './monitoring/loop-delay.ts'
 import { pause } from '../base/waiting.ts'
 import { memoryNetwork, overlayNetwork } from '../base/memory-network.ts'
 import { type Retention, retentionPolicyOf } from '../client/metadata/policy.ts'
@@ -24,6 +23,7 @@ import {
 } from '../controller/controller.ts'
 import type { RetentionEvent } from '../controller/retention/retainer.ts'
 import { ReaderWatch } from '../controller/group/reader-watch.ts'
+import { GroupReplicas } from '../controller/group/replicas.ts'
 import { startLocalServer } from '../controller/calls/local-server.ts'
 import type { ControllerClient, ControllerService } from '../protocol/controller/service.ts'
 import { openSegmentStore, type SegmentStoreOptions } from '../segment-store/open-store.ts'
@@ -115,11 +115,12 @@ export interface Server {
   /** What clients take now. */
   stats(): ServerStats
   /** Delays of the event loop since the previous call, in microseconds. */
-  takeLoopDelay(): Histogram
+  takeLoopDelay(): LoopDelays
   /** Creates a client that reaches the controller inside the process. */
   connectController(): ControllerClient
   /** The controller itself, for those who only ask. Its answers are not copied: thousands of them may share one long list. */
   readonly controller: ControllerService
+  readonly groupReplicas: GroupReplicas
   /** Finishes running requests, makes their results durable, and releases the directory. */
   close(): Promise<void>
 }
@@ -227,7 +228,8 @@ async function start(options: ServerOptions): Promise<Server> {
     closing.push(() => store.close())
     for (const { id, failure } of store.containers)
       if (failure !== undefined) onEvent({ kind: 'container-shut', container: id, error: failure })
-    const readers = new ReaderWatch(host, new Locations(STORE_ADDRESS))
+    const groupReplicas = new GroupReplicas(host, new Locations(STORE_ADDRESS))
+    const readers = new ReaderWatch(host, groupReplicas)
     const segmentServer = await startSegmentServer({
       host,
       store,
@@ -255,7 +257,18 @@ async function start(options: ServerOptions): Promise<Server> {
       takeConnection: (connection) => (locks ?? segmentServer).take(connection),
     })
     started.resolve(store)
-    return serverOf({ host, store, segmentServer, controller, delay, autoScales, retention, front, close })
+    return serverOf({
+      host,
+      store,
+      segmentServer,
+      controller,
+      groupReplicas,
+      delay,
+      autoScales,
+      retention,
+      front,
+      close,
+    })
   } catch (error) {
     started.reject(error)
     await close().catch(() => undefined)
@@ -363,6 +376,7 @@ function serverOf(parts: {
   store: SegmentStore
   segmentServer: SegmentServer
   controller: Controller
+  groupReplicas: GroupReplicas
   delay: LoopDelay
   autoScales: AutoScaleCounts
   retention: RetentionCounts
@@ -384,6 +398,7 @@ function serverOf(parts: {
     takeLoopDelay: () => parts.delay.take(),
     connectController: () => connectLocalController(host, CONTROLLER_ADDRESS),
     controller: controller.service,
+    groupReplicas: parts.groupReplicas,
     close,
   }
 }

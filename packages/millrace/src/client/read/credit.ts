@@ -1,4 +1,4 @@
-import type { Budget } from '../../base/byte-budget.ts'
+import type { ByteBudget } from '../../base/byte-budget.ts'
 
 /**
  * What one segment's reader holds of the memory that all segments of a reader share. If readers waited for memory while they hold
@@ -8,11 +8,11 @@ import type { Budget } from '../../base/byte-budget.ts'
  * An event larger than all of that memory is read alone.
  */
 export class Credit {
-  readonly #budget: Budget
+  readonly #budget: ByteBudget
   /** For an event that has begun, and for the next reply. */
   #bytes = 0
 
-  constructor(budget: Budget) {
+  constructor(budget: ByteBudget) {
     this.#budget = budget
   }
 

@@ -8,7 +8,7 @@
  * Segments share the memory for what they read. A read that may wait at the tail holds none, so that any number of quiet segments can
  * be read. If there is no memory for its reply, the reply is dropped, and the same bytes are read again when there is.
  */
-import type { Budget } from '../../base/byte-budget.ts'
+import type { ByteBudget } from '../../base/byte-budget.ts'
 import { NetworkError } from '../../base/host.ts'
 import { Backoff } from '../../base/waiting.ts'
 import type { Message } from '../../protocol/wire/commands.ts'
@@ -61,7 +61,7 @@ export interface SegmentReaderOptions {
   /** Whether the stream writes to other segments now. Asked before each further attempt to read from a damaged container. */
   readonly isLeft?: ((wait: Wait) => Promise<boolean>) | undefined
   /** Bounds what is in memory and has not been taken. Several readers may share it. */
-  readonly budget: Budget
+  readonly budget: ByteBudget
   /** How much to ask the store for in the next read. `mayWait` says that there may be no more events yet. */
   readonly readBytes: (read: { readonly mayWait: boolean }) => number
   /** Called when a chunk was added, and must not take it before it returns. */

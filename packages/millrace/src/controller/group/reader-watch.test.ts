@@ -2,15 +2,11 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Connection, Network } from '../../base/host.ts'
-import { ByteBudget } from '../../base/byte-budget.ts'
 import { createStore } from '../../client/store.ts'
 import { Locations } from '../../client/wire/locations.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
-import { createSegmentCalls, segmentCalls } from '../../client/wire/segment-client.ts'
-import { StorePool } from '../../client/wire/store-pool.ts'
-import { GroupLog } from '../../client/group/state/log.ts'
+import { createSegmentCalls } from '../../client/wire/segment-client.ts'
 import type { GroupSynchronizer } from '../../client/group/state/synchronizer.ts'
-import { removalOf } from '../../client/group/reader/heartbeats.ts'
 import { shownReader } from '../../client/group/reader/reader-id.ts'
 import { encodeGroupChange } from '../../protocol/reader-group/group-changes.ts'
 import type { GroupUpdate } from '../../protocol/reader-group/group-updates.ts'
@@ -26,7 +22,7 @@ import {
 } from '../../testing/harness/group.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { ReaderWatch } from './reader-watch.ts'
-import { GroupMembers } from './members.ts'
+import { GroupReplicas } from './replicas.ts'
 
 /** Waits until the group has only these readers, and returns how long that took. */
 async function until(world: World, state: GroupSynchronizer, readers: readonly string[]): Promise<number> {
@@ -318,29 +314,17 @@ test(
 )
 
 test(
-  'a write of hundreds of thousands of updates costs the server next to nothing',
-  javaScene(async ({ java }) => {
-    const updates = Array.from(
-      { length: 300_000 },
-      () => ({ kind: 'remove-outstanding-checkpoints' }) as const,
-    )
-    await java.write(() => updates)
-    await java.write(() => [removalOf('java')])
-  }),
-)
-
-test(
-  'thousands of readers that died while the server was down are removed at once, unless no real group has so many',
+  'reader watch: removes thousands of dead readers in one append, unless the state is too large',
   javaScene(async ({ client, server, stateOf, world, orders }) => {
-    const invent = async (group: string, count: number): Promise<void> => {
+    const populate = async (group: string, count: number): Promise<void> => {
       const reader = run(orders.group(group).reader())
       await world.sleep(100)
       await reader.stop()
       const java = await stateOf(`shop/${group}`, 'java')
       await java.write(() => idRange(0, count).map((id) => ({ kind: 'add-reader', reader: `java${id}` })))
     }
-    await invent('real', 3000)
-    await invent('invented', 6000)
+    await populate('large', 3000)
+    await populate('oversized', 15_000)
     server.crash()
     client('java').node.crash()
     await server.start()
@@ -353,142 +337,42 @@ test(
       await world.sleep(400_000)
       return [...sizes]
     }
-    deepStrictEqual(await Promise.all([sizesOf('real'), sizesOf('invented')]), [[3001, 1], [6001]])
+    deepStrictEqual(await Promise.all([sizesOf('large'), sizesOf('oversized')]), [[3001, 1], [15_001]])
   }),
 )
 
 test(
-  'when the readers of all groups together take too much memory, only the largest group is no longer watched',
+  'reader watch: ignores a group that exceeds the total memory limit, and keeps watching the others',
   groupHarness(
     1,
     async ({ orders, stateOf, world }) => {
-      const locations = new Locations(async () => ({ host: 'server', port: 12_345 }))
-      const watch = new ReaderWatch(world.node('server').host, locations, 60_000)
-      const line = { isAnswered: async () => true }
+      const { host } = world.node('server')
+      const locations = new Locations({ host: 'server', port: 12_345 })
+      const watch = new ReaderWatch(host, new GroupReplicas(host, locations, 60_000))
+      const connection = { isAnswered: async () => true }
       const states = []
       for (const [group, count] of [
         ['small', 2],
-        ['large', 118],
+        ['large', 150],
         ['last', 2],
       ] as const) {
-        const reader = run(orders.group(group).reader())
-        await world.sleep(100)
-        await reader.stop()
+        await orders.group(group).create()
         const state = await stateOf(`shop/${group}`)
         const updates = idRange(0, count).map((id) => ({ kind: 'add-reader', reader: `${id}` }) as const)
         await state.write(() => updates)
         const segment = `shop/_RG${group}/0.#epoch.0`
-        watch.wrote(line, { segment, events: eventOf(updates), isOvertaken: false })
+        watch.wrote(connection, { segment, events: eventOf(updates), isOvertaken: false })
         states.push(state)
       }
-      watch.closed(line, 'client')
-      await world.sleep(60_000)
+      await world.sleep(100)
+      watch.closed(connection, 'client')
+      await world.sleep(200_000)
       for (const state of states) await state.fetch()
       deepStrictEqual(
         states.map(({ state }) => state.readers.length),
-        [0, 118, 0],
+        [0, 150, 0],
       )
       watch.close()
-    },
-    { watchesReaders: false },
-  ),
-)
-
-test(
-  'thousands of groups in one scope leave room for those of others',
-  groupHarness(
-    1,
-    async ({ orders, stateOf, world }) => {
-      let asked = 0
-      const locations = new Locations(async () => (asked++, { host: 'server', port: 12_345 }))
-      const watch = new ReaderWatch(world.node('server').host, locations)
-      const updates = [{ kind: 'add-reader', reader: 'java' }] as const
-      const write = (segment: string): { isAnswered(): Promise<boolean> } => {
-        const line = { isAnswered: async () => true }
-        watch.wrote(line, { segment, events: eventOf(updates), isOvertaken: false })
-        return line
-      }
-      for (let nth = 0; nth < 5000; nth++) write(`greedy/_RG${nth}/0.#epoch.0`)
-      await world.sleep(1000)
-      strictEqual(asked, 3072)
-      await orders.group('billing').create()
-      const state = await stateOf('shop/billing')
-      await state.write(() => updates)
-      watch.closed(write('shop/_RGbilling/0.#epoch.0'), 'client')
-      await world.sleep(60_000)
-      await state.fetch()
-      deepStrictEqual(state.state.readers, [])
-      watch.close()
-    },
-    { watchesReaders: false },
-  ),
-)
-
-test(
-  'thousands of readers that one user has invented take turns for their heartbeats, in whatever scopes, and those of others do not',
-  groupHarness(
-    1,
-    async ({ client, stateOf, world }) => {
-      const { store } = client('app')
-      const locations = new Locations(async () => ({ host: 'server', port: 12_345 }))
-      const watch = new ReaderWatch(world.node('server').host, locations)
-      const invent = async (user: string, name: string, count: number) => {
-        const [scope, group] = name.split('/') as [string, string]
-        await store.stream(`${scope}/events`, { key: null, create: {} }).group(group).create()
-        const state = await stateOf(name)
-        const updates = idRange(0, count).map(
-          (id) => ({ kind: 'add-reader', reader: `${id}@millrace` }) as const,
-        )
-        await state.write(() => updates)
-        const segment = `${scope}/_RG${group}/0.#epoch.0`
-        watch.wrote(
-          { user, isAnswered: async () => true },
-          { segment, events: eventOf(updates), isOvertaken: false },
-        )
-        return async (): Promise<number> => {
-          let writes = 0
-          const stopCounting = state.onChange(() => writes++)
-          await state.fetch()
-          stopCounting()
-          return writes
-        }
-      }
-      const greedy = []
-      for (const nth of idRange(0, 8)) greedy.push(await invent('greedy', `s${nth % 4}/g${nth}`, 1000))
-      const modest = await invent('modest', 's0/billing', 700)
-      await world.sleep(12_500)
-      watch.close()
-      for (const writes of await Promise.all(greedy.map((count) => count())))
-        ok(writes >= 3 && writes <= 9, `${writes} writes`)
-      ok((await modest()) >= 12)
-      // Whoever listens reads on by itself, and that has to end before the server does.
-      await world.sleep(1000)
-    },
-    { watchesReaders: false },
-  ),
-)
-
-test(
-  'readers on a machine that does not answer keep no others from their turn for heartbeats',
-  groupHarness(
-    1,
-    async ({ world }) => {
-      const locations = new Locations(async () => ({ host: 'server', port: 12_345 }))
-      const watch = new ReaderWatch(world.node('server').host, locations)
-      const asked = new Set<string>()
-      for (const nth of idRange(0, 4)) {
-        const isAnswered = async (): Promise<boolean> => !asked.add(`g${nth}`)
-        const updates = idRange(0, 1000).map(
-          (id) => ({ kind: 'add-reader', reader: `${id}@millrace`.padEnd(100) }) as const,
-        )
-        watch.wrote(
-          { isAnswered },
-          { segment: `shop/_RGg${nth}/0.#epoch.0`, events: eventOf(updates), isOvertaken: false },
-        )
-      }
-      await world.sleep(4500)
-      watch.close()
-      strictEqual(asked.size, 4)
     },
     { watchesReaders: false },
   ),
@@ -513,7 +397,7 @@ test(
         ...host.network,
         connect: (...to) => (connections++, host.network.connect(...to)),
       }
-      const watch = new ReaderWatch({ ...host, network }, new Locations(store))
+      const watch = new ReaderWatch(host, new GroupReplicas({ ...host, network }, new Locations(store)))
       const line = { isAnswered: async () => true }
       watch.wrote(line, {
         segment,
@@ -527,29 +411,6 @@ test(
     },
     { watchesReaders: false },
   ),
-)
-
-test(
-  'a few changes of a group are read while large ones of others hold all memory for those',
-  groupHarness(1, async ({ orders, world }) => {
-    await orders.group('billing').create()
-    const { host } = world.node('server')
-    const connections = {
-      host,
-      pool: new StorePool(host),
-      locations: new Locations({ host: 'server', port: 12_345 }),
-    }
-    const [changes, fewChanges] = [
-      new ByteBudget({ bytesMax: 2 ** 20 }),
-      new ByteBudget({ bytesMax: 2 ** 20 }),
-    ]
-    await changes.acquire(changes.bytesMax)
-    const parts = { ...connections, segments: segmentCalls(connections), changes, fewChanges }
-    const log = new GroupLog(parts, { group: 'shop/billing', segment: 'shop/_RGbilling/0.#epoch.0' })
-    const read = new GroupMembers(host, log).update(() => []).then(() => 'read')
-    strictEqual(await Promise.race([read, world.sleep(1000)]), 'read')
-    connections.pool.close()
-  }),
 )
 
 function eventOf(updates: readonly GroupUpdate[]): readonly Uint8Array[] {

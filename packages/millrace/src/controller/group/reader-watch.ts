@@ -1,154 +1,116 @@
 /**
- * Removes readers from their groups when their processes are gone, and keeps those that are merely busy. A server sees more than other
- * readers do: each reader writes to the state of its group through a connection, which the system closes when the process dies, and which stays open as
- * long as the process lives, whatever it does.
+ * Server-side failure detection for reader groups: removes dead readers, and writes heartbeats for busy ones.
  *
- * - Its connection was closed, and its process on this machine is gone: the reader is removed.
- * - The client has ended the connection, or the network did, and nothing can be said about the process. A proxy may have done it, and the
- *   client writes through another connection soon: this client's readers at once, one after the other, and Java's when their program asks for
- *   an event, each within a second more than there are readers.
- * - The server has ended the connection, since the client did not take its replies: the program computes, and gets 5 minutes. So does one of
- *   Java's readers after a failure of the network, because Java's write nothing while their program works on an event.
- * - The connection is open, and nothing comes: the program computes. Other readers would take it for dead (client/group/reader/heartbeats.ts), so
- *   this writes a heartbeat for it, for 5 minutes at most, since a process that hangs looks the same. One that was stopped on this machine
- *   gets none, and neither does one whose machine does not answer: the connection of a machine without power stays open for long. Only
- *   Linux tells whether one answers. A proxy answers for the machines behind it.
- * - The group is large: this writes for all of its readers every second, so that their own writes are few. They would be in each other's way,
- *   above all if the readers are far away. There is a limit to these writes (heartbeat-round.ts).
- * - The group has more readers than any real one, or something else in its state, or takes the most memory when there is too little: this
- *   ignores it for 5 minutes. Its readers depend on each other then, as with Pravega's server. So do those of further groups in a scope that
- *   has thousands in use.
- * - One of Java's readers has not written since the server started, or since a group is in use again: it also gets 5 minutes. Only other readers
- *   see whether one of this client's has died then.
+ * The server knows more than a reader's peers do. Each reader writes to its group's log over a connection that the
+ * operating system closes when the process dies, and keeps open while it lives.
+ *
+ * - Connection closed, and the process on this machine is gone: the reader is removed.
+ * - Connection closed by the client or the network, process state unknown: a proxy may have closed it. The reader gets
+ *   7 s plus 1 s per reader to write again, because readers reconnect one after another.
+ * - Connection closed by the server (slow consumer): the application is busy, and gets 5 minutes. So does a Java reader
+ *   after a network failure, because Java writes nothing while the application handles an event.
+ * - Connection open but silent: the application is blocking its event loop. Its peers would evict the reader
+ *   (client/group/reader/heartbeats.ts), so the server writes its heartbeats, for at most 5 minutes: a hung process
+ *   looks the same. It writes none for a stopped local process, or for an unreachable machine, whose connections stay
+ *   open long after a power cut. Only Linux reports reachability, and a proxy hides the machines behind it.
+ * - Large group: the server writes all heartbeats in one append per second. The readers' own conditional appends would
+ *   keep conflicting, especially at high latency.
+ * - A Java reader that has not written since the server began to watch the group gets 5 minutes. A Millrace reader in
+ *   that situation is left to its peers.
+ *
+ * A group whose state is invalid or too large (replicas.ts) is ignored for 5 minutes. Its readers then watch each other,
+ * as they do on Pravega's server. The same holds for groups and readers beyond the limits below.
  */
-import { ByteBudget } from '../../base/byte-budget.ts'
-import { ConnectionMemory } from '../../base/sharing/connection-memory.ts'
-import { FairShare } from '../../base/fair-share.ts'
 import type { Connection, Host, Timer } from '../../base/host.ts'
-import { MUTE_MS_MAX, removalOf, SILENT_MS, SMALL_GROUP } from '../../client/group/reader/heartbeats.ts'
-import { GroupLog } from '../../client/group/state/log.ts'
-import { isMarked, runOf } from '../../client/group/reader/reader-id.ts'
-import type { Locations } from '../../client/wire/locations.ts'
-import { segmentCalls } from '../../client/wire/segment-client.ts'
-import { StorePool } from '../../client/wire/store-pool.ts'
-import { type Author, newAuthor } from '../../client/write/conditional-writer.ts'
 import { isMillraceError } from '../../client/errors.ts'
-import { parseSegmentName } from '../../protocol/names.ts'
+import { MUTE_MS_MAX, removalOf, SILENT_MS, SMALL_GROUP } from '../../client/group/reader/heartbeats.ts'
+import { isMarked, runOf } from '../../client/group/reader/reader-id.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { openGroupChange } from '../../protocol/reader-group/group-changes.ts'
-import { type GroupReaders, readerOf } from '../../protocol/reader-group/group-readers.ts'
-import type { GroupUpdate, OpenUpdate } from '../../protocol/reader-group/group-updates.ts'
-import { chosenInRound } from './heartbeat-round.ts'
-import { GroupMembers } from './members.ts'
+import type { GroupState } from '../../protocol/reader-group/group-state.ts'
+import { type GroupUpdate, type OpenUpdate, readerOf } from '../../protocol/reader-group/group-updates.ts'
+import type { GroupReplica, GroupReplicas } from './replicas.ts'
 
-/** By then a process that has lost its connection because it died is seen to be gone. */
+/** A process that died has left the process table this long after its connection closed. */
 const GONE_MS = 500
-/** After this time without a heartbeat a reader gets one. Others wait for longer. */
+/** The server writes a heartbeat for a reader after this much silence, well before its peers time out. */
 const BUSY_MS = 3000
 const ROUND_MS = 1000
-/** A group whose state fails so often in a row is ignored. Its clients can make that so for good. */
+/** A group is ignored after this many consecutive failures: a client can make its log unreadable permanently. */
 const FAILURES_MAX = 5
-/** So many readers are watched for each connection. */
-const READERS_MAX = 1000
-/** So many events of one write are looked at, and so many updates. A client writes for one of its readers at a time. */
+/** Events and updates inspected per write. A real client writes for one reader at a time. */
 const UPDATES_MAX = 1000
-/** Also those that are ignored, or were left lately. One scope gets a share of them. */
+/** Includes groups that are ignored or recently became empty. */
 const GROUPS_MAX = 4096
-/** For all groups. Beyond it, the largest one of the scope that takes the most is ignored. */
-const BYTES_MAX = 32 * 1024 * 1024
-const READER_BYTES = 500
-/** A connection to the segment store, at both of its ends. */
-const ACCESS_BYTES = 16 * 1024
-/** For changes of all groups that have been read and not been applied yet. Scopes take turns: a heartbeat has to read its group first. */
-const CHANGE_BYTES_MAX = 16 * 1024 * 1024
+/** Across all groups. */
+const READERS_MAX = 20_000
+const READER_NAME_LENGTH_MAX = 512
 const EVENT_HEADER_BYTES = 8
 
-/** A connection of a client. */
-type Line = Pick<Connection, 'isAnswered'> & { readonly user?: string | undefined }
-/** The system of a client that has died ends its connections, as the client would. */
+type ClientConnection = Pick<Connection, 'isAnswered'>
+/** `client` includes a dead client, whose operating system closes its connections. */
 type ClosedBy = 'client' | 'network' | 'server'
 
-/** Events that somebody wants to append to the state of a group. They are only good during the call. */
+/** An attempt to append to a group's log. The events are valid only during the call. */
 interface GroupWrite {
   readonly segment: string
   readonly events: readonly Uint8Array[]
-  /** They will be refused, because others have written since their author last read the state. */
+  /** The conditional append will fail, because another writer appended first. */
   readonly isOvertaken: boolean
 }
 
-interface Present {
+interface Member {
   readonly group: WatchedGroup
   readonly reader: string
-  /** The connection through which it has written; undefined once that is closed. */
-  line: Line | undefined
-  /** When it last wrote, or tried to. */
-  spokeMs: number
-  /** When it last wrote something that others can read. */
-  heardMs: number
-  /** When this last wrote for it. */
-  helpedMs: number
-  /** When it last had its turn for that, also if it has given no sign of life. */
-  turnMs: number
-  /** When it is taken for dead, if it has no connection until then. */
-  lostMs: number
+  /** The connection it last wrote on; undefined once that has closed. */
+  connection: ClientConnection | undefined
+  /** Time of its last write, successful or not. */
+  attemptedMs: number
+  /** Time of its last successful write. */
+  wroteMs: number
+  /** When the server last wrote a heartbeat for it. */
+  heartbeatMs: number
+  /** It is removed at this time unless it reconnects. */
+  deadlineMs: number
 }
 
 interface WatchedGroup {
   readonly segment: string
-  readonly scope: string
-  readonly readers: Map<string, Present>
-  /** Since when it has several readers of this client. Before, they had nobody to write for. */
-  sharedMs: number | undefined
-  /** Heartbeats are being written. On a disk that hangs they would pile up. */
-  isHelped: boolean
-  /** When the last checkpoint began, for which others wait for each reader, also one that is alone. */
+  readonly members: Map<string, Member>
+  /** Since when its Millrace readers have had to send heartbeats. A lone reader sends none. */
+  heartbeatsSinceMs: number | undefined
+  /** A heartbeat append is in flight. Without this flag they would pile up behind a stalled disk. */
+  isWritingHeartbeats: boolean
+  /** When the last checkpoint began. A checkpoint waits for every reader, even a lone one. */
   checkpointMs: number
-  /** Set while the readers in the state of the group are known here. */
-  access: Access | undefined
-  /** Since when it is watched, or ignored. Without readers it is kept for a while, or its state could be read again and again. */
+  replica: GroupReplica | undefined
+  /** Since when it has been watched or ignored. An empty group is kept for a while, to avoid rereading its log. */
   sinceMs: number
   isIgnored: boolean
-  /** Since its state was last read well. */
+  /** Consecutive failures to read or update its state. */
   failures: number
-  /** Memory that its readers take here. */
-  bytes: number
-  /** When to look for lost readers, and what cancels that. */
+  /** When to check the members' deadlines next. */
   wakeMs: number
-  sleepOn: () => void
-}
-
-interface Access {
-  readonly pool: StorePool
-  readonly roster: GroupMembers
+  cancelWake: () => void
 }
 
 export class ReaderWatch {
   readonly #host: Host
-  readonly #locations: Locations
-  /** By the segment that holds their state. */
+  readonly #replicas: GroupReplicas
+  /** Keyed by the segment of the group's log. */
   readonly #groups = new Map<string, WatchedGroup>()
-  readonly #groupsOfScopes = new FairShare<string>(GROUPS_MAX)
-  readonly #lines = new Map<Line, Set<Present>>()
-  readonly #memory: ConnectionMemory<WatchedGroup>
-  readonly #changes = new ByteBudget({ bytesMax: CHANGE_BYTES_MAX })
-  readonly #fewChanges = new ByteBudget({ bytesMax: CHANGE_BYTES_MAX / 4 })
+  readonly #connections = new Map<ClientConnection, Set<Member>>()
   readonly #timers = new Set<Timer>()
-  /** Always the same: no limit of memory refuses the server's writers, and readers can make it open their group again and again. */
-  #author: Author | undefined
-  #isWaiting = false
+  #memberCount = 0
+  #isRoundScheduled = false
   #isClosed = false
 
-  constructor(host: Host, locations: Locations, bytesMax: number = BYTES_MAX) {
+  constructor(host: Host, replicas: GroupReplicas) {
     this.#host = host
-    this.#locations = locations
-    this.#memory = new ConnectionMemory({
-      bytesMax,
-      userOf: ({ scope }) => scope,
-      disconnect: (group) => this.#ignore(group),
-    })
+    this.#replicas = replicas
   }
 
-  wrote(line: Line, { segment, events, isOvertaken }: GroupWrite): void {
+  wrote(connection: ClientConnection, { segment, events, isOvertaken }: GroupWrite): void {
     if (this.#isClosed) return
     try {
       let left = UPDATES_MAX
@@ -156,178 +118,174 @@ export class ReaderWatch {
         if (left-- === 0 || this.#groups.get(segment)?.isIgnored === true) return
         const { kind } = update
         const reader = readerOf(update)
-        if (kind === 'create-checkpoint') this.#noteCheckpoint(segment)
+        if (kind === 'create-checkpoint') this.#onCheckpoint(segment)
         if (reader === undefined) continue
-        if (kind !== 'remove-reader') this.#hear(line, { segment, reader, isOvertaken })
+        if (kind !== 'remove-reader') this.#onActivity(connection, { segment, reader, isOvertaken })
         else {
-          // Whoever removes a reader need not be that reader.
-          const present = this.#groups.get(segment)?.readers.get(reader)
-          if (present?.line === line) this.#forget(present)
+          // A removal may come from a peer, so it is not a sign of life.
+          const member = this.#groups.get(segment)?.members.get(reader)
+          if (member?.connection === connection) this.#forget(member)
         }
       }
     } catch {
-      // Most likely the events are not those of a group: then its readers will say so. Whatever it is, it must not harm anybody else.
+      // The events are not valid group changes. The group's own readers report that.
       this.#ignore(this.#groups.get(segment))
     }
   }
 
-  #noteCheckpoint(segment: string): void {
-    const group = this.#groups.get(segment)
-    if (group === undefined) return
-    group.checkpointMs = this.#host.clock.monotonicMs()
-    this.#lookSoon()
-  }
-
-  closed(line: Line, by: ClosedBy): void {
-    const ofLine = this.#lines.get(line) ?? new Set()
-    this.#lines.delete(line)
+  closed(connection: ClientConnection, by: ClosedBy): void {
+    const members = this.#connections.get(connection) ?? new Set()
+    this.#connections.delete(connection)
     const nowMs = this.#host.clock.monotonicMs()
-    for (const present of ofLine) {
-      const { reader, group } = present
-      const returnMs = SILENT_MS + ROUND_MS * Math.max(ofLine.size, group.readers.size)
-      const mayBeSlow = by === 'server' || (by === 'network' && !isMarked(reader))
-      present.line = undefined
-      this.#giveUntil(present, nowMs + (mayBeSlow ? MUTE_MS_MAX : returnMs))
+    for (const member of members) {
+      const { reader, group } = member
+      const reconnectMs = SILENT_MS + ROUND_MS * Math.max(members.size, group.members.size)
+      const mayBeBusy = by === 'server' || (by === 'network' && !isMarked(reader))
+      member.connection = undefined
+      this.#setDeadline(member, nowMs + (mayBeBusy ? MUTE_MS_MAX : reconnectMs))
     }
-    if (ofLine.size === 0) return
+    if (members.size === 0) return
     this.#after(GONE_MS, () => {
-      for (const present of ofLine)
-        if (this.#isLost(present) && this.#stateOf(present.reader) === 'gone') this.#giveUntil(present, 0)
+      for (const member of members)
+        if (isDisconnected(member) && this.#processStateOf(member.reader) === 'gone')
+          this.#setDeadline(member, 0)
     })
   }
 
   close(): void {
     this.#isClosed = true
     for (const timer of this.#timers) timer.cancel()
-    for (const group of this.#groups.values()) this.#leave(group)
+    for (const group of this.#groups.values()) this.#releaseReplica(group)
     this.#groups.clear()
-    this.#lines.clear()
+    this.#connections.clear()
   }
 
-  #hear(
-    line: Line,
+  #onCheckpoint(segment: string): void {
+    const group = this.#groups.get(segment)
+    if (group === undefined) return
+    group.checkpointMs = this.#host.clock.monotonicMs()
+    this.#scheduleRound()
+  }
+
+  #onActivity(
+    connection: ClientConnection,
     { segment, reader, isOvertaken }: Pick<GroupWrite, 'segment' | 'isOvertaken'> & { reader: string },
   ): void {
     const known = this.#groups.get(segment)
+    if (known === undefined && this.#groups.size >= GROUPS_MAX) return
     const group = known ?? newGroup(segment, this.#host.clock.monotonicMs())
-    if (known === undefined && !this.#groupsOfScopes.mayTakeMore(group.scope)) return
-    const before = group.readers.get(reader)
-    // One that has come back is another one for whoever wants to remove it.
-    const present = before?.line === undefined ? newPresent(group, reader) : before
-    const ofLine = this.#lines.get(line) ?? new Set()
-    if (!ofLine.has(present) && ofLine.size >= READERS_MAX)
-      return before === undefined ? undefined : this.#forget(before)
-    if (known === undefined) this.#groupsOfScopes.take(group.scope, 1)
+    const before = group.members.get(reader)
+    // A reader that reconnects gets a new entry, which invalidates any pending removal of the old one.
+    const member = before?.connection === undefined ? this.#track(group, reader) : before
+    if (member === undefined) return
     this.#groups.set(segment, group)
-    group.readers.set(reader, present)
-    if (present.line !== line && present.line !== undefined) this.#lines.get(present.line)?.delete(present)
-    this.#lines.set(line, ofLine.add(present))
-    present.line = line
-    present.spokeMs = this.#host.clock.monotonicMs()
-    if (!isOvertaken) present.heardMs = present.spokeMs
-    if (known === undefined) void this.#findSilent(group)
-    if (group.readers.size > 1) this.#lookSoon()
-    this.#count(group)
+    if (member.connection !== connection && member.connection !== undefined)
+      this.#connections.get(member.connection)?.delete(member)
+    this.#connections.set(connection, (this.#connections.get(connection) ?? new Set()).add(member))
+    member.connection = connection
+    member.attemptedMs = this.#host.clock.monotonicMs()
+    if (!isOvertaken) member.wroteMs = member.attemptedMs
+    if (known === undefined) void this.#trackJavaReaders(group)
+    if (group.members.size > 1) this.#scheduleRound()
   }
 
-  /** Java's readers that have not written since this began to watch the group may be dead. */
-  async #findSilent(group: WatchedGroup): Promise<void> {
-    const isRead = await this.#update(group, (readers) => {
-      const lostMs = this.#host.clock.monotonicMs() + MUTE_MS_MAX
-      for (const reader of readers.names) {
-        if (isMarked(reader) || group.readers.has(reader)) continue
-        const present = newPresent(group, reader)
-        group.readers.set(reader, present)
-        this.#giveUntil(present, lostMs)
+  /** Returns undefined if the reader exceeds a limit. */
+  #track(group: WatchedGroup, reader: string): Member | undefined {
+    if (!group.members.has(reader)) {
+      if (this.#memberCount >= READERS_MAX || reader.length > READER_NAME_LENGTH_MAX) return undefined
+      this.#memberCount++
+    }
+    const times = { attemptedMs: 0, wroteMs: 0, heartbeatMs: 0, deadlineMs: 0 }
+    const member = { group, reader, connection: undefined, ...times }
+    group.members.set(reader, member)
+    return member
+  }
+
+  /** Sets a deadline for Java readers that joined before the server began to watch the group. They may be dead. */
+  async #trackJavaReaders(group: WatchedGroup): Promise<void> {
+    const isRead = await this.#update(group, ({ readers }) => {
+      const deadlineMs = this.#host.clock.monotonicMs() + MUTE_MS_MAX
+      for (const reader of readers) {
+        if (isMarked(reader) || group.members.has(reader)) continue
+        const member = this.#track(group, reader)
+        if (member !== undefined) this.#setDeadline(member, deadlineMs)
       }
       return []
     })
-    if (group.readers.size < 2) this.#leave(group)
-    if (!isRead && this.#isWatched(group)) this.#after(ROUND_MS, () => this.#findSilent(group))
+    if (group.members.size < 2) this.#releaseReplica(group)
+    if (!isRead && this.#isWatched(group)) this.#after(ROUND_MS, () => this.#trackJavaReaders(group))
   }
 
-  #forget(present: Present): void {
-    const { group, reader, line } = present
-    group.readers.delete(reader)
-    if (line !== undefined) this.#lines.get(line)?.delete(present)
-    if (group.readers.size > 0) return this.#count(group)
-    this.#leave(group)
+  #forget(member: Member): void {
+    const { group, reader, connection } = member
+    if (group.members.get(reader) !== member) return
+    group.members.delete(reader)
+    this.#memberCount--
+    if (connection !== undefined) this.#connections.get(connection)?.delete(member)
+    if (group.members.size > 0) return
+    this.#releaseReplica(group)
     this.#wake(group, group.sinceMs + MUTE_MS_MAX)
   }
 
-  #leave(group: WatchedGroup): void {
-    group.access?.pool.close()
-    group.access = undefined
-    this.#count(group)
-  }
-
-  #count(group: WatchedGroup): void {
-    const before = group.bytes
-    const { readers, access } = group
-    group.bytes =
-      readers.size * READER_BYTES +
-      (access === undefined ? 0 : ACCESS_BYTES + access.roster.size * READER_BYTES)
-    this.#memory.add(group, group.bytes - before)
+  #releaseReplica(group: WatchedGroup): void {
+    if (group.replica !== undefined) this.#replicas.release(group.segment)
+    group.replica = undefined
   }
 
   #ignore(group: WatchedGroup | undefined): void {
     if (group === undefined) return
     group.isIgnored = true
     group.sinceMs = this.#host.clock.monotonicMs()
-    for (const present of group.readers.values()) this.#forget(present)
+    for (const member of group.members.values()) this.#forget(member)
   }
 
   #isWatched(group: WatchedGroup): boolean {
     return this.#groups.get(group.segment) === group && !group.isIgnored
   }
 
-  #isLost(present: Present): boolean {
-    return present.line === undefined && present.group.readers.get(present.reader) === present
+  #setDeadline(member: Member, deadlineMs: number): void {
+    member.deadlineMs = deadlineMs
+    this.#wake(member.group, deadlineMs)
   }
 
-  #giveUntil(present: Present, lostMs: number): void {
-    present.lostMs = lostMs
-    this.#wake(present.group, lostMs)
-  }
-
-  /** Has one timer for each group, however many readers that has. */
+  /** A group has one timer, set to the earliest deadline of its members. */
   #wake(group: WatchedGroup, atMs: number): void {
     if (atMs >= group.wakeMs) return
-    group.sleepOn()
+    group.cancelWake()
     group.wakeMs = atMs
-    group.sleepOn = this.#after(atMs - this.#host.clock.monotonicMs(), () => {
+    group.cancelWake = this.#after(atMs - this.#host.clock.monotonicMs(), () => {
       group.wakeMs = Number.POSITIVE_INFINITY
-      return this.#removeLost(group)
+      return this.#removeExpired(group)
     })
   }
 
-  /** Removes all readers at once that have not come back. */
-  async #removeLost(group: WatchedGroup): Promise<void> {
+  /** Removes, in one append, all readers that did not reconnect before their deadline. */
+  async #removeExpired(group: WatchedGroup): Promise<void> {
     const nowMs = this.#host.clock.monotonicMs()
-    const lost: Present[] = []
-    for (const present of group.readers.values()) {
-      if (!this.#isLost(present)) continue
-      if (present.lostMs <= nowMs) lost.push(present)
-      else this.#wake(group, present.lostMs)
+    const expired: Member[] = []
+    for (const member of group.members.values()) {
+      if (!isDisconnected(member)) continue
+      if (member.deadlineMs <= nowMs) expired.push(member)
+      else this.#wake(group, member.deadlineMs)
     }
-    if (group.readers.size === 0) {
+    if (group.members.size === 0) {
       if (nowMs < group.sinceMs + MUTE_MS_MAX) this.#wake(group, group.sinceMs + MUTE_MS_MAX)
-      else if (this.#groups.delete(group.segment)) this.#groupsOfScopes.take(group.scope, -1)
+      else if (this.#groups.delete(group.segment)) this.#releaseReplica(group)
     }
-    if (lost.length === 0) return
-    const areRemoved = await this.#update(group, (readers) =>
-      lost
-        .filter((present) => this.#isLost(present) && readers.isOnline(present.reader))
+    if (expired.length === 0) return
+    const areRemoved = await this.#update(group, (state) =>
+      expired
+        .filter((member) => isDisconnected(member) && state.isReaderOnline(member.reader))
         .map(({ reader }) => removalOf(reader)),
     )
-    for (const present of lost) {
-      if (!this.#isLost(present)) continue
-      if (areRemoved) this.#forget(present)
-      else this.#giveUntil(present, this.#host.clock.monotonicMs() + ROUND_MS)
+    for (const member of expired) {
+      if (!isDisconnected(member)) continue
+      if (areRemoved) this.#forget(member)
+      else this.#setDeadline(member, this.#host.clock.monotonicMs() + ROUND_MS)
     }
   }
 
-  /** Returns what cancels it. */
+  /** Returns a function that cancels the timer. */
   #after(delayMs: number, step: () => unknown): () => void {
     if (this.#isClosed) return () => undefined
     const onTime = (): void => {
@@ -342,128 +300,110 @@ export class ReaderWatch {
     }
   }
 
-  #lookSoon(): void {
-    if (this.#isWaiting) return
-    this.#isWaiting = true
-    const look = (): void => {
-      this.#isWaiting = false
-      const silent = [...this.#groups.values()].flatMap((group) => this.#silentIn(group))
-      for (const [group, helped] of Map.groupBy(chosenInRound(silent), (present) => present.group)) {
-        group.isHelped = true
-        void this.#speakFor(group, helped).finally(() => (group.isHelped = false))
+  #scheduleRound(): void {
+    if (this.#isRoundScheduled) return
+    this.#isRoundScheduled = true
+    this.#after(ROUND_MS, () => {
+      this.#isRoundScheduled = false
+      for (const group of this.#groups.values()) {
+        const silent = this.#silentIn(group)
+        if (silent.length === 0) continue
+        group.isWritingHeartbeats = true
+        void this.#writeHeartbeats(group, silent).finally(() => (group.isWritingHeartbeats = false))
       }
-    }
-    this.#after(ROUND_MS, look)
-  }
-
-  /** Those that need a heartbeat now. Asks for another round as long as somebody waits for heartbeats in the group. */
-  #silentIn(group: WatchedGroup): readonly Present[] {
-    const ours = [...group.readers.values()].filter(({ reader }) => isMarked(reader))
-    const nowMs = this.#host.clock.monotonicMs()
-    // Nobody waits for the heartbeats of a reader that is alone, unless there is a checkpoint.
-    const isAwaited = ours.length > 1 || ours.some(({ spokeMs }) => spokeMs < group.checkpointMs)
-    group.sharedMs = isAwaited ? (group.sharedMs ?? nowMs) : undefined
-    if (group.sharedMs === undefined) return []
-    this.#lookSoon()
-    if (group.isHelped) return []
-    const sharedMs = group.sharedMs
-    const isLarge = ours.length > SMALL_GROUP
-    return ours.filter(({ line, spokeMs, heardMs, helpedMs }) => {
-      const isUnheard = isLarge || nowMs - Math.max(heardMs, helpedMs) >= BUSY_MS
-      return line !== undefined && isUnheard && nowMs - Math.max(spokeMs, sharedMs) < MUTE_MS_MAX
     })
   }
 
-  /** For all of them at once: each write is in the way of those who want to write themselves. */
-  async #speakFor(group: WatchedGroup, silent: readonly Present[]): Promise<void> {
+  /** Returns the members that need a heartbeat now. Schedules the next round while the group expects heartbeats. */
+  #silentIn(group: WatchedGroup): readonly Member[] {
+    const ours = [...group.members.values()].filter(({ reader }) => isMarked(reader))
     const nowMs = this.#host.clock.monotonicMs()
-    for (const present of silent) present.turnMs = nowMs
-    const alive = await Promise.all(silent.map((present) => this.#mayCompute(present)))
-    const helped = silent.filter((_, index) => alive[index])
-    if (helped.length === 0) return
-    for (const present of helped) present.helpedMs = nowMs
-    let left: readonly Present[] = []
-    await this.#update(group, (readers) => {
-      left = helped.filter(({ reader }) => readers.distanceToTail(reader) === undefined)
-      // They change nothing: each reader must find its own last heartbeat (`isMember` in client/group/reader/decisions.ts).
-      return helped.flatMap(({ reader }) => {
-        const distanceMs = readers.distanceToTail(reader)
-        if (distanceMs === undefined) return []
+    // A lone reader needs heartbeats only while a checkpoint waits for it.
+    const areExpected = ours.length > 1 || ours.some(({ attemptedMs }) => attemptedMs < group.checkpointMs)
+    group.heartbeatsSinceMs = areExpected ? (group.heartbeatsSinceMs ?? nowMs) : undefined
+    const sinceMs = group.heartbeatsSinceMs
+    if (sinceMs === undefined) return []
+    this.#scheduleRound()
+    if (group.isWritingHeartbeats) return []
+    const isLarge = ours.length > SMALL_GROUP
+    return ours.filter(({ connection, attemptedMs, wroteMs, heartbeatMs }) => {
+      const isDue = isLarge || nowMs - Math.max(wroteMs, heartbeatMs) >= BUSY_MS
+      return connection !== undefined && isDue && nowMs - Math.max(attemptedMs, sinceMs) < MUTE_MS_MAX
+    })
+  }
+
+  /** Uses one append for all of them, because every append makes the readers' conditional appends fail. */
+  async #writeHeartbeats(group: WatchedGroup, silent: readonly Member[]): Promise<void> {
+    const nowMs = this.#host.clock.monotonicMs()
+    const isAlive = await Promise.all(silent.map((member) => this.#isAlive(member)))
+    const alive = silent.filter((_, index) => isAlive[index])
+    if (alive.length === 0) return
+    for (const member of alive) member.heartbeatMs = nowMs
+    let offline: readonly Member[] = []
+    await this.#update(group, (state) => {
+      offline = alive.filter(({ reader }) => !state.isReaderOnline(reader))
+      // Repeat the last value: a reader checks its membership by it (`isMember` in client/group/reader/decisions.ts).
+      return alive.flatMap(({ reader }) => {
+        const distanceMs = state.distanceToTail.get(reader)
+        if (distanceMs === undefined || !state.isReaderOnline(reader)) return []
         return [{ kind: 'update-distance-to-tail', reader, distanceMs, lastRead: new Map() }]
       })
     })
-    for (const present of left) this.#forget(present)
+    for (const member of offline) this.#forget(member)
   }
 
-  /** Of a process that is not on this machine, only its system can tell something. */
-  async #mayCompute({ reader, line }: Present): Promise<boolean> {
-    const state = this.#stateOf(reader)
-    return state === undefined ? (await line?.isAnswered()) === true : state === 'living'
+  /** For a remote process, the only evidence is that its machine still responds at the TCP level. */
+  async #isAlive({ reader, connection }: Member): Promise<boolean> {
+    const state = this.#processStateOf(reader)
+    return state === undefined ? (await connection?.isAnswered()) === true : state === 'living'
   }
 
-  #stateOf(reader: string): ReturnType<Host['processes']['stateOf']> {
+  #processStateOf(reader: string): ReturnType<Host['processes']['stateOf']> {
     const run = runOf(reader)
     return run === undefined ? undefined : this.#host.processes.stateOf(run)
   }
 
-  /** Resolves with false if the state could not be read or changed. */
+  /** Resolves with false if the state could not be read or updated. */
   async #update(
     group: WatchedGroup,
-    decide: (readers: GroupReaders) => readonly GroupUpdate[],
+    decide: (state: GroupState) => readonly GroupUpdate[],
   ): Promise<boolean> {
     if (!this.#isWatched(group)) return false
     try {
-      group.access ??= this.#open(group.segment)
-      await group.access.roster.update((readers) => (this.#isWatched(group) ? decide(readers) : []))
+      group.replica ??= this.#replicas.acquire(group.segment)
+      await group.replica.update((state) => (this.#isWatched(group) ? decide(state) : []))
       group.failures = 0
-      this.#count(group)
       return true
     } catch (error) {
-      this.#leave(group)
+      this.#releaseReplica(group)
       const code = isMillraceError(error) ? error.code : undefined
-      const isHopeless =
+      const isInvalid = error instanceof ProtocolError || code === 'decode'
+      const keepsFailing =
         code !== 'disk-full' && code !== 'group-not-found' && ++group.failures >= FAILURES_MAX
-      if (error instanceof ProtocolError || code === 'decode' || isHopeless) this.#ignore(group)
+      if (isInvalid || keepsFailing) this.#ignore(group)
       return code === 'group-not-found'
     }
   }
-
-  #open(segment: string): Access {
-    const pool = new StorePool(this.#host)
-    const connections = { host: this.#host, locations: this.#locations, pool }
-    const { scope, stream } = parseSegmentName(segment)
-    const author = (this.#author ??= newAuthor(this.#host))
-    const parts = {
-      ...connections,
-      segments: segmentCalls(connections),
-      changes: this.#changes.of(scope),
-      fewChanges: this.#fewChanges.of(scope),
-      author,
-    }
-    const log = new GroupLog(parts, { group: `${scope}/${stream}`, segment })
-    return { pool, roster: new GroupMembers(this.#host, log) }
-  }
 }
 
-function newPresent(group: WatchedGroup, reader: string): Present {
-  return { group, reader, line: undefined, spokeMs: 0, heardMs: 0, helpedMs: 0, turnMs: 0, lostMs: 0 }
+/** False once the reader has reconnected or been forgotten. */
+function isDisconnected(member: Member): boolean {
+  return member.connection === undefined && member.group.members.get(member.reader) === member
 }
 
 function newGroup(segment: string, nowMs: number): WatchedGroup {
   return {
     segment,
-    scope: parseSegmentName(segment).scope,
-    readers: new Map(),
-    sharedMs: undefined,
-    isHelped: false,
+    members: new Map(),
+    heartbeatsSinceMs: undefined,
+    isWritingHeartbeats: false,
     checkpointMs: 0,
-    access: undefined,
+    replica: undefined,
     sinceMs: nowMs,
     isIgnored: false,
     failures: 0,
-    bytes: 0,
     wakeMs: Number.POSITIVE_INFINITY,
-    sleepOn: () => undefined,
+    cancelWake: () => undefined,
   }
 }
 

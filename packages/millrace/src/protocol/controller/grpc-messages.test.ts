@@ -2,7 +2,6 @@ import { deepStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { type DescEnum, type DescField, type DescMessage, ScalarType } from '@bufbuild/protobuf'
-import { hashOf } from '../colliding-ids.ts'
 import { file_Controller as file } from './gen/Controller_pb.js'
 import { GRPC_METHODS, type GrpcMethod } from './grpc-messages.ts'
 import * as messages from './messages.ts'
@@ -211,32 +210,4 @@ test('a request that repeats a field, or has thousands of unknown ones, is refus
     throws(() => methodOf(rpc).decodeRequest(bytes), refusal, rpc)
   const group = Buffer.concat([Buffer.from([0x7b]), number, Buffer.from([0x7c])])
   throws(() => methodOf('getURI').decodeRequest(group), { message: 'The bytes are not a SegmentId' })
-})
-
-test('ids that were chosen to share a bucket of a map are refused, and those of wide streams are not', () => {
-  const streamInfo = { scope: 'shop', stream: 'orders' }
-  const requestsOf = (ids: readonly bigint[]): (() => object)[] =>
-    (
-      [
-        ['isStreamCutValid', { streamInfo, cut: new Map(ids.map((id) => [id, 0])) }],
-        ['scale', { streamInfo, sealedSegments: ids, newKeyRanges: [], scaleTimestamp: 0n }],
-      ] as const
-    ).map(([rpc, request]) => {
-      const method = GRPC_METHODS.find((one) => one.rpc === rpc)!
-      return () => method.decodeRequest(method.encodeRequest(request))
-    })
-  const chosen: bigint[] = []
-  for (let id = 0n; chosen.length < 300; id++) if (hashOf(id) % 256 === 0) chosen.push(id)
-  for (const decode of requestsOf(chosen))
-    throws(decode, { code: 'invalid-argument', message: /No stream has/ })
-  for (const [perEpoch, step] of [
-    [10_000, 1],
-    [1, 1],
-    [2, 2],
-    [64, 1024],
-  ] as const) {
-    const idOf = (_: unknown, n: number): bigint =>
-      (BigInt(Math.floor(n / perEpoch)) << 32n) | BigInt(n * step)
-    for (const decode of requestsOf(Array.from({ length: 10_000 }, idOf))) decode()
-  }
 })

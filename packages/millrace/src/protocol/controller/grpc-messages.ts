@@ -9,12 +9,10 @@ import {
   type DescMessage,
   fromBinary,
   type Message,
-  ScalarType,
   toBinary,
 } from '@bufbuild/protobuf'
 import { BinaryReader, WireType } from '@bufbuild/protobuf/wire'
 import { unreachable } from '../../base/assert.ts'
-import { collide } from '../colliding-ids.ts'
 import { ControllerService } from './gen/Controller_pb.js'
 import { ControllerError, type ControllerErrorCode, RPC_NAMES, type RpcName } from './service.ts'
 
@@ -187,28 +185,15 @@ function fieldFromProtobuf(field: DescField, value: unknown): unknown {
       return fromProtobuf(field.message, (value as Message | undefined) ?? create(field.message))
     case 'list': {
       const { message } = field
-      if (message !== undefined) return (value as Message[]).map((item) => fromProtobuf(message, item))
-      return field.scalar === ScalarType.INT64 ? checkedIds(value as bigint[], field) : value
+      return message === undefined ? value : (value as Message[]).map((item) => fromProtobuf(message, item))
     }
     case 'map': {
       const entries = Object.entries(value as Record<string, bigint>)
-      const ids = checkedIds(
-        entries.map(([id]) => BigInt(id)),
-        field,
-      )
-      return new Map(entries.map(([, offset], index) => [ids[index], toOffset(offset, field)]))
+      return new Map(entries.map(([id, offset]) => [BigInt(id), toOffset(offset, field)]))
     }
     default:
       return unreachable(field)
   }
-}
-
-function checkedIds(ids: readonly bigint[], field: DescField): readonly bigint[] {
-  if (!collide(ids)) return ids
-  throw new ControllerError(
-    'invalid-argument',
-    `No stream has the segments in ${field.parent.name}.${field.localName}`,
-  )
 }
 
 function isOffset(field: DescField): boolean {

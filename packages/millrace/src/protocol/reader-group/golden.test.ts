@@ -12,7 +12,6 @@ import { parseUuid } from '../uuid.ts'
 import { decodeGroupChange, encodeGroupChange } from './group-changes.ts'
 import type { Offsets } from './group-checkpoints.ts'
 import { type ConfiguredCuts, decodeGroupConfig, encodeGroupConfig } from './group-config.ts'
-import { GroupReaders } from './group-readers.ts'
 import { GroupState } from './group-state.ts'
 import { decodeGroupUpdate, encodeGroupUpdate, type GroupInit } from './group-updates.ts'
 
@@ -63,7 +62,7 @@ test('configurations of groups have the bytes that Java writes', () => {
 
 test('initial states and updates have the bytes that Java writes', () => {
   for (const { init, updates, payload } of golden.payloads) {
-    const change = decodeGroupChange(Buffer.from(payload, 'hex'), 'decoded')
+    const change = decodeGroupChange(Buffer.from(payload, 'hex'))
     strictEqual(encodeGroupChange(change).toString('hex'), payload)
     if (change.kind === 'init') strictEqual(encodeGroupUpdate(change.init).toString('hex'), init)
     else
@@ -78,26 +77,19 @@ test('pravega.md 44: after each update a group has the same state as in Java', (
   for (const [number, group] of golden.groups.entries()) {
     const init = initOf(group.init)
     const state = new GroupState(init)
-    const readers = new GroupReaders()
-    readers.apply(encodeGroupChange({ kind: 'init', init }))
     deepStrictEqual(note(state), group.state)
     for (const [step, expected] of group.steps.entries()) {
       const where = `group ${number}, step ${step}`
       const update = decodeGroupUpdate(Buffer.from(expected.update, 'hex'))
       strictEqual(encodeGroupUpdate(update).toString('hex'), expected.update, where)
-      if (expected.illegal === undefined) {
-        state.apply(update)
-        readers.apply(encodeGroupChange({ kind: 'updates', updates: [update] }))
-        checkReaders(readers, state)
-      } else throws(() => state.apply(update), { code: 'illegal-update' }, where)
+      if (expected.illegal === undefined) state.apply(update)
+      else throws(() => state.apply(update), { code: 'illegal-update' }, where)
       if (expected.state !== undefined) deepStrictEqual(note(state), expected.state, where)
     }
     // The state that Java compacted equals this one, and so does the state that this one is compacted to.
     const compact = initOf(group.compact)
     strictEqual(encodeGroupUpdate(compact).toString('hex'), group.compact)
     deepStrictEqual(note(new GroupState(compact)), group.compactState)
-    readers.apply(encodeGroupChange({ kind: 'init', init: compact }))
-    checkReaders(readers, state)
     const compacted = initOf(encodeGroupUpdate(state.compact()).toString('hex'))
     deepStrictEqual(note(new GroupState(compacted)), group.compactState)
     deepStrictEqual(unordered(compacted), unordered(compact))
@@ -114,13 +106,9 @@ test('damaged bytes are malformed or mean something else, but never cause anothe
     fc.property(fc.constantFrom(...payloads), edits, fc.nat(2000), (hex, changes, length) => {
       const bytes = Buffer.from(hex, 'hex').subarray(0, length)
       for (const [at, value] of changes) if (at < bytes.length) bytes[at] = value
-      for (const decode of [
-        decodeGroupChange,
-        decodeGroupUpdate,
-        (event: Buffer) => new GroupReaders().apply(event),
-      ]) {
+      for (const decode of [decodeGroupChange, decodeGroupUpdate]) {
         try {
-          decode(bytes, 'decoded')
+          decode(bytes)
         } catch (error) {
           ok(error instanceof ProtocolError && error.code === 'malformed', String(error))
         }
@@ -134,12 +122,6 @@ function initOf(hex: string): GroupInit {
   const init = decodeGroupUpdate(Buffer.from(hex, 'hex'))
   ok(init.kind === 'start' || init.kind === 'compact')
   return init
-}
-
-function checkReaders(readers: GroupReaders, state: GroupState): void {
-  deepStrictEqual([...readers.names].toSorted(), state.readers.toSorted())
-  for (const reader of readers.names)
-    strictEqual(readers.distanceToTail(reader), state.distanceToTail.get(reader))
 }
 
 /** All properties of a state, in the form of the golden file. */

@@ -1,7 +1,6 @@
 /** An event of a group's stream: either an initial state, or updates that are applied together. */
 import { ByteReader } from '../byte-reader.ts'
 import { ByteWriter } from '../byte-writer.ts'
-import type { CutsRead } from './group-config.ts'
 import {
   decodeGroupUpdate,
   encodeGroupUpdate,
@@ -36,17 +35,17 @@ export function encodeGroupChange(change: GroupChange): Buffer {
   return writer.written
 }
 
-export function decodeGroupChange(payload: Buffer, cuts: CutsRead): GroupChange {
+export function decodeGroupChange(payload: Buffer): GroupChange {
   const reader: ByteReader = new ByteReader(payload, SUBJECT)
   const kind = reader.int32()
   if (kind === INIT) {
-    const init = decodeGroupUpdate(reader.bytes(reader.left), cuts)
+    const init = decodeGroupUpdate(reader.bytes(reader.left))
     if (init.kind !== 'start' && init.kind !== 'compact') reader.fail(`begins with ${init.kind}`)
     return { kind: 'init', init }
   }
   if (kind !== UPDATES) reader.fail(`is of kind ${kind}, known: ${INIT}, ${UPDATES}`)
   const updates: GroupUpdate[] = []
-  while (reader.left > 0) updates.push(decodeGroupUpdate(reader.sizedBytes(), cuts))
+  while (reader.left > 0) updates.push(decodeGroupUpdate(reader.sizedBytes()))
   return { kind: 'updates', updates }
 }
 

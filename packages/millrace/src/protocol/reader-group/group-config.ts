@@ -61,14 +61,7 @@ export function encodeGroupConfig(config: GroupConfig): Buffer {
   ])
 }
 
-/** `skipped` cuts count as unbounded. That is for the server, to which a member of the group could give thousands that take long to decode. */
-export type CutsRead = 'decoded' | 'skipped'
-
-export function decodeGroupConfig(bytes: Buffer, cuts: CutsRead = 'decoded'): GroupConfig {
-  const readCut = (reader: ByteReader): StreamCut | undefined => {
-    const cut = readSizedBytes(reader)
-    return cut.length === 0 || cuts === 'skipped' ? undefined : decodeStreamCut(cut)
-  }
+export function decodeGroupConfig(bytes: Buffer): GroupConfig {
   const { first, second, third } = readVersioned(new ByteReader(bytes, SUBJECT), SUBJECT, [0])
   const fields = second ?? first
   fields.part = 'intervals'
@@ -100,6 +93,11 @@ function readLastFields(fields: ByteReader): Pick<GroupConfig, 'retention' | 'ge
   if (retention > GroupRetention.AUTOMATIC) fields.fail(`is ${retention}, known: 0 to 2`)
   fields.part = 'generation'
   return { retention, generation: fields.long(), groupId: fields.latin1(16) }
+}
+
+function readCut(reader: ByteReader): StreamCut | undefined {
+  const cut = readSizedBytes(reader)
+  return cut.length === 0 ? undefined : decodeStreamCut(cut)
 }
 
 // An unbounded cut is written as zero bytes.

@@ -11,7 +11,7 @@ import type { CompactGroup, GroupInit, GroupUpdate, StartGroup } from './group-u
 /** Every reader counts as at least this far behind the tail. */
 export const ASSUMED_LAG_MS = 30_000
 /** The distance to the tail of a reader that has not told any. */
-export const UNKNOWN_LAG: Long = -LONG_MIN - 1n
+const UNKNOWN_LAG: Long = -LONG_MIN - 1n
 
 /**
  * A completion after which the group goes on with segments that do not name the completed one as a predecessor. Our readers write these when the stream

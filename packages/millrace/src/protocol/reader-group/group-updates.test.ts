@@ -77,7 +77,7 @@ test('checkpoints of old clients count as unpublished', () => {
 test('an event of a group begins with its kind', () => {
   const updates = encodeGroupChange({ kind: 'updates', updates: [{ kind: 'add-reader', reader: 'anna' }] })
   strictEqual(updates.toString('hex'), '000000020000000f' + '000200010000000006' + '0004616e6e61')
-  deepStrictEqual(decodeGroupChange(updates, 'decoded'), {
+  deepStrictEqual(decodeGroupChange(updates), {
     kind: 'updates',
     updates: [{ kind: 'add-reader', reader: 'anna' }],
   })
@@ -92,7 +92,7 @@ test('other events in the stream of a group are refused', () => {
     [Buffer.from('000000020000000400ff0000', 'hex'), /is of type 255, known: 0 to 13/],
   ]
   for (const [payload, message] of cases)
-    throws(() => decodeGroupChange(payload, 'decoded'), { code: 'malformed', message })
+    throws(() => decodeGroupChange(payload), { code: 'malformed', message })
 })
 
 test('a group that stops at the end of a segment has the end offset Long.MAX_VALUE', () => {

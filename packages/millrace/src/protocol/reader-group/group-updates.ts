@@ -32,7 +32,7 @@ import {
   readOffsets,
   writeOffsets,
 } from './group-checkpoints.ts'
-import { type CutsRead, decodeGroupConfig, encodeGroupConfig, type GroupConfig } from './group-config.ts'
+import { decodeGroupConfig, encodeGroupConfig, type GroupConfig } from './group-config.ts'
 
 /** Key ranges by segment name; undefined if an old client did not record the range. */
 export type Ranges = ReadonlyMap<string, KeyRange | undefined>
@@ -116,7 +116,7 @@ type UpdateOf<K extends Kind> = Extract<GroupUpdate, { readonly kind: K }>
 interface UpdateCodec<U> {
   readonly typeId: number
   revisions(update: U): readonly WriteRevision[]
-  read(fields: Versioned, cuts: CutsRead): U
+  read(fields: Versioned): U
 }
 
 /** The comments give the names of the classes in Java. */
@@ -269,9 +269,9 @@ export function encodeGroupUpdate(update: GroupUpdate): Buffer {
   return encodeVersioned({ typeId: codec.typeId, version: 0 }, codec.revisions(update))
 }
 
-export function decodeGroupUpdate(bytes: Buffer, cuts: CutsRead = 'decoded'): GroupUpdate {
+export function decodeGroupUpdate(bytes: Buffer): GroupUpdate {
   const { kind, fields } = openGroupUpdate(bytes)
-  return CODECS[kind].read(fields, cuts)
+  return CODECS[kind].read(fields)
 }
 
 /** An update of which only the kind has been read. */
@@ -288,6 +288,23 @@ export function openGroupUpdate(bytes: Buffer): OpenUpdate {
   return { kind, fields: readRevisions(reader, `${kind} of a reader group`, [0]) }
 }
 
+const KINDS_WITH_READER: ReadonlySet<Kind> = new Set([
+  'add-reader',
+  'remove-reader',
+  'release-segment',
+  'acquire-segment',
+  'update-distance-to-tail',
+  'complete-segment',
+  'report-checkpoint',
+])
+
+/** Reads the name of the reader that an update concerns, if any, without decoding the rest. */
+export function readerOf({ kind, fields: { first } }: OpenUpdate): string | undefined {
+  if (!KINDS_WITH_READER.has(kind)) return undefined
+  if (kind === 'report-checkpoint') first.string() // The checkpoint id comes first.
+  return first.string()
+}
+
 function startRevisions(start: StartGroup): readonly WriteRevision[] {
   return [
     (writer) => {
@@ -300,9 +317,9 @@ function startRevisions(start: StartGroup): readonly WriteRevision[] {
   ]
 }
 
-function readStart({ first, second, third }: Versioned, cuts: CutsRead): StartGroup {
+function readStart({ first, second, third }: Versioned): StartGroup {
   first.part = 'configuration'
-  const config = decodeGroupConfig(readSizedBytes(first), cuts)
+  const config = decodeGroupConfig(readSizedBytes(first))
   first.part = 'segments'
   const offsets = readOffsets(first)
   first.part = 'end segments'
@@ -333,9 +350,9 @@ function compactRevisions(group: CompactGroup): readonly WriteRevision[] {
   ]
 }
 
-function readCompactGroup({ first, second, third }: Versioned, cuts: CutsRead): CompactGroup {
+function readCompactGroup({ first, second, third }: Versioned): CompactGroup {
   first.part = 'configuration'
-  const config = decodeGroupConfig(readSizedBytes(first), cuts)
+  const config = decodeGroupConfig(readSizedBytes(first))
   first.part = 'checkpoints'
   const checkpoints = decodeCheckpoints(readSizedBytes(first))
   first.part = 'distances'

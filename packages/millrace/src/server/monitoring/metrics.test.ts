@@ -47,7 +47,7 @@ function scene(run: (scene: Scene) => Promise<void>): () => Promise<void> {
 }
 
 /** Appends a change to the state of a group. */
-function invent(
+function appendChange(
   { store }: Scene['server'],
   segment: string,
   payload: Buffer,
@@ -56,7 +56,9 @@ function invent(
   const header = Buffer.alloc(8)
   header.writeInt32BE(claimedBytes, 4)
   const data = Buffer.concat([header, payload])
-  strictEqual(appendTo(store.containerOf(segment), segment, { eventNumber: 1, data }), undefined)
+  const container = store.containerOf(segment)
+  const eventNumber = container.find(segment)!.length + 1
+  strictEqual(appendTo(container, segment, { eventNumber, data }), undefined)
 }
 
 const ORDERS = '{scope="shop",stream="orders"}'
@@ -230,7 +232,8 @@ test(
     const before = server.connections
     const [one, other] = await Promise.all([read('group'), read('group')])
     deepStrictEqual(one, other)
-    strictEqual(server.connections, before + 1)
+    // One for the metrics' client, and one for the group's replica.
+    strictEqual(server.connections, before + 2)
     await world.sleep(61_000)
     strictEqual(server.connections, before)
     strictEqual((await read('group'))[`group_lag_events${BILLING}`], 0)
@@ -241,18 +244,33 @@ test(
 )
 
 test(
-  'the lag of a group is told however many readers somebody has invented for it',
+  'group lag: is omitted while the state is invalid or too large, and returns with the next snapshot',
   scene(async ({ store, server, read }) => {
     const orders = store.stream<string>('shop/orders', { key: null })
     await orders.write('order')
-    const reader = orders.group('billing').reader({ until: 'tail' })
-    for await (const _ of reader);
-    await reader.close()
-    const updates = Array.from({ length: 6000 }, (_, n) => ({ kind: 'add-reader', reader: `${n}` }) as const)
-    const payload = encodeGroupChange({ kind: 'updates', updates })
+    await orders.group('billing').create()
     const { segment } = (await surveyOf(server.store)).groups[0]!
-    invent(server, segment, payload)
-    strictEqual((await read('group'))[`group_lag_events${BILLING}`], 0)
+    const lagAfter = async (payload: Buffer): Promise<number | undefined> => {
+      appendChange(server, segment, payload)
+      return (await read('group'))[`group_lag_events${BILLING}`]
+    }
+    const init = {
+      kind: 'start',
+      config: newGroupConfig('shop/orders', {}, UUID_ZERO),
+      segments: new Map([['shop/orders/0.#epoch.0', { offset: 0, range: undefined }]]),
+      endSegments: new Map<string, never>(),
+      updatingConfig: false,
+    } as const
+    const addReaders = (names: readonly string[]): Buffer =>
+      encodeGroupChange({ kind: 'updates', updates: names.map((reader) => ({ kind: 'add-reader', reader })) })
+    for (const payload of [
+      Buffer.from('not a change'),
+      addReaders(['twice', 'twice']),
+      addReaders(Array.from({ length: 15_000 }, (_, n) => `${n}`)),
+    ]) {
+      strictEqual(await lagAfter(payload), undefined)
+      strictEqual(await lagAfter(encodeGroupChange({ kind: 'init', init })), 1)
+    }
   }),
 )
 
@@ -291,7 +309,7 @@ test(
     } as const
     const report = { kind: 'report-checkpoint', checkpoint, reader: 'unknown', positions: none } as const
     const payload = encodeGroupChange({ kind: 'updates', updates: [state, report] })
-    invent(server, segment, payload)
+    appendChange(server, segment, payload)
     strictEqual((await read('group'))[`group_lag_events${BILLING}`], 1)
   }),
 )
@@ -323,7 +341,7 @@ test(
     ] as const) {
       await orders.group(name).create()
       const { segment } = (await surveyOf(server.store)).groups.find(({ group }) => group === `shop/${name}`)!
-      invent(server, segment, Buffer.alloc(bytes), claimedBytes)
+      appendChange(server, segment, Buffer.alloc(bytes), claimedBytes)
     }
     await world.sleep(1000)
     const startMs = world.nowMs
@@ -347,12 +365,12 @@ test(
       endSegments: new Map<string, never>(),
       updatingConfig: false,
     } as const
-    invent(server, groups[0]!.segment, encodeGroupChange({ kind: 'init', init }))
+    appendChange(server, groups[0]!.segment, encodeGroupChange({ kind: 'init', init }))
     await world.sleep(100)
     const inTurns: number[] = []
     let isNew = true
     const lags = new GroupLags({
-      host: server.host,
+      ...server,
       controller: serviceOf((rpc, request, context) => {
         if (isNew) server.host.clock.defer(() => (isNew = true))
         inTurns.push(isNew ? 1 : inTurns.pop()! + 1)
@@ -396,7 +414,7 @@ test(
     }
     let isStuck = false
     const lags = new GroupLags({
-      host: server.host,
+      ...server,
       controller: serviceOf((rpc, request, context) =>
         isStuck ? new Promise(() => undefined) : callByName(server.controller, { rpc, request, context }),
       ),
@@ -429,7 +447,7 @@ test(
       await reader.close()
     }
     const lags = new GroupLags({
-      host: server.host,
+      ...server,
       controller: serviceOf(async (rpc, request, context) => {
         const { streamInfo = request } = request as { streamInfo?: object }
         const isStuck = 'stream' in streamInfo && streamInfo.stream === 'stuck'

@@ -244,15 +244,12 @@ function labelsOf(label: 'stream' | 'group', scopedName: string): string {
 }
 
 function loopDelay(server: Server): Family {
-  const delay = server.takeLoopDelay()
-  const quantile = (name: string, percent: number): readonly [string, number] => [
-    `{quantile="${name}"}`,
-    delay.percentile(percent) / 1e6,
-  ]
+  const { p50, p99, max } = server.takeLoopDelay()
+  const quantile = (name: string, us: number): Labeled<number> => [`{quantile="${name}"}`, us / 1e6]
   return {
     name: 'event_loop_delay_seconds',
     type: 'gauge',
     help: 'Delay of the event loop since the previous request for metrics',
-    samples: [quantile('0.5', 50), quantile('0.99', 99), quantile('1', 100)],
+    samples: [quantile('0.5', p50), quantile('0.99', p99), quantile('1', max)],
   }
 }

@@ -5,7 +5,7 @@
  * From time to time a reader writes the full state and moves the mark to it. The mark is an attribute of the segment that says
  * where to start reading. Everything before the previous mark is truncated.
  */
-import { type Budget, ByteBudget } from '../../../base/byte-budget.ts'
+import { ByteBudget } from '../../../base/byte-budget.ts'
 import { encodeGroupChange, type GroupChange } from '../../../protocol/reader-group/group-changes.ts'
 import { parseUuid } from '../../../protocol/uuid.ts'
 import { PAYLOAD_BYTES_MAX } from '../../../protocol/wire/commands.ts'
@@ -28,9 +28,7 @@ const WRITTEN_BYTES_MAX = PAYLOAD_BYTES_MAX - 1024
 interface GroupLogParts extends ConnectionParts {
   readonly segments: SegmentCalls
   /** Bounds the changes that have been read and not been applied yet, if several groups share that. A larger change cannot be read. */
-  readonly changes?: Budget
-  /** Stands in for that when little is left to read, so that a heartbeat never waits for the megabytes of another group. */
-  readonly fewChanges?: Budget
+  readonly changes?: ByteBudget
   /** Absent: to the store, this is a writer like no other. */
   readonly author?: Author
 }
@@ -162,8 +160,7 @@ export class GroupLog {
   }
 
   async #readBetween(from: number, endOffset: number, onChange: OnChange): Promise<number | 'truncated'> {
-    const { pool, fewChanges } = this.#parts
-    const changes = (endOffset - from <= READ_BYTES ? fewChanges : undefined) ?? this.#parts.changes
+    const { pool, changes } = this.#parts
     let wake = (): void => undefined
     const reader = new SegmentReader(this.#parts, {
       segment: this.#segment,

@@ -278,7 +278,7 @@ export class GroupSynchronizer {
 
   #applyPayload(payload: Buffer, range: ChangeRange): void {
     try {
-      this.#apply(decodeGroupChange(payload, 'decoded'), range)
+      this.#apply(decodeGroupChange(payload), range)
     } catch (error) {
       if (!(error instanceof ProtocolError)) throw error
       const problem = `The state of the group ${this.#log.group} has an invalid change at ${range.start}: ${error.message}`

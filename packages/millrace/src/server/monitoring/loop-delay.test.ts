@@ -1,6 +1,6 @@
-import { strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Clock } from './host.ts'
+import type { Clock } from '../../base/host.ts'
 import { LoopDelay } from './loop-delay.ts'
 
 test('the delay is the time from deferring to the call, and is reported once', () => {
@@ -21,8 +21,8 @@ test('the delay is the time from deferring to the call, and is reported once', (
   watched.defer(() => called++)
   deferred.shift()?.()
   strictEqual(called, 2)
-  const taken = delay.take()
-  strictEqual(taken.count, 2)
-  strictEqual(taken.max, 12_000)
-  strictEqual(delay.take().count, 0)
+  const { p50, p99, max } = delay.take()
+  strictEqual(p50, 1)
+  for (const us of [p99, max]) ok(us >= 12_000 && us < 12_120, `${us} µs`)
+  deepStrictEqual(delay.take(), { p50: 0, p99: 0, max: 0 })
 })
