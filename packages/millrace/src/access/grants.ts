@@ -9,7 +9,7 @@ import {
   permissionOn,
   showPermission,
 } from '../protocol/access/access-list.ts'
-import { includes, KINDS, type Permission, placeOf } from '../protocol/access/resources.ts'
+import { includes, KINDS, type Permission, shorthandOf } from '../protocol/access/resources.ts'
 import { ProtocolError } from '../protocol/protocol-error.ts'
 
 /** Throws a `malformed` `ProtocolError` if the text is no place. */
@@ -102,7 +102,7 @@ export function showGrants(list: AccessList): readonly string[] {
     for (const one of list)
       if (entries.some(({ pattern, permission }) => pattern === one.pattern && permission === one.permission))
         shown.add(one)
-    return [`${entry.permission} ${placeOf(entry.pattern)}`]
+    return [`${entry.permission} ${shorthandOf(entry.pattern)}`]
   })
   const others = list.filter((entry) => !shown.has(entry))
   return [
@@ -117,7 +117,7 @@ function permissionIn(list: AccessList, entry: AccessEntry | undefined): Permiss
 
 /** All entries of the grant that this one may come from. */
 function entriesWith({ pattern, permission }: AccessEntry): AccessList {
-  const place = placeOf(pattern)
+  const place = shorthandOf(pattern)
   if (place === undefined || problemOfStars(place) !== undefined) return []
   return permission === undefined ? [] : entriesFor(place, permission)
 }

@@ -16,7 +16,7 @@ import {
   callByName,
   ControllerError,
   type ControllerService,
-  ONLY_ONCE,
+  NON_IDEMPOTENT,
   type RpcName,
   serviceOf,
 } from '../protocol/controller/service.ts'
@@ -260,7 +260,7 @@ export function createController(options: ControllerOptions): Controller {
       if (context.signal?.aborted === true) throw cancelled(context.signal)
       const answers = rpc === 'commitTransaction' ? knownCommits : known
       // A list is read page by page: with the same id for all pages, the first one would come for ever.
-      const id = ONLY_ONCE.has(rpc) ? context.metadata?.[CALL_ID] : undefined
+      const id = NON_IDEMPOTENT.has(rpc) ? context.metadata?.[CALL_ID] : undefined
       // Nobody gets the answer to another kind of call, or to one about another stream, group or scope.
       const call = id === undefined ? undefined : [rpc, subjectOf(rpc, request), id].join(' ')
       const answer = answers.answer(

@@ -3,7 +3,7 @@
  * attributes: Pravega's own server, which has no such index, answers that there is no such attribute.
  */
 
-export type IndexQuestion =
+export type IndexQuery =
   /** Where the events begin that have arrived at this time or later. Some that are a little older may follow. */
   | { readonly about: 'time'; readonly value: number }
   /** Where a batch of events begins, the last one that begins at or before this event. The first event of the segment is number 0. */
@@ -18,17 +18,17 @@ export type IndexQuestion =
   | { readonly about: 'age'; readonly value: number }
   /** Where the events begin that have arrived at this `moment` or later. */
   | { readonly about: 'since'; readonly value: number }
-  | TimeQuestion
+  | TimeQuery
 
 /** These have an answer for any name of a segment. */
-export type TimeQuestion =
+export type TimeQuery =
   /** What the server's clock shows. */
   | { readonly about: 'clock'; readonly value: number }
   /** The moment that is this old for certain. It is in the time of the store, and means the same whatever happens to a clock. */
   | { readonly about: 'moment'; readonly value: number }
 
 const PREFIX = 'MILLRAC'
-const CODES: Readonly<Record<IndexQuestion['about'], string>> = {
+const CODES: Readonly<Record<IndexQuery['about'], string>> = {
   time: 'T',
   event: 'E',
   offset: 'O',
@@ -41,18 +41,16 @@ const CODES: Readonly<Record<IndexQuestion['about'], string>> = {
 }
 
 /** The id of an attribute: sixteen latin1 characters, one for each byte. */
-export function attributeOfQuestion({ about, value }: IndexQuestion): string {
+export function attributeOfQuery({ about, value }: IndexQuery): string {
   const bytes = Buffer.alloc(8)
   bytes.writeBigInt64BE(BigInt(Math.floor(value)))
   return `${PREFIX}${CODES[about]}${bytes.toString('latin1')}`
 }
 
 /** Undefined for any other attribute. */
-export function questionOfAttribute(id: string): IndexQuestion | undefined {
+export function queryOfAttribute(id: string): IndexQuery | undefined {
   if (!id.startsWith(PREFIX)) return undefined
-  const about = (Object.keys(CODES) as IndexQuestion['about'][]).find(
-    (one) => CODES[one] === id[PREFIX.length],
-  )
+  const about = (Object.keys(CODES) as IndexQuery['about'][]).find((one) => CODES[one] === id[PREFIX.length])
   const value = Number(Buffer.from(id, 'latin1').readBigInt64BE(8))
   return about === undefined ? undefined : { about, value }
 }

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
-import type { IndexQuestion } from '../../protocol/segment-index.ts'
+import type { IndexQuery } from '../../protocol/segment-index.ts'
 import { FakeStore } from '../../testing/fakes/store.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
@@ -39,8 +39,7 @@ async function bench(world: World, sizes: readonly number[]): Promise<Bench> {
     async cut(toSplit, { hasIndex }) {
       const pool = new StorePool(host)
       const segments = {
-        ask: async (_: string, question: IndexQuestion) =>
-          hasIndex ? answer(boundaries, question) : undefined,
+        ask: async (_: string, question: IndexQuery) => (hasIndex ? answer(boundaries, question) : undefined),
       }
       const parts = { host, locations: new Locations(async () => address), pool, segments }
       const [cuts] = await findBoundaries(parts, [{ ...toSplit, segment: S }], {})
@@ -51,7 +50,7 @@ async function bench(world: World, sizes: readonly number[]): Promise<Bench> {
   }
 }
 
-function answer(boundaries: readonly number[], { about, value }: IndexQuestion): number {
+function answer(boundaries: readonly number[], { about, value }: IndexQuery): number {
   const end = boundaries.length - 1
   if (about === 'event') return boundaries[Math.floor(Math.min(value, end) / KNOWN_EVERY) * KNOWN_EVERY]!
   const event = boundaries.findLastIndex((boundary) => boundary <= value)

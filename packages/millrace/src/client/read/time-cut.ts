@@ -2,7 +2,7 @@
 import type { Clock } from '../../base/host.ts'
 import { mapInParallel } from '../../base/queues.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
-import type { IndexQuestion, TimeQuestion } from '../../protocol/segment-index.ts'
+import type { IndexQuery, TimeQuery } from '../../protocol/segment-index.ts'
 import { MillraceError } from '../errors.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import { SEGMENTS_AT_ONCE } from './segment-order.ts'
@@ -53,7 +53,7 @@ export async function cutAtTime(
       nameOf: (id) => metadata.nameOf(id),
       successors: async (id, options) => (await metadata.successors(id, options)).filter(isUnnamed),
     }
-    const askServer = (question: TimeQuestion): Promise<number | undefined> =>
+    const askServer = (question: TimeQuery): Promise<number | undefined> =>
       timeOfServer(stream, { head, question }, wait)
     const since: Since =
       typeof when === 'number' ? { about: 'time', value: when } : await sinceAge(when, clock, askServer)
@@ -74,7 +74,7 @@ export async function cutAtTime(
 async function sinceAge(
   { agoMs, askedMs, deletes }: Age,
   clock: Clock,
-  askServer: (question: TimeQuestion) => Promise<number | undefined>,
+  askServer: (question: TimeQuery) => Promise<number | undefined>,
 ): Promise<Since> {
   const sentMs = clock.monotonicMs()
   const ageMs = Math.min(Math.ceil(agoMs + sentMs - askedMs), Number.MAX_SAFE_INTEGER)
@@ -94,7 +94,7 @@ async function sinceAge(
 /** Undefined if it does not tell, as earlier versions do, or if all these segments are damaged. */
 async function timeOfServer(
   { segments, nameOf }: SearchedStream,
-  { head, question }: { readonly head: Cut; readonly question: TimeQuestion },
+  { head, question }: { readonly head: Cut; readonly question: TimeQuery },
   wait: Wait,
 ): Promise<number | undefined> {
   for (const id of head.keys())
@@ -107,7 +107,7 @@ async function timeOfServer(
 }
 
 /** A time of arrival, an age, or a moment. */
-export type Since = IndexQuestion & {
+export type Since = IndexQuery & {
   readonly about: 'time' | 'younger' | 'since'
   /** Younger events count in any case: after a power cut with a wrong clock, the time of the store may go on before a moment that it has told. */
   readonly ageMs?: number

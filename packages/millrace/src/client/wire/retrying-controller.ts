@@ -6,10 +6,10 @@ import {
   callByName,
   ControllerError,
   type ControllerService,
-  ONLY_ONCE,
+  NON_IDEMPOTENT,
   type RpcName,
   serviceOf,
-  TEMPORARY,
+  RETRYABLE_CODES,
 } from '../../protocol/controller/service.ts'
 
 const TRIES_MAX = 6
@@ -31,7 +31,7 @@ export function retryingController(options: {
 }): ControllerService {
   const { host, controller, closing } = options
   return serviceOf(async (rpc, request, { signal, metadata }) => {
-    const id = ONLY_ONCE.has(rpc) ? { [CALL_ID]: host.random.bytes(16).toString('hex') } : {}
+    const id = NON_IDEMPOTENT.has(rpc) ? { [CALL_ID]: host.random.bytes(16).toString('hex') } : {}
     const context = { signal, metadata: { ...metadata, ...id } }
     const backoff = new Backoff(host)
     for (let failures = 0, isRepeat = false; ; isRepeat = true) {
@@ -40,7 +40,8 @@ export function retryingController(options: {
         return await orAborted(callByName(controller, { rpc, request, context }), signal, closing)
       } catch (error) {
         if (closing.aborted || !(error instanceof ControllerError) || NOT_REPEATED.has(rpc)) throw error
-        const mayRetry = error.code === 'unavailable' || (TEMPORARY.has(error.code) && ++failures < TRIES_MAX)
+        const mayRetry =
+          error.code === 'unavailable' || (RETRYABLE_CODES.has(error.code) && ++failures < TRIES_MAX)
         if (!mayRetry)
           throw isRepeat ? new RepeatError(error.code, error.message, { cause: error.cause }) : error
         await backoff.wait(signal, closing)

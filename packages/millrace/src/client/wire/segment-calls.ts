@@ -7,7 +7,7 @@
  * although its answer was lost, it rejects with `unknown-outcome`.
  */
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
-import type { IndexQuestion } from '../../protocol/segment-index.ts'
+import type { IndexQuery } from '../../protocol/segment-index.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 
 export interface Wait {
@@ -107,7 +107,7 @@ export interface SegmentCalls {
   /** Undefined if it is not set. `attributeId` is sixteen latin1 characters, one for each byte. */
   attribute(segment: string, attributeId: string, options?: Wait): Promise<Long | undefined>
   /** Asks the index of the segment. Undefined if nothing fits, or if the server has no such index: Pravega's own has none. */
-  ask(segment: string, question: IndexQuestion, options?: Wait): Promise<number | undefined>
+  ask(segment: string, question: IndexQuery, options?: Wait): Promise<number | undefined>
   /** Compares and sets: resolves with false if the attribute does not have the `expected` value (undefined: not set). */
   updateAttribute(
     segment: string,

@@ -1,7 +1,7 @@
 /** Implements `SegmentCalls` over the protocol of the segment store, and retries the calls. */
 import { type Address, type Host, NetworkError } from '../../base/host.ts'
 import { Backoff } from '../../base/waiting.ts'
-import { attributeOfQuestion } from '../../protocol/segment-index.ts'
+import { attributeOfQuery } from '../../protocol/segment-index.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { type Locate, Locations } from './locations.ts'
 import {
@@ -198,7 +198,7 @@ function attributeCalls(call: Call): Pick<SegmentCalls, 'attribute' | 'ask' | 'u
     attribute,
 
     async ask(segment, question, options) {
-      const answer = await attribute(segment, attributeOfQuestion(question), options)
+      const answer = await attribute(segment, attributeOfQuery(question), options)
       return answer === undefined ? undefined : Number(answer)
     },
 

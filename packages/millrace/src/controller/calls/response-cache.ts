@@ -4,7 +4,7 @@
  * memory for it; after a restart nothing is known.
  */
 import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
-import { ControllerError, TEMPORARY } from '../../protocol/controller/service.ts'
+import { ControllerError, RETRYABLE_CODES } from '../../protocol/controller/service.ts'
 import { RESPONSE_CACHE_BYTES } from '../limits.ts'
 
 /** What an answer takes besides its text. */
@@ -83,5 +83,5 @@ function answerOf(outcome: Outcome): object {
 }
 
 function isFinal({ code }: ControllerError): boolean {
-  return code !== 'unavailable' && code !== 'cancelled' && !TEMPORARY.has(code)
+  return code !== 'unavailable' && code !== 'cancelled' && !RETRYABLE_CODES.has(code)
 }

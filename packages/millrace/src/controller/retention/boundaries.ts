@@ -2,7 +2,7 @@
 import type { SearchedStream } from '../../client/read/time-cut.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { EVENT_HEADER_BYTES } from '../../client/write/event-queue.ts'
-import type { IndexQuestion } from '../../protocol/segment-index.ts'
+import type { IndexQuery } from '../../protocol/segment-index.ts'
 
 const READ_BYTES = 64 * 1024
 
@@ -58,7 +58,7 @@ async function headerAndMore(
 export function askIndex(
   { segments, nameOf }: Indexed,
   id: bigint,
-  question: IndexQuestion,
+  question: IndexQuery,
 ): Promise<number | undefined> {
   return unlessGone(segments.ask(nameOf(id), question))
 }

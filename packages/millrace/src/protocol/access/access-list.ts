@@ -3,7 +3,7 @@
  * entry that fits a resource decides.
  */
 import { ProtocolError } from '../protocol-error.ts'
-import { EVERYTHING, type Permission, placeOf, type Right, SYSTEM } from './resources.ts'
+import { EVERYTHING, type Permission, shorthandOf, type Right, SYSTEM } from './resources.ts'
 
 export interface AccessEntry {
   readonly pattern: string
@@ -75,7 +75,7 @@ export function mayOverlap(one: string, other: string): boolean {
 
 /** As `millrace user grant` takes it, and as it stands in Pravega's access lists. */
 export function showRight({ permission, resource }: Right): string {
-  const place = resource === EVERYTHING ? '*' : placeOf(resource)
+  const place = resource === EVERYTHING ? '*' : shorthandOf(resource)
   const entry = `${showPermission(permission)} on ${resource}`
   return place === undefined ? entry : `${permission} ${place} (${entry})`
 }

@@ -65,7 +65,7 @@ export const KINDS: Readonly<Record<string, string>> = {
 }
 
 /** Undefined for what people write as Pravega does. */
-export function placeOf(pattern: string): string | undefined {
+export function shorthandOf(pattern: string): string | undefined {
   if (pattern === 'prn::*') return '*'
   const [, scope, kind, name] =
     /^prn::\/scope:([\w.*-]+)(?:\/\*|\/(stream|reader-group|key-value-table):([\w.*-]+))?$/.exec(pattern) ??

@@ -79,7 +79,7 @@ export const CALL_ID = 'millrace-call-id'
  * Calls that would do harm if an attempt that was given up arrived late, or if one whose answer was lost were repeated after another
  * program's change. Those for transactions name the only transaction that they can change.
  */
-export const ONLY_ONCE: ReadonlySet<RpcName> = new Set<RpcName>([
+export const NON_IDEMPOTENT: ReadonlySet<RpcName> = new Set<RpcName>([
   'createScope',
   'createStream',
   'updateStream',
@@ -167,7 +167,7 @@ export type ControllerErrorCode =
   | 'unauthenticated'
 
 /** Errors that may not occur again on the next attempt. */
-export const TEMPORARY: ReadonlySet<ControllerErrorCode> = new Set<ControllerErrorCode>([
+export const RETRYABLE_CODES: ReadonlySet<ControllerErrorCode> = new Set<ControllerErrorCode>([
   'unknown',
   'deadline-exceeded',
   'failed-precondition',

@@ -1,18 +1,18 @@
 /** Answers questions to the index of a segment. */
 import { unreachable } from '../../base/assert.ts'
-import type { IndexQuestion, TimeQuestion } from '../../protocol/segment-index.ts'
+import type { IndexQuery, TimeQuery } from '../../protocol/segment-index.ts'
 import { eventsIn } from './attributes.ts'
 import type { StoreTime } from '../store-time.ts'
 import type { Segment } from './segment.ts'
 
-export function answerOfTime({ about, value }: TimeQuestion, time: StoreTime): number {
+export function answerOfTime({ about, value }: TimeQuery, time: StoreTime): number {
   return about === 'clock' ? time.toWall(time.now()) : time.before(Math.max(0, value))
 }
 
 /** Undefined if nothing in the segment fits. */
 export function answerOfIndex(
   segment: Segment,
-  { about, value }: Exclude<IndexQuestion, TimeQuestion>,
+  { about, value }: Exclude<IndexQuery, TimeQuery>,
   time: StoreTime,
 ): number | undefined {
   const { sparseIndex, startOffset, length, table } = segment

@@ -1,6 +1,6 @@
 /** Answers requests about segments, except appends and reads. */
 import { transientSegmentName } from '../../protocol/names.ts'
-import { questionOfAttribute } from '../../protocol/segment-index.ts'
+import { queryOfAttribute } from '../../protocol/segment-index.ts'
 import { randomUuid } from '../../protocol/uuid.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 import {
@@ -83,7 +83,7 @@ export function finalAnswer(container: Container, message: AnyMessage): AnyMessa
   if (container.find(message.segment)?.durablySealed !== true) return undefined
   if (message.kind === 'get-stream-segment-info') return info(container, message)
   const asksIndex =
-    message.kind === 'get-segment-attribute' && questionOfAttribute(message.attributeId) !== undefined
+    message.kind === 'get-segment-attribute' && queryOfAttribute(message.attributeId) !== undefined
   return asksIndex ? attribute(container, message) : undefined
 }
 
@@ -194,7 +194,7 @@ function info(container: Container, message: Message<'get-stream-segment-info'>)
 function attribute(container: Container, message: Message<'get-segment-attribute'>): AnyMessage {
   const { requestId, segment: name } = message
   const { time } = container
-  const question = questionOfAttribute(message.attributeId)
+  const question = queryOfAttribute(message.attributeId)
   if (question?.about === 'clock' || question?.about === 'moment')
     return {
       kind: 'segment-attribute',

@@ -52,7 +52,7 @@ export class VolumeWatch {
 
   /** Whether it is so full that somebody should look after it. */
   get isNearlyFull(): boolean {
-    return this.#volume !== undefined && usedShare(this.#volume) >= WARNINGS[0]!
+    return this.#volume !== undefined && usedFraction(this.#volume) >= WARNINGS[0]!
   }
 
   /** Resolves after the first measurement. */
@@ -90,7 +90,7 @@ export class VolumeWatch {
   }
 
   #warn(volume: Volume): void {
-    const used = usedShare(volume)
+    const used = usedFraction(volume)
     if (used < this.#warned - RELIEF) this.#warned = WARNINGS.findLast((share) => share <= used) ?? 0
     const reached = WARNINGS.findLast((share) => share <= used) ?? 0
     if (reached <= this.#warned) return
@@ -99,7 +99,7 @@ export class VolumeWatch {
   }
 }
 
-export function usedShare({ bytes, freeBytes }: Volume): number {
+export function usedFraction({ bytes, freeBytes }: Volume): number {
   return 1 - freeBytes / bytes
 }
 
@@ -111,7 +111,7 @@ const UNITS: readonly (readonly [ms: number, name: string])[] = [
 
 /** `the volume is 83 % full, and will be full in 5 days if it goes on like this` */
 export function showVolume(volume: Volume): string {
-  const used = `the volume is ${Math.floor(usedShare(volume) * 100)} % full`
+  const used = `the volume is ${Math.floor(usedFraction(volume) * 100)} % full`
   const { fullInMs } = volume
   if (fullInMs === undefined) return used
   const [unitMs, name] = UNITS.find(([ms]) => fullInMs >= 2 * ms) ?? UNITS.at(-1)!

@@ -8,7 +8,7 @@ import {
   type SegmentState,
   type TableEntry,
 } from '../../client/wire/segment-calls.ts'
-import type { IndexQuestion } from '../../protocol/segment-index.ts'
+import type { IndexQuery } from '../../protocol/segment-index.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 
 export interface FakeSegment {
@@ -41,7 +41,7 @@ export class FakeSegments {
   /** Small, so that listings need several pages. */
   pageEntries = 3
   /** Answers questions to the index of a segment; there is none, unless a test brings one. */
-  index: (segment: string, question: IndexQuestion) => number | undefined = () => undefined
+  index: (segment: string, question: IndexQuery) => number | undefined = () => undefined
   readonly #attributesOf = new WeakMap<object, Map<string, Long>>()
   #version = 0
 
