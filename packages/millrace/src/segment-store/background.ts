@@ -1,21 +1,22 @@
 import type { Clock } from '../base/host.ts'
 
-/** Ratio of a pause to the work before it. */
+/** Ratio of pause to work time. */
 const PAUSE_FACTOR = 3
 /** Shorter work needs no pause. */
 const WORK_MS_MIN = 1
 
-/** Takes work that is not urgent and blocks the event loop for a few milliseconds with each step. */
+/** Schedules low-priority work whose steps each block the event loop for a few milliseconds. */
 export type Background = (work: Iterator<unknown>, kind: WorkKind) => void
 
 export type WorkKind = 'checkpoint' | 'release'
 
 /**
- * Does one work of a kind after the other, with pauses between the steps, so that a request that arrives meanwhile waits for at most one of them.
- * The kinds take turns: giving up a large segment may take a minute, and a full volume waits for checkpoints.
+ * Runs the jobs of each kind in sequence, pausing between steps, so that a request waits for at most one step. Kinds
+ * are served round-robin: releasing a large segment may take a minute, and a full volume cannot wait that long for a
+ * checkpoint.
  */
 export function inBackground(clock: Clock): Background {
-  /** The kind whose turn it is comes first. */
+  /** In round-robin order. */
   const kinds = new Map<WorkKind, Iterator<unknown>[]>()
   const next = (): void => {
     const [kind, waiting] = kinds.entries().next().value!

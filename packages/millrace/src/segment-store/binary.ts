@@ -3,7 +3,7 @@ import { assert } from '../base/assert.ts'
 import { readLatin16, readSafeInt64, writeLatin, writeSafeInt64 } from '../base/bytes.ts'
 import type { Long } from '../protocol/wire/commands.ts'
 
-/** The bytes have another format than expected. The caller adds where they were read. */
+/** Malformed input. The caller adds where it was read. */
 export class FormatError extends Error {
   override readonly name = 'FormatError'
 }
@@ -22,9 +22,9 @@ export class BinaryWriter {
     return this.#length
   }
 
-  /** Returns the bytes, and goes on with a new buffer. */
+  /** Returns the bytes, and continues with a new buffer. */
   take(): Buffer {
-    // Pieces are kept for a while, and up to half of a buffer that has grown is unused.
+    // Copy a grown buffer: pieces are retained for a while, and up to half of it is unused.
     const bytes = this.#buffer.length > this.#capacity ? Buffer.from(this.finish()) : this.finish()
     this.#buffer = Buffer.allocUnsafe(this.#capacity)
     this.#length = 0
@@ -72,7 +72,7 @@ export class BinaryWriter {
     this.#length += this.#buffer.write(value, this.#length, length)
   }
 
-  /** Bytes that are there as latin1 characters. */
+  /** Writes bytes that are given as a latin1 string. */
   latin1(value: string): void {
     this.uint32(value.length)
     this.#reserve(value.length)

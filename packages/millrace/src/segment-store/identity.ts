@@ -1,10 +1,10 @@
 /**
- * The file that makes a directory a store: which version of the formats it has, which store it is and into how many containers
- * its segments are hashed. It is written before anything else, and described in docs/formats/store.md.
+ * The identity file, which makes a directory a store. It records the format version, the store id and the number of
+ * containers. It is written before any other data. See docs/formats/store.md.
  *
- * It holds this twice:
+ * The file holds two copies of:
  *
- *     8 bytes  "MILLRACE"     uint32 version     16 bytes store id     uint32 containers     uint32 CRC-32 of all before
+ *     8 bytes "MILLRACE" | uint32 version | 16 bytes store id | uint32 containers | uint32 CRC-32 of the above
  */
 import { crc32 } from 'node:zlib'
 import { type Disk, DiskError, type Host, LOCK_NAME } from '../base/host.ts'
@@ -15,31 +15,36 @@ import { parseNames } from './log/format/names.ts'
 import { heldTwice, readEither, rewrite, writeTwice } from './log/files/two-copies.ts'
 
 export const IDENTITY_NAME = 'store'
-/** An empty file. Stores without it are of earlier versions, which asked nobody who they are. */
+/** An empty marker file: remote access needs authentication. Stores from versions without users lack it. */
 export const LOCKED_NAME = 'locked'
-/** An empty file. The store has had a log, so it is no new one if that is gone. */
+/** An empty marker file: the store has had a log, so a missing log means data loss and not a new store. */
 export const BEGUN_NAME = 'begun'
 const MAGIC = 'MILLRACE'
 /**
- * Raise it with every change of anything in the directory that earlier versions cannot read: files, operations, checkpoints, and the
- * records of the controller. They would take what they do not know for damage; this number makes them refuse the store, and change
- * nothing. From the first release on, a store keeps the version that it has until `millrace upgrade --finish`, and what is new must wait for that.
+ * Raise this for any change that earlier versions cannot read: to files, operations, checkpoints or controller records.
+ * Earlier versions then refuse the store untouched, instead of mistaking the new data for corruption.
+ *
+ * From the first release on, a store keeps its version until `millrace upgrade --finish`, and new formats must not be
+ * written before that.
  */
 export const VERSION = 2
 const BYTES = 36
 const CONTAINERS_MAX = 4096
 
-/** What a new store may find: its lock and sockets, what a first start has left that was cut short, and what belongs to the volume. */
+/**
+ * Names allowed in the directory of a new store: the lock, sockets, leftovers of an interrupted first startup, and the
+ * volume's own entries.
+ */
 const MAY_BE_THERE =
   /^(\..*|lock|lock-holder|locked|begun|store\.new|users(\.new)?|.*\.socket(\.new)?|lost\+found)$/
 
 export interface IdentityOptions {
   readonly directory: string
-  /** For a new store. One that has another number is refused. */
+  /** Number of containers for a new store. An existing store with a different number is refused. */
   readonly containers?: number | undefined
-  /** Whether a directory without a store is refused. */
+  /** Refuse a directory without a store, instead of creating one. */
   readonly mustExist?: boolean | undefined
-  /** Called for damage that was repaired. */
+  /** Called for corruption that was repaired. */
   readonly onCorruption?: ((error: LogError) => void) | undefined
 }
 
@@ -49,12 +54,12 @@ export interface StoreIdentity {
 }
 
 /**
- * Reads the identity of the store in a directory, or makes one where there is no store. Rejects with `LogError`: `damaged` or
- * `unknown-version`, in which case nothing was touched.
+ * Reads the identity of the store in a directory, or creates one if there is no store. Rejects with `LogError`
+ * `damaged` or `unknown-version`, without changing anything.
  */
 export async function openIdentity(host: Host, options: IdentityOptions): Promise<StoreIdentity> {
   const { directory } = options
-  // A process that was killed may have left names that a power cut can still undo. Everything that follows rests on them.
+  // A killed process may have left renames that a power cut can still undo. Make them durable before relying on them.
   await host.disk.syncDirectory(directory)
   const names = await host.disk.list(directory)
   if (names.includes(IDENTITY_NAME)) {
@@ -91,18 +96,18 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
   return identity
 }
 
-/** For before the lock is taken, whose file would stay in a folder that is used for something else. */
+/** Call before taking the lock, so that no lock file is left in a directory that has another purpose. */
 export async function refuseForeignDirectory(disk: Disk, options: IdentityOptions): Promise<void> {
   const { directory } = options
   const names = await disk.list(directory).catch((error: unknown) => {
     throw error instanceof DiskError && error.code === 'not-found' ? noStore(directory) : error
   })
-  // With a lock, a store may be being made or restored there.
+  // A lock file may belong to a process that is creating or restoring a store.
   if (names.includes(IDENTITY_NAME) || names.includes(LOCK_NAME) || (await hasLog(disk, directory))) return
   refuseNew(names, options)
 }
 
-/** Throws unless a store may be made in a directory with these names. */
+/** Throws unless a store may be created in a directory with these entries. */
 function refuseNew(names: readonly string[], { directory, mustExist }: IdentityOptions): void {
   if (mustExist === true) throw noStore(directory)
   const other = names.find((name) => !MAY_BE_THERE.test(name))
@@ -114,14 +119,14 @@ function refuseNew(names: readonly string[], { directory, mustExist }: IdentityO
     )
 }
 
-/** Not the folder `log` of somebody's project. */
+/** Whether `log` holds a Millrace log, as opposed to an unrelated directory of that name. */
 async function hasLog(disk: Disk, directory: string): Promise<boolean> {
   if (!(await disk.list(directory)).includes('log')) return false
   const { manifest, fileNumbers } = parseNames(await disk.list(`${directory}/log`))
   return manifest || fileNumbers.length > 0
 }
 
-/** To be called when the log is durable. If the volume is full, a later start does it. */
+/** Call once the log is durable. If the volume is full, a later startup creates the marker. */
 export async function markBegun({ disk, directory }: DiskDirectory): Promise<void> {
   const file = await disk.open(`${directory}/${BEGUN_NAME}`, 'create').catch(() => undefined)
   await file?.close().catch(() => undefined)
@@ -131,19 +136,21 @@ export async function markBegun({ disk, directory }: DiskDirectory): Promise<voi
 export async function writeIdentity(target: DiskDirectory, identity: StoreIdentity): Promise<void> {
   const { disk, directory } = target
   const locked = await disk.open(`${directory}/${LOCKED_NAME}`, 'create').catch((error: unknown) => {
-    // An earlier attempt was cut short.
+    // Left by an interrupted attempt.
     if (!(error instanceof DiskError) || error.code !== 'exists') throw error
   })
   await locked?.close()
   await writeTwice(target, IDENTITY_NAME, encode(identity))
 }
 
-/** The file of the identity, for a backup. */
+/** The identity file, for a backup. */
 export function heldIdentity(identity: StoreIdentity): HeldFile {
   return heldTwice(IDENTITY_NAME, encode(identity))
 }
 
-/** Reads the file, which has another name in a backup. Rejects with `LogError`: `damaged` or `unknown-version`. */
+/**
+ * Reads the identity file, whose `name` differs in a backup. Rejects with `LogError` `damaged` or `unknown-version`.
+ */
 export async function readIdentity(
   { disk, directory }: DiskDirectory,
   name: string,

@@ -1,12 +1,14 @@
 import { type Clock, type Disk, DiskError, type File, type Lock } from '../base/host.ts'
 
-/** A check takes a call to the system, and there may be ten thousand writes a second. */
+/**
+ * Durable writes check the lock at most this often: a check is a system call, and there may be 10,000 writes a second.
+ */
 const WRITES_CHECKED_MS = 100
 
 /**
- * The disk for the holder of a lock. Somebody may delete the locked directory and begin a new store in its place; no call may touch
- * that one. So every call that takes a path first checks that the directory is still the locked one. Open files stay what they are, but events
- * in those of a deleted directory are lost: so durable writes check it, too.
+ * Fences a `Disk` with the directory lock. An operator may delete the directory and create a new store at the same
+ * path, which this process must not touch. So every call that takes a path first checks that the directory is still the
+ * locked one. Durable writes check too, because events written to a deleted file would be lost.
  */
 export function lockedDisk(disk: Disk, lock: Lock, clock: Pick<Clock, 'monotonicMs'>): Disk {
   const checked =
@@ -18,7 +20,7 @@ export function lockedDisk(disk: Disk, lock: Lock, clock: Pick<Clock, 'monotonic
   let checkedMs = Number.NEGATIVE_INFINITY
   const writeChecked = checked(async (file: File, pieces: readonly Uint8Array[], position: number) => {
     checkedMs = clock.monotonicMs()
-    // Beside the write, which takes longer. A folder within the locked one may have been deleted alone.
+    // Detects the deletion of a subdirectory alone. Runs concurrently with the write, which takes longer.
     const missing = disk
       .space(file.path.slice(0, file.path.lastIndexOf('/')))
       .catch((error: unknown) => error)

@@ -1,4 +1,4 @@
-/** Opens the store in a directory: locks it, reads its identity, and restores its containers from the log. */
+/** Opens the store in a directory: locks it, reads its identity, and recovers its containers from the log. */
 import { inBackground } from './background.ts'
 import type { Host } from '../base/host.ts'
 import { lockedDisk } from './locked-disk.ts'
@@ -16,24 +16,26 @@ import { type ClockEvent, StoreTime } from './store-time.ts'
 export interface SegmentStoreOptions {
   readonly host: Host
   readonly directory: string
-  /** Number of containers of a new store. One that has another number is refused. */
+  /** Number of containers for a new store. An existing store with a different number is refused. */
   readonly containers?: number
-  /** Whether a directory without a store is refused. */
+  /** Refuse a directory without a store, instead of creating one. */
   readonly mustExist?: boolean | undefined
   /** Memory for the cache, for operations that are not durable yet and for replies. The default is 256 MiB. */
   readonly memoryBytesMax?: number
-  /** Memory for streams, writers and tables, see `StateMemory`. Without limit if absent. */
+  /** Memory for streams, writers and tables. See `StateMemory`. Unlimited by default. */
   readonly stateBytesMax?: number | undefined
-  /** Names this program to another one that finds the directory locked. */
+  /** Describes this process to another one that finds the directory locked. */
   readonly holder?: string
-  /** Called when the directory is locked. The log is read after it has resolved. */
+  /** Called once the lock is acquired. Recovery starts after it resolves. */
   readonly onHeld?: () => Promise<void>
   readonly onProgress?: FileLogOptions['onProgress']
-  /** Called for damage that was repaired from a copy. */
+  /** Called for corruption that was repaired from a copy. */
   readonly onCorruption?: FileLogOptions['onCorruption']
-  /** Called once, when the log has failed: the store accepts and serves nothing any more. */
+  /** Called once, when the log has failed. The store then rejects all requests. */
   readonly onFailure?: (error: LogError) => void
-  /** Called when an error in the program has ended a container. Its streams can be read up to there, and are whole after the next start. */
+  /**
+   * Called when an internal error has stopped a container. Its durable data stays readable, and a restart recovers it.
+   */
   readonly onBroken?: (container: number, error: LogError) => void
   /** Called when the clock may be wrong. */
   readonly onClock?: (event: ClockEvent) => void
@@ -51,8 +53,9 @@ export interface SegmentStoreOptions {
 const MEMORY_BYTES = 256 * 1024 * 1024
 
 /**
- * Rejects with `DiskError` `locked` if another process uses the directory, and with `LogError` if the files have an unknown
- * version or are so damaged that no container can be opened. A damaged container stays shut, and the others open.
+ * Rejects with `DiskError` `locked` if another process uses the directory. Rejects with `LogError` if the files have an
+ * unknown version, or are so corrupt that no container can open. Otherwise corrupt containers are quarantined and the
+ * rest open.
  */
 export async function openSegmentStore(options: SegmentStoreOptions): Promise<SegmentStore> {
   const { directory } = options
@@ -82,7 +85,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
           cache,
           inFlight,
           stateMemory,
-          // No client waits for what compaction writes, but appends may wait until it is durable.
+          // Compaction's writes have no client to notify, but appends may be waiting for their memory.
           onMemoryReleased: () => store?.onDiskSpace(),
           loads,
           background,
@@ -103,7 +106,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       ...(options.onProgress === undefined ? {} : { onProgress: options.onProgress }),
       ...(options.onCorruption === undefined ? {} : { onCorruption: options.onCorruption }),
       onFailure: (error) => {
-        // The log tells only containers that have frames in it.
+        // The log itself notifies only containers with pending frames.
         for (const container of containers) container.fail(error)
         options.onFailure?.(error)
       },
@@ -127,7 +130,8 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       memoryBytesMax,
     })
     await markBegun({ disk: host.disk, directory })
-    // Programs that end before the log begins its next file would otherwise leave more and more files. Last, or the start would wait for the checkpoints.
+    // Otherwise processes that exit before the log rolls over would accumulate files. This comes last, so that startup
+    // does not wait for the checkpoints.
     store.freeFiles()
     return store
   } catch (error) {

@@ -1,6 +1,6 @@
 /**
- * All containers of a process, with what they share: a log, a cache, and limits for the memory of appends and replies. The hash
- * of its name decides which container a segment belongs to.
+ * All containers of a process, and what they share: the log, the cache, and memory limits for appends and replies. A
+ * segment's container is chosen by the hash of its name.
  */
 import type { Host, Lock, Timer } from '../base/host.ts'
 import { pause } from '../base/waiting.ts'
@@ -21,16 +21,18 @@ import {
   type LogStats,
 } from './log/durable-log.ts'
 
-/** Many deletions and truncations share one look at the files of the log. */
+/** Batches many deletions and truncations into one scan of the log files. */
 const FREE_FILES_DELAY_MS = 1000
-/** A scope may have hundreds of thousands of tables in one container, and others must not wait until all are deleted. */
+/** A scope may have hundreds of thousands of tables in one container. Batching lets other requests through. */
 const DELETES_PER_BATCH = 1000
-/** A quiet store has no other reason to look at the clock. */
+/** Polling interval for clock steps. An idle store would not otherwise read the clock. */
 const WATCH_CLOCK_MS = 5 * 60_000
-/** How long a store that closes on a full volume waits for the record of a jump of the clock. The reserve nearly always has room for it. */
+/** How long `close` waits on a full volume for a clock step to be logged. It nearly always fits in the reserve. */
 const JUMP_WAIT_MS = 1000
 const KNOWN_NAMES_MAX = 4096
-/** No segment has a longer name: those of the parts of large events are a little longer than the ones that clients may choose. */
+/**
+ * Bounds every segment name. The transient segments of large events have slightly longer names than clients may choose.
+ */
 const NAME_LENGTH_MAX: number = 2 * SEGMENT_NAME_BYTES_MAX
 
 export interface SegmentStoreStats {
@@ -39,7 +41,7 @@ export interface SegmentStoreStats {
   readonly segments: number
   readonly cacheBytes: number
   readonly cacheBytesMax: number
-  /** The part of the cache that the log writes from, or sockets send from. */
+  /** Cache bytes pinned by log writes and sockets. */
   readonly pinnedBytes: number
   readonly inFlightBytes: number
   readonly inFlightBytesMax: number
@@ -69,15 +71,15 @@ export class SegmentStore {
   readonly containers: readonly Container[]
   readonly loads: SegmentLoads
   readonly stateMemory: StateMemory
-  /** With more memory in operations that are not durable yet, connections take no requests. */
+  /** Backpressure threshold: connections stop reading while operations that are not yet durable hold more memory. */
   readonly inFlightBytesMax: number
-  /** Bytes of replies that sockets have not taken yet. Beyond `replyBytesMax` replies are short. */
+  /** Bytes of replies not yet sent. Above `replyBytesMax`, reads get short replies. */
   readonly replies: { bytes: number } = { bytes: 0 }
   readonly replyBytesMax: number
   /** Called when `diskSpace` may have changed. */
   onDiskSpace: () => void = () => undefined
   readonly #parts: SegmentStoreParts
-  /** By the names of segments that were asked for. Each read asks, and the hash of a name takes long. Begins anew after deletions. */
+  /** Caches the hash of segment names, which is slow and needed for every read. Cleared after deletions. */
   readonly #containerOf = new Map<string, Container>()
   #closed = false
   #onFull: () => void = () => undefined
@@ -111,7 +113,7 @@ export class SegmentStore {
   }
 
   containerOf(segment: string): Container {
-    // To hash these names takes milliseconds, and to keep thousands of them hundreds of megabytes.
+    // No such segment exists. Hashing the name would take milliseconds, and caching thousands hundreds of megabytes.
     if (segment.length > NAME_LENGTH_MAX) return this.containers[0]!
     let container = this.#containerOf.get(segment)
     if (container === undefined) {
@@ -126,12 +128,12 @@ export class SegmentStore {
     return this.#parts.inFlight.bytes
   }
 
-  /** Whether the volume has no room for the next file of the log or for the reserve: appends are refused, or will be soon. */
+  /** There is no space for the next log file or for the reserve. Appends are refused, or soon will be. */
   get isDiskFull(): boolean {
     return this.#parts.log.isDiskFull
   }
 
-  /** Whether an append of so many bytes is taken now. `onDiskSpace` tells when that may have changed. */
+  /** Whether an append of `bytes` is accepted now. `onDiskSpace` signals that the answer may have changed. */
   diskSpace(bytes: number): DiskSpace {
     return this.#parts.log.diskSpace(this.#promisedBytes, bytes)
   }
@@ -151,7 +153,9 @@ export class SegmentStore {
     return diskSpace !== 'scarce' && diskSpace !== 'stuck'
   }
 
-  /** What the log still has to find room for. On a full volume, a file that is being emptied comes before anything new. */
+  /**
+   * Bytes that the log has committed to writing. On a full volume, a running compaction takes priority over new data.
+   */
   get #promisedBytes(): number {
     return this.inFlightBytes + (this.isDiskFull ? this.#compaction.bytesToCopy : 0)
   }
@@ -184,7 +188,7 @@ export class SegmentStore {
   }
 
   /**
-   * Keeps the files of the store as they are now, for a backup. The store goes on as usual, but frees no room in these files before they are
+   * Freezes the store's current files for a backup. The store keeps running, but cannot free these files until they are
    * released.
    */
   async holdFiles(): Promise<HeldFiles> {
@@ -214,7 +218,7 @@ export class SegmentStore {
     this.#freeFilesTimer?.cancel()
     this.#compaction.stop()
     try {
-      // On a full disk, operations may wait for room without end. They are not acknowledged, so the store may close without them.
+      // On a full disk, operations may wait for space forever. They are unacknowledged, so closing may drop them.
       if (this.failure === undefined && !this.isDiskFull)
         await Promise.race([this.#durable(), this.#untilFull()])
       if (hasJumped) await this.#durableWithin(JUMP_WAIT_MS)
@@ -226,19 +230,19 @@ export class SegmentStore {
     }
   }
 
-  /** Called when files of the log may have become free. */
+  /** Call when log files may have become compactable. */
   compact(): void {
     void this.#compaction.run()
   }
 
-  /** On a full volume this is called again and again, until there is room. */
+  /** Called periodically while the volume is full. */
   diskSpaceChanged(): void {
     this.onDiskSpace()
     if (this.isDiskFull) this.#onFull()
     if (this.isDiskFull && !this.#closed) this.freeFiles()
   }
 
-  /** Frees files of the log that are kept only for the next start, or for few bytes. */
+  /** Frees log files, by checkpointing those kept only for replay and compacting those with few live bytes. */
   freeFiles(): void {
     this.#parts.log.requestCheckpoints()
     this.compact()
@@ -258,7 +262,7 @@ export class SegmentStore {
     )
   }
 
-  /** Deletes all segments in a scope. Clients have tables that the controller does not know. */
+  /** Deletes all segments in a scope, including client tables that the controller does not know about. */
   async deleteAllIn(scope: string): Promise<void> {
     for (const container of this.containers) {
       for (const [index, name] of container.segmentsIn(scope).entries()) {
@@ -285,14 +289,14 @@ export class SegmentStore {
     })
   }
 
-  /** The other containers follow with their next operation. */
+  /** Logs the time record in one container. The others log it with their next operation. */
   #keepTime(): void {
     this.containers
       .find((container) => container.failure === undefined && container.segmentCount > 0)
       ?.keepTime()
   }
 
-  /** The next start would take a jump that is not stored for a pause. Returns whether there was one. */
+  /** Logs a clock step, which the next startup would otherwise mistake for downtime. Returns whether there was one. */
   #keepJump(): boolean {
     const hasJumped = this.time.takeJump()
     if (hasJumped) this.#keepTime()
@@ -313,7 +317,7 @@ export class SegmentStore {
     this.#timeTimer = this.host.clock.setTimer(this.time.renewRecord(), again, { weak: true })
   }
 
-  /** Deletes the segments of large events that were incomplete at the last stop. Writers send such events again. */
+  /** Deletes the segments of large events that were incomplete at shutdown. Their writers resend them. */
   #dropTransients(): void {
     for (const container of this.containers) {
       if (container.failure !== undefined) continue

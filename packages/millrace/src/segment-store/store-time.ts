@@ -1,86 +1,87 @@
 /**
- * The time of a store: when events arrived, and how old they are for certain. The wall clock can be wrong: a machine without a battery starts
- * in 1970, and somebody sets the clock to next year for a minute. Nothing may be deleted or forgotten because of that, nor be kept for ever.
+ * Store time, used for arrival times and ages. The wall clock can be wrong: a machine without a battery boots in 1970,
+ * or an operator briefly sets the clock a year ahead. Neither must delete data early or keep it forever.
  *
- * The time of the store is that of the wall clock, but never goes back: while the wall clock is behind, it goes on as the machine's own
- * does, which nobody can set. When it leaps ahead, that is remembered, and what lies before the leap does not grow old by it.
+ * Store time follows the wall clock but never goes back. While the wall clock is behind, it advances with the machine's
+ * uptime, which cannot be set. A forward step of the clock is recorded, and does not count towards the age of earlier
+ * data.
  *
- * While no process runs, only the machine sees time pass. Unless its own time confirms a pause between two processes, that is a leap, too, which is
- * doubted at first. The time has passed after all if the clock goes on as it should for an hour, in one process or several. Programs may run for only a second
- * a day, so it is also enough that three more starts, over an hour at least, find the clock going on.
+ * Downtime that the machine's uptime cannot confirm is recorded as an unverified step. It counts as elapsed time once
+ * the clock has run normally for an hour, in one process or several. An application may run for only a second a day, so
+ * three more startups that span at least an hour also verify it.
  *
- * A container stores the leaps before any operation that comes after them (container.ts), so no crash can make them forgotten.
+ * A container logs each step before any later operation (container.ts), so a crash cannot lose it.
  */
 import type { Host } from '../base/host.ts'
 
-/** Time went on at `atMs`, `byMs` later than where it was. */
+/** A forward step of `byMs` that ended at `atMs`. Stored as JSON, so the field names are part of the format. */
 export interface ClockStep {
   readonly atMs: number
   readonly byMs: number
-  /** Whether the time may have passed. */
+  /** The step is unverified downtime, which may yet count as elapsed time. */
   readonly isDoubted: boolean
-  /** How many starts after further pauses have followed. */
+  /** Number of later startups that followed further downtime. */
   readonly starts?: number
 }
 
-/** What the next process has to know. */
+/** The persisted state, stored as JSON. */
 interface TimeRecord {
   readonly knownMs: number
-  /** What the wall clock and the machine's own time were then. */
+  /** Wall clock and machine uptime at `knownMs`. */
   readonly wallMs?: number
   readonly machineMs?: number
-  /** The wall clock was behind. So nobody knows how much of the time until its next right one had passed before. */
+  /** The wall clock was behind, so the next step may just be its correction and cannot count as elapsed time. */
   readonly isAhead?: boolean
   /** The oldest first. */
   readonly leaps: readonly ClockStep[]
 }
 
-/** What a container knows of the time. */
+/** The time information recovered from one container. */
 export interface StoredTime {
-  /** The last one that it has stored. */
+  /** Its last time record. */
   readonly record: Buffer | undefined
-  /** The time of its last operation, as far as its segments tell. */
+  /** The latest modification time of its segments. */
   readonly lastMs: number
 }
 
 export type ClockEvent =
-  /** What is there does not grow old by this time. */
+  /** The clock stepped forward. Existing data does not age by the step. */
   | { readonly kind: 'clock-jumped'; readonly byMs: number }
-  /** Neither does it for `waitMs` after a start. */
+  /** Unverified downtime. Existing data does not age by it until `waitMs` after startup. */
   | { readonly kind: 'clock-doubted'; readonly byMs: number; readonly waitMs: number }
 
-/** The beginning of 2025: no right clock shows an earlier time to this program. */
+/** The start of 2025. A clock that shows an earlier time is wrong. */
 const EARLIEST_MS = 1_735_689_600_000
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
 const DAY_MS = 24 * HOUR_MS
 
-/** The clock may move by this much a day against the time of the machine, or with a start: that is how clocks are corrected. */
+/** Drift against the machine's uptime that is tolerated as normal clock correction, per day or per startup. */
 const JUMP_MS_MIN = MINUTE_MS
-/** A look at the time of the machine costs too much for each append. */
+/** Uptime is too expensive to read on every append, so it is read only after the clock has moved by this much. */
 const NOTICED_MS_MIN = 1000
 const VERIFY_MS = HOUR_MS
 const VERIFY_STARTS = 3
 const TOLD_MS_MIN = DAY_MS
-/** A process has seen as much time as its latest record says. An idle store writes none in its first minutes, and ever fewer later. */
+/** Bounds on the interval between time records, which prove how long a process ran. The interval grows with its age. */
 const RECORDED_MS_MIN = 15 * MINUTE_MS
 const RECORDED_MS_MAX = 6 * HOUR_MS
-/** Time that has passed after the last record: a process may have slept before its next one. */
+/** Upper bound on the time that elapsed after the last record. The process may have slept before writing the next. */
 const SEEN_MS_MAX = 2 * RECORDED_MS_MAX
-/** Leaps are joined if the time between them is at most this part of their age. */
+/** Steps are merged if the time between them is at most this fraction of their age. */
 const PART_OF_AGE = 1 / 20
 
 export class StoreTime {
   readonly #clock: Host['clock']
   readonly #machineMs: () => number
   readonly #onEvent: (event: ClockEvent) => void
-  /** How far the time of the store is ahead of the wall clock. */
+  /** How far store time is ahead of the wall clock. */
   #aheadMs = 0
   #steps: readonly ClockStep[] = []
-  /** What the clocks showed when they were last compared. */
+  /** The clock readings at the last comparison. */
   #compared: { readonly wallMs: number; readonly machineMs: number }
-  /** How far the wall clock was ahead of the monotonic one at the last look. */
+  /** Wall clock minus monotonic clock at the last sample. */
   #offsetMs = 0
   #record: Buffer | undefined
   #startedMs: number | undefined
@@ -96,7 +97,7 @@ export class StoreTime {
     this.#compared = this.#sample()
   }
 
-  /** Goes on where earlier processes have stopped. Without a record, what is there counts as if it had arrived now. */
+  /** Resumes from the records of earlier processes. Without a record, existing data is treated as arriving now. */
   start(stored: readonly StoredTime[]): void {
     const lastMs = Math.max(...stored.map((one) => one.lastMs))
     let known: TimeRecord = { knownMs: 0, leaps: [] }
@@ -105,7 +106,7 @@ export class StoreTime {
       if (found.knownMs > known.knownMs) known = found
     }
     const isNew = known.knownMs === 0
-    // More can only be from a version that keeps no records. Its clock may have been wrong.
+    // A larger gap can only come from a version without time records, whose clock may have been wrong.
     const seenMs = isNew ? 0 : Math.min(Math.max(0, lastMs - known.knownMs), SEEN_MS_MAX)
     const seenUntilMs = known.knownMs + seenMs
     this.#steps = known.leaps
@@ -116,19 +117,22 @@ export class StoreTime {
     if (!isSeen && byMs > TOLD_MS_MIN) this.#onEvent({ kind: 'clock-doubted', byMs, waitMs: VERIFY_MS })
   }
 
-  /** The present time, if the wall clock has gone on as far as the time of the machine since the record. On another machine, or after a boot, they differ. */
+  /**
+   * The current time if the wall clock and uptime have advanced equally since the record, otherwise 0. They differ
+   * after a reboot or on another machine.
+   */
   #confirmedMs({ knownMs, wallMs = knownMs, machineMs = Number.NaN }: TimeRecord): number {
     const now = this.#sample()
     const passedMs = now.wallMs - wallMs
     return Math.abs(passedMs - (now.machineMs - machineMs)) <= JUMP_MS_MIN ? knownMs + passedMs : 0
   }
 
-  /** Whether time may have passed that does not count yet. The next start has to know of this one then. */
+  /** Whether some downtime is still unverified. If so, this startup must be logged, since startups verify it. */
   get hasUnverifiedStep(): boolean {
     return this.#steps.some(({ isDoubted }) => isDoubted)
   }
 
-  /** Whether the clock has jumped since the last call. */
+  /** Whether the clock has stepped since the last call. */
   takeJump(): boolean {
     this.now()
     const hasJumped = this.#hasJumped
@@ -144,7 +148,7 @@ export class StoreTime {
     return this.#clock.now() + this.#aheadMs
   }
 
-  /** Containers store it before anything that comes later. It is another buffer whenever it has changed. */
+  /** The record that containers log before any later operation. Its identity changes whenever its content does. */
   get record(): Buffer | undefined {
     if (this.#startedMs === undefined) return undefined
     return (this.#record ??= writeRecord({
@@ -156,7 +160,7 @@ export class StoreTime {
     }))
   }
 
-  /** Makes a new record of the time that has passed. The next one is due after so many ms. */
+  /** Starts a new record of the elapsed time. Returns the milliseconds until the next one is due. */
   renewRecord(): number {
     this.#settle()
     this.#record = undefined
@@ -164,7 +168,7 @@ export class StoreTime {
     return Math.min(RECORDED_MS_MAX, Math.max(RECORDED_MS_MIN, runMs))
   }
 
-  /** What arrived before this time is older than `ageMs`. */
+  /** The cutoff time: data that arrived before it is older than `ageMs`. */
   before(ageMs: number): number {
     this.#settle()
     let untilMs = this.now()
@@ -177,13 +181,13 @@ export class StoreTime {
     return Math.max(0, untilMs - leftMs)
   }
 
-  /** How old something is at least that arrived at this time. */
+  /** A lower bound on the age of data that arrived at this time. */
   ageOf(arrivedMs: number): number {
     this.#settle()
     return this.#seenSince(arrivedMs)
   }
 
-  /** When to look again for something that is older by `inMs`: that may come earlier, when doubted time is believed. */
+  /** The earliest delay after which data may have aged by `inMs`. Verifying a step can make that sooner than `inMs`. */
   soonest(inMs: number): number {
     this.#settle()
     const doubted = this.#steps.filter(({ isDoubted }) => isDoubted)
@@ -192,15 +196,15 @@ export class StoreTime {
     return Math.min(inMs, Math.max(inMs - byMs, VERIFY_MS - this.#seenSince(doubted[0]!.atMs)))
   }
 
-  /** The time of the store when the wall clock was right and showed this time. */
+  /** Converts a correct wall-clock time to store time. */
   ofWall(wallMs: number): number {
     const agoMs = this.#clock.now() - wallMs
-    // Whoever asks for a time that is yet to come has a better clock.
+    // A caller that asks about the future has a better clock than this machine.
     if (this.#aheadMs === 0 || agoMs < -JUMP_MS_MIN) return wallMs
     return this.before(Math.max(0, agoMs))
   }
 
-  /** What a wall clock that is right now would have shown at this time of the store. */
+  /** Converts store time to wall-clock time, assuming that the wall clock is correct now. */
   toWall(ms: number): number {
     return this.#aheadMs === 0 ? ms : this.#clock.now() - this.ageOf(ms)
   }
@@ -211,9 +215,9 @@ export class StoreTime {
     return Math.max(0, seenMs)
   }
 
-  /** Believes what was doubted for long enough. */
+  /** Drops the steps that are now verified, so that they count as elapsed time. */
   #settle(): void {
-    // It may have jumped meanwhile.
+    // `now` may record a new step, so call it first.
     const nowMs = this.now()
     const left = this.#steps.filter(
       ({ atMs, isDoubted, starts = 0 }) =>
@@ -242,7 +246,10 @@ export class StoreTime {
     return { wallMs, machineMs: this.#machineMs() }
   }
 
-  /** The time is `expectedMs` as far as somebody has seen it pass, and later if the wall clock is. Returns by how much. */
+  /**
+   * Resumes at `expectedMs`, the time that was observed to pass, or at the wall clock if that is later. Returns the
+   * size of the forward step.
+   */
   #resume(expectedMs: number, { isSeen }: { readonly isSeen: boolean }): number {
     this.#compared = this.#sample()
     const { wallMs } = this.#compared
@@ -250,7 +257,7 @@ export class StoreTime {
     const isBehind = behindMs > JUMP_MS_MIN
     this.#aheadMs = isBehind ? behindMs : 0
     this.#record = undefined
-    // A clock that does not go on as it should proves that it was wrong before, or is now.
+    // A misbehaving clock was wrong before or is wrong now, so the unverified steps can never be verified.
     if (isSeen || isBehind) this.#steps = this.#steps.map((step) => ({ ...step, isDoubted: false }))
     else if (-behindMs > JUMP_MS_MIN) this.#steps = this.#steps.map(afterStart)
     this.#stepTo(wallMs, { byMs: -behindMs, isDoubted: !isSeen })
@@ -267,12 +274,12 @@ function afterStart(step: ClockStep): ClockStep {
 }
 
 /**
- * Joins leaps that lie close to each other for their age, so that there are some hundred at most. The time between them counts as if it had not
- * passed for what arrived then.
+ * Merges steps that are close together relative to their age, which keeps at most a few hundred. Data that arrived
+ * between merged steps does not age by the time between them.
  */
 function joined(leaps: readonly ClockStep[]): readonly ClockStep[] {
   const kept: ClockStep[] = []
-  /** Time that has passed since the last one that is kept, and before that. */
+  /** Elapsed time between this step and the last kept one, and from there to the newest. */
   let [sinceMs, ageMs] = [0, 0]
   let fromMs = leaps.at(-1)!.atMs
   for (const step of leaps.toReversed()) {

@@ -1,11 +1,11 @@
-/** Reads files whose bytes are checked afterwards: what the disk cannot read is then damage like any other. */
+/** Reads data that is checksummed afterwards, so that an unreadable sector is handled like any other corruption. */
 import { DiskError, type File } from '../base/host.ts'
 
 const PAGE_BYTES = 4096
 
 /**
- * Reads like `File.read`, but pages that the disk cannot read come as zeros, for which no checksum is right. So one bad sector does
- * not hide what is around it. `onUnreadable` hears why a page cannot be read, and where the read of it began.
+ * Like `File.read`, but returns zeros for unreadable pages, which then fail their checksum. One bad sector therefore
+ * does not hide the data around it. `onUnreadable` receives the error and position of each such page.
  */
 export async function tolerantRead(
   file: Pick<File, 'read'>,

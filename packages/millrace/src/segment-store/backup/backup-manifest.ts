@@ -1,4 +1,7 @@
-/** What is in a backup (docs/formats/backup.md). It is replaced as a whole, so it always tells of the last backup that is complete. */
+/**
+ * The list of files in a backup (docs/formats/backup.md). It is replaced atomically, so it always describes the last
+ * complete backup.
+ */
 import { crc32 } from 'node:zlib'
 import type { Disk } from '../../base/host.ts'
 import { type EndMarker, LogError } from '../log/durable-log.ts'
@@ -14,14 +17,17 @@ export const FILES_NAME = 'files'
 const BYTES_MAX = 1024 * 1024 * 1024
 const CRC_BYTES = 4
 
-/** Others may write where backups are kept. They must not choose which files a restore makes, such as one with users, or one in another folder. */
+/**
+ * Backup storage is not trusted. A forged manifest must not make a restore create arbitrary files, such as `users` or a
+ * path outside the store.
+ */
 const NAME = /^(?:store|log\/\w[\w.-]*)$/
-/** Nothing else is removed from the directory of the copies, which may be a link to another one. */
+/** Only names like these are ever removed from the directory of copies, which may be a symlink to another directory. */
 export const COPY: RegExp = /^(?:store|anchor|checkpoint-\d+-\d+(?:\.copy)?|log-\d+(?:\.index)?)\.\d+$/
 
-/** The copy of a file. More bytes than these may follow, from a backup that was interrupted. */
+/** A file in the backup. The copy may be longer than `bytes` after an interrupted backup. */
 export interface CopiedFile {
-  /** Its path below the directory of the store. */
+  /** Path relative to the store directory. */
   readonly name: string
   /** The name of the copy. */
   readonly copy: string
@@ -30,18 +36,18 @@ export interface CopiedFile {
   /** As in `HeldFile`. */
   readonly grows?: boolean
   readonly mark?: EndMarker | undefined
-  /** Pages that the disk of the store could not read begin here. The copy has zeros there. */
+  /** Positions of pages that were unreadable in the store. The copy has zeros there. */
   readonly gaps?: readonly number[]
 }
 
 export interface BackupManifest {
-  /** Counts the backups in a folder. 0: none is complete. */
+  /** Number of completed backups in this directory. */
   readonly number: number
-  /** Everything is in it that was acknowledged before. */
+  /** The backup contains everything acknowledged before this time. */
   readonly atMs: number
   readonly storeId: string
   readonly files: readonly CopiedFile[]
-  /** Checkpoints that the anchor names, and of which there is no intact copy. */
+  /** Checkpoints that the log's manifest names, but of which the backup has no intact copy. */
   readonly lost?: readonly string[]
 }
 

@@ -1,12 +1,12 @@
-/** Copies bytes between files in pieces, one after the other, with pauses in which others can use the disk. */
+/** Copies between files in sequential pieces, pausing to leave disk bandwidth to the store. */
 import { crc32 } from 'node:zlib'
 import type { Clock, File } from '../../base/host.ts'
 import { sleep } from '../../base/waiting.ts'
 
 const PIECE_BYTES = 1024 * 1024
-/** One large sync would delay the writes of the store. */
+/** One large fsync would stall the store's writes. */
 const SYNC_BYTES = 4 * 1024 * 1024
-/** Ratio of a pause to the work before it, which is to copy `SYNC_BYTES`. */
+/** Ratio of pause to the time taken to copy `SYNC_BYTES`. */
 const PAUSE_FACTOR = 1
 
 export interface CopyProgress {
@@ -19,7 +19,7 @@ export interface CopierOptions {
   readonly totalBytes: number
   readonly signal: AbortSignal | undefined
   readonly onProgress: ((progress: CopyProgress) => void) | undefined
-  /** Whether it makes no pauses. */
+  /** Copy without pauses. */
   readonly isUrgent: boolean
 }
 
@@ -30,7 +30,7 @@ export interface CopiedRange {
   readonly end: number
   /** Checksum of the bytes before `start`. */
   readonly crc: number
-  /** Changes each piece before it is written, after it was added to the checksum. */
+  /** Modifies each piece in place, after it is checksummed and before it is written. */
   readonly change?: ((piece: Buffer, position: number) => void) | undefined
 }
 
@@ -38,7 +38,7 @@ export class Copier {
   readonly #options: CopierOptions
   readonly #buffer: Buffer = Buffer.allocUnsafeSlow(PIECE_BYTES)
   #doneBytes = 0
-  /** Since the last pause. */
+  /** Bytes since the last pause. */
   #bytes = 0
   #begunMs: number
 
@@ -47,7 +47,10 @@ export class Copier {
     this.#begunMs = options.clock.monotonicMs()
   }
 
-  /** Resolves with the checksum of all bytes up to `end`, which are synced then. Undefined if the file that is read is shorter. */
+  /**
+   * Copies and fsyncs a range. Resolves with the checksum of all bytes up to `end`, or undefined if the source is
+   * shorter.
+   */
   async copy({ from, to, start, end, crc, change }: CopiedRange): Promise<number | undefined> {
     const { signal, onProgress, totalBytes } = this.#options
     let checksum = crc

@@ -1,6 +1,7 @@
 /**
- * Copies the files of a store into a folder that has earlier backups of it. Only what is new is copied: log files only grow, so their copies
- * are continued in place, and what changes gets a copy beside the last one. The last backup is complete until the new one is.
+ * Incremental backup of a store into a directory. Log files are append-only, so their copies are extended in place. Any
+ * other file that has changed gets a new copy next to the old one. The previous backup stays complete until the new one
+ * is.
  */
 import { crc32 } from 'node:zlib'
 import {
@@ -37,29 +38,29 @@ export interface CopyStoreOptions {
   readonly host: Pick<Host, 'clock' | 'disk'>
   /** The directory of the store. */
   readonly from: string
-  /** A new or empty folder, or one with backups of the same store. */
+  /** A new or empty directory, or one with backups of the same store. */
   readonly to: string
-  /** From `SegmentStore.holdFiles`. They are released in any case. */
+  /** From `SegmentStore.holdFiles`. They are always released. */
   readonly held: HeldFiles
-  /** Abort it when the files may not be held any more. */
+  /** Abort if the hold on the files may have been lost. */
   readonly signal?: AbortSignal | undefined
   readonly onProgress?: ((progress: CopyProgress) => void) | undefined
-  /** Called for each file that is read: to compare thousands with their copies takes long, and `onProgress` does not tell of it. */
+  /** Called for each file read. Comparing thousands of files takes long, and `onProgress` does not cover it. */
   readonly onRead?: (() => void) | undefined
-  /** Called for what the disk of the store cannot read, where the copy has zeros, and for files that only the backup has. */
+  /** Called for unreadable pages, which are copied as zeros, and for files that survive only in the backup. */
   readonly onCorruption?: ((error: LogError) => void) | undefined
 }
 
 export interface CopiedStore {
   readonly files: number
   readonly bytes: number
-  /** How many of them this backup has copied. */
+  /** Bytes that this run copied. */
   readonly copiedBytes: number
 }
 
 /** Files are compared with their copies in pieces of this length. */
 const COMPARED_BYTES = 64 * 1024
-/** What belongs to the volume, and what a first backup may leave that ended at once: that of the lock, and of the manifest. */
+/** Names allowed in an empty target: the volume's own entry, and leftovers of a first backup that failed early. */
 const LEFT_NAMES: readonly string[] = [
   VOLUME_NAME,
   LOCK_NAME,
@@ -67,26 +68,28 @@ const LEFT_NAMES: readonly string[] = [
   unfinishedName(BACKUP_MANIFEST_NAME),
 ]
 
-/** Matches the name of the first file also in that of the second. */
+/** Matches a checkpoint's name, and the same prefix of its copy's name. */
 const CHECKPOINT = /^log\/checkpoint-\d+-\d+/
 
 type Source = Pick<File, 'read'>
 
-/** A file that is held, and what the last backup has of it. */
+/** A held file, and what the last backup has of it. */
 interface Step {
   readonly file: HeldFile
-  /** Its `bytes` are there already. */
+  /** The first `copy.bytes` are already copied. */
   readonly copy: CopiedFile
-  /** Where it will end. */
+  /** Length of the finished copy. */
   readonly end: number
-  /** The last copy, if that has gaps and another one is made. */
+  /** The previous copy, if it has gaps and is being replaced. */
   readonly earlier?: CopiedFile | undefined
 }
 
 /**
- * Rejects with the reason of the signal; with `DiskError`: `exists` if the folder is used for something else, `locked` if it is in use, `full`
- * and others; with `LogError`: `damaged` or `unknown-version` if the backup in the folder cannot be continued or would lose a container, `closed` if the store was closed
- * meanwhile. Whatever happens, the folder still has the last complete backup.
+ * The directory keeps its last complete backup whatever happens. Rejects with:
+ * - the signal's reason;
+ * - `DiskError`: `exists` if the directory has another purpose, `locked` if it is in use, `full` and others;
+ * - `LogError`: `damaged` or `unknown-version` if the existing backup cannot be continued or would lose a container,
+ *   `closed` if the store was closed meanwhile.
  */
 export async function copyStore(options: CopyStoreOptions): Promise<CopiedStore> {
   const { host, to, held } = options
@@ -99,12 +102,12 @@ export async function copyStore(options: CopyStoreOptions): Promise<CopiedStore>
       await lock.release()
     }
   } finally {
-    // If that matters, the backup has waited for it already.
+    // On the success path, `run` has already awaited this.
     await held.release().catch(() => undefined)
   }
 }
 
-/** Makes the folder if need be. Nothing is changed in one that is used for something else. */
+/** Creates the directory if needed. Leaves a directory with another purpose untouched. */
 async function beginIn({ host: { disk }, to, held }: CopyStoreOptions): Promise<BackupManifest> {
   const { atMs, storeId } = held
   const last = await readBackupManifest(disk, to)
@@ -135,7 +138,7 @@ class Backup {
     const { to, held } = this.#options
     const { atMs, storeId } = held
     const { number } = this.#last
-    // Without it, the next backup would take what an interrupted first one leaves for something else.
+    // Claim the directory, or the next backup would take an interrupted first one's files for foreign ones.
     if (number === 0) await writeBackupManifest(this.#disk, to, this.#last)
     await this.#disk.makeDirectory(this.#directory)
     const steps = await this.#plan()
@@ -146,10 +149,10 @@ class Backup {
       files = [...(await this.#copyAll(steps, copiedBytes)), ...(await this.#keepMissing())]
       files = await this.#keepIndexes(files, steps)
       lost = await this.#lostCheckpoints(files)
-      // Only now it is sure that the files were held all the time.
+      // Only a successful release proves that the files were held throughout.
       await held.release()
     } catch (error) {
-      // The store may need the room.
+      // The store may be on the same volume and need the space.
       await this.#removeOthers(this.#last.files)
       throw error
     }
@@ -164,7 +167,10 @@ class Backup {
     return { files: files.length, bytes: files.reduce((total, { bytes }) => total + bytes, 0), copiedBytes }
   }
 
-  /** The only copies of what the store has lost. One that is gone, too, would make every restore fail. */
+  /**
+   * Keeps the copies of files that the store has lost. A copy that is missing too is dropped, or every restore would
+   * fail.
+   */
   async #keepMissing(): Promise<readonly CopiedFile[]> {
     const { held, from, onCorruption } = this.#options
     const copies = new Set(await this.#disk.list(this.#directory))
@@ -187,7 +193,7 @@ class Backup {
     return kept
   }
 
-  /** As long as the backup has the same frames of a log file, it keeps their index, unless the store has another one that is intact. */
+  /** Keeps a log file's old index while the backup has the same frames, unless the store has an intact newer one. */
   async #keepIndexes(files: readonly CopiedFile[], steps: readonly Step[]): Promise<readonly CopiedFile[]> {
     const { from, onCorruption } = this.#options
     const byName = (all: readonly CopiedFile[]): Map<string, CopiedFile> =>
@@ -219,7 +225,7 @@ class Backup {
     return bytes !== undefined && StoredIndex.parse(bytes, { storeId, fileNumber }) !== undefined
   }
 
-  /** False for the copy of a log file that would come after the store's next one: a start would cut the frames of that. */
+  /** False if the copy is newer than the store's next log file. Recovery would then discard that file's frames. */
   async #fitsBefore({ name, copy }: CopiedFile): Promise<boolean> {
     const { held, from } = this.#options
     const fileNumber = numberOf(name)
@@ -243,8 +249,8 @@ class Backup {
   }
 
   /**
-   * Without its checkpoint a container has nothing, also not what the last backup has of it, in an older checkpoint or only in log files. So
-   * this rejects unless that backup depends on the same checkpoint.
+   * Lists checkpoints without an intact copy. A container cannot be restored without its checkpoint, so the new backup
+   * would lose what the previous one has of it. Rejects unless the previous backup depends on the same checkpoint.
    */
   async #lostCheckpoints(files: readonly CopiedFile[]): Promise<readonly string[]> {
     const { held, from, to, onCorruption } = this.#options
@@ -284,11 +290,12 @@ class Backup {
       const isKnown = last !== undefined && (await this.#isCopied(file, last))
       const copy = `${name.slice(name.lastIndexOf('/') + 1)}.${this.#last.number + 1}`
       const anew = { name, copy, bytes: 0, crc: 0 }
-      // Also of a full log file, which may have been cut short when it was copied. Of a checkpoint, more bytes are damage.
+      // A sealed log file is extended too, since it may have been truncated when it was copied. Extra bytes in a
+      // checkpoint are corruption.
       const end = isKnown && file.grows === undefined ? last.bytes : bytes
       if (!isKnown) steps.push({ file, copy: anew, end })
       else if (last.bytes > bytes) steps.push({ file, copy: last, end: last.bytes })
-      // The disk may be able to read now what it could not before.
+      // Pages that were unreadable may be readable now.
       else if (last.gaps !== undefined) steps.push({ file, copy: anew, end, earlier: last })
       else steps.push({ file, copy: last, end })
     }
@@ -296,13 +303,13 @@ class Backup {
   }
 
   /**
-   * Whether a copy is how the file begins. The name alone does not tell: somebody may have gone back to an older state of the store, and gone on
-   * from there.
+   * Whether the copy is a prefix of the file. The name is not enough: the operator may have rolled the store back,
+   * after which it diverged.
    */
   async #isCopied(file: HeldFile, last: CopiedFile): Promise<boolean> {
     const { copy, bytes, gaps = [] } = last
     const isLog = file.grows !== undefined
-    // A full log file that is shorter than its copy was damaged.
+    // A sealed log file that is shorter than its copy is corrupt. Only a growing one indicates a rollback.
     if (file.grows === true && bytes > file.bytes) return false
     const path = `${this.#directory}/${copy}`
     try {
@@ -312,7 +319,7 @@ class Backup {
           if (!isLog && bytes !== file.bytes) return isCorrupt()
           const fileNumber = numberOf(file.name)
           const storeId = Buffer.from(this.#options.held.storeId, 'hex')
-          // From the end, where a log file may have much that was never used, to its last frame. Then its start.
+          // Compare backwards, through any unused end, to the last frame. Then compare the start.
           for (let end = bytes; end > 0; ) {
             const at = Math.floor((end - 1) / COMPARED_BYTES) * COMPARED_BYTES
             const [one, other] = [Buffer.alloc(end - at), Buffer.alloc(end - at)]
@@ -330,14 +337,14 @@ class Backup {
       )
     } catch (error) {
       if (!(error instanceof DiskError) || error.code === 'full') throw error
-      // If it is the file of the store that cannot be opened, the copy is the better one.
+      // If the store's file is the one that cannot be opened, keep the copy.
       return error.path !== path
     }
   }
 
-  /** Whether a file differs from its copy only where it was damaged since. Then the copy is the better one, too. */
+  /** Whether the file differs from its copy only by corruption, in which case the copy is kept. */
   async #isCorrupt({ name, content }: HeldFile, last: CopiedFile, copied: File): Promise<boolean> {
-    // It comes from memory.
+    // The content comes from memory, so it cannot be corrupt.
     if (content !== undefined) return false
     const copy: FileCopy = { file: copied, bytes: last.bytes, gaps: last.gaps ?? [] }
     const { from, held, onCorruption } = this.#options
@@ -348,7 +355,8 @@ class Backup {
       if (fileNumber === undefined) return isCorruptSince(file, copy.file, copy.bytes)
       const own = { file, bytes: await file.size(), gaps: [] }
       if (!(await hasSameFrames({ ...own, storeId, fileNumber }, copy))) return false
-      // Outside of frames only the checksum tells which of the two is damaged. A damaged copy stays if it has frames that the file has lost.
+      // Outside frames, only the checksum shows which side is corrupt. A corrupt copy is kept if it has frames that the
+      // file has lost.
       return (await this.#isValid(last)) || !(await hasSameFrames({ ...copy, storeId, fileNumber }, own))
     })
     const message = `${path} is damaged. The backup keeps what it has of it, and a store that is restored has that again`
@@ -369,7 +377,7 @@ class Backup {
     const { name, grows, mark } = file
     const done = { ...copy, ...(grows === undefined ? {} : { grows, mark }) }
     const { bytes: start, crc } = copy
-    // A damaged store may have empty files.
+    // A corrupt store may have empty files, which still need a copy.
     if (start === end && end > 0) return done
     const from = `${this.#options.from}/${name}`
     const path = `${this.#directory}/${copy.copy}`
@@ -398,7 +406,7 @@ class Backup {
     throw new LogError('damaged', message, { path: from })
   }
 
-  /** Whether a copy still has what was written to it. */
+  /** Whether a copy matches its checksum. */
   async #isValid({ copy, bytes, crc }: CopiedFile): Promise<boolean> {
     const piece = Buffer.allocUnsafe(COMPARED_BYTES)
     const checksumOf = async (file: File): Promise<number> => {
@@ -429,8 +437,9 @@ class Backup {
   }
 
   /**
-   * A store with a bad sector needs a backup more than any other. What cannot be read now is taken from the earlier copy, or else noted in
-   * `gaps`. If one `trusts` that copy, all is taken that it has: the store may have other damage by now.
+   * Reads a file despite bad sectors, which is when a backup matters most. Unreadable pages come from the earlier copy,
+   * or are recorded in `gaps`. With `trusts`, every page that the earlier copy has comes from it, since the store may
+   * have more corruption by now.
    */
   #withoutGaps(
     source: Source,
@@ -478,7 +487,7 @@ class Backup {
     }
   }
 
-  /** Removes what is no part of the last complete backup. What cannot be removed now is left for the next backup. */
+  /** Removes copies that are not in `files`. Failures are left to the next backup. */
   async #removeOthers(files: readonly CopiedFile[]): Promise<void> {
     const needed = new Set(files.map(({ copy }) => copy))
     try {

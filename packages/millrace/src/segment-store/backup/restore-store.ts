@@ -1,6 +1,6 @@
 /**
- * Makes a store from the last backup in a folder. The store gets an id of its own, because both may go on from here. Its identity is written
- * last: until then no Millrace opens the folder.
+ * Restores the last backup in a directory into a new store. The store gets a new id, because the original may still be
+ * running. Its identity file is written last, so a partial restore cannot be opened.
  */
 import { crc32 } from 'node:zlib'
 import { type Disk, DiskError, type File, type Host, VOLUME_NAME } from '../../base/host.ts'
@@ -24,18 +24,18 @@ import { type CopiedFile, FILES_NAME, type BackupManifest, readBackupManifest } 
 
 export interface RestoreStoreOptions {
   readonly host: Host
-  /** The folder of the backup. */
+  /** The backup directory. */
   readonly from: string
-  /** A new or empty folder. */
+  /** A new or empty directory. */
   readonly to: string
   readonly signal?: AbortSignal | undefined
   readonly onProgress?: ((progress: CopyProgress) => void) | undefined
-  /** Called for each damaged file, which is restored as it is. Without it, a backup with any is refused. */
+  /** Called for each corrupt file, which is then restored as it is. If unset, any corruption fails the restore. */
   readonly onCorruption?: ((error: LogError) => void) | undefined
 }
 
 export interface RestoredStore {
-  /** When the backup was made, in milliseconds since 1970: everything is there that was acknowledged before. */
+  /** Time of the backup, in milliseconds since 1970. The store has everything acknowledged before then. */
   readonly atMs: number
   readonly bytes: number
 }
@@ -43,9 +43,11 @@ export interface RestoredStore {
 const LOG_NAME = 'log'
 
 /**
- * Rejects with the reason of the signal; with `DiskError`: `exists` if the folder is not empty, `not-found` if there is no backup, `locked` if one
- * is being made, `full` and others; with `LogError`: `damaged` if the backup is incomplete or damaged, `unknown-version` if a newer Millrace has
- * made it. The folder is empty then, but for empty directories.
+ * A failed restore leaves only empty directories. Rejects with:
+ * - the signal's reason;
+ * - `DiskError`: `exists` if the target is not empty, `not-found` if there is no backup, `locked` if a backup is
+ *   running, `full` and others;
+ * - `LogError`: `damaged` if the backup is incomplete or corrupt, `unknown-version` if a newer Millrace wrote it.
  */
 export async function restoreStore(options: RestoreStoreOptions): Promise<RestoredStore> {
   const { host, from, to } = options
@@ -57,9 +59,9 @@ export async function restoreStore(options: RestoreStoreOptions): Promise<Restor
       `${to} is not empty, so nothing was restored. Choose an empty folder, or empty this one if it has only what an interrupted restore left`,
     )
   await readComplete(disk, from)
-  // The next backup would remove files that are still to be read.
+  // A concurrent backup would remove files that the restore still needs.
   const lock = await disk.lock(from, 'somebody who restores it').catch((error: unknown) => {
-    // Backups may be where nobody can write, or not this user.
+    // The backup may be read-only for this user.
     if (!(error instanceof DiskError) || error.code === 'locked') throw error
   })
   try {
@@ -69,7 +71,7 @@ export async function restoreStore(options: RestoreStoreOptions): Promise<Restor
   }
 }
 
-/** Finds out whether the backup is complete, before anything is written. */
+/** Checks that the backup is complete, before anything is written. */
 async function readComplete(disk: Disk, from: string): Promise<BackupManifest> {
   const manifest = await readBackupManifest(disk, from)
   if (manifest === undefined) throw new DiskError('not-found', from, `There is no backup in ${from}`)
@@ -81,7 +83,7 @@ async function readComplete(disk: Disk, from: string): Promise<BackupManifest> {
   return manifest
 }
 
-/** A restore makes it anew if its copy is missing or damaged. */
+/** Indexes are optional: a restore rebuilds one whose copy is missing or corrupt. */
 function isIndex({ name }: CopiedFile): boolean {
   return name.endsWith(INDEX_SUFFIX)
 }
@@ -116,7 +118,7 @@ async function restore(
     await writeIdentity({ disk, directory: to }, { storeId: owners.after, containers })
     return { atMs, bytes: totalBytes }
   } catch (error) {
-    // So that there is room, and the folder can be used for the next attempt.
+    // Free the space, and leave the directory usable for a retry.
     for (const path of made.toReversed()) await removeIfThere(disk, path).catch(() => undefined)
     throw error
   }
@@ -127,7 +129,7 @@ interface Target extends Pick<RestoreStoreOptions, 'from' | 'to' | 'onCorruption
   readonly copier: Copier
   readonly owners: Owners
   readonly indexes: ReadonlyMap<string, CopiedFile>
-  /** The files that are there so far. */
+  /** The files created so far. */
   readonly made: string[]
 }
 
@@ -145,7 +147,7 @@ async function copyFile(target: Target, file: CopiedFile): Promise<void> {
       return copier.copy({ from: readable, to: copy, start: 0, end: file.bytes, crc: 0, change })
     }),
   )
-  // The next backup only looks at the ends of a file that is there.
+  // An incremental backup compares only the ends of an existing copy, so it would not repair this.
   if (crc !== file.crc) reportCorruption(target, path)
   const log = { disk, directory: `${to}/${LOG_NAME}` }
   const { bytes, mark } = file
@@ -160,7 +162,7 @@ async function restoreIndex(target: Target, name: string): Promise<void> {
   const copied = file && (await readWholeFile(disk, path, INDEX_BYTES_MAX).catch(noBytesIfUnreadable))
   const index = await addIndex({ disk, directory: `${to}/${LOG_NAME}` }, { name, copied }, owners)
   if (index !== undefined) made.push(`${to}/${LOG_NAME}/${index}`)
-  // The frames cannot stand in for it.
+  // The index is corrupt, and could not be rebuilt from the frames.
   else if (file !== undefined && crc32(copied ?? '') !== file.crc) reportCorruption(target, path)
 }
 
@@ -172,7 +174,7 @@ function reportCorruption({ from, onCorruption }: Target, path: string): void {
   onCorruption(corruption)
 }
 
-/** Also if it is missing, or has only what belongs to the volume, and what a failed attempt may leave. */
+/** True also if the directory is missing, or has only the volume's own entry and the leftovers of a failed restore. */
 async function isEmpty(disk: Disk, directory: string): Promise<boolean> {
   const names = (await namesIn(disk, directory)).filter((name) => name !== VOLUME_NAME)
   if (names.length === 0) return true

@@ -1,10 +1,11 @@
 /**
- * Event bytes in memory. An append is copied once, into the last block of its extent. The log writes from there, readers at the
- * tail read from there, and the block stays until its room is needed. Bytes read back from the log become blocks too.
+ * The LRU cache of event bytes. An append is copied once, into the last block of its extent. The log writes from that
+ * block and tail readers read from it, until it is evicted. Bytes read back from the log are cached too.
  *
- * Invariants: (1) Bytes in a block never change; new ones are added after them. (2) While a block is pinned, by the log that
- * writes from it or a socket that sends from it, it is not evicted to make room, and its buffer is not reused. (3) Blocks of an
- * extent are sorted by offset and do not overlap.
+ * Invariants:
+ * 1. Blocks are append-only.
+ * 2. A block that is pinned, by a log write or a socket, is not evicted and its buffer is not reused.
+ * 3. An extent's blocks are sorted by offset and do not overlap.
  */
 import { assert } from '../../base/assert.ts'
 import { firstIndexWhere } from '../../base/binary-search.ts'
@@ -13,20 +14,22 @@ import { CacheBlock, type Extent } from './extent.ts'
 import { BLOCK_BYTES_MAX } from '../log/durable-log.ts'
 
 export const BLOCK_BYTES_MIN = 1024
-/** Buffers of `BLOCK_BYTES_MAX` that are kept for new blocks. */
+/** Size of the free list of `BLOCK_BYTES_MAX` buffers. */
 const SPARE_BUFFERS_MAX = 128
-/** Pinned blocks that are passed to make room for a new one: there may be a hundred thousand. */
+/** Pinned blocks that one eviction pass skips before it gives up. There may be 100,000 of them. */
 const PASSED_MAX = 100
 
 export class BlockCache {
   readonly bytesMax: number
-  /** Blocks that are being read from the log before anybody has asked for them. */
+  /** Prefetches in flight. */
   readsAhead = 0
   #bytesUsed = 0
   #oldest: CacheBlock | undefined
   #newest: CacheBlock | undefined
   readonly #spare: Buffer[] = []
-  /** Buffers of the full size that this cache has made. Others may share memory with unknown buffers, and are not reused. */
+  /**
+   * Full-size buffers allocated by this cache. Only these are reused, since others may share memory with unknown views.
+   */
   readonly #ownBuffers = new WeakSet<ArrayBufferLike>()
 
   constructor(options: { bytesMax: number }) {
@@ -46,7 +49,7 @@ export class BlockCache {
     return bytes
   }
 
-  /** A block with room for the extent's next byte, which is at `offset`. `wanted` bytes will follow. */
+  /** A block with space for the extent's next byte, at `offset`. `wanted` is a size hint. */
   tail(extent: Extent, offset: number, wanted: number): CacheBlock {
     const { last } = extent.blocks
     if (last !== undefined && last.end === offset && last.length < last.buffer.length) {
@@ -54,8 +57,8 @@ export class BlockCache {
       return last
     }
     assert(last === undefined || last.end <= offset, 'Extents grow at their end only')
-    // Blocks grow with their extent, so that a quiet segment takes little memory. On a slow disk ten thousands of segments may have a few bytes each
-    // on their way, which pin whole blocks: then new ones stay small.
+    // Blocks grow with their extent, so a quiet segment takes little memory. They stay small while the cache is over
+    // budget: on a slow disk, tens of thousands of segments may each pin a block for a few bytes in flight.
     const mayGrow = last?.end === offset && this.#bytesUsed <= this.bytesMax
     const grown = mayGrow ? last.buffer.length * 2 : 0
     const capacity = Math.min(Math.max(wanted, grown, BLOCK_BYTES_MIN), BLOCK_BYTES_MAX)
@@ -65,7 +68,7 @@ export class BlockCache {
     return block
   }
 
-  /** The block that holds this byte, if it is in memory. */
+  /** The cached block that holds this byte, if any. */
   find(extent: Extent, offset: number): CacheBlock | undefined {
     const block = extent.blocks.get(indexAfter(extent.blocks, offset) - 1)
     if (block === undefined || offset >= block.end) return undefined
@@ -74,8 +77,8 @@ export class BlockCache {
   }
 
   /**
-   * Keeps bytes that were read back from the log, unless some of them are in memory already. Returns their block. Its buffer is
-   * reused some time after the block is unpinned.
+   * Wraps bytes read from the log in a block, and caches it unless it overlaps a cached one. The buffer may be reused
+   * once the block is unpinned.
    */
   insert(extent: Extent, offset: number, bytes: Buffer): CacheBlock {
     const { blocks } = extent
@@ -100,7 +103,7 @@ export class BlockCache {
     return buffer
   }
 
-  /** Drops blocks of deleted bytes. A block that goes on after them stays. */
+  /** Drops the blocks of deleted bytes. A block that extends past them stays. */
   release(extent: Extent, from: number, to: number): void {
     const { blocks } = extent
     const endedBy = (offset: number): number =>
@@ -120,7 +123,10 @@ export class BlockCache {
     if (!block.cached && block.pins === 0) this.#recycle(block)
   }
 
-  /** Evicts the blocks that were not used for the longest time. Pinned ones count as used, so that the next call need not pass them again. */
+  /**
+   * Evicts the least recently used blocks. Pinned ones are moved to the front, so the next pass need not skip them
+   * again.
+   */
   #shrink(): void {
     let passed = 0
     while (this.#oldest !== undefined && this.#bytesUsed > this.bytesMax && passed < PASSED_MAX) {
@@ -134,7 +140,7 @@ export class BlockCache {
 
   #add(block: CacheBlock): void {
     this.#bytesUsed += costOf(block)
-    // The new block is linked later, so that it is not evicted: it is not pinned yet.
+    // Link the new block afterwards: it is not pinned yet, and must not be evicted.
     if (this.#bytesUsed > this.bytesMax) this.#shrink()
     this.#link(block)
   }
@@ -189,12 +195,14 @@ export class BlockCache {
   }
 }
 
-/** Each block takes some 300 bytes of the heap, and one that was read back may have a single event. */
+/** A block costs about 300 bytes of heap, even if it was read back with a single event. */
 function costOf({ buffer }: CacheBlock): number {
   return Math.max(buffer.length, BLOCK_BYTES_MIN)
 }
 
-/** A view would keep all that it is cut from, such as Node's pool of small buffers, and the cache would not count that. */
+/**
+ * Copies a view. It would keep its backing buffer alive, such as Node's pool, without the cache accounting for that.
+ */
 function withOwnMemory(bytes: Buffer): Buffer {
   if (bytes.buffer.byteLength === bytes.length) return bytes
   const own = Buffer.allocUnsafeSlow(bytes.length)
@@ -202,7 +210,7 @@ function withOwnMemory(bytes: Buffer): Buffer {
   return own
 }
 
-/** Whether some of the bytes are still needed: they may have been deleted while they were read. */
+/** Whether any of the bytes are still live. They may have been deleted during the read. */
 function isNeeded({ ranges }: Extent, { offset, end }: CacheBlock): boolean {
   const next = ranges.at(ranges.indexAt(offset))
   return next !== undefined && next.from < end

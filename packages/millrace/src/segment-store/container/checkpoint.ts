@@ -1,6 +1,6 @@
 /**
- * Writes a container's state and reads it back: segments with their attributes, merged runs and table entries,
- * and the files that hold each extent. See docs/formats/operations.md.
+ * Encodes and decodes a container's state: segments with their attributes, merged runs and table entries, and the files
+ * that hold each extent. See docs/formats/operations.md.
  */
 import type { Long } from '../../protocol/wire/commands.ts'
 import { type BinaryReader as Reader, BinaryReader, BinaryWriter, FormatError } from '../binary.ts'
@@ -25,13 +25,13 @@ import { Writers, type WritersCut } from '../state/writers.ts'
 const VERSION = 3
 /** A piece ends when it has this size. */
 const PIECE_BYTES = 64 * 1024
-/** Most pieces fit into it with the item that ends them. */
+/** Leaves slack for the item that crosses `PIECE_BYTES`. */
 const PIECE_BUFFER_BYTES: number = PIECE_BYTES + 4 * 1024
 const SEALED = 1
 const HAS_TABLE = 2
 /**
- * The marks of all segments are stored like a table with this id, which no segment has. Earlier versions keep it as it is, although they do
- * not know what it says.
+ * The sparse indexes of all segments are stored as a pseudo-table with this id, which no segment has. Earlier versions
+ * preserve it without understanding it.
  */
 const SPARSE_INDEX_ID = 0
 const SPARSE_INDEX_NAME = '_system/_marks'
@@ -42,10 +42,11 @@ export interface CheckpointParts {
 }
 
 /**
- * Yields the state in pieces, each of which takes about a millisecond. The state is that of the moment when the first piece is taken, whatever
- * changes before the last one. `operations` is the number of the last operation accepted until then: a start skips those up to it in the frames
- * that it reads again. Only the files of extents and the event numbers of writers may be newer, so a checkpoint may not count before all
- * operations are durable that were accepted before its last piece.
+ * Yields the state in pieces that take about a millisecond each. The result is a snapshot as of the first piece.
+ * `operations` is the last operation accepted by then, and replay skips operations up to it.
+ *
+ * Only the files of extents and the event numbers of writers may be newer than the snapshot. So the checkpoint must not
+ * be committed until every operation accepted before its last piece is durable.
  */
 export function* encodeState(parts: CheckpointParts & { readonly operations: number }): Generator<Buffer> {
   const { state, extents, operations } = parts
@@ -86,14 +87,14 @@ export function* encodeState(parts: CheckpointParts & { readonly operations: num
   yield to.finish()
 }
 
-/** What `encodeState` would yield now. It is asked often, so it does not go through the segments. */
+/** The size that `encodeState` would produce now. Constant time, because it is called often. */
 export function encodedBytes({ state, extents }: CheckpointParts): number {
   return 109 + state.encodedBytes + 12 * extents.size + 24 * extents.rangeCount
 }
 
 /**
- * Fills an empty state and returns the number of the last operation in it. Events of which no mark says when they have arrived count as if
- * they did now. Throws `FormatError`.
+ * Fills an empty state and returns the number of its last operation. Events that the sparse index does not cover are
+ * treated as arriving at `nowMs`. Throws `FormatError`.
  */
 export function decodeState(bytes: Buffer, into: CheckpointParts, nowMs: number): number {
   const from = new BinaryReader(bytes)
@@ -124,7 +125,7 @@ export function decodeState(bytes: Buffer, into: CheckpointParts, nowMs: number)
   return operations
 }
 
-/** Version 1 counts the readers of an extent, sometimes wrongly, and a range ends where the next one begins. */
+/** Version 1 has an unreliable reference count per extent, and each range ends where the next one begins. */
 function readOldRanges(from: Reader, extent: number, extents: Extents): void {
   from.uint32()
   const end = from.integer()
@@ -174,7 +175,7 @@ function readSegment(from: Reader, version: number): Segment {
   const length = from.integer()
   const lastModifiedMs = from.integer()
   const attributes = readValues(from)
-  // Version 1 has the numbers of writers among the attributes, where they are found as well.
+  // Version 1 stores writers' event numbers among the attributes, where `attributeOf` still finds them.
   const writers = version === 1 ? new Writers() : readWriters(from)
   const runs: MergedRun[] = repeated(countOf(from, 32), () => ({
     start: from.integer(),
@@ -207,7 +208,7 @@ function readSegment(from: Reader, version: number): Segment {
   }
 }
 
-/** Gathers the marks of all segments, which follow them. */
+/** Collects the sparse indexes, which are written after all segments. */
 class SparseIndexWriter {
   readonly #to = new BinaryWriter(PIECE_BUFFER_BYTES)
   readonly #pieces: Buffer[] = []
@@ -232,7 +233,7 @@ class SparseIndexWriter {
     to.byte(HAS_TABLE)
     to.integer(0)
     to.integer(this.#count)
-    // Another number than that of the checkpoint shows that an earlier version has gone on without marks.
+    // If this differs from the checkpoint's number, a version without sparse indexes has written since.
     to.integer(operations)
     // No attributes, no writers of either generation, no runs.
     for (let nth = 0; nth < 4; nth++) to.uint32(0)
@@ -261,7 +262,7 @@ function restoreSparseIndex(
   }
 }
 
-/** An earlier version has stored numbers of events that no stream can have. */
+/** Clamps the impossible event counts that an earlier version could store. */
 function numberOf(value: Long): number {
   return Math.min(Number(value), Number.MAX_SAFE_INTEGER)
 }
@@ -271,7 +272,7 @@ function* writeWriters(to: BinaryWriter, { earlier, recent, recentCount }: Write
   yield* writeNumbers(to, recent, recentCount)
 }
 
-/** Writes the first so many. */
+/** Writes the first `count` entries. */
 function* writeNumbers(
   to: BinaryWriter,
   numbers: ReadonlyMap<string, Long>,

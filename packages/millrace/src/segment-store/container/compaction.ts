@@ -1,9 +1,9 @@
 /**
- * Frees log files that hold few live bytes, by copying these to the end of the log. Without it, a few bytes of a quiet stream would
- * keep each file that a busy one has filled and truncated.
+ * Frees log files that hold few live bytes by copying those bytes to the end of the log. Otherwise a few bytes of a
+ * quiet stream would keep alive every file that a busy stream has filled and truncated.
  *
- * A file is emptied only if the copy takes less room than the file. So the log shrinks with each one, and the work comes to an end
- * by itself, also where events are so small that the log needs more room for them than they have bytes.
+ * A file is compacted only if the copy is smaller than the file. The log therefore shrinks with every step, and
+ * compaction terminates even if events are so small that their overhead exceeds their size.
  */
 import type { Clock, Timer } from '../../base/host.ts'
 import { nextLoopIteration, pause } from '../../base/waiting.ts'
@@ -17,36 +17,37 @@ import {
   LogError,
 } from '../log/durable-log.ts'
 
-/** A file is emptied if the copy takes at most this share of its room. */
+/** A file is compacted if the copy takes at most this fraction of its size. */
 const SHARE_MAX = 1 / 4
-/** The same on a volume that is nearly full, where room is worth more than the time of the disk. */
+/** The same on a nearly full volume, where space is worth more than disk bandwidth. */
 const SHARE_MAX_WHEN_FULL = 15 / 16
-/** But no file for less than this, or a quarter of it: so much may remain unused in the small files that a full volume has room for. */
+/**
+ * Minimum gain, or a quarter of the file if that is less. The small files of a full volume may waste this much anyway.
+ */
 const FREED_BYTES_MIN: number = MOVE_BYTES_TARGET / 2
-/** A copy fills its files further than this. */
+/** Compaction fills its output files beyond this fraction. */
 const SHARE_FILLED_BY_COPY = 1 / 2
-/** The volume is nearly full if it has less room for the log than this share of what the log takes. */
+/** The volume is nearly full if free space is below this fraction of the log's size. */
 const NEARLY_FULL = 1 / 5
-/** A copy takes at most this share of the room that is left. The rest is for truncations, and for a start if this process is killed. */
+/** A copy takes at most this fraction of the free space. The rest is for truncations, and for recovery after a kill. */
 const FREE_SHARE_MAX = 7 / 8
-/** And it leaves this much at least: the smallest files of the log and a checkpoint. */
+/** A copy always leaves at least this much, enough for minimal log files and a checkpoint. */
 const FREE_BYTES_MIN: number = 64 * 1024
-/** A part may be twice as large as it should, and need twice its bytes. */
+/** Chunk size as a fraction of free space. A chunk may be twice its target size, and need twice its bytes on disk. */
 const PART_PER_FREE_SPACE = 1 / 6
 const PART_BYTES_MIN: number = 32 * 1024
-/** Ratio of a pause to the copying before it, so that clients get most of the disk's time. On a full volume they wait for room instead. */
+/** Ratio of pause to copying time, which leaves most disk bandwidth to clients. There is no pause on a full volume. */
 const PAUSE_FACTOR = 3
-/** A log that writes nothing for so long has no change under way. */
+/** If the log writes nothing for this long, no change is in flight. */
 const QUIET_MS = 50
 const QUIET_WAITS_MAX = 20
-/** A damaged file is left alone for so long. The disk may be sound again, or the damaged bytes be truncated. */
+/** A corrupt file is retried after this long. The disk may have recovered, or the bad bytes may have been truncated. */
 const CORRUPT_RETRY_MS = 5 * 60_000
 
 interface CompactionParts {
   readonly clock: Clock
   readonly log: DurableLog
   readonly containers: readonly Container[]
-  /** Whether the log has room. */
   diskSpace(): DiskSpace
   /** Whether the store was closed or has failed. */
   isOver(): boolean
@@ -58,11 +59,11 @@ export class Compaction {
   readonly #parts: CompactionParts
   readonly #stopping = new AbortController()
   #running = false
-  /** Whether something may have become free since the run began. */
+  /** Whether more may have become compactable since the pass began. */
   #isWanted = false
-  /** Less while files come faster than they are emptied. */
+  /** Shrinks while the backlog of files grows. */
   #pauseFactor = PAUSE_FACTOR
-  /** Files that could not be read, and when. */
+  /** Files that were found corrupt, and when. */
   readonly #damaged = new Map<FileNumber, number>()
   #emptying: FileNumber | undefined
   #runTimer: Timer | undefined
@@ -71,13 +72,13 @@ export class Compaction {
     this.#parts = parts
   }
 
-  /** What remains of the copy that is under way. If others took its room, it would have used up the reserve and freed nothing. */
+  /** Bytes left in the running copy. If other writes took its space, it would use up the reserve and free nothing. */
   get bytesToCopy(): number {
     const file = this.#emptying
     return file === undefined ? 0 : this.#sum((container) => container.copyBytes(file))
   }
 
-  /** Called when files may have become free. Goes on until nothing more is worth the work. */
+  /** Call when files may have become compactable. Runs until no file is worth compacting. */
   async run(): Promise<void> {
     this.#isWanted = true
     if (this.#running) return
@@ -95,7 +96,7 @@ export class Compaction {
   async #emptyAll(): Promise<void> {
     const nowMs = this.#parts.clock.monotonicMs()
     for (const [file, atMs] of this.#damaged) if (nowMs - atMs >= CORRUPT_RETRY_MS) this.#damaged.delete(file)
-    // What remains of a file that could not be emptied now is left to the next run.
+    // A file that cannot be fully compacted now is left to the next pass.
     const tried = new Set(this.#damaged.keys())
     let fewest = Number.POSITIVE_INFINITY
     for (;;) {
@@ -114,7 +115,10 @@ export class Compaction {
     }
   }
 
-  /** A copy that needs most of a full volume's room lets the changes end that were begun before it: they cannot be refused any more. */
+  /**
+   * A copy that needs most of a full volume's space first lets changes in flight finish, since they can no longer be
+   * refused.
+   */
   async #mayBegin(): Promise<boolean> {
     const { clock, log } = this.#parts
     if (!log.isDiskFull || this.bytesToCopy <= (await log.freeBytes()) / 2) return true
@@ -126,7 +130,8 @@ export class Compaction {
   }
 
   #fits(copyBytes: number, freeBytes: number): boolean {
-    // Small changes are refused already, as after a copy that a kill has cut short. Caution would only keep reader groups waiting.
+    // Small changes are already refused, for example after a kill interrupted a copy. A safety margin would only keep
+    // reader groups waiting.
     if (this.#parts.log.diskSpace(0, 0) === 'scarce') return hasSpace(copyBytes, freeBytes, PART_BYTES_MIN)
     return copyBytes <= freeBytes * FREE_SHARE_MAX && hasSpace(copyBytes, freeBytes, 2 * partFor(freeBytes))
   }
@@ -136,7 +141,7 @@ export class Compaction {
     this.#runTimer?.cancel()
   }
 
-  /** The files that are worth being emptied, the emptiest first. */
+  /** The files worth compacting, emptiest first. */
   #worthIt(tried: ReadonlySet<FileNumber>, freeBytes: number): readonly FileNumber[] {
     const { log } = this.#parts
     if (this.#isStopped) return []
@@ -146,11 +151,11 @@ export class Compaction {
     for (const { file, bytes, frameBytes, unusedBytes } of log.filesOfBlocks()) {
       const copyBytes = this.#sum((container) => container.copyBytes(file))
       if (copyBytes === 0 || !this.#fits(copyBytes, freeBytes) || tried.has(file)) continue
-      // A copy of very small parts may fill a file with its blocks long before it does with its bytes.
+      // With tiny ranges, the copy may reach a file's block limit long before its size limit.
       const ranges = this.#sum((container) => container.rangesIn(file))
       const share = Math.max(copyBytes / bytes, ranges / FILE_BLOCKS_MAX)
       const isWorthIt = share <= SHARE_MAX || bytes - copyBytes >= Math.min(FREED_BYTES_MIN, bytes / 4)
-      // A short unused end is no gain: the files of the copy have one, too, and would be emptied in turn for ever.
+      // A short unused end is no gain. The output files have one too, and would be compacted in an endless loop.
       const hasLongEnd = share <= SHARE_FILLED_BY_COPY && unusedBytes > 0
       const dropsBytes = copyBytes < frameBytes || hasLongEnd
       if (share <= shareMax && isWorthIt && dropsBytes) found.push({ file, share })
@@ -160,7 +165,7 @@ export class Compaction {
       .map(({ file }) => file)
   }
 
-  /** Nothing can be written any more, or not now. */
+  /** The log is closed, failed or stuck. */
   get #isStopped(): boolean {
     return this.#parts.isOver() || this.#parts.diskSpace() === 'stuck'
   }
@@ -173,7 +178,10 @@ export class Compaction {
     for (const container of this.#parts.containers) yield* container.evacuate(file, partBytes)
   }
 
-  /** A copy that meets damage halfway frees nothing, and has used the room that the copy of a sound file needs. */
+  /**
+   * Verifies a file before compacting it. A copy that hits corruption halfway frees nothing, and wastes space that a
+   * healthy file needs.
+   */
   async #readThrough(file: FileNumber): Promise<void> {
     for (const container of this.#parts.containers)
       for await (const moves of container.readToMove(file, () => MOVE_BYTES_TARGET)) {
@@ -184,7 +192,7 @@ export class Compaction {
 
   async #empty(file: FileNumber): Promise<void> {
     const { clock, log } = this.#parts
-    // Many small moves share a sync.
+    // Many small moves share one fsync.
     let bytesMoved = 0
     let began = clock.monotonicMs()
     let freeLeft = await log.freeBytes()
@@ -197,14 +205,16 @@ export class Compaction {
           bytesMoved = 0
           began = clock.monotonicMs()
         }
-        // An empty part only ends a long search for the file's bytes. On a full volume nothing else here would let others run.
+        // An empty chunk interrupts a long search. On a full volume nothing else here yields to the event loop.
         if (bytes === 0) await nextLoopIteration(clock)
-        // Others may have taken the room meanwhile. A copy that waits for some holds up all that comes after it, also what would free some.
+        // Other writes may have taken the space. A copy that blocks on space stalls everything behind it, including
+        // operations that would free some.
         const freeBytes = await log.freeBytes()
         if (this.#isStopped) break
         if (!hasSpace(bytes, freeBytes, MOVE_BYTES_TARGET)) {
           if (partFor(freeBytes) >= partFor(freeLeft)) break
-          // The part was cut when there was more room. What is on its way still counts as lying in the file, and would be moved again.
+          // The chunk was sized when there was more space, so start over. Wait for the moves in flight first, or their
+          // bytes would be moved twice.
           await this.#parts.durable()
           return await this.#empty(file)
         }
@@ -213,7 +223,7 @@ export class Compaction {
       }
     } catch (error) {
       if (!(error instanceof LogError)) throw error
-      // Anything else may pass, such as too many open files. The next run tries again.
+      // Other errors, such as EMFILE, may be transient. The next pass retries them.
       if (error.code === 'damaged') this.#damaged.set(file, clock.monotonicMs())
       this.#planRun()
     }
@@ -221,7 +231,7 @@ export class Compaction {
     await this.#pauseAfter(clock.monotonicMs() - began)
   }
 
-  /** In a quiet store nothing else may ask for another run. */
+  /** Schedules a retry, because an idle store may never trigger another pass. */
   #planRun(): void {
     this.#runTimer?.cancel()
     if (this.#stopping.signal.aborted) return
@@ -234,12 +244,12 @@ export class Compaction {
   }
 }
 
-/** The parts of a copy shrink with the room, so that the last ones fit, too. */
+/** Chunks shrink with the free space, so that the last ones fit too. */
 function partFor(freeBytes: number): number {
   return Math.min(MOVE_BYTES_TARGET, Math.max(PART_BYTES_MIN, Math.floor(freeBytes * PART_PER_FREE_SPACE)))
 }
 
-/** Some file systems need room for each write besides, until it is done. */
+/** Some file systems need extra space for each write while it is in flight. */
 function hasSpace(copyBytes: number, freeBytes: number, writeBytes: number): boolean {
   return copyBytes + Math.min(copyBytes, writeBytes, MOVE_BYTES_TARGET) <= freeBytes - FREE_BYTES_MIN
 }

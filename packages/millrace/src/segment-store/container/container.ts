@@ -1,11 +1,13 @@
 /**
- * One container: the state of its segments, their bytes, and its share of the log. It decides requests at once, in the order they
- * come, and logs them. Their answers wait in the same order until the log has synced everything they rest on. So an
- * acknowledgement, a refusal or the answer to a question never tells what a crash could take back.
+ * One container: the state of its segments, their bytes, and its frames in the log. Requests are decided synchronously,
+ * in arrival order, and logged. Their responses wait, in the same order, until everything they depend on is fsynced. So
+ * no acknowledgement, error or query result reveals state that a crash could roll back.
  *
- * Invariants: (1) Frames become durable in the order of their operations, and answers leave in the order of their requests.
- * (2) Readers get bytes below `durableLength` only. (3) Bytes stay readable until the operation that deletes them is durable.
- * (4) After a failure the container accepts and answers nothing any more. If it is damaged, readers still get what was durable before.
+ * Invariants:
+ * 1. Frames become durable in operation order, and responses are sent in request order.
+ * 2. Readers see only bytes below `durableLength`.
+ * 3. Bytes stay readable until the operation that deletes them is durable.
+ * 4. A failed container rejects all requests. A quarantined one still serves reads of what was durable.
  */
 import { assert } from '../../base/assert.ts'
 import { Fifo, mapInParallel } from '../../base/queues.ts'
@@ -48,13 +50,13 @@ import type { StateMemory } from '../state/state-memory.ts'
 import type { StoredTime, StoreTime } from '../store-time.ts'
 import type { Merge, Move, Operation } from '../state/operation.ts'
 
-/** Is told when all operations that were accepted before it began to wait are durable. */
+/** Notified once every operation accepted before it started waiting is durable. */
 export interface Waiting {
-  /** `failure` says why they never will be. */
+  /** `failure` is set if the operations never will be durable. */
   settle(failure: LogError | undefined): void
 }
 
-/** Each container has a table of this name, whatever container the name would belong to. */
+/** Every container has its own table of this name, regardless of the name's hash. */
 const TIME_TABLE = '_system/_time'
 const TIME_KEY = Buffer.from('time')
 
@@ -69,27 +71,27 @@ export interface ContainerOptions {
   readonly id: number
   readonly time: StoreTime
   readonly cache: BlockCache
-  /** Memory of operations that are not durable yet, of all containers together. */
+  /** Memory held by operations that are not yet durable, summed over all containers. */
   readonly inFlight: { bytes: number }
-  /** Called when some of it is free again. */
+  /** Called when `inFlight` has decreased. */
   readonly onMemoryReleased?: () => void
-  /** Counts the memory of the state, of all containers together. */
+  /** Accounts for the memory of the state, summed over all containers. */
   readonly stateMemory?: StateMemory
   /** Measures appends and merges as they are accepted. */
   readonly loads?: SegmentLoads
-  /** Called when an error in the program has ended the container. */
+  /** Called when an internal error has stopped the container. */
   readonly onBroken?: (error: LogError) => void
-  /** Called after a checkpoint, which may have freed files of the log. */
+  /** Called after a checkpoint, which may have freed log files. */
   readonly onCheckpoint?: () => void
-  /** Called when bytes are durably given up, so that compaction may free files of the log, or a checkpoint be smaller. */
+  /** Called when a deletion or truncation is durable. Compaction may then free files, or a checkpoint may shrink. */
   readonly onReleased?: () => void
   /** Merges copy segments up to this size instead of linking them. */
   readonly mergeCopyBytesMax?: number | undefined
-  /** Whether the log has room for so many more bytes for certain. */
+  /** Whether the log is guaranteed to have space for `bytes` more. */
   readonly hasSpace?: (bytes: number) => boolean
-  /** Does long work piece by piece: requests are taken in between. */
+  /** Runs long work in time slices, so that requests are served in between. */
   readonly background?: Background
-  /** Calls back in the next turn of the event loop. */
+  /** Calls back in the next event loop iteration. */
   readonly defer?: (callback: () => void) => void
 }
 
@@ -113,15 +115,15 @@ export class Container implements FrameSource {
   #log: ContainerLog | undefined
   #blocks: Pick<DurableLog, 'read'> | undefined
   #failure: LogError | undefined
-  /** Numbers of the last operation accepted and of the last durable one; the first operation ever has number 1. */
+  /** Numbers of the last accepted and the last durable operation. Operations are numbered from 1. */
   #accepted = 0
   #durable = 0
   #checkpointing = false
-  /** Parts that a start would link again: those of the merges since the last checkpoint was begun. */
+  /** Runs linked by merges since the last checkpoint began. Recovery would have to link them again. */
   #linked = 0
   /** Size of the state as of the last durable frame. */
   #stateBytesBefore = Number.POSITIVE_INFINITY
-  /** The last record of the time that was stored. */
+  /** The last time record that was stored. */
   #timeRecord: Buffer | undefined
   /** Frames that the log has not taken yet. */
   readonly #frames: FrameBuilder[] = []
@@ -157,19 +159,19 @@ export class Container implements FrameSource {
     return this.#failure
   }
 
-  /** Without the container's own. */
+  /** Excludes the internal time table. */
   get segmentCount(): number {
     return this.#state.size - (this.#state.find(TIME_TABLE) === undefined ? 0 : 1)
   }
 
-  /** A damaged container is opened only for reading. */
+  /** A quarantined container opens read-only. */
   open(log: DurableLog): void {
     this.#blocks = log
     if (this.#failure !== undefined) return
     try {
       this.#log = log.openContainer(this.id, this)
     } catch (error) {
-      // The log refuses a container without frames if some were lost that may have been its own.
+      // The log refuses a container without frames if lost frames may have been its own.
       if (!(error instanceof LogError) || error.code !== 'damaged') throw error
       this.fail(error)
     }
@@ -184,38 +186,38 @@ export class Container implements FrameSource {
     return this.#state.lastInDeleted(name, writerId)
   }
 
-  /** Whether `lastInDeleted` knows the writers of this segment, as far as the segment itself did. */
+  /** Whether this deleted segment's writers are still remembered, so that `lastInDeleted` is authoritative. */
   remembersDeleted(name: string): boolean {
     return this.#state.deletedWriters.byName.has(name)
   }
 
-  /** May be gone through while they change. */
+  /** Safe to iterate while segments change. */
   get segments(): Iterable<Segment> {
     return this.#state.segments
   }
 
-  /** Lists the segments without the container's own. */
+  /** Lists the segments, except the internal time table. */
   describe(): Pick<Segment, 'name' | 'type' | 'startOffset' | 'length' | 'sealed'>[] {
     return [...this.#state.segments]
       .filter(({ name }) => name !== TIME_TABLE)
       .map(({ name, type, startOffset, length, sealed }) => ({ name, type, startOffset, length, sealed }))
   }
 
-  /** Names of segments that belong to a connection, and are of no use after a restart. */
+  /** Names of segments that belong to a connection, and are useless after a restart. */
   transientSegments(): string[] {
     return this.describe()
       .filter(({ type }) => type === 'transient')
       .map(({ name }) => name)
   }
 
-  /** Names of the segments in a scope, also of those that no controller knows. */
+  /** Names of all segments in a scope, including those unknown to the controller. */
   segmentsIn(scope: string): string[] {
     return [...this.#state.segments].map(({ name }) => name).filter((name) => name.startsWith(`${scope}/`))
   }
 
-  /** To be called now and then, so that the state does not keep every writer there ever was. */
+  /** Call periodically to expire idle writers. */
   forgetWriters(): void {
-    // A checkpoint would have some of them, and not when this was.
+    // A running checkpoint would capture the expiry only in part, and without its time.
     if (!this.#checkpointing) this.#state.forgetWriters(this.time)
   }
 
@@ -226,7 +228,10 @@ export class Container implements FrameSource {
     return { record, lastMs }
   }
 
-  /** Stores what is known of the time, unless it is stored already. An operation must not become durable without what its time rests on. */
+  /**
+   * Logs the time record if it has changed. An operation must not become durable before the clock steps that its
+   * timestamp depends on.
+   */
   keepTime(): void {
     const { record } = this.time
     if (record === undefined || record === this.#timeRecord || this.#failure !== undefined) return
@@ -238,7 +243,7 @@ export class Container implements FrameSource {
     this.submit({ kind: 'table-put', name, entries, tableOffset: -1 })
   }
 
-  /** Settles `waiter` once all operations accepted so far are durable; at once if they are. */
+  /** Settles `waiter` once all operations accepted so far are durable; synchronously if they already are. */
   whenDurable(waiter: Waiting): void {
     if (this.#failure !== undefined || this.#durable === this.#accepted) waiter.settle(this.#failure)
     else this.#waiting.push({ operation: this.#accepted, waiter })
@@ -252,7 +257,7 @@ export class Container implements FrameSource {
     })
   }
 
-  /** Decides a request. Whatever the outcome, its answer has to wait for `whenDurable`. */
+  /** Decides a request. Whatever the outcome, the response must wait for `whenDurable`. */
   submit(request: Request): Outcome {
     if (this.#failure !== undefined) return refusedBy(this.#failure)
     try {
@@ -265,7 +270,7 @@ export class Container implements FrameSource {
   #submit(request: Request): Outcome {
     const nowMs = this.time.now()
     this.keepTime()
-    // An error there has ended the container. A start could not rebuild it if another frame followed those that were dropped.
+    // `keepTime` may have failed the container. Recovery could not rebuild it if a frame followed the dropped ones.
     if (this.#failure !== undefined) return refusedBy(this.#failure)
     const outcome = accept(this.#state, request, nowMs)
     if ('refused' in outcome) return outcome
@@ -283,16 +288,16 @@ export class Container implements FrameSource {
     return { operation }
   }
 
-  /** Copies the bytes of a small source that is in memory to the target; larger sources stay in their extent. */
+  /** Copies a small, cached source into the target. Larger sources are linked and stay in their extent. */
   #mergeBytes(frame: FrameBuilder, merge: Merge): Merge {
     const source = this.#state.byId(merge.source)!
     this.#loads?.merged({ target: this.#state.byId(merge.target)!, source })
-    // On a full volume a merge must not wait for room: the next request may be one that frees some.
+    // On a full volume a merge must not block on disk space, because the next request may free some.
     const isSmall = source.length <= this.#mergeCopyBytesMax && this.#hasSpace(source.length)
     const mayCopy = isSmall && this.#frames.length < MERGE_COPY_FRAMES_MAX
     const blocks = mayCopy ? this.#reader.blocksInMemory(source) : undefined
     if (blocks === undefined) return merge
-    // The target's new blocks need room in the cache, which must not come from the blocks that are copied.
+    // Pin the source blocks, so that allocating the target's blocks does not evict them.
     for (const block of blocks) this.#cache.pin(block)
     const data = blocks.map(({ buffer, length }) => buffer.subarray(0, length))
     this.#addBytes(frame, { extent: merge.target, offset: merge.targetOffset }, data)
@@ -307,19 +312,19 @@ export class Container implements FrameSource {
     } catch (error) {
       const isTold = error instanceof LogError && error.code !== 'not-found'
       if (this.#failure?.code !== 'damaged' || isTold) throw error
-      // Compaction may have moved the bytes after the last operation that is known.
+      // Compaction may have moved the bytes after the last operation that was recovered.
       const message = `Container ${this.id} is damaged and no longer knows where these bytes are`
       throw new LogError('damaged', message, { cause: error })
     }
   }
 
-  /** What a damaged container still has of a segment; nothing if it does not know the segment. */
+  /** The range of a segment that a quarantined container can still serve; empty for an unknown segment. */
   intactPart(name: string): IntactPart {
     const segment = this.#state.find(name)
     return { startOffset: segment?.startOffset ?? 0, writeOffset: segment?.durableLength ?? 0 }
   }
 
-  // For the log.
+  // `FrameSource`, called by the log.
 
   take(): Frame | undefined {
     const frame = this.#frames.shift()
@@ -350,17 +355,17 @@ export class Container implements FrameSource {
 
   checkpointDue(): void {
     const log = this.#log
-    // One at a time; the log asks again when it begins its next file.
+    // One checkpoint at a time. The log asks again when it rolls over to the next file.
     if (log === undefined || this.#failure !== undefined || this.#checkpointing) return
     this.#checkpointing = true
     this.#linked = 0
     const checkpoint = log.beginCheckpoint()
-    // A start will read the frames that the log takes from now on. Where earlier ones put their bytes must be in the checkpoint, so
-    // it waits for them. It is saved when the operations are durable that were accepted meanwhile and may be part of it.
+    // Recovery replays the frames taken from now on. The checkpoint must locate the bytes of all earlier frames, so it
+    // waits for them. It may also include operations accepted meanwhile, so it is saved once those are durable.
     this.#onceDurable(() => this.#doLater(this.#makeCheckpoint(checkpoint), 'checkpoint'))
   }
 
-  /** An error ends the container, and nothing else. */
+  /** Runs background work. An exception stops only this container. */
   #doLater(work: Iterator<void>, kind: WorkKind): void {
     const next = (): IteratorResult<void> => {
       try {
@@ -395,13 +400,13 @@ export class Container implements FrameSource {
     try {
       await checkpoint.save(state)
     } catch (error) {
-      // A failed log tells its containers itself. On a full volume the log asks again when it begins its next file.
+      // A failed log notifies its containers itself. After ENOSPC the log asks again when it rolls over.
       if (error instanceof LogError) return
       throw error
     } finally {
       this.#checkpointing = false
     }
-    // It may be outdated already, and nothing else may happen for long.
+    // The state may have shrunk meanwhile, and an idle store has no other trigger for a new checkpoint.
     if (this.stateBytes < bytesBefore) this.#onReleased()
     this.#onCheckpoint()
   }
@@ -414,7 +419,7 @@ export class Container implements FrameSource {
       end: () =>
         this.#attempt(() => {
           this.#showAll()
-          // The checkpoint, and the frames whose operations it has, also name bytes that these have deleted.
+          // The checkpoint and the frames it overlaps may still list bytes that were deleted.
           this.#extents.keepOnly(this.#state.stretches())
           this.#durable = this.#accepted
           return [...this.#extents.files]
@@ -434,7 +439,7 @@ export class Container implements FrameSource {
     }
   }
 
-  /** Ends the container for good. */
+  /** Stops the container permanently. */
   fail(error: LogError): void {
     if (this.#failure !== undefined) return
     this.#failure = error
@@ -443,7 +448,7 @@ export class Container implements FrameSource {
     this.#tailReads.wakeAll()
   }
 
-  /** An error in the program ends this container and no other. Its log is sound, and the next start reads it again. */
+  /** Confines an internal error to this container. Its log is intact, so a restart recovers it. */
   #breakOff(error: unknown): LogError {
     const reason = error instanceof Error ? error.message : String(error)
     const message = `Container ${this.id} stopped because of an error in the program. What was stored is safe: start the server again. ${reason}`
@@ -470,7 +475,7 @@ export class Container implements FrameSource {
     this.#accepted++
   }
 
-  /** Copies event bytes from the buffers of the network to the blocks from which the log and all readers take them. */
+  /** Copies event bytes from network buffers into cache blocks, which the log and all readers share. */
   #addBytes(
     frame: FrameBuilder,
     end: { readonly extent: number; readonly offset: number },
@@ -500,7 +505,7 @@ export class Container implements FrameSource {
 
   // Becoming durable.
 
-  /** Returns what a frame took: the buffers that the log wrote from, and its share of the memory for operations under way. */
+  /** Releases a frame's cache pins and its in-flight memory. */
   #releaseMemory(frame: FrameBuilder): void {
     for (const { block } of frame.pieces) this.#cache.unpin(block)
     this.#inFlight.bytes -= frame.cost
@@ -518,14 +523,15 @@ export class Container implements FrameSource {
     }
     const changed: Segment[] = []
     for (const { segment, length, sealed } of frame.shown) {
-      // Tens of thousands of reads may wait, and a change of attributes is nothing to them.
+      // Wake tail reads only for new bytes, a seal or a delete. An attribute update would wake thousands of them for
+      // nothing.
       const isNews = length !== segment.durableLength || sealed || segment.deleted
       segment.durableLength = length
       segment.durablySealed = sealed
       if (isNews) changed.push(segment)
     }
     this.#tailReads.wake(changed)
-    // The log pins the file for each frame with bytes, also if all of them were moved for an extent that is deleted by now.
+    // The log pins the file for every frame with blocks, even if they were moved for an extent that is now deleted.
     if (!this.#extents.holds(file)) this.#log?.unpin(file)
     const { stateBytes } = this
     if (stateBytes < this.#stateBytesBefore) this.#onReleased()
@@ -537,7 +543,7 @@ export class Container implements FrameSource {
     if (this.#linked > Math.max(LINKED_PER_CHECKPOINT, stateBytes)) this.checkpointDue()
   }
 
-  /** A segment may have hundreds of thousands of stretches, and a stretch has a range in each file that it was written to. */
+  /** Releases bytes in time slices. A segment may span hundreds of thousands of extents, each in many files. */
   *#releaseAll(released: readonly Release[]): Generator<void> {
     let left = RELEASED_PER_STEP
     for (const stretch of rangesOfReleases(released)) {
@@ -563,9 +569,9 @@ export class Container implements FrameSource {
     this.#extents.release(stretch)
   }
 
-  // Emptying files of the log.
+  // Compaction.
 
-  /** Bytes that a file of the log holds for this container. */
+  /** Live bytes of this container in a log file. */
   liveBytes(file: FileNumber): number {
     return this.#extents.liveBytes(file)
   }
@@ -581,9 +587,9 @@ export class Container implements FrameSource {
   }
 
   /**
-   * Copies the bytes that a file holds to the end of the log, so that the file can be removed once that is durable. Yields before each part of
-   * the copy how many bytes it has; whoever takes no further part prevents it. Rejects with `LogError` if bytes cannot be read, or the container
-   * has failed.
+   * Copies a file's live bytes to the end of the log, so that the file can be removed once the copy is durable. Yields
+   * the size of each chunk before writing it; stop iterating to cancel. Rejects with `LogError` if bytes are unreadable
+   * or the container has failed.
    */
   async *evacuate(file: FileNumber, partBytes: () => number): AsyncGenerator<number, void> {
     for await (const moves of this.readToMove(file, partBytes)) {
@@ -592,10 +598,11 @@ export class Container implements FrameSource {
     }
   }
 
-  /** Reads as `evacuate` does, and moves nothing: for finding damage before any room is spent. */
+  /** The read half of `evacuate`. On its own, it finds corruption before any disk space is spent. */
   async *readToMove(file: FileNumber, partBytes: () => number): AsyncGenerator<readonly ReadMove[], void> {
     for (const stretches of this.#extents.toMove(file, partBytes)) {
-      // Each read waits for a turn of the event loop. One after the other, a busy server would fill files faster than it empties them.
+      // Each read costs a loop iteration. With sequential reads, a busy server would fill files faster than it compacts
+      // them.
       const read = await mapInParallel(stretches, MOVE_READS_CONCURRENCY, (stretch) =>
         this.#readLeft(stretch, file),
       )
@@ -604,11 +611,11 @@ export class Container implements FrameSource {
     }
   }
 
-  /** Reads what truncations and deletions have left of a stretch, put together in blocks that are as large as possible. */
+  /** Reads the part of a range that is still live, coalesced into blocks that are as large as possible. */
   async #readLeft(stretch: ExtentRange, file: FileNumber): Promise<ReadMove | undefined> {
     const extent = this.#extents.get(stretch.extent)
     if (extent === undefined) return undefined
-    // It was part of one range. If that is gone, a search for the file would go through all later ones.
+    // The bytes came from a single range. If that is gone, searching by file would scan all later ranges.
     const range = extent.ranges.at(extent.ranges.indexAt(stretch.from))
     if (range?.file !== file || range.from >= stretch.to) return undefined
     const from = Math.max(range.from, stretch.from)
@@ -638,7 +645,7 @@ export class Container implements FrameSource {
 
   // Recovering.
 
-  /** An error in the program, too, ends only this container. */
+  /** Reports any exception as corruption, so that a bug quarantines only this container. */
   #attempt<T>(step: () => T): T {
     try {
       return step()
@@ -663,7 +670,7 @@ export class Container implements FrameSource {
   }
 }
 
-/** The answer waits for `whenDurable`, which tells the failure instead. */
+/** A placeholder: the response waits for `whenDurable`, which reports the failure instead. */
 function refusedBy(failure: LogError): Outcome {
   return { refused: { code: 'invalid', segment: '', reason: failure.message } }
 }

@@ -3,27 +3,27 @@ import type { LongList } from '../../base/long-list.ts'
 import type { Ranges } from './ranges.ts'
 
 /**
- * An extent is the bytes that one segment was given. It has the segment's id, and its bytes have the segment's offsets. It
- * outlives its segment when that is merged into another one: the target then reads from it.
+ * An extent holds the bytes appended to one segment, and shares that segment's id and offsets. It outlives the segment
+ * after a merge, because the target then reads from it.
  */
 export interface Extent {
   readonly id: number
-  /** Bytes that are on the disk and still needed, ascending by offset. */
+  /** Live bytes on disk, ascending by offset. */
   readonly ranges: Ranges
-  /** Bytes in memory, ascending by offset. */
+  /** Cached bytes, ascending by offset. */
   readonly blocks: LongList<CacheBlock>
-  /** The last bytes that the frame being gathered has of this extent, while the next ones can still join them. */
+  /** This extent's last piece in the frame being built, while the next append can still extend it. */
   openPiece: { readonly block: CacheBlock; end: number } | undefined
 }
 
-/** Bytes of an extent, wherever they are. */
+/** A byte range of an extent, regardless of where it is stored. */
 export interface ExtentRange {
   readonly extent: number
   readonly from: number
   readonly to: number
 }
 
-/** Bytes of an extent in memory. */
+/** Cached bytes of an extent. */
 export class CacheBlock {
   readonly extent: Extent
   /** Offset of the first byte in the extent. */
@@ -31,10 +31,10 @@ export class CacheBlock {
   readonly buffer: Buffer
   /** Bytes of the buffer that are filled. */
   length = 0
-  /** Uses by the log and by sockets; the buffer may not change its content before they end. */
+  /** References from the log and from sockets. The buffer must not be reused while any remain. */
   pins = 0
   cached = true
-  /** Neighbours in the order of last use. */
+  /** Neighbours in the LRU list. */
   older: CacheBlock | undefined
   newer: CacheBlock | undefined
 

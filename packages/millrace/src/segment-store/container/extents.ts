@@ -1,6 +1,6 @@
 /**
- * Tells which log file holds which bytes of a container. Memory grows with extents times files, never with bytes: the log itself
- * knows where in a file a byte is.
+ * Maps a container's bytes to log files. Memory grows with extents times files, not with bytes, because the log's own
+ * index locates a byte within a file.
  */
 import { LongList } from '../../base/long-list.ts'
 import type { CacheBlock, Extent, ExtentRange } from './extent.ts'
@@ -10,23 +10,23 @@ import type { FileNumber } from '../log/durable-log.ts'
 
 /** Every frame begins a new page. */
 const FRAME_BYTES = 4096
-/** An operation, and an entry in the table of blocks. */
+/** Overhead of one range: an operation and a block table entry. */
 const RANGE_BYTES = 64
-/** What frames of half a megabyte and the files that hold them leave unused: most on a full volume, where the files are small. */
+/** Fraction wasted by 512 KiB frames and their files. It is highest on a full volume, where files are small. */
 const PADDING = 1 / 16
-/** So many ranges are searched in about two milliseconds. */
+/** Scanning this many ranges takes about two milliseconds. */
 export const SEARCHED_PER_STEP = 500_000
-/** To look at another extent takes as long as to pass so many ranges. */
+/** Visiting an extent costs as much as scanning this many ranges. */
 const RANGES_AS_EXTENT = 200
 
 export class Extents {
   readonly #extents = new Map<number, Extent>()
-  /** What lies in each file. */
+  /** Live data in each file. */
   readonly #held = new Map<FileNumber, { ranges: number; bytes: number }>()
   readonly #onFree: (file: FileNumber) => void
   #rangeCount = 0
 
-  /** Calls `onFree` when the last bytes in a file are given up. */
+  /** Calls `onFree` when the last live bytes in a file are released. */
   constructor(onFree: (file: FileNumber) => void) {
     this.#onFree = onFree
   }
@@ -40,7 +40,7 @@ export class Extents {
     return this.#extents.size
   }
 
-  /** Of all extents. */
+  /** Summed over all extents. */
   get rangeCount(): number {
     return this.#rangeCount
   }
@@ -53,7 +53,7 @@ export class Extents {
     return this.#extents.get(id)
   }
 
-  /** The extent with this id, made if there is none: an extent exists while it has bytes. */
+  /** Gets or creates an extent. It exists for as long as it has bytes. */
   ensure(id: number): Extent {
     let extent = this.#extents.get(id)
     if (extent === undefined) {
@@ -64,8 +64,8 @@ export class Extents {
   }
 
   /**
-   * Records that a file holds these bytes, the newest of their extent. What was recorded from there on before is void: a start
-   * reads the last frames once more, and has written some of them to another file.
+   * Records that a file holds these bytes, the newest of their extent. This overrides any earlier record from that
+   * offset on: recovery replays the last frames, and may have rewritten them to another file.
    */
   add({ extent: id, from, to }: ExtentRange, file: FileNumber): void {
     const extent = this.ensure(id)
@@ -85,13 +85,13 @@ export class Extents {
     }
   }
 
-  /** Records that bytes were copied to `file` from an older one. Those that were given up meanwhile stay given up. */
+  /** Records that bytes were copied to `file` from an older file. Bytes released meanwhile stay released. */
   move({ extent, from, to }: ExtentRange, file: FileNumber): void {
     const found = this.#extents.get(extent)
     if (found !== undefined) this.#assign(found, { from, to, file })
   }
 
-  /** Gives up bytes that no segment has any more. */
+  /** Releases bytes that no segment references any more. */
   release({ extent, from, to }: ExtentRange): void {
     const found = this.#extents.get(extent)
     if (found === undefined) return
@@ -99,7 +99,7 @@ export class Extents {
     if (found.ranges.length === 0 && found.blocks.length === 0) this.#extents.delete(extent)
   }
 
-  /** Where a stretch has to end to have at most so many ranges, and how many it has then. */
+  /** The end of the longest prefix that spans at most `rangesMax` file ranges, and the number that it spans. */
   firstPart({ extent, from, to }: ExtentRange, rangesMax: number): { to: number; ranges: number } {
     const ranges = this.#extents.get(extent)?.ranges
     if (ranges === undefined) return { to, ranges: 0 }
@@ -108,7 +108,7 @@ export class Extents {
     return { to: end, ranges: ranges.indexAt(end) - first }
   }
 
-  /** Gives up all bytes but these, which come in ascending order for each extent. */
+  /** Releases all bytes except `needed`, which must be ascending within each extent. */
   keepOnly(needed: Iterable<ExtentRange>): void {
     const ends = new Map<number, number>()
     const releaseTo = (extent: number, to: number): void =>
@@ -124,25 +124,24 @@ export class Extents {
     return this.#held.has(file)
   }
 
-  /** Bytes in a file that segments still have. */
   liveBytes(file: FileNumber): number {
     return this.#held.get(file)?.bytes ?? 0
   }
 
-  /** What the log grows by, at most, when the bytes in a file are copied to its end. */
+  /** Upper bound on how much the log grows when this file is compacted. */
   copyBytes(file: FileNumber): number {
     const held = this.#held.get(file)
     return held === undefined ? 0 : FRAME_BYTES + held.ranges * RANGE_BYTES + held.bytes * (1 + PADDING)
   }
 
-  /** Such a copy has a block at least for each. */
+  /** Compaction writes at least one block per range. */
   rangesIn(file: FileNumber): number {
     return this.#held.get(file)?.ranges ?? 0
   }
 
   /**
-   * The bytes in a file, gathered for frames: each takes a page at least, however small it is. Those of a frame are looked up when it is asked for.
-   * A large store has millions of ranges to search: then some lists are empty, so that others get a turn.
+   * Yields a file's live ranges in frame-sized chunks, since each frame takes at least a page. Chunks are computed
+   * lazily. A large store has millions of ranges to scan, so empty chunks are yielded to let the event loop run.
    */
   *toMove(file: FileNumber, partBytes: () => number): Generator<readonly ExtentRange[]> {
     if (!this.holds(file)) return
@@ -170,20 +169,20 @@ export class Extents {
     if (gathered.length > 0) yield gathered
   }
 
-  /** The file that holds the byte, if it is on the disk. */
+  /** The file that holds the byte, if it is on disk. */
   fileOf({ ranges }: Extent, offset: number): FileNumber | undefined {
     const range = ranges.at(ranges.indexAt(offset))
     return range !== undefined && range.from <= offset ? range.file : undefined
   }
 
-  /** Gives bytes of an extent to another file, or to none. */
+  /** Reassigns bytes of an extent to another file, or releases them if there is no `file`. */
   #assign(extent: Extent, { from, to, file }: Omit<Range, 'file'> & { file?: FileNumber }): void {
     const { ranges } = extent
     let first = ranges.indexAt(from)
     let end = first
     while ((ranges.at(end)?.from ?? Infinity) < to) end++
     if (first === end) return
-    // The neighbours may join the changed ranges.
+    // Include the neighbours, which may merge with the changed ranges.
     first = Math.max(first - 1, 0)
     end++
     const before = ranges.slice(first, end)
@@ -217,7 +216,7 @@ export class Extents {
   }
 }
 
-/** The first bytes at or after `offset` that the file holds of the extent. */
+/** The extent's first bytes in `file` at or after `offset`. */
 function rangeIn(
   { ranges }: Extent,
   file: FileNumber,

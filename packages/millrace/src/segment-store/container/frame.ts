@@ -1,4 +1,4 @@
-/** Gathers operations of a container into one frame of the log, and applies them again at a start. See docs/formats/operations.md. */
+/** Builds log frames from a container's operations, and replays them in recovery. See docs/formats/operations.md. */
 import { shortLived } from '../../base/bytes.ts'
 import { BinaryReader, BinaryWriter, FormatError } from '../binary.ts'
 import type { Effects } from '../state/state.ts'
@@ -11,20 +11,20 @@ import type { Block, Frame, RecoveredFrame } from '../log/durable-log.ts'
 import { type Move, type Operation, readOperation, writeOperation } from '../state/operation.ts'
 
 const VERSION = 1
-/** Position of the number of operations, after the version and the number of the first one. */
+/** Position of the operation count, after the version and the first operation's number. */
 const COUNT_POSITION = 9
 const HEAD_BYTES = 13
 /** Most frames have a few operations. */
 const FIRST_BYTES = 512
 
-/** Bytes of one block in memory. */
+/** A slice of one cache block. */
 interface Piece {
   readonly block: CacheBlock
   readonly start: number
   end: number
 }
 
-/** What readers may know of a segment once the frame is durable. */
+/** The state of a segment that readers see once the frame is durable. */
 type Shown = Pick<Segment, 'length' | 'sealed'> & { readonly segment: Segment }
 
 export class FrameBuilder implements Effects {
@@ -54,7 +54,7 @@ export class FrameBuilder implements Effects {
     return this.firstOperation + this.#operations - 1
   }
 
-  /** Memory that the frame takes until it is durable. */
+  /** Memory that the frame holds until it is durable. */
   get cost(): number {
     const listed = (this.linked + this.#releasedParts) * PART_BYTES
     return this.#blockBytes + this.#writer.length - HEAD_BYTES + this.#operations * OPERATION_BYTES + listed
@@ -71,7 +71,7 @@ export class FrameBuilder implements Effects {
     return this.#pieces
   }
 
-  /** For an operation that has had its effects. */
+  /** Call after the operation has been applied to the state. */
   add(operation: Operation): void {
     writeOperation(this.#writer, operation)
     this.#operations++
@@ -95,14 +95,14 @@ export class FrameBuilder implements Effects {
     this.#pieces.push(piece)
   }
 
-  /** Takes bytes that were read from an older file of the log. */
+  /** Adds bytes that compaction read from an older log file. */
   addMove(move: Move, blocks: readonly Block[]): void {
     this.moves.push(move)
     this.#movedBlocks.push(...blocks)
     for (const { bytes } of blocks) this.#blockBytes += bytes.length
   }
 
-  /** Ends the frame before the next operation is applied. */
+  /** Ends the frame. Call before the next operation is applied. */
   close(): void {
     for (const { block } of this.#pieces) block.extent.openPiece = undefined
     if (this.shown.length > 0) return
@@ -159,7 +159,7 @@ export function replayFrame(
     if (!isMoved) extents.add({ extent, from: offset, to: offset + length }, frame.file)
   }
   for (const stretch of moved) extents.move(stretch, frame.file)
-  // At once: millions of segments may have come and gone since the checkpoint, more than the heap has room for.
+  // Release immediately: the segments created and deleted since the checkpoint may not all fit in the heap.
   for (const stretch of rangesOfReleases(effects.released)) extents.release(stretch)
   return { last, linked: effects.linked }
 }

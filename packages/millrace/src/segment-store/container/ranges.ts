@@ -10,8 +10,8 @@ export interface Range {
 }
 
 /**
- * A list of ranges, ascending by offset. Where thousands of segments are written all the time, each log file has a range of each. So a large
- * store has tens of millions, and they are kept as plain numbers: as objects they would take three times the memory.
+ * A list of ranges, ascending by offset. With thousands of active segments, every log file has a range of each, so a
+ * large store has tens of millions. They are stored as plain numbers, since objects would take three times the memory.
  */
 export class Ranges implements Iterable<Range> {
   /** Three for each range: `from`, `to` and `file`. */
@@ -37,7 +37,7 @@ export class Ranges implements Iterable<Range> {
     return Array.from({ length }, (_, index) => this.at(first + index)!)
   }
 
-  /** Those that there are when the first is taken, whatever changes meanwhile. */
+  /** Iterates over a snapshot taken at the first step. */
   *[Symbol.iterator](): Iterator<Range> {
     const numbers = this.#numbers.toArray()
     for (let at = 0; at < numbers.length; at += 3)
@@ -49,10 +49,10 @@ export class Ranges implements Iterable<Range> {
     return firstIndexWhere(this.length, (index) => this.#numbers.get(index * 3 + 1)! > offset)
   }
 
-  /** The first range that has bytes at or after the offset, of those in one file. */
+  /** The first range in `file` that has bytes at or after the offset. */
   findIn(file: FileNumber, offset: number): Range | undefined {
     let at = this.#numbers.indexOf(file, this.indexAt(offset) * 3)
-    // An offset may be the same number.
+    // Skip offsets that happen to equal the file number.
     while (at >= 0 && at % 3 !== 2) at = this.#numbers.indexOf(file, at + 1)
     return at < 0 ? undefined : this.at((at - 2) / 3)
   }

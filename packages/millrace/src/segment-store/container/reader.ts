@@ -1,6 +1,6 @@
 /**
- * Reads the bytes of a container's segments: from memory what is there, the rest from the log, block by block, each of them
- * checked. A read at the end of a segment waits for its next bytes.
+ * Reads a container's segments, from the cache if possible and otherwise from the log, verifying each block. A read at
+ * the end of a segment waits for new bytes.
  */
 import { BLOCK_BYTES_MIN, type BlockCache } from './block-cache.ts'
 import type { Refusal } from '../state/requests.ts'
@@ -14,9 +14,9 @@ import { type Block, type BlockAddress, BLOCK_BYTES_MAX, LogError } from '../log
 
 export interface ReadRequest extends TailRead {
   readonly offset: number
-  /** Whether the client does not want the answer any more. When that changes, the caller calls `wake`, if it is set. */
+  /** Whether the client has cancelled the read. When this changes, the caller must call `wake` if it is set. */
   isCancelled?(): boolean
-  /** Bytes that the client can take now. At 0 the read holds no memory, and asks again after `capacityGrown`. */
+  /** Bytes that the client can accept now. At 0 the read holds no memory, and asks again after `capacityGrown`. */
   capacity(): number
   capacityGrown(): Promise<void>
 }
@@ -32,11 +32,11 @@ export interface ReadResult {
 
 export type ReadAnswer = ReadResult | { readonly refused: Refusal }
 
-/** Which bytes of an extent a read has use for. */
+/** Limits how far a disk read may extend. */
 interface Wish {
-  /** So many from its offset on are in the segment. */
+  /** Bytes from the offset on that belong to the segment. */
   readonly left: number
-  /** Asked once for each block beyond `JOINED_UNASKED_MAX`: whether the client waits for it, and its reply may join one more. */
+  /** Called once per block beyond `JOINED_UNASKED_MAX`: whether the client needs it and the reply may coalesce more. */
   readonly takesBlockAt: (offset: number) => boolean
 }
 
@@ -47,7 +47,7 @@ interface ReaderParts {
   readonly tailReads: TailReads
   /** See `DurableLog.read`. */
   readBlock(address: BlockAddress): Promise<Block>
-  /** Why the container takes no more requests. If it is damaged, what was durable before can still be read. */
+  /** Why the container rejects requests. A quarantined container still serves what was durable. */
   failure(): LogError | undefined
 }
 
@@ -57,9 +57,9 @@ export class ContainerReader {
   readonly #extents: Extents
   /** How many reads wait for bytes beyond the end of each segment. */
   readonly #farReads = new Map<Segment, number>()
-  /** Reads from the log that are under way, by extent and offset. */
+  /** Log reads in flight, by extent and offset. */
   readonly #diskReads = new Map<string, Promise<Block>>()
-  /** Only these are read ahead. The block that was read last stands for those that follow. */
+  /** Extents whose last block read was large. Only these are read ahead. */
   readonly #withLargeBlocks = new WeakSet<Extent>()
 
   constructor(parts: ReaderParts) {
@@ -69,8 +69,9 @@ export class ContainerReader {
   }
 
   /**
-   * Answers with bytes from `offset` on: as many as are there and have room. At the end of a segment that is not sealed it waits
-   * for the next bytes, without a limit; when the read is cancelled, or is one of many beyond the end, the answer has no bytes.
+   * Returns the available bytes from `offset` on, up to the client's capacity. At the end of an unsealed segment it
+   * waits for new bytes, with no timeout. The result is empty if the read is cancelled, or if too many reads are
+   * already waiting beyond the end.
    */
   async read(request: ReadRequest): Promise<ReadAnswer> {
     const { segment, offset } = request
@@ -104,7 +105,7 @@ export class ContainerReader {
     else this.#farReads.set(segment, count)
   }
 
-  /** Readers at the tail nearly always find all that they can get in one block. */
+  /** Fast path: a tail read is nearly always served from one cached block. */
   #takeCached({ segment, offset }: ReadRequest, bytesMax: number): ReadResult | undefined {
     const length = Math.min(bytesMax, segment.durableLength - offset)
     const at = locate(segment, offset)
@@ -123,7 +124,7 @@ export class ContainerReader {
     }
   }
 
-  /** Sends what is in memory at once, and reads from the disk only for an answer that would be short. */
+  /** Collects cached bytes, and reads from disk only while the reply would otherwise be short. */
   async #collect(request: ReadRequest, bytesMax: number): Promise<ReadAnswer> {
     const { segment, offset } = request
     const isCancelled = (): boolean => request.isCancelled?.() === true
@@ -166,7 +167,7 @@ export class ContainerReader {
       }
     } catch (error) {
       const refused = error instanceof LogError ? refuseRead(segment, offset) : undefined
-      // Bytes before damaged ones are served. A read that begins with damaged ones names them.
+      // Serve the bytes before a corrupt block. The next read starts at that block and reports the error.
       if (refused !== undefined || length === 0 || !(error instanceof LogError)) {
         release()
         if (refused !== undefined) return { refused }
@@ -175,7 +176,7 @@ export class ContainerReader {
         throw new LogError('damaged', message, { cause: error })
       }
     }
-    // A reply counts only its bytes, and thousands of tiny blocks take far more.
+    // A reply is charged only for its bytes, but thousands of tiny pinned blocks hold far more memory.
     if (slices.length > SLICES_FREE.toPin + length / BLOCK_BYTES_MIN) {
       slices.push(Buffer.concat(slices.splice(0), length))
       release()
@@ -190,7 +191,7 @@ export class ContainerReader {
     }
   }
 
-  /** Reads the block with the byte at `offset` into the cache, and pins it. Reads of the same byte at the same time share the disk's answer. */
+  /** Loads and pins the block that holds `offset`. Concurrent reads of the same offset share one disk read. */
   async #load(extent: Extent, offset: number, wish: Wish): Promise<CacheBlock> {
     const key = `${extent.id} ${offset}`
     const running = this.#diskReads.get(key)
@@ -215,8 +216,8 @@ export class ContainerReader {
   }
 
   /**
-   * Whoever reads a backlog wants the next blocks next. While one is read, a few more are on their way: few enough that writers find the disk
-   * and the threads for it free. Not if blocks are small: so far ahead they lie in other files, whose indexes would push each other out of memory.
+   * Prefetches a few blocks for catch-up reads, few enough to leave the disk and the thread pool free for writers.
+   * Small blocks are not prefetched: that far ahead they lie in other files, which would thrash the index cache.
    */
   #loadAhead(extent: Extent, offset: number, left: number): void {
     if (!this.#withLargeBlocks.has(extent)) return
@@ -230,7 +231,7 @@ export class ContainerReader {
       this.#diskReads.set(key, load)
       load
         .then((stored) => void this.#cache.insert(extent, stored.offset, stored.bytes))
-        // The read that needs the block says what is wrong with it.
+        // The read that needs the block reports the error.
         .catch(() => undefined)
         .finally(() => {
           this.#cache.readsAhead--
@@ -239,7 +240,7 @@ export class ContainerReader {
     }
   }
 
-  /** Stops at bytes that are in memory, since the cache takes nothing that overlaps them. */
+  /** Stops at cached bytes, because the cache rejects overlapping blocks. */
   async #readForCache(extent: Extent, offset: number, { left, takesBlockAt }: Wish): Promise<Block> {
     let joined = 0
     const joins = (next: number): boolean =>
@@ -253,8 +254,8 @@ export class ContainerReader {
   }
 
   /**
-   * Reads the block with the byte at `offset`. Small blocks, as events written one at a time leave them, are put together with those that follow,
-   * as long as `joins` agrees to the offset of the next: in memory each of them would cost more than its bytes.
+   * Reads the block that holds `offset`. Small blocks, left by events written one at a time, are coalesced with their
+   * successors while `joins` accepts the next offset. Cached separately, their overhead would exceed their size.
    */
   async readStored(extent: Extent, offset: number, joins: (next: number) => boolean): Promise<Block> {
     const first = await this.#readBlock(extent, offset)
@@ -264,7 +265,7 @@ export class ContainerReader {
     let end = first.offset + size
     while (joins(end)) {
       const next = await this.#readBlock(extent, end).catch(unlessLog)
-      // A read that begins at the damaged block names it; the bytes before it are served.
+      // Serve the bytes before a corrupt block. A read that starts at it reports the error.
       if (next === undefined) break
       const piece = next.bytes.subarray(end - next.offset)
       if (size + piece.length > BLOCK_BYTES_MAX) break
@@ -275,7 +276,7 @@ export class ContainerReader {
     return pieces.length === 1 ? first : { ...first, bytes: Buffer.concat(pieces, size) }
   }
 
-  /** The blocks with all bytes of a segment; undefined if some are not in memory, were merged, or truncated. */
+  /** The cached blocks of a whole segment; undefined if any bytes are uncached, merged in or truncated. */
   blocksInMemory(segment: Segment): readonly CacheBlock[] | undefined {
     const extent = this.#extents.get(segment.id)
     if (extent === undefined || segment.runs.length > 0 || segment.startOffset > 0) return undefined
@@ -308,24 +309,32 @@ export class ContainerReader {
   }
 }
 
-/** The bytes were deleted, or were in the newest file when a user gave that up. */
+/** The bytes were deleted, or were in a log file that the operator abandoned. */
 class NoFileError extends LogError {}
 
-/** For each segment. Every append wakes them, and they may wait for ever. */
+/** Reads that may wait beyond the end of one segment. Every append wakes them, and they may never complete. */
 const FAR_READS_MAX = 16
 
-/** What is read ahead for one read, and how many blocks are read ahead at a time for all. */
+/** Prefetch distance of one read, and the number of concurrent prefetches in the whole store. */
 const AHEAD_BYTES = 3 * BLOCK_BYTES_MAX
 const READS_AHEAD_MAX = 3
 
-/** Smaller blocks are put together when they are read back. */
+/** Smaller blocks are coalesced when they are read back. */
 const SMALL_BLOCK_BYTES = 16 * 1024
-/** Each may take a read of the disk, and thousands fit into a block. Whoever asks for one byte must not cause that many. */
+/**
+ * Blocks coalesced beyond what the client asked for. Each may cost a disk read, so a one-byte read must not cause
+ * thousands.
+ */
 const JOINED_UNASKED_MAX = 32
-/** What one reply may join beyond those. Each takes some hundred bytes of the heap until it is joined, and the reply counts only its events. */
+/**
+ * Further blocks that one reply may coalesce. Each holds a few hundred bytes of heap that the reply is not charged for.
+ */
 const JOINED_ASKED_MAX = 512
 
-/** The slices that a reply may collect, and keep without copying, however small they are. Only bytes slow a client down, and each slice takes microseconds. */
+/**
+ * Slices that a reply may collect, and pin without copying, regardless of their size. Backpressure counts only bytes,
+ * but each slice costs microseconds.
+ */
 const SLICES_FREE = { toCollect: 64, toPin: 4 }
 
 const NO_BYTES = { slices: [], length: 0, release: (): void => undefined } as const

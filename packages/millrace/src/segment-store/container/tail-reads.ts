@@ -1,8 +1,8 @@
-/** The reads of one container that wait at the end of their segments. */
+/** A container's reads that are parked at the end of their segments. */
 import { Fifo } from '../../base/queues.ts'
 import type { Segment } from '../state/segment.ts'
 
-/** In one turn of the event loop: their replies take a few milliseconds, and one client may have tens of thousands waiting. */
+/** Reads woken per loop iteration. Their replies take a few milliseconds, and one client may park tens of thousands. */
 const WOKEN_AT_ONCE = 250
 
 export interface TailRead {
@@ -13,7 +13,7 @@ export interface TailRead {
 
 export class TailReads {
   readonly #waiting = new Map<Segment, Set<TailRead>>()
-  /** Those of each segment that has changed. The segments take turns. */
+  /** Reads to wake, one iterator per changed segment, served round-robin. */
   readonly #due = new Fifo<Iterator<TailRead, undefined>>()
   readonly #defer: (callback: () => void) => void
   #isWakeDue = false
@@ -31,7 +31,7 @@ export class TailReads {
     })
   }
 
-  /** For a read that was cancelled. */
+  /** Call for a cancelled read. */
   forget(read: TailRead): void {
     this.#waiting.get(read.segment)?.delete(read)
   }
@@ -40,7 +40,7 @@ export class TailReads {
     this.wake(this.#waiting.keys())
   }
 
-  /** Lets the reads of these segments look again. */
+  /** Wakes the reads parked on these segments. */
   wake(segments: Iterable<Segment>): void {
     for (const segment of segments) {
       const reads = this.#waiting.get(segment)

@@ -1,13 +1,14 @@
 /**
- * Notes which segments get events, for retention: a stream can cross a limit of size only when it grows. An append costs one look into a map,
- * however many segments there are.
+ * Tracks which segments are growing, because a stream can exceed its size-based retention limit only when it grows. An
+ * append costs one map lookup.
  */
 import type { SegmentGrowth } from '../../protocol/segment-load.ts'
 import type { Segment } from '../state/segment.ts'
 
 export class GrownSegments {
   /**
-   * Since the last `take`, by name: segments that are deleted meanwhile must not stay in memory. Undefined until the first: nobody wants to know.
+   * Growth since the last `take`, keyed by name so that deleted segments are not retained. Undefined before the first
+   * `take`, which turns tracking on.
    */
   #grown: Map<string, SegmentGrowth & { bytes: number }> | undefined
   readonly #known = new WeakSet<Segment>()
@@ -27,7 +28,7 @@ export class GrownSegments {
     callback?.()
   }
 
-  /** The segments that have grown since the last time. */
+  /** The segments that have grown since the last call. */
   take(): readonly SegmentGrowth[] {
     const grown = [...(this.#grown?.values() ?? [])]
     this.#grown = new Map()

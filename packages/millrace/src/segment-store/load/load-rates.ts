@@ -35,7 +35,7 @@ export class MovingRates {
   #over10s = 0
   #over60s = 0
 
-  /** Takes `count` events into account, which came evenly during the step. */
+  /** Adds `count` events, spread evenly over the step. */
   advance(step: TimeStep, count: number): void {
     const rate = count / step.seconds
     this.#over2s += step.weight2s * (rate - this.#over2s)

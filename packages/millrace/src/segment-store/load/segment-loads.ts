@@ -1,15 +1,15 @@
 /**
- * Measures how much is appended to each segment: events and bytes a second over several horizons.
+ * Measures each segment's append rate, in events and bytes per second, over several horizons.
  *
- * An append only adds to two counters. Rates are computed from them when `loads` is called, so there is no timer. A caller that
- * polls can stop while all segments are quiet, and go on after the next append (`onceAppended`).
+ * An append only increments two counters. Rates are computed when `loads` is called, so there is no timer. A poller can
+ * stop while all segments are idle, and resume after the next append (`onceAppended`).
  *
- * The events of a transaction count for the segment that they are merged into. From the merge on they are spread over as much
- * time as the transaction was open: a million events that were written within ten minutes are no burst when they are committed.
- * So transactions that follow one another show the same steady rate as plain events.
+ * A transaction's events count for the segment that they are merged into. From the merge on, they are spread over as
+ * much time as the transaction was open, so a million events written over ten minutes are not a burst at commit.
+ * Back-to-back transactions then show the same steady rate as plain appends.
  *
- * Only segments of streams that can scale are measured: no tables, internal streams, open transactions or unfinished large
- * events. After a restart all rates begin at zero.
+ * Only segments of scalable streams are measured: no tables, internal streams, open transactions or unfinished large
+ * events. Rates restart at zero with the process.
  */
 import type { Clock } from '../../base/host.ts'
 import { FairShare } from '../../base/fair-share.ts'
@@ -24,33 +24,33 @@ import { LOADS_MAX } from '../limits.ts'
 import { MovingRates, type TimeStep, timeStep } from './load-rates.ts'
 import { StreamTraffic } from './traffic.ts'
 
-/** After so much time without events, the slowest rate of a segment is below 1 % of what it was, and the segment is forgotten. */
+/** After this much idle time, a segment's slowest rate has decayed below 1%, and it is no longer tracked. */
 const FORGOTTEN_AFTER_MS = 5 * 60_000
 
-/** The events of a transaction that was open for longer than this count at the same rate, but only for this long. */
+/** The events of a longer transaction count at their true rate, but only for this long. */
 const SPREAD_MS_MAX = 10 * 60_000
 
-/** The events of shorter transactions count at once. Callers poll less often than this. */
+/** The events of shorter transactions count immediately. Callers poll less often than this. */
 const SPREAD_MS_MIN = 1000
 
-/** Pause between two attempts to make room for further segments, since each of them looks at all segments. */
+/** Minimum interval between eviction passes, since each scans all segments. */
 const EVICTION_PAUSE_MS = 1000
 
-/** Segments without events for this long make room for others. Newer segments are not yet compared with others. */
+/** Segments idle for this long may be evicted. Segments tracked for less time are never evicted as slow. */
 const QUIET_MS = 10_000
 
 export class SegmentLoads {
   readonly grown: GrownSegments = new GrownSegments()
   readonly traffic: StreamTraffic = new StreamTraffic()
   readonly #clock: Clock
-  /** By scope. */
+  /** Tracking slots, by scope. */
   readonly #places: FairShare<string>
   readonly #measures = new Map<Segment, Measure>()
   /** Segments that are not to be measured, so that their names are parsed only once. */
   readonly #ignored = new WeakSet<Segment>()
   /** Time of the last update of the rates. */
   #updatedAtMs: number
-  /** Time of the first append after the caller stopped to poll. */
+  /** Time of the first append after the caller stopped polling. */
   #resumedAtMs: number
   #evictedAtMs = -Infinity
   #onAppended: (() => void) | undefined
@@ -115,7 +115,7 @@ export class SegmentLoads {
     callback?.()
   }
 
-  /** Undefined for a segment that is not to be measured, or finds no room. */
+  /** Undefined if the segment is not measured, or its scope has no free slot. */
   #measureOf(segment: Segment): Measure | undefined {
     const known = this.#measures.get(segment)
     if (known !== undefined || this.#ignored.has(segment)) return known
@@ -133,10 +133,10 @@ export class SegmentLoads {
     return measure
   }
 
-  /** Brings all rates up to date, and forgets segments that have ended or are quiet. */
+  /** Updates all rates, and stops tracking sealed, deleted and idle segments. */
   #update(nowMs: number): void {
     if (this.#resumedAtMs > this.#updatedAtMs) {
-      // All events since the last update came after the pause. Spread over the pause, they would hardly show.
+      // All new events arrived after the idle period. Averaged over it, they would hardly show.
       const pause = timeStep(this.#resumedAtMs - this.#updatedAtMs)
       for (const measure of this.#measures.values())
         if (measure.beganAtMs < this.#resumedAtMs) measure.decay(pause)
@@ -154,7 +154,7 @@ export class SegmentLoads {
     this.#updatedAtMs = nowMs
   }
 
-  /** Forgets quiet segments, and then the slow ones of scopes that still have no room. */
+  /** Evicts idle segments, then the slow segments of scopes that are still at their limit. */
   #evictIdle(nowMs: number): void {
     if (nowMs - this.#evictedAtMs < EVICTION_PAUSE_MS) return
     this.#evictedAtMs = nowMs
@@ -166,7 +166,7 @@ export class SegmentLoads {
       this.#forgetSlow(ofScope, nowMs)
   }
 
-  /** Those with less than half of the mean load. */
+  /** Evicts the segments with less than half the mean load. */
   #forgetSlow(measures: readonly (readonly [Segment, Measure])[], nowMs: number): void {
     let events = 0
     let bytes = 0
@@ -211,9 +211,9 @@ class Measure {
   }
 
   /**
-   * Adds a transaction to what will count during the next time. There is only one such time: the mean of what was left of the
-   * earlier ones and what the transaction took, weighted by events and bytes. So everything counts once, and with transactions
-   * that overlap, the rate settles at the one at which they are written.
+   * Adds a transaction to the backlog that is spread over the coming time. There is a single window: the mean of the
+   * remaining window and this transaction's duration, weighted by events and bytes. So everything counts once, and
+   * overlapping transactions converge on the rate at which they were written.
    */
   spread(transaction: { events: number; bytes: number; tookMs: number }): void {
     const { events, bytes, tookMs } = transaction

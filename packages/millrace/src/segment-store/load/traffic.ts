@@ -1,28 +1,27 @@
 /**
- * Counts the events that each stream takes and gives, for whoever watches the server. An append or a reply adds to the counters that its
- * segment is known to have. There are `STREAMS_MAX` sets of them: all other streams share one more.
+ * Per-stream counters of events written and read, for metrics. Up to `STREAMS_MAX` streams have their own counters. All
+ * other streams share one set.
  */
 import { userStreamOf } from '../../protocol/names.ts'
 import { eventsBefore } from '../state/segment-index.ts'
 import type { Segment } from '../state/segment.ts'
 
-/** So many streams have counters of their own. */
 export const STREAMS_MAX = 1000
 
-/** They only grow. All count events as the segments do, and bytes with the headers of events. */
+/** Monotonic counters. Bytes include event headers. */
 export interface Traffic {
   writtenEvents: number
   writtenBytes: number
-  /** Close to it, since replies may end amid an event. */
+  /** Approximate, since a reply may end in the middle of an event. */
   readEvents: number
   readBytes: number
 }
 
 export class StreamTraffic {
-  /** Of all streams without counters of their own. */
+  /** Totals of the streams without their own counters. */
   readonly others: Traffic = noTraffic()
   readonly #byStream = new Map<string, Traffic>()
-  /** So that names are parsed only once. */
+  /** Cache, so that names are parsed only once. */
   #bySegment = new WeakMap<Segment, Traffic>()
 
   /** Counts events before they are added to a segment. */
@@ -46,7 +45,7 @@ export class StreamTraffic {
     return this.#byStream.get(stream)
   }
 
-  /** Gives counters to these streams, at most `STREAMS_MAX`, and takes them from all others. New ones begin at 0. */
+  /** Sets which streams have their own counters, at most `STREAMS_MAX`. New counters start at 0. */
   keep(streams: ReadonlyMap<string, unknown>): void {
     let isChanged = false
     for (const stream of this.#byStream.keys())
@@ -77,7 +76,7 @@ export class StreamTraffic {
   }
 }
 
-/** What nobody wants to know: the state of groups, transactions until they are committed, and large events until they are complete. */
+/** Sink for unreported traffic: reader group state, uncommitted transactions and incomplete large events. */
 const INTERNAL: Traffic = noTraffic()
 
 function noTraffic(): Traffic {

@@ -1,6 +1,6 @@
 /**
- * Makes the copy of a log the log of another store. The id of its store is in the header of every file and of every frame, so that no store
- * takes files of another one for its own. What is damaged stays as it is, and so stays damaged.
+ * Rewrites a copied log for a new store id. The id is in every file header and frame header, so that a store never
+ * accepts another store's files. Corrupt data is left unchanged, so it is still detected as corrupt.
  */
 import { readCheckpoint, writeCheckpoint } from './checkpoints/checkpoint-file.ts'
 import { type EndMarker, LogError } from './durable-log.ts'
@@ -13,15 +13,15 @@ import { decodeLogHeader, encodeLogHeader } from './files/log-file.ts'
 import { scanIndex } from './recovery/scan-index.ts'
 import { readEither, writeTwice } from './files/two-copies.ts'
 
-/** Ids of stores. */
+/** The old and the new store id. */
 export interface Owners {
   readonly before: Buffer
   readonly after: Buffer
 }
 
 /**
- * Undefined if this is not the name of a log file. Otherwise the function that is returned changes the owner in the bytes of the file, which it
- * gets in order, in pieces of whole pages.
+ * Returns a function that replaces the store id in a log file's bytes, or undefined if `name` is not a log file. Call
+ * the function with consecutive pieces of whole pages.
  */
 export function adoptFrames(
   name: string,
@@ -50,7 +50,7 @@ export function adoptFrames(
   }
 }
 
-/** Ends the newest log file with its mark. */
+/** Appends the end marker to the newest log file. */
 export async function addMarker(
   log: DiskDirectory,
   {
@@ -70,8 +70,8 @@ export async function addMarker(
 }
 
 /**
- * Writes the index of a full log file, from the bytes of the one that the other store had if these are intact. Otherwise from the frames: the store
- * would do so at its first read, which would take long. Resolves with its name.
+ * Writes the index of a sealed log file and resolves with its name. Uses the copied index if that is intact. Otherwise
+ * rebuilds it from the frames now, which saves the store a slow first read.
  */
 export async function addIndex(
   log: DiskDirectory,
@@ -90,7 +90,7 @@ export async function addIndex(
   return indexName(fileNumber)
 }
 
-/** Changes the owner of the anchor and the checkpoints that it names. */
+/** Replaces the store id in the manifest and in the checkpoints that it names. */
 export async function adoptCheckpoints(log: DiskDirectory, { before, after }: Owners): Promise<void> {
   const manifest = await readEither(log, MANIFEST_NAME, {
     bytesMax: MANIFEST_BYTES_MAX,
@@ -107,7 +107,7 @@ export async function adoptCheckpoints(log: DiskDirectory, { before, after }: Ow
       const state = await readCheckpoint({ ...log, storeId: before }, id, () => undefined)
       await writeCheckpoint({ ...log, storeId: after }, id, [state])
     } catch (error) {
-      // Its container was shut in the other store, too.
+      // The container was quarantined in the original store too.
       if (!(error instanceof LogError) || error.code !== 'damaged') throw error
     }
   }

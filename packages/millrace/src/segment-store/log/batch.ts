@@ -1,14 +1,14 @@
-/** Frames that are written and synced together. */
+/** Frames that share one write and one fsync. */
 import { roundUp } from '../../base/bytes.ts'
 import type { Frame } from './durable-log.ts'
 import { HEADER_BYTES, PAGE_BYTES } from './format/frame.ts'
 import type { LogFile } from './files/log-file.ts'
 
-/** A batch of this size takes no further frame. */
+/** A batch of this size accepts no more frames. */
 const BYTES_TARGET = 2 * 1024 * 1024
-/** A system call takes about a thousand buffers; the last frame may add `BLOCKS_APART_MAX` and a few. */
+/** `writev` accepts about 1,000 buffers. The last frame may add `BLOCKS_APART_MAX` and a few more. */
 const BUFFERS_TARGET = 600
-/** The blocks of a frame that has more of them are copied into one buffer, which costs less than so many buffers. */
+/** Above this many blocks, copying a frame's blocks into one buffer is cheaper than passing them separately. */
 const BLOCKS_APART_MAX = 300
 
 const PADDING: Buffer = Buffer.alloc(PAGE_BYTES)
@@ -22,12 +22,12 @@ interface BatchedFrame {
 
 export class Batch {
   readonly file: LogFile
-  /** Where it starts in the file. */
+  /** Start position in the file. */
   readonly position: number
   readonly buffers: Buffer[] = []
   readonly frames: BatchedFrame[] = []
   bytes = 0
-  /** When this batch and all before it are synced, the log is durable up to this sequence. */
+  /** Once this batch and all earlier ones are fsynced, the log is durable up to this sequence. */
   lastSequence = 0
   synced = false
 
@@ -52,7 +52,10 @@ export class Batch {
     this.file.blocks += blocks.length
   }
 
-  /** Ends the batch with a mark, which tells of its last frame even if that cannot be read. The file still ends before the mark. */
+  /**
+   * Appends an end marker, which proves that the last frame was written even if that frame becomes unreadable. The file
+   * position stays before the marker.
+   */
   end(mark: Buffer): void {
     this.buffers.push(mark)
   }

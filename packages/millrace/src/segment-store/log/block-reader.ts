@@ -1,7 +1,4 @@
-/**
- * Reads blocks from log files. Keeps the open files, the stored indexes and the bytes read ahead that were used last, within
- * fixed bounds.
- */
+/** Reads blocks from log files, with bounded LRU caches of open files, stored indexes and read-ahead data. */
 import { ByteBudget } from '../../base/byte-budget.ts'
 import { type Disk, DiskError, type File } from '../../base/host.ts'
 import { tolerantRead } from '../tolerant-read.ts'
@@ -16,7 +13,7 @@ import { readWholeFile, replaceFile } from './files/files.ts'
 import { ReadAhead } from './read-ahead.ts'
 
 const INDEX_CACHE_BYTES = 8 * 1024 * 1024
-/** Indexes that are read or rebuilt at the same time. */
+/** Maximum number of indexes that are loaded or rebuilt concurrently. */
 const INDEX_LOADS_MAX = 4
 const OPEN_FILES_MAX = 16
 
@@ -26,7 +23,7 @@ export interface BlockReaderOptions {
   readonly disk: Disk
   readonly directory: string
   readonly storeId: Buffer
-  /** Called when a damaged or missing index was rebuilt. */
+  /** Called when a corrupt index is rebuilt. */
   readonly onCorruption: (error: LogError) => void
   readonly blockBuffer: () => Buffer
   /** Called when an index could not be written. */
@@ -47,7 +44,7 @@ export class BlockReader {
   readonly #loading = new Map<number, Promise<StoredIndex>>()
   readonly #loadingBytes = new ByteBudget({ bytesMax: INDEX_LOADS_MAX * INDEX_BYTES_MAX })
   readonly #ahead = new ReadAhead()
-  /** Buffers of reads under way. More of them at once would take memory, and make no disk faster. */
+  /** Bounds the buffers of reads in flight. More concurrency would cost memory without making the disk faster. */
   readonly #reading = new ByteBudget({ bytesMax: READING_BYTES_MAX })
   readonly #closing: AbortController = new AbortController()
   #reads = 0
@@ -58,7 +55,7 @@ export class BlockReader {
     this.#options = options
   }
 
-  /** Rejects with a `LogError`, whatever has failed. */
+  /** Always rejects with a `LogError`, whatever the cause. */
   async read(file: LogFile, key: BlockKey): Promise<Block> {
     this.#reads++
     try {
@@ -72,7 +69,7 @@ export class BlockReader {
 
   async #read(file: LogFile, key: BlockKey): Promise<Block> {
     const entry = await this.#find(file, key)
-    // The file may have been cut since its index was written.
+    // The file may have been truncated since its index was written.
     if (entry.position + entry.length > file.bytes) throw corruptBlock(file, key, entry.position)
     const known = this.#ahead.find(file, key, entry)
     if (known !== undefined) {
@@ -99,7 +96,7 @@ export class BlockReader {
     const wanted = this.#ahead.bytesFor(file, key, entry)
     await this.#reading.acquire(wanted, { signal: this.#closing.signal })
     const isAlone = wanted === length
-    // Whoever holds the bytes keeps the whole buffer, and counts only them.
+    // A slice keeps its whole buffer alive but is charged only for its length, so small blocks get their own.
     const fillsBuffer = isAlone && length > BLOCK_BYTES_MAX / 2
     const bytes = fillsBuffer
       ? this.#options.blockBuffer().subarray(0, wanted)
@@ -112,7 +109,7 @@ export class BlockReader {
     return Buffer.from(bytes.subarray(0, Math.min(filled, length)))
   }
 
-  /** Call it before the file is removed or reused. */
+  /** Call before the file is removed or reused. */
   async forget(fileNumber: number): Promise<void> {
     this.#indexes.delete(fileNumber)
     this.#ahead.forget(fileNumber)
@@ -120,7 +117,10 @@ export class BlockReader {
     if (opened !== undefined) await this.#drop(fileNumber, opened)
   }
 
-  /** Waits for the disk, so that nothing is read or written when the directory is unlocked. Reads that wait for memory fail with `reason`. */
+  /**
+   * Waits for reads in flight, so that no I/O happens after the directory is unlocked. Reads that are waiting for
+   * memory fail with `reason`.
+   */
   async close(reason: LogError): Promise<void> {
     this.#closing.abort(reason)
     if (this.#reads > 0)
@@ -140,7 +140,8 @@ export class BlockReader {
     }
     const loading = this.#loading.get(file.fileNumber)
     const known = this.#cachedIndex(file) ?? (loading && (await loading))
-    // All frames of the file are durable, so the block was there. It may be there again: the disk can read more of the file, or it was put back.
+    // All frames of the file are durable, so a miss means corruption. Reload the index: a disk fault may have cleared,
+    // or the operator may have restored the file.
     const entry = known?.find(key) ?? (await this.#loadOnce(file, key)).find(key)
     if (entry === undefined) throw lost(file, key)
     return entry
@@ -152,7 +153,7 @@ export class BlockReader {
     return index
   }
 
-  /** Two loads of a damaged index would both write it, under the same name. */
+  /** Deduplicates loads: two rebuilds of a corrupt index would write the same file concurrently. */
   async #loadOnce(file: LogFile, key: BlockKey): Promise<StoredIndex> {
     const { fileNumber } = file
     const running = this.#loading.get(fileNumber)
@@ -205,13 +206,13 @@ export class BlockReader {
         position: 0,
       },
     )
-    // A crash may have come before the index was written.
+    // A missing index is not corruption: the process may have crashed before writing it.
     if (bytes !== undefined && index === undefined) onCorruption(corruption)
     const again = await this.#withFile(file, (opened) =>
       scanIndex({ file: opened, storeId, fileNumber, bytes: file.bytes }),
     )
     try {
-      // Without the block, a part of the file is missing, and may be put back.
+      // Do not persist an incomplete index. The operator may still restore the missing part of the file.
       if (again.corruption === undefined && again.find(key) !== undefined)
         await replaceFile(this.#options, name, again.encode({ storeId, fileNumber }))
     } catch (error) {
@@ -221,7 +222,7 @@ export class BlockReader {
     return StoredIndex.of(again, { storeId, fileNumber })
   }
 
-  /** A file is not closed while it is being read. */
+  /** Keeps the file open until `body` has finished. */
   async #withFile<T>(of: LogFile, body: (file: File) => Promise<T>): Promise<T> {
     const { fileNumber } = of
     let opened = this.#files.get(fileNumber)
@@ -233,7 +234,7 @@ export class BlockReader {
     try {
       return await body(await opened.file)
     } catch (error) {
-      // The next reader opens the file anew.
+      // Make the next read reopen the file.
       void this.#drop(fileNumber, opened)
       throw error
     } finally {
@@ -258,7 +259,7 @@ export class BlockReader {
   }
 }
 
-/** A file that was only read loses nothing when closing it fails. */
+/** A failed close of a read-only file loses nothing. */
 async function closeQuietly(opened: OpenFile): Promise<void> {
   try {
     await (await opened.file).close()

@@ -1,14 +1,16 @@
 /**
- * What a container needs from its log. Operations go in as frames and come back in order after a restart. The bytes of events go
- * in with them as blocks, and stay readable where they are as long as the container pins the file.
+ * The interface between a container and the write-ahead log. Operations are written as frames and replayed in order
+ * after a restart. Event bytes are written with them as blocks, and are read in place for as long as the container pins
+ * the file.
  *
- * The log pulls: a container only says that it has something (`wake`). When a slot is free, the log takes what all containers
- * have queued and writes it in one piece. So batches grow with the load, and nothing waits for a timer.
+ * The log pulls: a container only signals that it has work (`wake`). When a write slot is free, the log takes the
+ * queued frames of all containers and writes them together (group commit). Batches grow with the load, and no write
+ * waits for a timer.
  */
 
-/** Bytes of an extent that are checked and read together. */
+/** The unit in which an extent's bytes are checksummed and read. */
 export interface Block {
-  /** Chosen by the container, from 1 to 2^48 - 1, and never used again for other bytes. */
+  /** Chosen by the container, from 1 to 2^48 - 1. Never reused for other bytes. */
   readonly extent: number
   /** Position of the first byte in the extent. */
   readonly offset: number
@@ -18,30 +20,33 @@ export interface Block {
 
 export const BLOCK_BYTES_MAX: number = 64 * 1024
 
-/** Blocks in a frame. This also bounds the index of a log file. */
+/** Maximum number of blocks in a frame. This also bounds the index of a log file. */
 export const FRAME_BLOCKS_MAX: number = 64 * 1024
 
-/** A file with this many blocks takes no further ones, so that its index fits in memory however small they are. */
+/** A file with this many blocks accepts no more, so that its index fits in memory even if the blocks are tiny. */
 export const FILE_BLOCKS_MAX: number = 128 * 1024
 
-/** Size of a whole frame. An operation is never divided, so this bounds operations too. */
+/** Maximum size of a frame. Operations are never split, so this bounds them too. */
 export const FRAME_BYTES_MAX: number = 32 * 1024 * 1024
 
-/** Operations and blocks that become durable together. Either `durable` or `failed` is called, once; neither may throw. */
+/**
+ * Operations and blocks that become durable atomically. Exactly one of `durable` and `failed` is called, once. Neither
+ * may throw.
+ */
 export interface Frame {
   /** The operations, encoded by the container. */
   readonly metadata: Buffer
   readonly blocks: readonly Block[]
-  /** The frame is synced, and so are all earlier ones of the container. `file` holds its blocks. */
+  /** This frame and all earlier frames of the container are fsynced. `file` holds its blocks. */
   durable(file: FileNumber): void
-  /** The log has failed or was closed. The next start may or may not find the frame. */
+  /** The log has failed or was closed. Recovery may or may not find the frame. */
   failed(error: LogError): void
 }
 
-/** Log files are numbered in order. Only the number of a file that never held a frame is used again. */
+/** Log files are numbered in order. A number is reused only if its file never held a frame. */
 export type FileNumber = number
 
-/** Any byte of a block. */
+/** Identifies a block by any byte in it. */
 export interface BlockAddress {
   readonly file: FileNumber
   readonly extent: number
@@ -51,54 +56,61 @@ export interface BlockAddress {
 export interface FrameSource {
   /** The next frame, if anything is queued. Must not throw. */
   take(): Frame | undefined
-  /** What a checkpoint would take now. */
+  /** The size of a checkpoint taken now. */
   readonly stateBytes: number
-  /** Much was logged since the last checkpoint, so the container should call `beginCheckpoint`. */
+  /** Asks the container to call `beginCheckpoint`, because much was logged since its last checkpoint. */
   checkpointDue(): void
 }
 
-/** The log, as one container uses it. */
+/** One container's handle on the log. */
 export interface ContainerLog {
   /** Tells the log that a frame is queued. Repeated calls cost nothing. */
   wake(): void
-  /** Call it when the container has no more bytes in the file, and the operations that removed them are durable. */
+  /** Call when the container has no live bytes left in the file, and the operations that removed them are durable. */
   unpin(file: FileNumber): void
   /**
-   * Notes where the log is now. Call `save` with the state of this moment, when every operation in it is durable: the next
-   * start returns that state, then the frames taken since. `save` resolves when the checkpoint counts. If it rejects with
-   * `full`, the previous checkpoint still counts and the log goes on. Beginning another checkpoint cancels one that is not
-   * being saved yet.
+   * Records the current log position. Call `save` with the state as of this moment, once every operation in it is
+   * durable. Recovery then returns that state, followed by the frames taken since.
+   *
+   * `save` resolves when the manifest names the checkpoint. If it rejects with `full`, the previous checkpoint stays
+   * valid and the log keeps running. Beginning another checkpoint cancels one that is not being saved yet.
    */
   beginCheckpoint(): { save(state: readonly Buffer[]): Promise<void> }
   /**
-   * The container has failed and gives no more frames. Those it gave are kept for the next start, but no later file is kept for
-   * want of a checkpoint.
+   * The container has failed and will queue no more frames. Its existing frames are kept for recovery, but its missing
+   * checkpoint does not prevent later files from being freed.
    */
   quarantine(): void
 }
 
 export type DiskSpace =
   | 'open'
-  /** `onDiskSpace` will tell more soon. */
+  /** Not known yet. `onDiskSpace` will be called soon. */
   | 'wait'
-  /** The volume is full. Only what frees room is written, and small changes; this ends when there is room again. */
+  /** The volume is full. Until space is freed, the log accepts only small changes and operations that free space. */
   | 'full'
-  /** Small changes have used up their part of the reserve, or would take the room of a checkpoint. The rest is kept for what frees room. */
+  /**
+   * Small changes have used up their part of the reserve, or would take a checkpoint's headroom. The log accepts only
+   * operations that free space.
+   */
   | 'scarce'
-  /** The volume is so full that even that waits for room. */
+  /** Even operations that free space are waiting for space. */
   | 'stuck'
 
 /** A file of a store that a backup may copy. */
 export interface HeldFile {
-  /** Its path below the directory of the store. */
+  /** Path relative to the store directory. */
   readonly name: string
-  /** So many of its first bytes matter. They do not change while the file is held. */
+  /** Length of the prefix to copy. It does not change while the file is held. */
   readonly bytes: number
-  /** These bytes in base64, if the file itself may change meanwhile. */
+  /** The bytes in base64, if the file itself may be replaced while it is held. */
   readonly content?: string
-  /** Set for log files, which keep the bytes they have for ever: whether more of them may matter later. */
+  /** Set only for log files, which are append-only: whether a later backup may find more bytes. */
   readonly grows?: boolean
-  /** For the newest log file. The mark that ends these bytes will be overwritten, and only it tells whose the last frame was if that is damaged. */
+  /**
+   * Set for the newest log file, whose end marker on disk is about to be overwritten. If the last frame is corrupt,
+   * only the marker identifies its container.
+   */
   readonly mark?: EndMarker
 }
 
@@ -112,85 +124,93 @@ export interface EndMarker {
 
 export interface HeldLog {
   readonly files: readonly HeldFile[]
-  /** Names of log files and checkpoints that are not there, although containers have something in them. */
+  /** Names of log files and checkpoints that containers depend on but that do not exist. */
   readonly missing: readonly string[]
-  /** Any log file up to this one that is not there may have had something of a container that is shut. 0 if none is. */
+  /** An absent log file up to this number may have held data of a quarantined container. 0 if none is quarantined. */
   readonly shutThrough: FileNumber
-  /** Rejects if the store was closed before: what was read since may not be what was held. May be called again. */
+  /** Rejects if the store was closed first, since the files may then have changed during the copy. Idempotent. */
   release(): Promise<void>
 }
 
-/** Copies of these bytes, whenever they are made, are a store with everything that was acknowledged before `atMs`. */
+/** A copy of these bytes is a consistent store with everything that was acknowledged before `atMs`. */
 export interface HeldFiles extends HeldLog {
-  /** When the files were as they are held, in milliseconds since 1970. */
+  /** Time of the snapshot, in milliseconds since 1970. */
   readonly atMs: number
-  /** Of the store, in hexadecimal digits. */
+  /** In hexadecimal. */
   readonly storeId: string
 }
 
 export interface FileOfBlocks {
   readonly file: FileNumber
   readonly bytes: number
-  /** Without its header and its unused end. That end counts, too, if an earlier process has written the file. */
+  /** Excludes the header and the unused end. For a file written by an earlier process, the unused end is included. */
   readonly frameBytes: number
-  /** What further frames could have had. */
+  /** Space that was left for more frames. */
   readonly unusedBytes: number
 }
 
 export interface DurableLog {
   /**
-   * Whether the log has room for `newBytes` of events besides the `pendingBytes` that were accepted and are not durable yet. Frames are
-   * written whatever the answer is, if need be in a reserve: who puts events there leaves none for what frees room.
+   * Whether the log has space for `newBytes` of events, on top of `pendingBytes` that are accepted but not yet durable.
+   * The caller must enforce the answer: the log writes any frame, using the reserve if necessary, and events in the
+   * reserve leave no space for the operations that free space.
    */
   diskSpace(pendingBytes: number, newBytes: number): DiskSpace
-  /** Resolves when what `mayGrow` knows of the volume is recent. Otherwise a quiet log does not ask it. */
+  /** Refreshes the free-space reading that `mayGrow` uses. An idle log does not refresh it by itself. */
   measure(): Promise<void>
-  /** Whether the state may grow by so many bytes. That has to leave room for small changes, such as those of reader groups. */
+  /** Whether the state may grow by `bytes` and still leave space for small changes, such as reader group updates. */
   mayGrow(pendingBytes: number, bytes: number): boolean
-  /** The volume has no room for the next file or for the reserve. Small appends may still be taken for a while. */
+  /** There is no space for the next file or for the reserve. Small appends may still be accepted for a while. */
   readonly isDiskFull: boolean
-  /** Bytes that the volume still has for the log, with the reserve. */
+  /** Space available to the log, including the reserve. */
   freeBytes(): Promise<number>
-  /** The failed write or sync that ended the log. */
+  /** The failed write or fsync that stopped the log. */
   readonly failure: LogError | undefined
   readonly stats: LogStats
-  /** Files that are there only for the blocks in them, oldest first, with their sizes: not those that a start would read. */
+  /**
+   * Compaction candidates, oldest first: files that recovery would not replay, and that are kept only for their blocks.
+   */
   filesOfBlocks(): FileOfBlocks[]
-  /** Calls `checkpointDue` of the containers for which a start would read much more of the log than their checkpoints have. */
+  /** Calls `checkpointDue` on each container whose replay would be much larger than the checkpoints. */
   requestCheckpoints(): void
   /** Each container is opened once, after its recovery. */
   openContainer(container: number, source: FrameSource): ContainerLog
   /**
-   * Reads the block with this byte and checks it; the caller may keep its bytes. Rejects with `LogError` `damaged` if the block is not
-   * what was written or its file is missing, and with `not-found` if the file is not pinned or the frame not durable yet. A container
-   * that is shut can be read, too: all files that may hold bytes of it are kept.
+   * Reads and verifies the block at `address`. The caller may keep the bytes. Quarantined containers can be read too,
+   * because every file that may hold their bytes is kept.
+   *
+   * Rejects with `LogError`: `damaged` if the block is corrupt or its file is missing, `not-found` if the file is not
+   * pinned or the frame is not yet durable.
    */
   read(container: number, address: BlockAddress): Promise<Block>
-  /** Keeps what a start would need now, until it is released. Writes nothing. The names are paths below the directory of the log. */
+  /**
+   * Keeps the files that recovery would need now, until released. Writes nothing. Names are relative to the log
+   * directory.
+   */
   holdFiles(): Promise<HeldLog>
   /** Writes the frames that were taken, fails the others, and closes the files. */
   close(): Promise<void>
 }
 
 /**
- * Restores a container at a start. The calls come in the order checkpoint, frames, end. Each may throw `LogError` `damaged` if the
- * container cannot be rebuilt from what it gets.
+ * Rebuilds a container during recovery. The calls come in the order `checkpoint`, `frame`, `end`. Each may throw
+ * `LogError` `damaged` if the container cannot be rebuilt from its input.
  */
 export interface ContainerRecovery {
   /** The last saved checkpoint; not called if there is none. */
   checkpoint(state: Buffer): void
   /**
-   * A frame taken after the checkpoint. The first ones may repeat operations that the checkpoint includes, and tell in which file the
-   * bytes of these are now.
+   * A frame taken after the checkpoint began. The first frames may repeat operations that the checkpoint includes. They
+   * still matter, because they give the current file of those operations' bytes.
    */
   frame(frame: RecoveredFrame): void
-  /** Nothing more follows. Returns the files in which the container has bytes. */
+  /** Replay is complete. Returns the files in which the container has live bytes. */
   end(): Iterable<FileNumber>
-  /** The state after the end, for a checkpoint. */
+  /** The state after `end`, encoded for a checkpoint. */
   state(): readonly Buffer[]
   /**
-   * Acknowledged operations of this container are lost. Nothing more follows, though frames may have come before. The container
-   * stays shut; others are not affected.
+   * Acknowledged operations of this container are lost. This is the last call, and may follow some frames. The
+   * container is quarantined. Other containers are unaffected.
    */
   corrupt(error: LogError): void
 }
@@ -214,17 +234,17 @@ export interface LogStats {
 }
 
 export type LogErrorCode =
-  /** Stored bytes are not what was written, or an error in the program has stopped their container. */
+  /** Stored bytes are corrupt, or an internal error has stopped their container. */
   | 'damaged'
-  /** A later version has written the log; nothing was changed. */
+  /** A newer version wrote the log. Nothing was changed. */
   | 'unknown-version'
   | 'not-found'
-  /** A write or sync failed. */
+  /** A write or fsync failed. */
   | 'io'
   | 'full'
   | 'closed'
 
-/** The message also says what the fields do. */
+/** The message includes `path` and `position`, so callers need not print them. */
 export class LogError extends Error {
   override readonly name = 'LogError'
   readonly code: LogErrorCode

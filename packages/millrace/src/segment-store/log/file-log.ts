@@ -1,8 +1,12 @@
 /**
- * The log on the disk of this machine. The containers of a process share one sequence of files (docs/formats/log.md).
+ * The write-ahead log on the local disk. All containers share one sequence of files (docs/formats/log.md).
  *
- * `LogWriter` writes frames, `FilePreparer` makes the next file ready, `FileSet` keeps the files that are needed, `BlockReader`
- * reads from them, `Checkpoints` keeps checkpoints and anchor. `recovery/start.ts` finds out where the log goes on.
+ * - `LogWriter` writes frames.
+ * - `FilePreparer` preallocates the next file.
+ * - `FileSet` tracks which files are still needed.
+ * - `BlockReader` reads blocks back.
+ * - `Checkpoints` maintains the checkpoints and the manifest.
+ * - `recovery/start.ts` recovers the log at startup.
  */
 import { assert } from '../../base/assert.ts'
 import { type Clock, DiskError, type Host, type Timer } from '../../base/host.ts'
@@ -37,16 +41,19 @@ import { type StartedLog, startLog } from './recovery/start.ts'
 import { Reserve } from './files/reserve.ts'
 import { heldTwice } from './files/two-copies.ts'
 
-/** The share of the reserve that a growing state leaves to small changes. */
+/** Fraction of the reserve that state growth must leave for small changes. */
 const KEPT_FROM_GROWTH = 1 / 8
-/** Records are written in several steps, and only the last stays. That counts while the log still has room to go on. */
+/**
+ * Fraction of the written bytes that stays in the state: records are written in several steps, and only the last
+ * survives. Applies only while the disk is not full.
+ */
 const STATE_PER_WRITTEN = 1 / 4
-/** For the sake of growth, the volume is asked for its room at most once in this time. */
+/** `measure` reads the volume's free space at most once in this interval. */
 const MEASURE_MS = 1000
 
 /**
- * However small the states are, a round of checkpoints takes some fifty syncs. So under load, while the volume has plenty of room, it waits for so
- * many times `largeFileBytes` in full files, or until so long after the last one.
+ * A round of checkpoints costs about fifty fsyncs, however small the states are. So under load, with ample free space,
+ * the next round waits for `largeFiles` times `largeFileBytes` of sealed files, or for `delayMs`.
  */
 const ROUND = { largeFiles: 8, delayMs: 3000 }
 
@@ -58,22 +65,22 @@ export interface FileLogOptions {
   readonly storeId: Buffer
   /** Called at most once for each container that the log knows. */
   readonly recover: (container: number) => ContainerRecovery
-  /** How many writes may be under way at the same time. */
+  /** Maximum number of concurrent writes. */
   readonly slots?: number
   readonly fileBytesFirst?: number
   readonly fileBytesMax?: number
-  /** Only a log with files of this size at least is written so fast that checkpoints should not come with each. */
+  /** Files of at least this size indicate a load at which a round of checkpoints per file is too expensive. */
   readonly largeFileBytes?: number
   /** See `FilePreparer`. */
   readonly sparseFrom?: number
   readonly onProgress?: (progress: { doneBytes: number; totalBytes: number }) => void
   /** Provides buffers of `BLOCK_BYTES_MAX` to read blocks into. */
   readonly blockBuffer?: () => Buffer
-  /** Called for damage that was repaired from other copies of the same information. */
+  /** Called for corruption that was repaired from redundant data. */
   readonly onCorruption?: (error: LogError) => void
   /** Called when `diskSpace` may have changed. */
   readonly onDiskSpace?: () => void
-  /** Called once, when a write or sync has failed and ended the log. */
+  /** Called once, when a failed write or fsync has stopped the log. */
   readonly onFailure?: (error: LogError) => void
 }
 
@@ -94,7 +101,10 @@ const FILE_BYTES_LEAST = 4 * PAGE_BYTES
 
 type Settings = Required<FileLogOptions>
 
-/** Rejects with `LogError` if the log as a whole cannot be used. A damaged container hears of it through its recovery. */
+/**
+ * Rejects with `LogError` if the whole log is unusable. Corruption of one container is reported to its
+ * `ContainerRecovery` instead.
+ */
 export async function openFileLog(options: FileLogOptions): Promise<DurableLog> {
   const settings: Settings = { ...DEFAULTS, ...options }
   const { fileBytesFirst, fileBytesMax } = settings
@@ -240,7 +250,8 @@ class FileLog implements DurableLog {
 
   async freeBytes(): Promise<number> {
     const { reserve } = this.#run
-    // A quota may leave less than the file system tells. If that tells nothing, only the reserve shows what is left, too.
+    // A quota may allow less than the file system reports, so a short reserve overrides the report. If there is no
+    // report, the reserve is the only sign of a full volume.
     return (reserve.isShort ? 0 : ((await freeBytesOf(this.#run)) ?? Infinity)) + reserve.usableBytes
   }
 
@@ -257,12 +268,12 @@ class FileLog implements DurableLog {
 
   filesOfBlocks(): FileOfBlocks[] {
     const { oldestNeeded } = this.#checkpoints
-    // What a damaged container has in a file keeps it, whatever the others copy.
+    // A quarantined container cannot move its bytes, so compaction could not free the file.
     const isQuarantined = (container: number): boolean => !this.#containers.has(container)
     return this.#files.all
       .filter(
         ({ sealed, fileNumber, pins, holds }) =>
-          // To empty a file that a backup holds would free nothing.
+          // Compacting a file that a backup holds would free nothing.
           sealed && fileNumber < oldestNeeded && holds === 0 && ![...pins].some(isQuarantined),
       )
       .map(({ fileNumber: file, bytes, position }) => {
@@ -277,7 +288,7 @@ class FileLog implements DurableLog {
     this.#checkpoints.retryManifest()
     void this.#checkpoints.checkHeadroom()
     const { oldestNeeded } = this.#checkpoints
-    // Containers are also due after a start that has copied their frames. Then their checkpoints would free nothing.
+    // Containers are also due after recovery has rewritten their frames, but those checkpoints would free nothing.
     const isRead = (file: LogFile): boolean => file.sealed && !file.isEmpty && file.fileNumber >= oldestNeeded
     const freesFiles = this.#files.all.some(isRead)
     for (const [id, { source }] of this.#containers)
@@ -316,7 +327,7 @@ class FileLog implements DurableLog {
 
   async holdFiles(): Promise<HeldLog> {
     if (this.#closed !== undefined) throw this.#closed
-    // Together, so that they are of the same moment.
+    // No `await` between the two holds, so that they describe the same moment.
     const manifest = this.#checkpoints.hold()
     const logFiles = this.#files.hold()
     let released: Promise<void> | undefined
@@ -333,14 +344,15 @@ class FileLog implements DurableLog {
     )
     const withIndexOnDisk = logFiles.filter(({ index }) => index === undefined)
     try {
-      // Only its index knows the blocks of a frame whose header has been damaged since. One that cannot be opened is of no use to the store either.
+      // If a frame header becomes corrupt, only the index can locate its blocks. An index that cannot be opened is
+      // skipped: the store cannot use it either.
       for (const { fileNumber } of withIndexOnDisk)
         files.push(...(await this.#filesNamed([indexName(fileNumber)]).catch(unlessUnreadable)))
       for (const { container, checkpoint: number } of manifest.entries) {
         if (number === 0) continue
         const found = await this.#filesNamed(checkpointNames({ container, number }))
         files.push(...found)
-        // One of the two may have been given up for room.
+        // One of the two files may have been removed to free space.
         if (found.length === 0) missing.push(...checkpointNames({ container, number }))
       }
       return { files, missing, shutThrough, release }
@@ -361,8 +373,9 @@ class FileLog implements DurableLog {
   }
 
   /**
-   * Makes checkpoints of containers that were shut and are whole again. A later start would not find all files from their last one on, as
-   * those without frames of theirs may have been removed. If a full volume has no room for one, the container stays shut until the next start.
+   * Checkpoints containers that were quarantined and have now been rebuilt. A later recovery could not replay from
+   * their old checkpoint, because files without their frames may have been removed. If the volume is too full for the
+   * checkpoint, the container stays quarantined until the next restart.
    */
   async #saveReopened(): Promise<void> {
     for (const one of this.#recovered.values()) {
@@ -384,7 +397,10 @@ class FileLog implements DurableLog {
     }
   }
 
-  /** Those that are there: a checkpoint of an older version has no copy, and one of a container that is shut may be missing. */
+  /**
+   * Skips missing files: older versions wrote no checkpoint copies, and a quarantined container may have lost its
+   * checkpoint.
+   */
   async #filesNamed(names: readonly string[]): Promise<HeldFile[]> {
     const { disk, directory } = this.#run
     const files: HeldFile[] = []
@@ -419,7 +435,7 @@ class FileLog implements DurableLog {
     for (const { fileNumber } of this.#files.all) if (fileNumber >= first) this.#files.pin(fileNumber, id)
   }
 
-  /** Which files hold bytes of a container that was shut is unknown, so all that may have some are kept. */
+  /** It is unknown which files hold a quarantined container's bytes, so every candidate is pinned. */
   #pinFiles({ container, files, quarantinedAt }: RecoveredContainer): void {
     for (const fileNumber of files) this.#files.pin(fileNumber, container)
     if (quarantinedAt === undefined) return
@@ -459,7 +475,7 @@ class FileLog implements DurableLog {
     this.#roundTimer?.cancel()
     await this.#writer.settle()
     this.#files.stop()
-    // The files are closed whatever the disk says.
+    // Close the files even after a disk error.
     await this.#preparer.stop().catch((error: unknown) => (failure ??= error))
     await this.#checkpoints.stop()
     await this.#reader.close(reason)

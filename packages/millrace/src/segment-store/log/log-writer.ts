@@ -1,12 +1,14 @@
 /**
- * Writes the frames of all containers to the log, several writes at a time.
+ * Writes the frames of all containers to the log, with group commit and several writes in flight.
  *
- * A slot is one write and sync under way. A free slot takes what all containers have queued and writes it in one batch; frames
- * that arrive meanwhile form the next one. So batches grow with the load, without a timer.
+ * A slot is one write plus its fsync. A free slot takes the queued frames of all containers and writes them as one
+ * batch. Frames that arrive meanwhile form the next batch, so batches grow with the load without a timer.
  *
- * Invariants: (1) Frames are settled in the order of their sequence, whichever slot finishes first. (2) A frame's header
- * claims only those sequences as durable that were synced when it was made. (3) The frames of a container are written in the
- * order in which they were taken. (4) After the first failure nothing is written any more.
+ * Invariants:
+ * 1. Frames are acknowledged in sequence order, whichever slot finishes first.
+ * 2. A frame header claims as durable only sequences that were fsynced when the header was built.
+ * 3. A container's frames are written in the order in which they were taken.
+ * 4. Nothing is written after the first failure.
  */
 import { assert } from '../../base/assert.ts'
 import { roundUp } from '../../base/bytes.ts'
@@ -36,16 +38,16 @@ import { retryWhenFull } from './files/retry-when-full.ts'
 
 const LAST_PART_BYTES_MAX = 1024 * 1024
 
-/** Pause in the traffic after which a mark says that all frames are durable. */
+/** After this much idle time, an end marker records that all frames are durable. */
 const MARKER_DELAY_MS = 100
 
-/** A container as the writer knows it. */
+/** The writer's state for one container. */
 export class WriterContainer {
   readonly id: number
   readonly source: FrameSource
-  /** The frame that was taken and not yet written, for want of room in a file. */
+  /** A frame that was taken from the container and is waiting for space in a file. */
   taken: Frame | undefined
-  /** Sequence of its last frame; 0 if neither this process nor its start has seen one. */
+  /** Sequence of the container's last frame; 0 if none was written or replayed by this process. */
   lastSequence: number
 
   constructor(options: { id: number; source: FrameSource; lastSequence: number }) {
@@ -60,14 +62,14 @@ export interface LogWriterOptions {
   readonly clock: Clock
   readonly preparer: FilePreparer
   readonly file: LogFile
-  /** Sequence of the next frame. All before it are durable. */
+  /** Sequence of the next frame. All earlier frames are durable. */
   readonly sequence: number
   readonly previousContainer: number
-  /** The log has moved on from this file, and all frames in it are durable. */
+  /** The log has rolled past this file, and all its frames are durable. */
   readonly onFileSealed: (file: LogFile) => void
-  /** The log has moved on to this file. */
+  /** The log has rolled over to this file. */
   readonly onFileEntered: (file: LogFile) => void
-  /** The first frame that was written to a file is durable. */
+  /** A file's first frame is durable. */
   readonly onFileUsed: () => void
   /** Called once, after all frames have failed. */
   readonly onFailed: (error: LogError) => void
@@ -76,31 +78,34 @@ export interface LogWriterOptions {
 export class LogWriter {
   readonly #options: LogWriterOptions
   readonly #containers: WriterContainer[] = []
-  /** Containers that may have a frame, in the order in which it is their turn. */
+  /** Containers that may have a frame, in round-robin order. */
   readonly #queue = new Set<WriterContainer>()
   readonly #idleSlots: number[]
-  /** The page for the mark of each slot's write. */
+  /** A reusable end marker page for each slot. */
   readonly #markers: Buffer[] = []
-  /** Those under way, in log order. */
+  /** Batches in flight, in log order. */
   #batches: Batch[] = []
   #file: LogFile
   /** The last file with a durable frame of this process. */
   #fileUsed: LogFile | undefined
   #sequence: number
   #durableThrough: number
-  /** What the last header says about `#durableThrough`. */
+  /** The `#durableThrough` that the last header written carries. */
   #recordedThrough: number
   #previousContainer: number
-  /** That of the frame `#durableThrough`. */
+  /** Container that wrote the last durable frame. */
   #durableContainer: number
   #isPumpDue = false
   #markerTimer: Timer | undefined
   #failure: LogError | undefined
   #closing: LogError | undefined
   #onIdle: (() => void) | undefined
-  /** Writes for which there was no room. What comes after them counts only when they do, so it must not take what they need. */
+  /**
+   * Writes being retried after ENOSPC. No new write starts meanwhile: it could not be acknowledged first, and would use
+   * the space they need.
+   */
   #writesLacking = 0
-  /** Those that even the reserve and the rest of their file have no room for. */
+  /** Retried writes that failed even with the reserve and the unused end of their file. */
   #writesStuck = 0
   readonly #stopping = new AbortController()
   readonly #puts = new Set<Promise<void>>()
@@ -127,7 +132,7 @@ export class LogWriter {
     return this.#durableThrough
   }
 
-  /** What a mark behind the durable frames says. */
+  /** The end marker that would follow the last durable frame. */
   get endMarker(): EndMarker {
     const { epoch, epochStart } = this.#options.run
     return {
@@ -142,27 +147,27 @@ export class LogWriter {
     return { syncs: this.#syncs, frames: this.#frames, frameBytes: this.#frameBytes }
   }
 
-  /** With `isFull`, what the volume has free is not for the log. */
+  /** `isFull` means that the volume's remaining space is reserved for checkpoints. */
   diskSpace(pendingBytes: number, newBytes: number, isFull: boolean): DiskSpace {
     const { preparer, run } = this.#options
     if (this.#isStuck) return 'stuck'
     const padding = (this.#containers.length + 1) * PAGE_BYTES
     const hasVolumeSpace = !isFull && !run.reserve.isShort
-    // What is under way may take half of the room, so that large appends need not wait for ever.
+    // Without new bytes, pending ones may take only half the space, so that large appends do not starve.
     const neededBytes = newBytes === 0 ? 2 * pendingBytes : pendingBytes + newBytes
     const spaceHere = this.#guaranteedSpaceIn(this.#file) - lastPart(this.#file) - padding
-    // This is asked for each request, and nearly always ends here.
+    // Fast path: this runs for every request.
     if (hasVolumeSpace && neededBytes <= spaceHere) return 'open'
     const freeBytes = Math.max(spaceHere, this.#guaranteedSpaceIn(preparer.ready) - padding)
     const full = pendingBytes <= freeBytes + run.reserve.bytesForChanges ? 'full' : 'scarce'
     if (!hasVolumeSpace) return full
     if (neededBytes <= freeBytes) return 'open'
-    // Twice as much, because a sparse file is only as sure as half of the reserve, which is as large as the file.
+    // Twice the size, because only half of a sparse file is guaranteed: it is backed by half of a reserve of its size.
     preparer.prepare(2 * (newBytes + padding))
     return preparer.noSpace ? full : 'wait'
   }
 
-  /** Bytes that can be written whatever happens on the volume. */
+  /** Bytes that can be written even if another process fills the volume. */
   #guaranteedSpaceIn(file: LogFile | undefined): number {
     const { run } = this.#options
     if (file?.takesFrames(run) !== true) return 0
@@ -174,7 +179,7 @@ export class LogWriter {
     return preparer.noSpace || run.reserve.isShort || this.#writesStuck > 0
   }
 
-  /** Something that was accepted waits for room, and the reserve has none. */
+  /** An accepted frame is waiting for space, and the reserve is exhausted. */
   get #isStuck(): boolean {
     return this.#options.preparer.isStuck || this.#writesStuck > 0
   }
@@ -194,14 +199,14 @@ export class LogWriter {
     if (this.#isPumpDue) return
     if (this.#idleSlots.length === 0 && this.#refusal === undefined) return
     this.#isPumpDue = true
-    // Deferred, so that frames of the same turn share a batch.
+    // Deferred, so that frames from the same loop iteration share a batch.
     this.#options.clock.defer(() => {
       this.#isPumpDue = false
       this.pump()
     })
   }
 
-  /** Starts writes as long as there are free slots, and frames for which there is room. */
+  /** Starts writes while there are free slots and frames that fit. */
   pump(): void {
     if (this.#refusal !== undefined) this.#refuse(this.#refusal)
     if (this.#failure !== undefined) return
@@ -221,7 +226,7 @@ export class LogWriter {
     this.#armMarker()
   }
 
-  /** Ends the log for good. The next start may or may not find the frames that were not acknowledged. */
+  /** Stops the log permanently. Recovery may or may not find the unacknowledged frames. */
   fail(cause: unknown): void {
     if (this.#failure !== undefined) return
     const failure = asLogError(cause)
@@ -234,7 +239,7 @@ export class LogWriter {
     this.#onIdle?.()
   }
 
-  /** Writes the frames that were taken, fails all others, and notes that everything is durable. */
+  /** Writes the frames already taken, fails all others, and writes the final end marker. */
   async close(reason: LogError): Promise<void> {
     if (this.#failure !== undefined) return
     this.#closing = reason
@@ -250,7 +255,10 @@ export class LogWriter {
     if (await this.#put(batch, 0)) this.#syncs++
   }
 
-  /** Resolves when no write is under way. After a failure one may go on, and must not reach files that the next process has taken over. */
+  /**
+   * Resolves when no write is in flight. A write can outlive a failure, and must not land in files that the next
+   * process has taken over.
+   */
   async settle(): Promise<void> {
     await Promise.all(this.#puts)
   }
@@ -259,7 +267,7 @@ export class LogWriter {
     return this.#failure ?? this.#closing
   }
 
-  /** A container that was shut writes nothing more: a start would not look for it behind the place where that was noted. */
+  /** A quarantined container must write nothing more: recovery ignores its frames after the quarantine point. */
   drop(id: number, reason: LogError): void {
     for (const container of this.#containers) {
       if (container.id !== id) continue
@@ -268,7 +276,10 @@ export class LogWriter {
     }
   }
 
-  /** Fails frames that no batch has. Closing spares those already taken, unless they would wait for room. */
+  /**
+   * Fails frames that are not in a batch. A clean close still writes those already taken, unless they would wait for
+   * space.
+   */
   #refuse(reason: LogError): void {
     const isFinal = this.#failure !== undefined || this.#isStuck
     for (const container of this.#containers) {
@@ -281,7 +292,7 @@ export class LogWriter {
     }
   }
 
-  /** Undefined if there are no frames, or no room for them. */
+  /** Undefined if there are no frames, or none fits. */
   #nextBatch(): Batch | undefined {
     let batch: Batch | undefined
     for (const container of this.#queue) {
@@ -294,7 +305,7 @@ export class LogWriter {
       }
       const bytes = measureFrame(frame)
       const file = this.#fileFor(frame, bytes, batch)
-      // On a full volume, other containers may have frames that fit the reserve, such as those that free something.
+      // On a full volume, another container may have a frame that fits in the reserve and frees space.
       if (file === undefined && this.#options.preparer.noSpace) continue
       if (file === undefined || (batch !== undefined && file !== batch.file)) break
       batch ??= this.#beginBatch(file)
@@ -307,7 +318,7 @@ export class LogWriter {
     return batch
   }
 
-  /** The file that has room for a frame. If there is none, the next one is being prepared. */
+  /** The file that the frame fits in. If there is none, asks the preparer for one and returns undefined. */
   #fileFor(frame: Frame, frameBytes: number, batch: Batch | undefined): LogFile | undefined {
     const { preparer } = this.#options
     const { ready } = preparer
@@ -323,7 +334,7 @@ export class LogWriter {
 
   #beginBatch(file: LogFile): Batch {
     if (file !== this.#file) this.#enter(file)
-    // The mark of the last write is replaced, unless that is still under way.
+    // A batch overwrites the previous end marker, unless that write is still in flight.
     if (this.#isWriting(file)) file.position += PAGE_BYTES
     const batch = new Batch(file)
     this.#batches.push(batch)
@@ -373,8 +384,8 @@ export class LogWriter {
   }
 
   /**
-   * Some file systems need room for every write, also within a file. On a full volume what was accepted is then written in place of the
-   * reserve, or when there is room again. Resolves with false if the log ends before that.
+   * Copy-on-write file systems need space even to overwrite a preallocated file. On ENOSPC the write borrows from the
+   * reserve, or is retried until there is space. Resolves with false if the log stops first.
    */
   async #put({ file, buffers, position, bytes }: Batch, slot: number): Promise<boolean> {
     const { run, clock } = this.#options
@@ -391,7 +402,8 @@ export class LogWriter {
     const isWritten = await retryWhenFull(clock, this.#stopping.signal, async () => {
       if (++attempts === 2) {
         this.#writesStuck++
-        // The reserve may be whole, if even shortening it takes room. Whoever waits for this write has to hear of it all the same.
+        // Tell waiting requests that the log is stuck. The reserve may not have done so: even truncating it can fail
+        // for lack of space.
         run.reserve.onChange()
       }
       if (file.position === position + bytes) await file.cut(run.disk, position)
@@ -410,7 +422,7 @@ export class LogWriter {
     const durable: Batch[] = []
     while (this.#batches[0]?.synced === true) durable.push(this.#batches.shift()!)
     this.#durableThrough = durable.at(-1)?.lastSequence ?? this.#durableThrough
-    // The next write starts before the containers are told, because that takes time.
+    // Start the next write first, because notifying the containers takes time.
     this.pump()
     for (const one of durable) this.#settle(one)
   }
@@ -441,8 +453,8 @@ export class LogWriter {
   }
 
   /**
-   * Plans a newer mark for the next pause in the traffic. Without it no header says that the last frames are durable, and a start
-   * would take damage to them for a write that a crash cut short.
+   * Schedules an end marker for the next idle period. Without it no header says that the last frames are durable, and
+   * recovery would mistake their corruption for a torn write.
    */
   #armMarker(): void {
     if (this.#markerTimer !== undefined || this.#durableThrough === this.#recordedThrough) return
@@ -487,7 +499,7 @@ function spaceIn(file: LogFile | undefined): number {
   return file === undefined ? 0 : file.bytes - file.position - LAST_MARKER_BYTES
 }
 
-/** The part that is kept for frames without blocks while there is no next file. */
+/** The end of a file that is reserved for frames without blocks while the next file is not ready. */
 function lastPart({ bytes }: LogFile): number {
   return Math.min(LAST_PART_BYTES_MAX, roundUp(bytes / 4, PAGE_BYTES))
 }

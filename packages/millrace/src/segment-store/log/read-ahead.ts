@@ -1,19 +1,19 @@
 /**
- * Bytes of log files that were read ahead. Small blocks are read together with those behind them, since most readers want the next block of an extent next.
- * If many segments share the log, that one is far away: then little is read ahead.
+ * Read-ahead for small blocks. A small block is read together with the bytes after it, because most readers want the
+ * extent's next block next. When many segments share the log, that block is far away, so the window stays small.
  */
 import type { BlockKey, IndexEntry } from './format/block-index.ts'
 import type { LogFile } from './files/log-file.ts'
 
-/** Blocks of this size are read alone. */
+/** Blocks of at least this size are read without read-ahead. */
 const SMALL_BYTES = 16 * 1024
 const BYTES_FIRST = 4 * 1024
 const BYTES_MAX = 128 * 1024
-/** The blocks of an extent are close together if there are at most so many other bytes between them. */
+/** An extent's blocks count as adjacent if the gap between them is at most this. */
 const GAP_BYTES_MAX = 32 * 1024
 const WINDOWS_MAX = 64
 
-/** Frames written since then are missing in it. */
+/** A snapshot of part of a log file. It lacks frames written after it was read. */
 interface Window {
   readonly fileNumber: number
   readonly position: number
@@ -21,10 +21,10 @@ interface Window {
 }
 
 export class ReadAhead {
-  /** For each extent, what was read last. The oldest comes first. */
+  /** The last window of each extent, oldest first. */
   readonly #windows = new Map<string, Window>()
 
-  /** The bytes of a block, or undefined if they were not read. */
+  /** The bytes of a block, or undefined on a miss. */
   find(file: LogFile, key: BlockKey, { position, length }: IndexEntry): Buffer | undefined {
     const window = this.#windows.get(nameOf(file, key))
     if (window === undefined || position < window.position) return undefined
@@ -33,7 +33,7 @@ export class ReadAhead {
     return Buffer.from(window.bytes.subarray(start, start + length))
   }
 
-  /** How many bytes to read for a block. More than its own are to be kept. */
+  /** How many bytes to read for a block. If that is more than the block, pass the result to `keep`. */
   bytesFor(file: LogFile, key: BlockKey, { position, length }: IndexEntry): number {
     if (length >= SMALL_BYTES) return length
     const last = this.#windows.get(nameOf(file, key))

@@ -39,7 +39,7 @@ export function updated(current: Long = LONG_MIN, update: AttributeUpdate): Long
   }
 }
 
-/** Adds like Java: a sum beyond 64 bits wraps around. Clients can set a count to any number, so that can happen. */
+/** Adds with 64-bit wraparound, like Java. Clients can set a count to any value, so overflow is possible. */
 export function sumOf(a: Long, b: Long): Long {
   if (typeof a === 'number' && typeof b === 'number' && Number.isSafeInteger(a + b)) return a + b
   const value = BigInt.asIntN(64, BigInt(a) + BigInt(b))
@@ -48,7 +48,7 @@ export function sumOf(a: Long, b: Long): Long {
     : value
 }
 
-/** How many events a segment has had, as far as its attributes tell: clients can set the number to whatever they like. */
+/** A segment's event count, clamped, because clients can set the attribute to any value. */
 export function eventsIn(attributes: Attributes): number {
   const events = Number(attributes.get(EVENT_COUNT) ?? 0)
   return Math.min(Math.max(0, events), Number.MAX_SAFE_INTEGER)

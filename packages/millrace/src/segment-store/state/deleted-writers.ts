@@ -1,12 +1,12 @@
 /**
- * What sealed segments that were deleted knew of their writers. A writer that has lost an answer would otherwise not know which of its events
- * the segment had. When there are too many, the scope with the most loses its oldest segment.
+ * The last event numbers of writers in sealed segments that were deleted. A writer that missed an acknowledgement needs
+ * them to know which events were stored. Over the limit, the largest scope loses its oldest segment.
  */
 import { DELETED_WRITERS_MAX, longNameBytes, WRITER_BYTES } from '../limits.ts'
 import { scopeOf, type StateMemory } from './state-memory.ts'
 import type { Writers } from './writers.ts'
 
-/** Segments without any writer. If one is forgotten, nothing is stored twice: a writer may only hear that nobody knows. */
+/** Limit for segments without writers. Evicting one causes no duplicates; at worst a write's outcome is unknown. */
 const UNWRITTEN_MAX = 1000
 
 interface OfScope {
@@ -18,7 +18,7 @@ interface OfScope {
 export class DeletedWriters {
   readonly #memory: StateMemory
   readonly #byName = new Map<string, Writers>()
-  /** The oldest first. They count for nothing but long names, so that deleting a large, empty stream frees all its memory. */
+  /** Oldest first. Only long names are charged, so that deleting a large, empty stream frees all its memory. */
   readonly #unwritten = new Set<string>()
   readonly #scopes = new Map<string, OfScope>()
   /** See `DELETED_WRITERS_MAX`. */
@@ -29,19 +29,19 @@ export class DeletedWriters {
     this.#memory = memory
   }
 
-  /** The oldest first. Kept in this order, all of them fit again. */
+  /** Oldest first. Restoring them in this order evicts none. */
   get byName(): ReadonlyMap<string, Writers> {
     return this.#byName
   }
 
-  /** What they take in a checkpoint. */
+  /** Their size in a checkpoint. */
   get encodedBytes(): number {
     return this.#encodedBytes
   }
 
   keep(name: string, writers: Writers): void {
     this.forget(name)
-    // Before, so that a segment with a million writers is kept, and drives out nothing of others.
+    // Evict before inserting, so that a segment with a million writers is kept without displacing other scopes.
     while (writers.size > 0 && this.#size > DELETED_WRITERS_MAX) this.forget(this.#oldestOfLargest())
     this.#byName.set(name, writers)
     this.#count(name, writers, 1)
@@ -58,7 +58,7 @@ export class DeletedWriters {
   /** See `Writers.age`. */
   age(): void {
     for (const [name, writers] of this.#byName) {
-      // In the order of their age, so that the names of each scope keep it.
+      // Iterate oldest first, so that re-adding preserves the order within each scope.
       this.#count(name, writers, -1)
       writers.age()
       if (writers.size > 0) this.#count(name, writers, 1)
@@ -72,7 +72,7 @@ export class DeletedWriters {
     return largest!.names.values().next().value!
   }
 
-  /** Also in `StateMemory`: the segment that was deleted last may have had a million writers, in each container. */
+  /** Also charges `StateMemory`: in each container, the last deleted segment may have had a million writers. */
   #count(name: string, writers: Writers, sign: 1 | -1): void {
     this.#encodedBytes += sign * (12 + Buffer.byteLength(name) + 24 * writers.size)
     const scope = this.#scopes.get(scopeOf(name)) ?? { names: new Set(), size: 0 }

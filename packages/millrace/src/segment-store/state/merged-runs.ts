@@ -1,8 +1,8 @@
-/** Where the bytes of a segment are stored: in its own extent, and those that merges have linked in others. */
+/** Maps a segment's offsets to extents: its own, and those that merges have linked in. */
 import { firstIndexWhere } from '../../base/binary-search.ts'
 import type { ExtentRange } from '../container/extent.ts'
 
-/** Bytes of a merged segment that stay in another extent. What lies between runs is in the segment's own extent. */
+/** Merged bytes that stay in another extent. The bytes between runs are in the segment's own extent. */
 export interface MergedRun {
   readonly start: number
   readonly length: number
@@ -10,21 +10,21 @@ export interface MergedRun {
   readonly extentOffset: number
 }
 
-/** What is known of a segment. */
+/** The fields of a segment that locate its bytes. */
 interface Stored {
-  /** Also that of its own extent. */
+  /** Also the id of its own extent. */
   readonly id: number
   readonly length: number
   readonly runs: readonly MergedRun[]
 }
 
-/** Bytes that a segment has given up, between two of its offsets, with the runs that it had there. */
+/** A deleted or truncated range of a segment, with the runs that it covered. */
 export interface Release extends Omit<Stored, 'length'> {
   readonly from: number
   readonly to: number
 }
 
-/** A segment may have a million runs. Where their bytes are is only worked out when their turn has come, for so many at a time. */
+/** A segment may have a million runs, so their ranges are computed lazily, this many at a time. */
 const RUNS_PER_RELEASE = 1000
 /** See `dropRunsBefore`. */
 const MOVED_PER_DROPPED_MAX = 1000
@@ -41,7 +41,10 @@ export function releasesOf(segment: Stored, from: number, to: number): Release[]
   return releases
 }
 
-/** No other segment has bytes of these extents, so one stretch for each will do: giving up its parts one by one would move all later ones each time. */
+/**
+ * Returns one range per extent, which is safe because no other segment uses these extents. Releasing the parts one by
+ * one would shift all later ranges each time.
+ */
 export function rangesOfRelease(release: Release): ExtentRange[] {
   const joined = new Map<number, ExtentRange>()
   for (const { extent, from, to } of rangesOf({ ...release, length: release.to }, release.from, release.to))
@@ -53,7 +56,7 @@ export function* rangesOfReleases(releases: readonly Release[]): Generator<Exten
   for (const release of releases) yield* rangesOfRelease(release)
 }
 
-/** The bytes of a source as runs of its target, where they begin at `at`. */
+/** The bytes of a source as runs of its target, starting at offset `at`. */
 export function runsOfMerge(source: Stored, at: number): MergedRun[] {
   let start = at
   return rangesOf(source, 0, source.length).map(({ extent, from, to }) => {
@@ -75,7 +78,7 @@ export function rangesOf(segment: Stored, from: number, to: number): ExtentRange
   return stretches
 }
 
-/** The extent that stores the byte at `offset`, where it is in there, and how many bytes follow it without a break. */
+/** The extent and offset that store the byte at `offset`, and how many contiguous bytes follow. */
 export function locate(segment: Stored, offset: number): { extent: number; offset: number; length: number } {
   const { runs } = segment
   const next = firstIndexWhere(runs.length, (index) => runs[index]!.start > offset)
@@ -88,7 +91,7 @@ export function locate(segment: Stored, offset: number): { extent: number; offse
   return { extent: segment.id, offset, length: end - offset }
 }
 
-/** Dropping runs moves all others, also at each start that reads the truncation. So they stay until there are enough of them. */
+/** Drops truncated runs in batches, because each splice shifts the whole array, also on replay. */
 export function dropRunsBefore(segment: Stored & { readonly runs: MergedRun[] }, offset: number): void {
   const count = runsBefore(segment, offset)
   if (count * MOVED_PER_DROPPED_MAX >= segment.runs.length) segment.runs.splice(0, count)

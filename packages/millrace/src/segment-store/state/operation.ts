@@ -1,6 +1,6 @@
 /**
- * The operations that a container logs. Each records a decision, not a request: applied in order, they always make the same
- * state. For the format see docs/formats/operations.md.
+ * The operations that a container logs. Each records a decision, not a request, so replay is deterministic. For the
+ * format, see docs/formats/operations.md.
  */
 import { unreachable } from '../../base/assert.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
@@ -191,7 +191,7 @@ export function writeOperation(to: BinaryWriter, operation: Operation): void {
   }
 }
 
-/** Throws `FormatError` if the bytes are no operation. Keys and values are views of the reader's buffer. */
+/** Throws `FormatError` on malformed input. Keys and values are views of the reader's buffer. */
 export function readOperation(from: BinaryReader): Operation {
   const code = from.byte()
   switch (code) {
@@ -279,14 +279,14 @@ export function readAttributes(from: BinaryReader): AttributeValue[] {
   return repeated(countOf(from, 24), () => ({ id: from.uuid(), value: from.long() }))
 }
 
-/** A start reads lists by the ten thousand, and `Array.from` takes several times as long. */
+/** Recovery reads tens of thousands of lists, and `Array.from` is several times slower. */
 export function repeated<T>(count: number, read: () => T): T[] {
   const items: T[] = []
   while (items.length < count) items.push(read())
   return items
 }
 
-/** Reads the number of items that follow. Throws if so many, of at least `bytesMin` bytes each, cannot follow. */
+/** Reads an item count. Throws if that many items of at least `bytesMin` bytes cannot fit in the remaining input. */
 export function countOf(from: BinaryReader, bytesMin: number): number {
   const count = from.uint32()
   if (count * bytesMin > from.left) throw new FormatError(`${count} items in ${from.left} bytes`)

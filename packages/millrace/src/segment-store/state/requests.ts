@@ -1,4 +1,4 @@
-/** What may be asked of a container, and why it is refused. A request that is accepted becomes an operation. */
+/** The requests that a container accepts, and their validation. An accepted request becomes an operation. */
 import { unreachable } from '../../base/assert.ts'
 import { isTransactionSegment } from '../../protocol/names.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
@@ -122,10 +122,10 @@ function acceptMerge(state: ContainerState, request: Request & { kind: 'merge' }
   if (target.sealed) return refuse({ code: 'sealed', segment: target.name })
   if (source.runs.length > RUNS_OF_SOURCE_MAX)
     return invalid(source, `A segment with more than ${RUNS_OF_SOURCE_MAX} merged parts cannot be merged`)
-  // Its commit would be refused for ever. A source has bytes of its own before, between and after its runs.
+  // Otherwise the transaction could never commit. Merging adds the source's runs and the gaps around them.
   if (target.runs.length + 2 * source.runs.length >= RUNS_OF_SOURCE_MAX && isTransactionSegment(target.name))
     return invalid(target, `A segment of a transaction has at most ${RUNS_OF_SOURCE_MAX} merged parts`)
-  // Each is changed only once: to delete and set one key of a map thousands of times takes long in V8.
+  // Keep only the last update per attribute: deleting and setting one map key thousands of times is slow in V8.
   const last = new Map<string, AttributeValue>()
   for (const update of request.updates) {
     const value = updated(attributeOf(target, update.id), update)
@@ -159,7 +159,7 @@ function acceptAppend(request: AppendRequest, nowMs: number): Outcome {
   if (segment.deleted) return refuse({ code: 'no-such-segment', segment: name })
   if (segment.table !== undefined) return invalid(segment, 'It is a table')
   if (segment.sealed) return refuse({ code: 'sealed', segment: name })
-  // The number comes before the offset: a conditional append that succeeded and is sent again must fail on its number.
+  // Check the event number first: the retry of a successful conditional append must be reported as a duplicate.
   if (eventNumber <= (attributeOf(segment, writerId) ?? LONG_MIN))
     return refuse({ code: 'event-number', segment: name })
   if (expectedOffset >= 0 && expectedOffset !== segment.length)
@@ -206,7 +206,8 @@ function acceptFor(
         return refuse({ code: 'truncated', segment: name, startOffset: segment.startOffset })
       return { operation: { kind: 'truncate', segment: id, offset: request.offset } }
     case 'delete':
-      // Somebody may have made a table where a stream was to have a segment. It must not keep the stream from being deleted.
+      // A client may have created a table under the name of a stream's segment. That must not block deleting the
+      // stream.
       if (request.type === 'table' && segment.table === undefined) return invalid(segment, 'It is no table')
       if (request.mustBeEmpty && segment.table !== undefined && segment.table.size > 0)
         return refuse({ code: 'not-empty', segment: name })

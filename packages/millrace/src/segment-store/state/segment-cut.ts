@@ -1,4 +1,4 @@
-/** A segment as it was at one moment, for a checkpoint that is written while the segment changes. */
+/** A snapshot of a segment, for a checkpoint that is written while the segment changes. */
 import type { Segment } from './segment.ts'
 import type { TableCut } from './table.ts'
 import type { WritersCut } from './writers.ts'
@@ -21,7 +21,7 @@ export interface SegmentCut extends Readonly<Pick<Segment, Fixed>> {
   readonly table: TableCut | undefined
 }
 
-/** Takes time for what a segment has few of, and for runs, of which a million are copied in a millisecond. */
+/** Copies only small collections, and the runs, of which a million take a millisecond. */
 export function cutSegment(segment: Segment): SegmentCut {
   const { id, name, type, startOffset, length, sealed, lastModifiedMs, writers, table } = segment
   return {

@@ -1,4 +1,4 @@
-/** Answers questions to the index of a segment. */
+/** Answers queries against a segment's sparse index. */
 import { unreachable } from '../../base/assert.ts'
 import type { IndexQuery, TimeQuery } from '../../protocol/segment-index.ts'
 import { eventsIn } from './attributes.ts'
@@ -9,7 +9,7 @@ export function answerOfTime({ about, value }: TimeQuery, time: StoreTime): numb
   return about === 'clock' ? time.toWall(time.now()) : time.before(Math.max(0, value))
 }
 
-/** Undefined if nothing in the segment fits. */
+/** Undefined if nothing in the segment matches. */
 export function answerOfIndex(
   segment: Segment,
   { about, value }: Exclude<IndexQuery, TimeQuery>,
@@ -39,7 +39,7 @@ export function answerOfIndex(
   }
 }
 
-/** Close to it amid events that arrived together. */
+/** Approximate for an offset inside an indexed range. */
 export function eventsBefore({ sparseIndex, length, attributes }: Segment, offset: number): number {
   return sparseIndex.eventsBefore(offset, length, eventsIn(attributes))
 }

@@ -1,4 +1,4 @@
-/** What a container knows of a segment, besides where its bytes are. */
+/** The in-memory state of a segment. `Extents` tracks where its bytes are. */
 import { isTransactionSegment } from '../../protocol/names.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
@@ -16,26 +16,26 @@ export interface Segment {
   readonly type: SegmentType
   readonly attributes: Attributes
   readonly writers: Writers
-  /** Where events stand by number and time. Empty for a table. */
+  /** Maps event numbers and arrival times to offsets. Empty for a table. */
   readonly sparseIndex: SparseIndex
   /** Set for a table segment. */
   readonly table: Table | undefined
   startOffset: number
   length: number
   sealed: boolean
-  /** Set when the segment was deleted, or merged into another; readers and writers may still hold it. See `markDeleted`. */
+  /** Set once the segment is deleted or merged away. Readers and writers may still hold it. See `markDeleted`. */
   deleted: boolean
   lastModifiedMs: number
   /** Ascending. Of very many, a few may be wholly below `startOffset`. */
   runs: MergedRun[]
-  /** Readers get the bytes below this offset; later ones are on their way to the disk. */
+  /** Readers see the bytes below this offset. Later bytes are not yet durable. */
   durableLength: number
   durablySealed: boolean
-  /** Number of the last cut that has the segment as it was, or was made before it. */
+  /** Number of the last cut that has snapshotted the segment, or that predates it. */
   cut: number
-  /** Bytes that `StateMemory` counts for it. */
+  /** Bytes charged to `StateMemory`. */
   counted: number
-  /** Bytes that its container counts for it in the next checkpoint. */
+  /** Its size in the next checkpoint, as last counted. */
   encoded: number
 }
 
@@ -60,7 +60,7 @@ export function newSegment(
   }
 }
 
-/** All that can grow. */
+/** The fields that can grow. */
 function noContents(
   type: SegmentType,
 ): Pick<Segment, 'attributes' | 'writers' | 'sparseIndex' | 'table' | 'runs'> {
@@ -73,19 +73,19 @@ function noContents(
   }
 }
 
-/** Of all deleted segments: nothing changes them. */
+/** Shared by all deleted segments, which never change. */
 const NO_CONTENTS = noContents('stream')
 
 /**
- * A client may hold a deleted segment for as long as it likes, and no limit counts it any more, so it keeps nothing. Its contents are replaced
- * and not cleared: a checkpoint and `DeletedWriters` may still need them.
+ * Drops the contents, because a client may hold a deleted segment indefinitely and no limit covers it any more. They
+ * are replaced rather than cleared, since a checkpoint or `DeletedWriters` may still need them.
  */
 export function markDeleted(segment: Segment): void {
   segment.deleted = true
   Object.assign(segment, NO_CONTENTS)
 }
 
-/** For a writer that comes after its segment was deleted. It takes nothing. */
+/** A placeholder for a writer that connects after its segment was deleted. It rejects all appends. */
 export function deletedSegment(name: string): Segment {
   const segment = newSegment({ id: 0, name, type: 'stream', nowMs: 0 })
   segment.sealed = true
@@ -94,8 +94,9 @@ export function deletedSegment(name: string): Segment {
 }
 
 /**
- * About what a segment takes besides its events, with what the controller knows of it. What is never refused counts in advance: a known writer may
- * come to be in both generations, and a commit makes runs of the bytes between those of a transaction, too.
+ * Estimated memory of a segment without its events, including the controller's state for it. Growth that cannot be
+ * refused is charged in advance: a known writer may end up in both generations, and a commit also turns the gaps
+ * between a transaction's runs into runs.
  */
 export function memoryOf({ name, table, writers, attributes, runs }: Segment): number {
   const runsAtMost = runs.length > 0 && isTransactionSegment(name) ? 2 * runs.length : runs.length
@@ -109,7 +110,7 @@ export function memoryOf({ name, table, writers, attributes, runs }: Segment): n
   )
 }
 
-/** What a segment takes in a checkpoint, see docs/formats/operations.md. */
+/** A segment's size in a checkpoint. See docs/formats/operations.md. */
 export function encodedBytesOf({ name, attributes, writers, runs, sparseIndex, table }: Segment): number {
   return (
     54 +
@@ -121,12 +122,12 @@ export function encodedBytesOf({ name, attributes, writers, runs, sparseIndex, t
   )
 }
 
-/** Pravega has the last event number of a writer as an attribute whose id is the writer's. */
+/** Pravega stores a writer's last event number as an attribute, keyed by the writer id. */
 export function attributeOf({ writers, attributes }: Segment, id: string): Long | undefined {
   return writers.get(id) ?? attributes.get(id)
 }
 
-/** The merge of a large event sets one attribute: the event number of its writer, who may not have appended anything. */
+/** The merge of a large event sets one attribute: the event number of its writer, which may never have appended. */
 export function writerOfMerge(
   source: Segment,
   target: Segment,

@@ -1,25 +1,27 @@
 /**
- * The index of a segment: where its events stand by number and by time of arrival.
+ * A segment's sparse index, which maps event numbers and arrival times to offsets. It is derived from the logged
+ * operations and needs no writes of its own.
  *
- * It follows from the operations that are logged anyway. The events of a segment are divided into stretches, each of which begins with an
- * append or a merge. Of what is recent a stretch has a second or a MiB. Older ones are joined: the longer ago, the longer, so that the
- * index of a segment stays below 256 KiB, however large and old the segment is, and that of a container below some 4 MiB, or 1 KiB for each
- * segment if it has very many. A segment that has gone quiet keeps its share of that time, so each doubling of a container's segments may add
- * up to 4 MiB. No limit of memory counts that.
+ * Events are divided into ranges, each starting at an append or a merge. A recent range covers at most a second or a
+ * MiB. Older ranges are merged, more coarsely the older they are. That keeps a segment's index below 256 KiB, and a
+ * container's below about 4 MiB, or 1 KiB per segment if it has very many.
+ *
+ * An idle segment keeps the share it had when it was last written, so each doubling of a container's segments may add
+ * up to 4 MiB. No memory limit covers that.
  */
 import { firstIndexWhere } from '../../base/binary-search.ts'
 
 export interface IndexedRange {
-  /** Where it begins. */
+  /** Start offset. */
   readonly offset: number
-  /** Events of the segment before it, also those that are truncated away. */
+  /** Number of earlier events in the segment, including truncated ones. */
   readonly events: number
-  /** When its first and its last event arrived. Times never decrease, whatever the clock does. */
+  /** Arrival times of its first and last event. They never decrease, even if the clock does. */
   readonly fromMs: number
   readonly untilMs: number
 }
 
-/** Numbers of a stretch, which lie next to each other. */
+/** Layout of one range in the flat array. */
 const SIZE = 4
 const OFFSET = 0
 const EVENTS = 1
@@ -28,26 +30,26 @@ const UNTIL = 3
 
 const MIB = 1024 * 1024
 const RECENT_BYTES = 1024 * MIB
-/** The longest stretches: of the newest `RECENT_BYTES`, and of everything before. */
+/** Maximum range sizes, within the newest `RECENT_BYTES` and before that. */
 const BYTES_RECENT = MIB
 const BYTES_OLD = 16 * MIB
 const MS_MIN = 1000
-/** A stretch lasts at most this part of its age, so that streams which are kept for a year forget by the day. */
+/** A range spans at most this fraction of its age, so a retention of one year is accurate to about a day. */
 const PART_OF_AGE = 1 / 200
-/** So many numbers take 256 KB. With more stretches, old ones become longer than `BYTES_OLD`. */
+/** This many ranges take 256 KB. Beyond that, old ranges grow past `BYTES_OLD`. */
 const RANGES_MAX = 8000
-/** What all segments of a container may have together. Each may have `RANGES_MIN`, for which `SEGMENT_BYTES` has room. */
+/** Budget for all segments of a container. Each may have at least `RANGES_MIN`, which `SEGMENT_BYTES` accounts for. */
 const RANGES_PER_CONTAINER = 128 * 1024
 const RANGES_MIN = 16
-/** Recent stretches become longer only when old ones are already so many times as long as they should be. */
+/** Recent ranges are coarsened only after old ones have been coarsened by this factor. */
 const RECENT_LAST = 64
-/** How many come together before old ones are joined. */
+/** Old ranges are merged each time this many have been added. */
 const JOINED_EVERY = 64
 
 export class SparseIndex {
   #numbers: number[] = []
 
-  /** Four for each stretch, for a checkpoint. */
+  /** Four numbers per range, for a checkpoint. */
   get numbers(): readonly number[] {
     return this.#numbers
   }
@@ -60,7 +62,7 @@ export class SparseIndex {
     return this.#numbers.length / SIZE
   }
 
-  /** Events arrive at the end of the segment, which shares the container with so many others. */
+  /** Records events arriving at the end of the segment. `segments` is the number of segments in the container. */
   arrive(offset: number, events: number, nowMs: number, segments = 1): void {
     const numbers = this.#numbers
     const last = numbers.length - SIZE
@@ -80,8 +82,8 @@ export class SparseIndex {
   }
 
   /**
-   * Events are there whose arrival nobody has noted, since an earlier version has stored them. They count as if they arrived now, so that
-   * none is forgotten too early.
+   * Covers events that an earlier version stored without indexing them. They are treated as arriving now, so that
+   * retention deletes none too early.
    */
   adopt(segment: { startOffset: number; length: number; events: number; nowMs: number }): void {
     const { startOffset, length, events, nowMs } = segment
@@ -91,25 +93,25 @@ export class SparseIndex {
     numbers[numbers.length - SIZE + UNTIL] = nowMs
   }
 
-  /** Forgets stretches that end at or before this offset. */
+  /** Drops ranges that end at or before this offset. */
   truncate(offset: number): void {
     const first = this.#indexOf(OFFSET, offset)
     if (first > 0) this.#numbers.splice(0, first * SIZE)
   }
 
-  /** The stretch that has the event with this number, or the last one. */
+  /** The range that contains this event number, or the last range. */
   ofEvent(event: number): IndexedRange | undefined {
     return this.#range(this.#indexOf(EVENTS, event))
   }
 
-  /** The stretch that has this offset, or the last one. */
+  /** The range that contains this offset, or the last range. */
   at(offset: number): IndexedRange | undefined {
     return this.#range(this.#indexOf(OFFSET, offset))
   }
 
   /**
-   * The number of events before an offset, in a segment with this end. Within a stretch, they are taken to be equally large. Called for
-   * each reply to a reader, so it makes no objects.
+   * The number of events before an offset, interpolated within its range. Called for every read reply, so it allocates
+   * nothing.
    */
   eventsBefore(offset: number, endOffset: number, endEvents: number): number {
     const numbers = this.#numbers
@@ -125,12 +127,12 @@ export class SparseIndex {
     return fromEvents + part * (toEvents - fromEvents)
   }
 
-  /** The first stretch with an event that may have arrived at this time or later. */
+  /** The first range with an event that may have arrived at or after this time. */
   since(ms: number): IndexedRange | undefined {
     return this.#range(firstIndexWhere(this.#count, (index) => this.#numbers[index * SIZE + UNTIL]! >= ms))
   }
 
-  /** The last stretch whose number is not above the value, or the first one. */
+  /** The last range whose field is at most `value`, or the first range. */
   #indexOf(number: typeof OFFSET | typeof EVENTS, value: number): number {
     const behind = firstIndexWhere(this.#count, (index) => this.#numbers[index * SIZE + number]! > value)
     return Math.max(0, behind - 1)
@@ -142,7 +144,7 @@ export class SparseIndex {
     return { offset: offset!, events: events!, fromMs: fromMs!, untilMs: untilMs! }
   }
 
-  /** Joins neighbours as far as their age allows, and further if too many are left. `end` is the end of the segment. */
+  /** Merges neighbours as far as their age allows, and further if too many remain. `end` is the end of the segment. */
   #join(end: number, nowMs: number, countMax: number): void {
     const numbers = this.#numbers
     for (let coarser = 1; ; coarser *= 2) {

@@ -1,9 +1,9 @@
 /**
- * Counts what is always in memory: segments with their writers and attributes, and tables. How much that is depends on clients, and a store that
- * has more of it than the process can hold would not even start again. Once there is no room, nothing is added from outside, while streams and
- * keys can still be deleted.
+ * Accounts for state that is always in memory: segments with their writers and attributes, and tables. Clients control
+ * its size, and a store whose state outgrows the heap could not even restart. At the limit, client requests that add
+ * state are refused, while streams and keys can still be deleted.
  *
- * It is counted by scope, so that one that takes all it can get leaves something to the others.
+ * Memory is charged per scope, so that one greedy scope cannot take all of it.
  */
 import { FairShare } from '../../base/fair-share.ts'
 import { SUBSCRIBERS_SUFFIX, SYSTEM_SCOPE } from '../../protocol/names.ts'
@@ -23,12 +23,12 @@ export class StateMemory {
     return this.#scopes.taken
   }
 
-  /** A segment takes so many bytes more, or fewer if the number is negative. */
+  /** Charges `bytes` to a segment's scope. A negative number releases. */
   add(segment: string, bytes: number): void {
     this.#scopes.take(scopeOf(segment), bytes)
   }
 
-  /** An entry of a shared table counts for the scope that its key begins with, if any. */
+  /** Charges an entry of a shared table to the scope that its key begins with, if any. */
   passToOwner(table: string, key: Buffer, bytes: number): void {
     if (!key.includes('/')) return
     const owner = key.toString()
@@ -37,27 +37,27 @@ export class StateMemory {
     this.add(owner, bytes)
   }
 
-  /** Why nothing more may be added to the scope of a segment; undefined if it may. */
+  /** Why a segment's scope may not grow; undefined if it may. */
   shortage(segment: string): string | undefined {
     const scope = scopeOf(segment)
-    // Whatever frees memory needs the server's own tables, too.
+    // Operations that free memory also write to the system tables.
     if (scope === SYSTEM_SCOPE || this.#scopes.mayTakeMore(scope)) return undefined
     return `scope ${scope} has ${show(this.#scopes.takenBy(scope))} of streams, writers and table entries in memory, and no room for more; delete some, or give the server's process a larger heap`
   }
 }
 
-/** What the controller knows of a scope is memory of that scope. */
+/** The controller's tables for a scope are charged to that scope. */
 const CONTROLLER_TABLE = /^_system\/_tables\/([^/]+)\//
 
 const OUTCOMES_TABLE = '_system/_tables/finished-transactions.'
-/** A letter for each transaction, whatever its scope. Such a key only looks as if it began with one. */
+/** These keys hold transaction outcomes for all scopes. They only look as if they began with a scope name. */
 const OUTCOMES_OF_ALL = /^ends\/\d+$/
 
 const TABLE_OF_ALL_SCOPES = /^_system\/_tables\/[^/]+$/
 
 /**
- * Whether several scopes can make a table of the controller grow: one for all of them, such as that of the streams' histories, or one with
- * the subscribers of a stream, which need only read it.
+ * Whether several scopes can grow this controller table: a global table, such as the stream histories, or a stream's
+ * subscriber table, where read permission is enough to add an entry.
  */
 export function isShared(table: string): boolean {
   return (

@@ -1,12 +1,12 @@
 /**
- * The state of one container, without I/O: its segments, and what operations change.
+ * A container's state machine, without I/O: its segments, and how operations change them.
  *
- * `accept` in requests.ts checks a request against the state and returns the operation that carries it out, or a refusal. `apply` is the only
- * place that changes the state. It serves new operations and those that a start reads from the log, so the two cannot differ.
- * Only `forgetWriters` changes it without an operation: after a start some writers are remembered for longer, which harms nobody.
+ * `accept` in requests.ts validates a request and returns an operation or a refusal. `apply` makes all state changes,
+ * for new operations and for replayed ones, so the two cannot diverge. The one exception is `forgetWriters`, which is
+ * not logged. After a restart some writers are remembered longer, which is harmless.
  *
- * The state runs ahead of the disk: answers that rest on it wait until all operations accepted so far are durable. The two fields
- * `durableLength` and `durablySealed` of a segment follow the disk instead, and decide what readers see.
+ * The state runs ahead of the disk, so responses that depend on it wait until all accepted operations are durable. Only
+ * a segment's `durableLength` and `durablySealed` follow the disk. They decide what readers see.
  */
 import { unreachable } from '../../base/assert.ts'
 import { ChurnMap } from '../../base/churn-map.ts'
@@ -33,13 +33,13 @@ import { cutSegment, type SegmentCut } from './segment-cut.ts'
 import { isShared, StateMemory } from './state-memory.ts'
 import type { Table } from './table.ts'
 
-/** What an operation changes outside the state, once it is durable. */
+/** Side effects of an operation, applied once it is durable. */
 export interface Effects {
-  /** Segments that look different to readers. */
+  /** Segments whose readers may see a change. */
   readonly changed: Set<Segment>
-  /** Bytes that no segment has any more. Each byte belongs to one segment, and a merge passes it on. */
+  /** Bytes that no segment references any more. Each byte has one owner, and a merge transfers ownership. */
   readonly released: Release[]
-  /** Parts of segments that merges have linked. The merged segment still has its own list of them. */
+  /** Number of runs that merges have linked. The source segment still holds its own list of them. */
   linked: number
 }
 
@@ -49,10 +49,13 @@ export class ContainerState {
   readonly deletedWriters: DeletedWriters
   #encodedBytes = 0
   #lastId = 0
-  /** When writers were last forgotten. */
+  /** When writers last expired. */
   writersTurnedAtMs = 0
   #cut = 0
-  /** Segments of the last cut as they were then, from their first change or their turn until they are passed. */
+  /**
+   * Copy-on-write snapshots for the current cut. A segment is copied when it first changes or is visited, and dropped
+   * once it is written.
+   */
   readonly #keptForCut = new Map<Segment, SegmentCut>()
   readonly #memory: StateMemory
 
@@ -73,7 +76,7 @@ export class ContainerState {
     return this.#byId.size
   }
 
-  /** What all segments, and the writers of deleted ones, take in a checkpoint. */
+  /** Checkpoint size of all segments, and of the writers of deleted ones. */
   get encodedBytes(): number {
     return this.#encodedBytes + this.deletedWriters.encodedBytes
   }
@@ -87,27 +90,27 @@ export class ContainerState {
   }
 
   /**
-   * The last event of a writer in a deleted segment. The writer may not know yet which of its events were stored there, and would send them again, to
-   * the segment's successors.
+   * A writer's last event number in a deleted segment. Without it, a writer that missed an acknowledgement would resend
+   * stored events to the segment's successors.
    */
   lastInDeleted(name: string, writerId: string): Long | undefined {
     return this.deletedWriters.byName.get(name)?.get(writerId)
   }
 
-  /** The bytes that segments have, ascending for each extent. */
+  /** The live bytes of all segments, ascending within each extent. */
   *stretches(): Generator<ExtentRange> {
     for (const segment of this.#byId.values())
       if (segment.table === undefined) yield* rangesOf(segment, segment.startOffset, segment.length)
   }
 
-  /** All segments as they are now, to be gone through while they change. Ends the cut before. */
+  /** A snapshot of all segments that can be iterated while they change. Invalidates the previous cut. */
   cut(): Iterable<SegmentCut> {
     this.#cut++
     for (const segment of this.#keptForCut.keys()) this.#pass(segment)
     return this.#cutOf([...this.#byId.values()].toReversed())
   }
 
-  /** Takes them out of the list, which must not keep deleted ones in memory once they no longer count. */
+  /** Pops segments off the list, which must not retain deleted ones after their memory is no longer accounted for. */
   *#cutOf(lastFirst: Segment[]): Generator<SegmentCut> {
     for (let segment = lastFirst.pop(); segment !== undefined; segment = lastFirst.pop()) {
       this.#keepForCut(segment)
@@ -137,7 +140,7 @@ export class ContainerState {
     this.#countForOwners(segment, 1)
   }
 
-  /** After marks were restored. */
+  /** Call after restoring the sparse indexes. */
   recount(): void {
     for (const segment of this.#byId.values()) this.#count(segment)
   }
@@ -146,7 +149,7 @@ export class ContainerState {
     const encoded = segment.deleted ? 0 : encodedBytesOf(segment)
     this.#encodedBytes += encoded - segment.encoded
     segment.encoded = encoded
-    // A deleted segment counts as long as a checkpoint has it, or clients could fill that memory a second time.
+    // Keep charging a deleted segment while a checkpoint holds it, or clients could fill that memory a second time.
     if (segment.deleted && this.#keptForCut.has(segment)) return
     const bytes = segment.deleted ? 0 : memoryOf(segment)
     if (bytes === segment.counted) return
@@ -154,7 +157,7 @@ export class ContainerState {
     segment.counted = bytes
   }
 
-  /** The one with this key, or all, if the segment is a table that scopes share. */
+  /** If scopes share this table, charges the entry with key `only`, or all entries, to the scopes that own them. */
   #countForOwners({ name, table }: Segment, sign: 1 | -1, only?: Buffer): void {
     if (table === undefined || !isShared(name)) return
     for (const entry of only === undefined ? table.from(0) : [table.get(only)]) {
@@ -168,7 +171,10 @@ export class ContainerState {
     this.#lastId = Math.max(this.#lastId, lastId)
   }
 
-  /** Forgets writers that have appended nothing for once to twice `WRITERS_KEPT_MS`, or three times if a segment has very many. */
+  /**
+   * Expires writers that have been idle for one to two times `WRITERS_KEPT_MS`, or up to three if a segment has very
+   * many.
+   */
   forgetWriters(time: Pick<StoreTime, 'now' | 'ageOf'>): void {
     // The clock of an earlier version may have been ahead.
     this.writersTurnedAtMs = Math.min(this.writersTurnedAtMs, time.now())
@@ -221,7 +227,7 @@ export class ContainerState {
         return dropRunsBefore(segment, operation.offset)
       case 'delete':
         release(effects, segment, segment.length)
-        // Only a sealed segment has successors to which events could be sent again.
+        // Only a sealed segment has successors to which events could be resent.
         if (segment.sealed) this.deletedWriters.keep(segment.name, segment.writers)
         return this.#delete(segment)
       case 'table-put': {
@@ -288,7 +294,7 @@ export class ContainerState {
     this.#count(segment)
   }
 
-  /** A segment that is about to change. */
+  /** Looks up a segment that is about to change, and snapshots it for the current cut. */
   #toChange(id: number): Segment {
     const segment = this.#byId.get(id)
     if (segment === undefined) throw new FormatError(`There is no segment ${id}`)
@@ -297,7 +303,7 @@ export class ContainerState {
   }
 }
 
-/** Gives up the bytes of a segment up to an offset. */
+/** Releases the bytes of a segment up to an offset. */
 function release({ released }: Effects, segment: Segment, offset: number): void {
   released.push(...releasesOf(segment, segment.startOffset, offset))
 }

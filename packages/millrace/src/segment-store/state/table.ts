@@ -1,7 +1,7 @@
 /**
- * The content of a table segment: keys and values, with a version for each. As in Pravega, where a table is stored as a log of
- * its changes, each change adds to the length of the table, and the version of an entry is the length before it was put. So
- * versions only grow, and the changes since a version are the entries from there on.
+ * The contents of a table segment: keys with versioned values. Pravega stores a table as a log of changes, and versions
+ * follow that model. Each change adds to the table's length, and an entry's version is the length before it was put. So
+ * versions only increase, and the changes since a version are the entries from that version on.
  */
 import { firstIndexWhere } from '../../base/binary-search.ts'
 import { ChurnMap } from '../../base/churn-map.ts'
@@ -30,34 +30,36 @@ interface StoredNamed {
 }
 
 interface Entry {
-  /** Empty when there is no value: names may be long, and only those of present keys count in `StateMemory`. */
+  /** Cleared with the value: keys may be long, and `StateMemory` charges only for live ones. */
   name: string
-  /** Undefined when the key was put again or removed. */
+  /** Undefined once the key was overwritten or removed. */
   value: Buffer | undefined
   readonly version: number
 }
 
-/** A table as it was at one moment. */
+/** A snapshot of a table. */
 export interface TableCut {
   readonly size: number
-  /** In the order of their versions. Can be gone through once. */
+  /** In version order. Can be iterated once. */
   readonly entries: Iterable<StoredNamed>
 }
 
 interface OpenCut {
-  /** The versions that are still to be gone through. */
+  /** The range of versions not yet iterated. */
   from: number
   readonly to: number
-  /** What the cut has and the table no longer, and its memory. */
+  /** Entries that the snapshot still needs but the table has dropped, and their memory. */
   readonly old: Map<Entry, StoredNamed>
   memory: number
 }
 
 export class Table {
   readonly #entries = new ChurnMap<Entry>()
-  /** In the order of their versions, so that a listing finds its place. Old ones are dropped when they are the majority. */
+  /** In version order, so that a listing can resume. Dead entries are dropped once they are the majority. */
   #byVersion: Entry[] = []
-  /** Old ones that listings have passed. They are also dropped once that has cost as much as dropping them does. */
+  /**
+   * Dead entries that listings have skipped. They are also dropped once skipping has cost as much as dropping would.
+   */
   #passed = 0
   #length: number
   #bytes = 0
@@ -75,12 +77,12 @@ export class Table {
     return this.#entries.size
   }
 
-  /** Of its keys and values. */
+  /** Total size of keys and values. */
   get bytes(): number {
     return this.#bytes
   }
 
-  /** About what it takes, with what it keeps for a cut. */
+  /** Estimated memory, including entries retained for a snapshot. */
   get memory(): number {
     return this.#bytes + TABLE_ENTRY_BYTES * this.size + (this.#cut?.memory ?? 0)
   }
@@ -106,12 +108,12 @@ export class Table {
   /** Adds an entry from a checkpoint. They must come in the order of their versions. */
   restore({ key, value, version }: StoredEntry): void {
     const text = key.toString('latin1')
-    // The value is copied to memory of its own: a view would keep the whole buffer of its request in memory.
+    // Copy the value: a view would keep the whole request buffer alive.
     const own = Buffer.allocUnsafeSlow(value.length)
     own.set(value)
     const mapKey = mapKeyOf(text)
     const before = this.#entries.get(mapKey)
-    // The map keeps the text that it has, and long ones must not be there twice.
+    // Reuse the map's existing key string, so that a long key is not held twice.
     const name = before?.name ?? text
     this.#outdate(before)
     const entry = { name, value: own, version }
@@ -120,7 +122,7 @@ export class Table {
     this.#bytes += name.length + own.length
   }
 
-  /** The table as it is now, to be gone through while it changes. Ends the cut before. */
+  /** A snapshot that can be iterated while the table changes. Invalidates the previous cut. */
   cut(): TableCut {
     this.#cut = { from: 0, to: this.#length, old: new Map(), memory: 0 }
     const all = this.#byVersion
@@ -166,14 +168,17 @@ export class Table {
     if (this.#byVersion.length > 2 * this.#entries.size + 16) this.#dropOld()
   }
 
-  /** Listings under way go on in the old list. */
+  /** Replaces the array, so that listings in progress can continue on the old one. */
   #dropOld(): void {
     this.#byVersion = this.#byVersion.filter(({ value }) => value !== undefined)
     this.#passed = 0
   }
 }
 
-/** Older releases of Node hash a text of up to ten digits without a secret, so that a client could choose keys that collide. No name has this letter. */
+/**
+ * Older Node releases hash strings of up to ten digits without a seed, so a client could force collisions. The prefix
+ * cannot occur in a latin1 key.
+ */
 function mapKeyOf(name: string): string {
   return name.length <= 10 && /^\d+$/.test(name) ? `\u0100${name}` : name
 }

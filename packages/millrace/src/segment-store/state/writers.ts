@@ -4,20 +4,20 @@ import { WRITERS_PER_GENERATION_MAX } from '../limits.ts'
 const NONE: ReadonlyMap<string, Long> = new Map()
 
 /**
- * The writers of a segment at one moment. There may be a million, so they are not copied: only their event numbers may be newer. A start does
- * not mind, since it applies the later operations again.
+ * A snapshot of a segment's writers. There may be a million, so the maps are not copied, and event numbers may be newer
+ * than the snapshot. That is harmless, because recovery replays the later operations anyway.
  */
 export interface WritersCut {
   readonly earlier: ReadonlyMap<string, Long>
   readonly recent: ReadonlyMap<string, Long>
-  /** Writers that follow these in `recent` came later. */
+  /** Writers beyond this count in `recent` were added after the snapshot. */
   readonly recentCount: number
 }
 
 /**
- * The last event number of each writer of a segment, which tells an event that is sent again from a new one. Writers come and go,
- * so they are kept in two generations: a writer belongs to the recent one once it appends, and a turn drops the earlier one. That
- * happens from time to time (`age`), and when the recent one is full.
+ * The last event number of each writer of a segment, used to deduplicate retries. Writers expire in two generations: an
+ * append moves a writer to the recent one, and a rotation drops the earlier one. Rotation happens periodically (`age`),
+ * and when the recent generation is full.
  */
 export class Writers {
   #recent: Map<string, Long> | undefined
@@ -35,7 +35,7 @@ export class Writers {
     return this.recent.size + this.#earlier.size
   }
 
-  /** Each of them once. */
+  /** Number of distinct writers. */
   get distinct(): number {
     return this.size - this.#inBoth
   }
@@ -64,15 +64,18 @@ export class Writers {
     return { earlier: this.#earlier, recent: this.recent, recentCount: this.recent.size }
   }
 
-  /** Forgets only writers that have appended nothing since the last call, or after which a whole generation of others has. */
+  /** Expires only writers that have been idle since the last call, or for a whole generation of other writers. */
   age(): void {
     if (this.#earlier.size < WRITERS_PER_GENERATION_MAX || this.recent.size >= WRITERS_PER_GENERATION_MAX)
       return this.#turn()
-    // A full generation may have ended a moment ago, so it stays until the next call.
+    // A full generation may have been rotated a moment ago, so keep it until the next call.
     this.#markEarlierAsAged()
   }
 
-  /** Moves one writer to the recent generation. That the earlier one is no longer full is the mark, and checkpoints keep it. */
+  /**
+   * Moves one writer to the recent generation. An earlier generation that is no longer full counts as aged, and that
+   * flag survives a checkpoint.
+   */
   #markEarlierAsAged(): void {
     // A checkpoint may be reading the map.
     const earlier = new Map(this.#earlier)

@@ -1,6 +1,6 @@
 /**
- * The second files of checkpoints. They guard against damage, and are the last room that a full volume has: one is given up for whatever
- * may free more, such as a truncation, an anchor or another checkpoint.
+ * The redundant copies of checkpoints. They protect against corruption, and are the last source of space on a full
+ * volume: a copy is removed for a write that may free more, such as a truncation, a manifest or another checkpoint.
  */
 import { isIntact, removeCheckpoint } from './checkpoint-file.ts'
 import type { CheckpointId } from '../format/names.ts'
@@ -17,7 +17,7 @@ export class CheckpointCopies {
   readonly #isHeld: (id: CheckpointId) => boolean
   readonly #copies = new Map<string, Copy>()
 
-  /** Those that a backup holds stay. */
+  /** Copies for which `isHeld` is true belong to a running backup and are never removed. */
   constructor(run: LogRun, isHeld: (id: CheckpointId) => boolean) {
     this.#run = run
     this.#isHeld = isHeld
@@ -35,13 +35,13 @@ export class CheckpointCopies {
     this.#copies.delete(keyOf(id))
   }
 
-  /** Of all, or of those that are chosen and not held. */
+  /** Total size of all copies or, with `choice`, of the removable ones that match. */
   bytes(choice?: Choice): number {
     const copies = choice === undefined ? [...this.#copies.values()] : this.#chosen(choice)
     return copies.reduce((sum, { bytes }) => sum + bytes, 0)
   }
 
-  /** Removes the largest of those that are chosen whose checkpoint can still be read. Undefined if there is none. */
+  /** Removes the largest matching copy whose primary file is intact. Undefined if there is none. */
   async spare(choice: Choice = () => true): Promise<Copy | undefined> {
     for (const copy of this.#chosen(choice).toSorted((one, other) => other.bytes - one.bytes)) {
       if (!(await isIntact(this.#run, copy)) || this.#isHeld(copy)) continue

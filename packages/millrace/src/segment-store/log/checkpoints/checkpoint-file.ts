@@ -1,6 +1,6 @@
 /**
- * A checkpoint as a file: a header, then the state of the container in chunks, each followed by its checksum. It is written twice, because
- * the log may not have the operations in it any more.
+ * The checkpoint file: a header, then the container's state in checksummed chunks. Each checkpoint is written to two
+ * files, because the log may no longer hold the operations needed to rebuild it.
  */
 import { crc32 } from 'node:zlib'
 import { readSafeInt64, writeSafeInt64 } from '../../../base/bytes.ts'
@@ -22,7 +22,7 @@ import {
 type CheckpointDirectory = DiskDirectory & { readonly storeId: Buffer }
 
 const HEADER_BYTES = 64
-/** Damage is located to this precision. */
+/** Granularity at which corruption is located. */
 const CHUNK_BYTES = 64 * 1024
 const CRC_BYTES = 4
 const READ_CHUNKS = 16
@@ -30,7 +30,7 @@ const READ_CHUNKS = 16
 const BOTH = [0, 1] as const
 type Copies = readonly (0 | 1)[]
 
-/** On a full volume it leaves nothing, so that others may find room. */
+/** On ENOSPC, removes what it wrote, so that other writes can use the space. */
 export async function writeCheckpoint(
   target: CheckpointDirectory,
   id: CheckpointId,
@@ -38,7 +38,7 @@ export async function writeCheckpoint(
   copies: Copies = BOTH,
 ): Promise<void> {
   try {
-    // An attempt that has failed may have left a copy with an earlier state, which would pass for this one.
+    // A failed attempt may have left a copy with an older state, which would pass for a copy of this one.
     if (!copies.includes(1)) await removeCheckpoint(target, id, [1])
     for (const copy of copies)
       await placeFile(target, checkpointNames(id)[copy], encode(id, target.storeId, state))
@@ -58,8 +58,8 @@ export async function removeCheckpoint(
 }
 
 /**
- * Calls `onRepaired` if the checkpoint had to be restored from its copy. Rejects with `LogError`: `damaged` if both are, or `full` if the
- * process may open too few files, which is no damage: the start can be repeated.
+ * Calls `onRepaired` if the checkpoint had to be restored from its copy. Rejects with `LogError`: `damaged` if both
+ * files are corrupt, or `full` if the process is out of file descriptors, in which case startup can be retried.
  */
 export async function readCheckpoint(
   source: CheckpointDirectory,
@@ -80,7 +80,7 @@ export async function readCheckpoint(
     onRepaired(corruption)
     await replaceFile(source, name, encode(id, source.storeId, [state])).catch((failure: unknown) => {
       if (!isFull(failure)) throw failure
-      // Needs no room. Otherwise the copy might be taken for one that can be spared.
+      // A rename needs no space. Left as a copy, the only intact file might be removed as expendable.
       return moveCopy(source, id)
     })
     return state
@@ -93,13 +93,13 @@ async function moveCopy({ disk, directory }: CheckpointDirectory, id: Checkpoint
   await disk.syncDirectory(directory)
 }
 
-/** One that cannot even be opened counts as none. */
+/** A copy that cannot be opened counts as missing. */
 export async function hasCopy({ disk, directory }: CheckpointDirectory, id: CheckpointId): Promise<boolean> {
   const bytes = await sizeOf(disk, `${directory}/${checkpointNames(id)[1]}`).catch(() => undefined)
   return bytes !== undefined
 }
 
-/** Whether the first of its files can be read. */
+/** Whether the primary file is intact. */
 export async function isIntact(source: CheckpointDirectory, id: CheckpointId): Promise<boolean> {
   try {
     await readState(source, checkpointNames(id)[0], id)
@@ -109,7 +109,7 @@ export async function isIntact(source: CheckpointDirectory, id: CheckpointId): P
   }
 }
 
-/** Whether so many bytes of a file are a checkpoint, of whatever store. */
+/** Whether the first `bytes` of a file are an intact checkpoint of any store. */
 export async function isWhole(file: Pick<File, 'read'>, bytes: number): Promise<boolean> {
   const header = Buffer.alloc(HEADER_BYTES)
   await tolerantRead(file, header, 0)
@@ -128,7 +128,7 @@ function fileBytesOf(stateBytes: number): number {
   return HEADER_BYTES + stateBytes + Math.ceil(stateBytes / CHUNK_BYTES) * CRC_BYTES
 }
 
-/** Whether a copy of so many bytes differs from a checkpoint only where that was damaged since, and the copy is intact. */
+/** Whether `copy` is intact, and `file` differs from it only where `file` is corrupt. */
 export async function isCorruptSince(
   file: Pick<File, 'read'>,
   copy: Pick<File, 'read'>,
@@ -193,7 +193,7 @@ export function lengthOf(state: readonly Buffer[]): number {
   return state.reduce((sum, piece) => sum + piece.length, 0)
 }
 
-/** A chunk's checksum also covers the header and the chunk's number, so a chunk from elsewhere is detected. */
+/** A chunk's checksum also covers the header and the chunk number, which detects misplaced chunks. */
 function chunkSeed(header: Buffer, chunk: number): number {
   return crc32(crcBuffer(chunk), header.readUInt32BE(60))
 }
@@ -208,13 +208,13 @@ function isIntactHeader(header: Buffer): boolean {
   return crc32(header.subarray(0, 60)) === header.readUInt32BE(60)
 }
 
-/** The bytes end with the checksum. */
+/** `bytes` includes the trailing checksum. */
 function isIntactChunk(header: Buffer, chunk: number, bytes: Buffer): boolean {
   const end = bytes.length - CRC_BYTES
   return crc32(bytes.subarray(0, end), chunkSeed(header, chunk)) === bytes.readUInt32BE(end)
 }
 
-/** Rejects with `LogError` `damaged` if the file is not what was written. */
+/** Rejects with `LogError` `damaged` if the file is corrupt. */
 async function readState(source: CheckpointDirectory, name: string, id: CheckpointId): Promise<Buffer> {
   const path = `${source.directory}/${name}`
   const corrupt = (position: number): LogError =>
@@ -247,7 +247,7 @@ async function readState(source: CheckpointDirectory, name: string, id: Checkpoi
   })
 }
 
-/** The length of the state; undefined if the header is damaged or of another checkpoint. */
+/** The length of the state; undefined if the header is corrupt or belongs to another checkpoint. */
 function readCheckpointHeader(header: Buffer, storeId: Buffer, id: CheckpointId): number | undefined {
   if (!isIntactHeader(header)) return undefined
   if (header.compare(storeId, 0, 16, PREFACE_BYTES, 32) !== 0) return undefined

@@ -1,55 +1,62 @@
 /**
- * The room that the next checkpoints need. Without a checkpoint no later file of the log can be freed, whatever is deleted, so everything else
- * gets only what is left beside that room: the *margin*. It counts what the volume has free, the reserve, and the copies of checkpoints.
+ * Reserves disk space for the next checkpoints. Without a checkpoint no deletion can free a later log file, so all
+ * other writes get only the *margin*: free space, plus the reserve, plus the checkpoint copies, minus that headroom.
  *
- * As the margin shrinks, first events are refused, then small changes. What frees room is always logged, but in ever smaller files.
+ * As the margin shrinks, the log refuses first events and then small changes. Operations that free space are always
+ * logged, but in smaller and smaller files.
  */
 import { PAGE_BYTES } from '../format/frame.ts'
 import type { Reserve } from '../files/reserve.ts'
 
-/** For checkpoints of up to this share of the reserve no other room is kept. */
+/** Checkpoints up to this fraction of the reserve need no extra headroom. */
 const STATE_IN_RESERVE = 1 / 8
-/** On a volume that is nearly full, the room is looked at whenever this share of the reserve has been accepted. */
+/** On a nearly full volume, headroom is rechecked each time this fraction of the reserve has been accepted. */
 const LOGGED_PER_CHECK = 1 / 16
-/** Small changes leave a margin of this share of the reserve. */
+/** Small changes must leave a margin of this fraction of the reserve. */
 const KEPT_FROM_CHANGES = 1 / 4
-/** A log file that is made in the reserve takes at most this share of the margin: it is freed only after the next one was made. */
+/**
+ * A log file created in the reserve takes at most this fraction of the margin, because it is freed only after the next
+ * one exists.
+ */
 const FILE_PER_MARGIN = 1 / 4
-/** So many times the reserve is more than the log can take while the checkpoints of all containers are written. */
+/** The log cannot consume this multiple of the reserve during one round of checkpoints. */
 const PLENTY = 16
-/** Checksums, and what others write meanwhile. */
+/** Allows for checksums and concurrent writes. */
 const HEADROOM_PER_STATE = 1.05
-/** Both copies, beside the anchor before it. */
+/** Space for a new manifest, with both copies, next to the old one. */
 const MANIFEST_BYTES = 4 * PAGE_BYTES
 
 export interface StateSize {
-  /** Of the last checkpoint. */
+  /** Size of the last checkpoint. */
   readonly bytes: number
-  /** What the next one would take. */
+  /** Size of the next checkpoint. */
   readonly nextBytes: number
 }
 
 export interface CheckpointHeadroomOptions {
   readonly reserve: Pick<Reserve, 'wantedBytes' | 'usableBytes' | 'isShort'>
-  /** What the volume says it has free; undefined if it does not. */
+  /** Free space as the volume reports it; undefined if it does not. */
   readonly freeBytes: () => Promise<number | undefined>
   readonly copyBytes: () => number
-  /** Of the containers that make checkpoints. */
+  /** One entry for each container that is not quarantined. */
   readonly sizes: () => readonly StateSize[]
 }
 
-/** All are 0 for a state that the reserve has room for anyway. */
+/** Space that checkpoints need. All fields are 0 if the state is small enough for the reserve. */
 interface Needs {
-  /** For all containers to make a checkpoint, one after the other: each takes what it has grown, and all of its size while its last one is there. */
+  /**
+   * For one round, a container at a time: the total growth, plus the largest checkpoint, since old and new coexist
+   * briefly.
+   */
   readonly next: number
-  /** For them to go on doing so afterwards. */
+  /** For every later round too. */
   readonly lasting: number
   readonly stateBytes: number
 }
 
 export class CheckpointHeadroom {
   readonly #options: CheckpointHeadroomOptions
-  /** When the volume has told it last. If it never does, only writes that find no room count, as under a quota. */
+  /** The last reading. If the volume reports none, only ENOSPC reveals that it is full, as under a quota. */
   #freeBytes = Number.POSITIVE_INFINITY
   #left: 'much' | 'little' | 'for changes' | 'for freeing' = 'much'
   /** See `LOGGED_PER_CHECK`. */
@@ -59,9 +66,9 @@ export class CheckpointHeadroom {
     this.#options = options
   }
 
-  /** What the volume had free at the last look, besides the reserve. */
+  /** Free space at the last check, excluding the reserve. */
   get freeBytes(): number {
-    // A quota may leave less than the file system tells.
+    // A quota may allow less than the file system reports.
     return this.#options.reserve.isShort ? 0 : this.#freeBytes
   }
 
@@ -77,19 +84,22 @@ export class CheckpointHeadroom {
     return this.#left !== 'much'
   }
 
-  /** Whether the volume has plenty of room even when all containers have both files of a new checkpoint beside their last one. */
+  /** Whether ample space would remain if every container had both files of a new checkpoint next to its last one. */
   get isPlentiful(): boolean {
     const bytes = this.#options.sizes().reduce((sum, { nextBytes }) => sum + 2 * headroomFor(nextBytes), 0)
     return this.freeBytes - bytes >= PLENTY * this.#options.reserve.wantedBytes
   }
 
-  /** Whether small changes would still be taken if the state were larger by so much. It counts twice: as growth, and in the largest checkpoint. */
+  /**
+   * Whether small changes would still be accepted if the state grew by `bytes`. These count twice: as growth, and as
+   * part of the largest checkpoint.
+   */
   takesChangesAfter(bytes: number): boolean {
     const needed = this.#needs().lasting + 2 * headroomFor(bytes)
     return this.#headroomBytes - needed >= this.#options.reserve.wantedBytes * KEPT_FROM_CHANGES
   }
 
-  /** Whether the state may have grown too much since the last look. `acceptedBytes` counts all frames, and what is on its way there. */
+  /** Whether the state may have grown too much since the last check. `acceptedBytes` includes pending frames. */
   isCheckDue(acceptedBytes: number): boolean {
     const dueBytes = this.#options.reserve.wantedBytes * LOGGED_PER_CHECK
     if (Math.abs(acceptedBytes - this.#checkedAtBytes) < dueBytes) return false
@@ -97,7 +107,10 @@ export class CheckpointHeadroom {
     return true
   }
 
-  /** Takes the sizes into account at once, and what the volume has free when it tells. Resolves with whether anything else is refused than before. */
+  /**
+   * Applies the current state sizes synchronously, then the volume's free space once it is read. Resolves with whether
+   * the level of refusal changed.
+   */
   async check(): Promise<boolean> {
     const before = this.#left
     if (!this.refusesChanges) this.#judge({ mayRelax: false })
@@ -107,11 +120,11 @@ export class CheckpointHeadroom {
     return this.#left !== before || this.#left !== meanwhile
   }
 
-  /** The most that a log file should take of a full volume. */
+  /** The largest size for a log file on a full volume. */
   get bytesForFile(): number {
     const { next, lasting } = this.#needs()
     if (next === 0) return Number.POSITIVE_INFINITY
-    // Where there is no room for a checkpoint, there may be once something is deleted.
+    // If no checkpoint fits now, still allow a file: a deletion logged in it may make one fit.
     const margin =
       [lasting, next, 0].map((bytes) => this.#headroomBytes - bytes).find((bytes) => bytes > 0) ?? 0
     return Math.floor((margin * FILE_PER_MARGIN) / PAGE_BYTES) * PAGE_BYTES
@@ -126,13 +139,13 @@ export class CheckpointHeadroom {
     const { reserve, copyBytes } = this.#options
     const { wantedBytes } = reserve
     const { next, lasting, stateBytes } = this.#needs()
-    // The log takes its room a file at a time.
+    // The log allocates a whole file at a time.
     const spareBytes =
       this.freeBytes - (next === 0 ? 0 : next + Math.min(stateBytes, wantedBytes) - copyBytes())
     if (next > 0 && this.#headroomBytes - lasting < wantedBytes * KEPT_FROM_CHANGES)
       this.#left = 'for freeing'
     else if (spareBytes < 0) this.#left = 'for changes'
-    // The next file, and a state that grows by as much.
+    // Allow for the next file, and for the state to grow by as much.
     else if (mayRelax) this.#left = spareBytes < 3 * wantedBytes ? 'little' : 'much'
   }
 
@@ -150,7 +163,7 @@ export class CheckpointHeadroom {
   }
 }
 
-/** What a checkpoint of this size needs until it counts. Without room for its anchor it would only take what is left. */
+/** Space needed to commit a checkpoint of this size. This includes the manifest, without which it frees nothing. */
 export function headroomFor(stateBytes: number): number {
   return stateBytes * HEADROOM_PER_STATE + MANIFEST_BYTES
 }

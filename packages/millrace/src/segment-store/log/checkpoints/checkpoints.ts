@@ -1,8 +1,8 @@
 /**
- * The checkpoints of all containers, and the anchor, which says where a start begins to read.
+ * Manages the checkpoints of all containers, and the manifest, which tells recovery where to start replaying.
  *
- * A checkpoint counts once the anchor that names it is durable. Only then the previous checkpoint is removed and log files are
- * freed. A container that has logged nothing since its checkpoint needs no new one: each anchor moves its starting point on.
+ * A checkpoint takes effect once a manifest that names it is durable. Only then are the previous checkpoint and older
+ * log files removed. An idle container needs no new checkpoint: each manifest advances its replay point.
  */
 import { assert } from '../../../base/assert.ts'
 import { CoalescedRuns } from '../../../base/queues.ts'
@@ -27,65 +27,65 @@ import type { RecoveredContainer } from '../recovery/containers.ts'
 import { writeTwice } from '../files/two-copies.ts'
 
 /**
- * Containers make new checkpoints when a start would read this many times as much of the log as all checkpoints have. So these add at most
- * half to what the log writes, since each is written twice, and a start stays short.
+ * Containers checkpoint when the log to replay is this many times the total size of the checkpoints. Each is written
+ * twice, so checkpoints add at most 50% to the bytes written, and recovery stays short.
  */
 const LOG_PER_CHECKPOINT = 4
 /**
- * They also do when their state has grown by this share of what the volume has free. A full volume may have no more room for a new checkpoint
- * than the last one takes.
+ * A container also checkpoints when its state has grown by this fraction of the free space. On a full volume, the only
+ * space for a new checkpoint may be what the previous one occupies.
  */
 const GROWTH_PER_FREE = 1 / 4
-/** Each attempt on a full volume writes as much as there is room for. In the long run that is at most so much. */
+/** Each attempt on a full volume writes until ENOSPC. The back-off limits those wasted writes to this rate. */
 const FULL_BYTES_PER_MS = 10_000
 const SHRUNK_BYTES_MIN = 64 * 1024
 const RETRY_MS = 500
-/** A quota may have no room for a copy although the volume tells of some. The pauses between attempts double up to this. */
+/** A quota may refuse a copy although the volume reports free space. The back-off doubles up to this. */
 const COPY_PAUSE_MS_MAX = 600_000
-/** How often to look whether there is room for a copy that is missing. */
+/** How often to check whether a missing copy would fit. */
 const COPY_CHECK_MS = 60_000
 
 export interface CheckpointsOptions {
   readonly run: LogRun
   readonly clock: Clock
   readonly writer: LogWriter
-  /** Those that the start has found. */
+  /** The containers that recovery found. */
   readonly containers: readonly RecoveredContainer[]
   readonly oldestNeeded: FileNumber
-  /** Size of the files from this one on that are full. */
+  /** Total size of the sealed files from `file` on. */
   readonly bytesFrom: (file: FileNumber) => number
-  /** What the volume says it has free; undefined if it does not. */
+  /** Free space as the volume reports it; undefined if it does not. */
   readonly freeBytes: () => Promise<number | undefined>
-  /** Why nothing may be written any more. */
+  /** The error that forbids further writes, if any. */
   readonly refusal: () => LogError | undefined
   readonly onManifestWritten: () => void
-  /** Called some time after a checkpoint found no room, and every minute while one lacks its copy. */
+  /** Called some time after a checkpoint failed with ENOSPC, and every minute while one lacks its copy. */
   readonly onRetry: () => void
-  /** Called when `keepsHeadroom` may have changed, and again and again while it holds. */
+  /** Called when `keepsHeadroom` may have changed, and periodically while it is true. */
   readonly onDiskSpace: () => void
 }
 
 interface Entry {
   /** Its `lastSequence` tells whether there are frames since the checkpoint. */
   container: Pick<WriterContainer, 'lastSequence'> & Partial<Pick<WriterContainer, 'source'>>
-  /** Where the log was when the container was shut. Its checkpoint and earlier frames are kept. */
+  /** Log position at which the container was quarantined. Its checkpoint and earlier frames are kept. */
   quarantinedAt: LogPoint | undefined
   /** Number of the last checkpoint; 0 if there is none. */
   checkpoint: number
-  /** Size of its state. */
+  /** Size of the state in the last checkpoint. */
   bytes: number
-  /** What the next one would have taken when that was last looked at. */
+  /** Size of the next checkpoint, as of the last headroom check. */
   nextBytes: number
-  /** After a checkpoint that found no room. */
+  /** End of the back-off after a checkpoint failed with ENOSPC. */
   pausedUntilMs: number
   retryTimer: Timer | undefined
-  /** After a checkpoint or its copy found no room: until when none is made for the sake of the copy. */
+  /** Back-off after ENOSPC, during which a missing copy does not trigger a checkpoint. */
   copyPause: { readonly durationMs: number; readonly untilMs: number } | undefined
-  /** Where a start begins to read the container's frames. */
+  /** Where recovery starts replaying the container's frames. */
   replay: LogPoint
-  /** Starting point of the checkpoint that was begun last and is not saved yet. */
+  /** Replay point of the checkpoint that was begun last and is not saved yet. */
   begun: LogPoint | undefined
-  /** Number of the oldest checkpoint that may be on the disk. Below `checkpoint` until an anchor names that one. */
+  /** Number of the oldest checkpoint that may be on disk. Below `checkpoint` until a manifest names that one. */
   oldest: number
 }
 
@@ -100,22 +100,22 @@ export class Checkpoints {
   readonly #entries = new Map<number, Entry>()
   readonly #copies: CheckpointCopies
   #oldestNeeded: FileNumber
-  /** The anchor tells that frames up to this one are durable. Before the first one of this process, 0. */
+  /** `durableThrough` of the last manifest that this process wrote; 0 before the first. */
   #manifestThrough = 0
-  /** One checkpoint is saved after the other: a full volume may have room for one, but not for all at once. */
+  /** Checkpoints are saved one at a time: a full volume may have space for one but not for all. */
   readonly #saving = new Mutex()
   readonly #manifest = new CoalescedRuns(() => this.#writeManifest())
-  /** Checkpoints wait for the anchor that they share. */
+  /** Saved checkpoints are waiting for a shared manifest write. */
   #isManifestDue = false
   #noting: Promise<unknown> = Promise.resolve()
-  /** Those with a large state that has grown, and whose new checkpoint has found no room. */
+  /** Containers whose large state has grown, and whose new checkpoint did not fit. */
   readonly #outgrown = new Set<Entry>()
   readonly #headroom: CheckpointHeadroom
   #headroomTimer: Timer | undefined
   #copyTimer: Timer | undefined
-  /** Those of backups that are being made. */
+  /** Manifests held by running backups. */
   readonly #held = new Set<Manifest>()
-  /** Checkpoints that are there only for these backups. */
+  /** Superseded checkpoints that are kept only for running backups. */
   readonly #outdated: CheckpointId[] = []
 
   constructor(options: CheckpointsOptions) {
@@ -135,14 +135,14 @@ export class Checkpoints {
     }
   }
 
-  /** The first file that a start would read. */
+  /** The first file that recovery would read. */
   get oldestNeeded(): FileNumber {
     return this.#oldestNeeded
   }
 
   /**
-   * Whether the room that is left has to be kept for a checkpoint. Otherwise the log would take it, the state would grow further, and without a
-   * checkpoint no later file can be freed, whatever is deleted.
+   * Whether the remaining space is reserved for a checkpoint. Otherwise the log would fill it while the state keeps
+   * growing, and without a checkpoint no deletion could free any later file.
    */
   get keepsHeadroom(): boolean {
     if (this.#headroom.refusesEvents) return true
@@ -150,7 +150,7 @@ export class Checkpoints {
     return [...this.#outgrown].some((entry) => entry.quarantinedAt === undefined && this.#keepsFiles(entry))
   }
 
-  /** Whether small changes are refused for it, too. They may make the state larger. */
+  /** Whether small changes are refused too, because they may enlarge the state. */
   get isScarce(): boolean {
     return this.#headroom.refusesChanges
   }
@@ -163,19 +163,19 @@ export class Checkpoints {
   /** See `CheckpointHeadroom`. */
   takesChangesAfter(bytes: number): boolean {
     const takes = this.#headroom.takesChangesAfter(bytes)
-    // Room may have come since the last look. Whoever asks again gets it.
+    // Space may have been freed since the last check. Refresh, so that a retry succeeds.
     if (!takes) void this.checkHeadroom()
     return takes
   }
 
-  /** Called before a change is accepted: by what is under way, the state may grow by several times the reserve. */
+  /** Call before accepting a change: changes in flight can grow the state by several times the reserve. */
   checkIfDue(pendingBytes: number): void {
     const { run, writer } = this.#options
     if (!this.#headroom.isNearlyFull && pendingBytes <= run.reserve.wantedBytes) return
     if (this.#headroom.isCheckDue(writer.counts.frameBytes + pendingBytes)) void this.checkHeadroom()
   }
 
-  /** Nobody tells when another program frees room, so this goes on while there is too little. */
+  /** Polls while space is short, because there is no notification when another process frees some. */
   async checkHeadroom(): Promise<void> {
     const { clock, refusal, onDiskSpace } = this.#options
     for (const entry of this.#entries.values())
@@ -194,7 +194,10 @@ export class Checkpoints {
     this.#headroomTimer = clock.setTimer(RETRY_MS, again, { weak: true })
   }
 
-  /** A quiet store has no other reason for a checkpoint, and one damaged byte would shut a container that has no copy. */
+  /**
+   * Polls while a checkpoint lacks its copy. An idle store would never checkpoint again, and one corrupt byte would
+   * then quarantine the container.
+   */
   #watchCopies(): void {
     if (this.#copyTimer !== undefined || ![...this.#entries.keys()].some((id) => this.#lacksCopy(id))) return
     const { clock, refusal, onRetry } = this.#options
@@ -211,7 +214,7 @@ export class Checkpoints {
     return number > 0 && quarantinedAt === undefined && !this.#copies.has({ container, number })
   }
 
-  /** The most that a log file should take of a full volume. A checkpoint that is being written has its room first. */
+  /** The largest size for a log file on a full volume. A checkpoint being written gets its space first. */
   async bytesForFile(): Promise<number> {
     if (this.keepsHeadroom) await this.#saving.settled
     await this.checkHeadroom()
@@ -231,12 +234,12 @@ export class Checkpoints {
     }
   }
 
-  /** Keeps what there is of a container that cannot be rebuilt, though the log does not know it. */
+  /** Records a container as quarantined, so that its checkpoint and frames are kept. */
   addQuarantined(container: RecoveredContainer): void {
     this.#entries.set(container.container, newEntry(container, container))
   }
 
-  /** Returns the first file with frames that the next start needs to rebuild the container. */
+  /** Returns the first file that recovery needs to rebuild the container. */
   quarantine(container: number): FileNumber {
     const entry = this.#entries.get(container)!
     entry.quarantinedAt ??= this.#options.writer.point
@@ -244,8 +247,8 @@ export class Checkpoints {
   }
 
   /**
-   * Whether a start would read frames of the container in older files than the current one, and so many that a checkpoint is worth it. On a
-   * full volume it always is.
+   * Whether the container's replay starts before the current file, and is long enough to justify a checkpoint. On a
+   * full volume any length is enough.
    */
   isDue(container: number): boolean {
     const { writer, bytesFrom, run } = this.#options
@@ -264,15 +267,15 @@ export class Checkpoints {
   }
 
   /**
-   * Whether a new checkpoint is worth it although it frees no file of the log: the last one has no copy, or the new one is much smaller, since
-   * so much was deleted.
+   * Whether a checkpoint is worthwhile although it frees no log file: the last one has no copy, or deletions have made
+   * the state much smaller.
    */
   isOutdated(container: number): boolean {
     const entry = this.#entries.get(container)!
     if (this.#isPaused(entry)) return false
     const wantsCopy =
       this.#lacksCopy(container) && this.#options.clock.monotonicMs() >= (entry.copyPause?.untilMs ?? 0)
-    // Without room for both files, the attempt would take the reserve, and appends would be refused meanwhile.
+    // Without space for both files, the attempt would borrow from the reserve and block appends meanwhile.
     if (wantsCopy && !this.keepsHeadroom && this.#headroom.freeBytes > 2 * entry.bytes) return true
     return entry.bytes - entry.nextBytes > Math.max(entry.nextBytes, SHRUNK_BYTES_MIN)
   }
@@ -298,8 +301,8 @@ export class Checkpoints {
   }
 
   /**
-   * Writes an anchor when a file has its first durable frame. A start that does not find this frame knows then that the file is
-   * missing, also if it was the newest, which no later file tells of.
+   * Writes a manifest when a file has its first durable frame. Recovery can then detect the loss of that file even if
+   * it is the newest, which no later file refers to.
    */
   recordFile(): void {
     const noting = this.#lendToManifest().catch((error: unknown) => this.#onFailed(error))
@@ -307,8 +310,8 @@ export class Checkpoints {
   }
 
   /**
-   * For a log that closes. Otherwise only the newest file would tell how far it goes, and a start would take the loss of its end for a torn write.
-   * That is worth neither the reserve nor the copy of a checkpoint.
+   * Writes a manifest on close. Otherwise only the newest file would record where the log ends, and recovery would
+   * mistake a lost end for a torn write. This does not justify using the reserve or removing a checkpoint copy.
    */
   async recordEnd(): Promise<void> {
     const { durableThrough, failure } = this.#options.writer
@@ -316,14 +319,14 @@ export class Checkpoints {
     await this.#manifest.run().catch((error: unknown) => this.#onFailed(error))
   }
 
-  /** Writes the anchor if there was no room for it after the last checkpoint: without it, the checkpoint frees nothing. */
+  /** Retries a manifest write that failed with ENOSPC. A checkpoint frees nothing until a manifest names it. */
   retryManifest(): void {
-    // The last checkpoint may end while the log closes, and ask for more.
+    // A checkpoint may finish while the log is closing, and request more.
     if (this.#options.refusal() !== undefined) return
     if ([...this.#entries.values()].some(isUnnamed)) this.recordFile()
   }
 
-  /** An anchor as it would be written now. The checkpoints that it names stay until `release`. */
+  /** Returns a manifest of the current state, without writing it. Its checkpoints are kept until `release`. */
   hold(): Manifest {
     const manifest = this.#makeManifest()
     this.#held.add(manifest)
@@ -336,15 +339,15 @@ export class Checkpoints {
       try {
         for (const id of this.#outdated.splice(0)) await this.#remove(id)
       } catch (error) {
-        // What a full volume does not remove now goes at the next start.
+        // If ENOSPC prevents the removal, the next startup does it.
         this.#onFailed(error)
       }
     })
   }
 
   /**
-   * Removes the copy of a checkpoint, the largest that can be spared, for a frame that nothing else has room for: it may free some. Once there is
-   * room again, a new checkpoint has two copies. Resolves with false if none is large enough.
+   * Last resort for a frame that fits nowhere else and may free space: removes the largest expendable checkpoint copy.
+   * A new checkpoint restores the redundancy once there is space. Resolves with false if no copy is large enough.
    */
   spareCopy(neededBytes: number): Promise<boolean> {
     const sparing = this.#saving.run(
@@ -356,9 +359,9 @@ export class Checkpoints {
     })
   }
 
-  /** For a log that is closed. Resolves when nothing is being written, and nothing is planned. */
+  /** Call after closing the log. Resolves when no write is in flight or scheduled. */
   async stop(): Promise<void> {
-    // A step may leave another for later, as checkpoints do with their anchor.
+    // A step may queue another: a checkpoint queues its manifest write.
     let last: unknown
     while (last !== this.#saving.settled) {
       last = this.#saving.settled
@@ -371,7 +374,7 @@ export class Checkpoints {
     for (const { retryTimer } of this.#entries.values()) retryTimer?.cancel()
   }
 
-  /** `named` is there if the checkpoint does not count yet. */
+  /** Returns `named` if the manifest write was deferred. The checkpoint takes effect when that resolves. */
   async #save(
     { container, entry, point }: Begun,
     state: readonly Buffer[],
@@ -385,7 +388,7 @@ export class Checkpoints {
       entry.nextBytes = entry.bytes
       if (point.sequence > entry.replay.sequence) entry.replay = point
       if (this.#copies.has(next)) entry.copyPause = undefined
-      // With each file of the log most containers make a checkpoint. Where there is room for all of them, they share an anchor.
+      // Most containers checkpoint when the log rolls over. With ample space they share one manifest write.
       if (this.#copies.has(next) && this.hasAmpleSpace) return { named: this.#nameLater(entry) }
       await this.#lendToManifest()
       if (!this.#copies.has(next)) await this.#writeCopy(next, state, entry)
@@ -403,7 +406,7 @@ export class Checkpoints {
     }
   }
 
-  /** Writes an anchor after the checkpoints that wait now, unless one has named this entry's by then. */
+  /** Queues a manifest write behind the waiting checkpoints. Skips it if another has named this checkpoint by then. */
   #nameLater(entry: Entry): Promise<void> {
     this.#isManifestDue = true
     return this.#saving.run(async () => {
@@ -418,7 +421,10 @@ export class Checkpoints {
     })
   }
 
-  /** Whoever frees room meanwhile may be the last for a long time to ask for checkpoints. */
+  /**
+   * Backs off and retries on a timer. Checkpoint requests are ignored during the back-off, and an idle store may never
+   * send another.
+   */
   #pause(entry: Entry, durationMs: number): void {
     const { clock, refusal, onRetry } = this.#options
     const retry = (): void => {
@@ -429,26 +435,27 @@ export class Checkpoints {
     entry.retryTimer = clock.setTimer(durationMs + RETRY_MS, retry, { weak: true })
   }
 
-  /** Writes only the first of its files if the volume has no room for both, and gives up copies for it as far as that helps. */
+  /** Writes a checkpoint. If both files do not fit, writes only the first, removing other copies if that helps. */
   async #write(next: CheckpointId, state: readonly Buffer[], entry: Entry): Promise<void> {
     const { run } = this.#options
     const bytes = lengthOf(state)
     const write = (files?: readonly [0]): Promise<void> =>
-      // A checkpoint may free files of the log.
+      // A checkpoint may free log files, so it may borrow from the reserve.
       run.reserve.lend(async () => {
         this.#checkRefusal()
-        // Otherwise checkpoints that do not count yet would fill the volume.
+        // Commit the previous checkpoint first, or uncommitted checkpoints would fill the volume.
         if (isUnnamed(entry)) await this.#manifest.run()
         try {
           await writeCheckpoint(run, next, state, files)
         } catch (error) {
           if (!isFull(error) || !this.#isManifestDue) throw error
-          // A quota may leave less than the volume has told. The anchor frees earlier checkpoints, and unlike the reserve costs no append.
+          // A quota may allow less than the volume reported. Writing the manifest frees older checkpoints and, unlike
+          // borrowing from the reserve, blocks no appends.
           await this.#manifest.run()
           await writeCheckpoint(run, next, state, files)
         }
       }, bytes)
-    // Those of others only if that frees files.
+    // Remove other containers' copies only if this checkpoint frees log files.
     const choice = ({ container }: Copy): boolean => container === next.container || this.#keepsFiles(entry)
     try {
       await write()
@@ -459,7 +466,7 @@ export class Checkpoints {
     await this.#sparing(() => write([0]), choice)
   }
 
-  /** Resolves with whether there may be room for so many bytes now. If even all copies are too little, they stay. */
+  /** Removes copies until `bytes` may fit, and resolves with whether they do. Removes none if all would not suffice. */
   async #spareFor(bytes: number, choice: (copy: Copy) => boolean): Promise<boolean> {
     const { freeBytes, run } = this.#options
     let missingBytes = bytes - ((await freeBytes()) ?? 0) - run.reserve.usableBytes
@@ -472,7 +479,7 @@ export class Checkpoints {
     return true
   }
 
-  /** Gives up one copy after the other while a write finds no room. */
+  /** Retries a write on ENOSPC, removing one checkpoint copy before each retry. */
   async #sparing(write: () => Promise<void>, choice?: (copy: Copy) => boolean): Promise<void> {
     for (;;)
       try {
@@ -482,7 +489,7 @@ export class Checkpoints {
       }
   }
 
-  /** Without it, a damaged byte would shut the container. But the volume may still be full. */
+  /** Best effort, since the volume may still be full. Without the copy, one corrupt byte quarantines the container. */
   async #writeCopy(id: CheckpointId, state: readonly Buffer[], entry: Entry): Promise<void> {
     try {
       await writeCheckpoint(this.#options.run, id, state, [1])
@@ -496,12 +503,12 @@ export class Checkpoints {
 
   #pauseForCopy(entry: Entry): void {
     const { copyPause: last } = entry
-    // The first one is over by the next attempt of `#pause`.
+    // The first back-off has ended by the time `#pause` retries.
     const durationMs = last === undefined ? RETRY_MS : Math.min(2 * last.durationMs, COPY_PAUSE_MS_MAX)
     entry.copyPause = { durationMs, untilMs: this.#options.clock.monotonicMs() + durationMs }
   }
 
-  /** A full volume ends nothing: the last checkpoint and anchor still count. */
+  /** An I/O error stops the log. ENOSPC does not: the previous checkpoint and manifest are still valid. */
   #onFailed(error: unknown): LogError {
     const failure = asLogError(error)
     if (failure.code === 'io') this.#options.writer.fail(failure)
@@ -513,7 +520,7 @@ export class Checkpoints {
     if (refusal !== undefined) throw refusal
   }
 
-  /** It frees the checkpoints before those that it names. */
+  /** Writes the manifest, using the reserve and checkpoint copies if necessary, because it frees older checkpoints. */
   #lendToManifest(): Promise<void> {
     return this.#sparing(() => this.#options.run.reserve.lend(() => this.#manifest.run()))
   }
@@ -550,7 +557,7 @@ export class Checkpoints {
     const entries: ManifestEntry[] = []
     for (const [container, entry] of this.#entries) {
       const { checkpoint, quarantinedAt } = entry
-      // It has logged nothing since, so a start need not look for its frames before this point, ever.
+      // The container has logged nothing since its checkpoint, so its replay can start at the end of the log.
       if (!needsReplay(entry) && quarantinedAt === undefined && entry.begun === undefined) entry.replay = end
       if (needsReplay(entry) || checkpoint > 0)
         entries.push({ container, checkpoint, replay: replayOf(entry, quarantinedAt ?? end), quarantinedAt })
@@ -559,7 +566,7 @@ export class Checkpoints {
   }
 }
 
-/** Whether the anchor on the disk may still name an earlier checkpoint. */
+/** Whether the manifest on disk may still name an earlier checkpoint. */
 function isUnnamed({ oldest, checkpoint }: Entry): boolean {
   return oldest < checkpoint
 }
@@ -568,7 +575,7 @@ function needsReplay({ container, replay }: Entry): boolean {
   return container.lastSequence >= replay.sequence
 }
 
-/** Where a start has to begin with the frames of a container that had none after `end`. */
+/** The replay point of a container that has no frames after `end`. */
 function replayOf(entry: Entry, end: LogPoint): LogPoint {
   return needsReplay(entry) ? entry.replay : end
 }

@@ -2,7 +2,7 @@ import { AssertionError } from '../../../base/assert.ts'
 import { DiskError } from '../../../base/host.ts'
 import { LogError } from '../durable-log.ts'
 
-/** The `LogError` that tells the users of the log about any failure. */
+/** Wraps any failure in the `LogError` that callers of the log expect. */
 export function asLogError(error: unknown): LogError {
   if (error instanceof LogError) return error
   if (error instanceof DiskError) {
@@ -18,7 +18,7 @@ export function isFull(error: unknown): boolean {
   return error instanceof DiskError && error.code === 'full'
 }
 
-/** For a file that another one can stand in for: one that the disk cannot even open counts as damaged, and has no bytes. */
+/** For redundant files: one that cannot be opened is treated as empty, and therefore as corrupt. */
 export function noBytesIfUnreadable(error: unknown): Buffer {
   if (error instanceof DiskError && error.code === 'io') return Buffer.alloc(0)
   throw error

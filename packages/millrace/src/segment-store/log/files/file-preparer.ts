@@ -1,10 +1,11 @@
 /**
- * Prepares the next log file while the current one is written: reuses a freed file, or writes zeros to a new one. The reserve is at least
- * as large as any log file, so the writer gets the new file only when there was room for both. On a full volume the next file is made in
- * the reserve, but not before a frame needs it. Then the preparer tries until there is room for the reserve and a file. Every other
- * failure ends the log.
+ * Preallocates the next log file while the current one is being written, by recycling a freed file or zero-filling a
+ * new one. If the log consumes files almost as fast as they can be zero-filled, and the volume has space for many more,
+ * the next file is sparse.
  *
- * If the log uses up files nearly as fast as zeros can be written, and the volume has room for many more, the next file is sparse.
+ * The reserve must be at least as large as any log file, so the writer gets a new file only if both fit. On a full
+ * volume the next file borrows from the reserve, but only once a frame needs it. The preparer then retries until the
+ * reserve and a file fit again. Any failure other than ENOSPC stops the log.
  */
 import { assert } from '../../../base/assert.ts'
 import { roundUp } from '../../../base/bytes.ts'
@@ -23,12 +24,12 @@ import type { SpareFile } from './log-file.ts'
 import { freeBytesOf, removeIfThere } from './files.ts'
 
 const SPARES_MAX = 2
-/** As many files must have room where one of them is sparse: then it is full long before the volume is. */
+/** A file may be sparse only if this many would fit, so that it fills up long before the volume does. */
 const SPARSE_AMONG = 16
 const RETRY_MS = 500
-/** What a file has left behind the frame for which it was made, if the volume has no room for a larger one. */
+/** Slack after the frame in a minimal file, which is used when a larger file does not fit. */
 const SMALL_FILE_REST_BYTES: number = 2 * PAGE_BYTES
-/** Between the largest small change, 256 KiB, and a usual part of compaction's copy, 512 KiB. */
+/** Between the largest small change (256 KiB) and a typical compaction chunk (512 KiB). */
 const SMALL_FRAME_BYTES_MAX: number = 384 * 1024
 
 export interface FilePreparerOptions {
@@ -37,13 +38,13 @@ export interface FilePreparerOptions {
   readonly fileNumber: number
   readonly fileBytesFirst: number
   readonly fileBytesMax: number
-  /** If the log uses up files faster than this share of the speed at which zeros can be written, the next ones are sparse. */
+  /** Files become sparse once the log consumes them faster than this fraction of the zero-fill speed. */
   readonly sparseFrom: number
-  /** Called when a file is ready, or when there is no room for one. */
+  /** Called when a file is ready, or when there is no space for one. */
   readonly onChange: () => void
-  /** The most that a file should take of a full volume, unless its first frame needs more. */
+  /** The largest size for a file on a full volume, unless its first frame needs more. */
   readonly bytesForFile: () => Promise<number>
-  /** Called when a frame waits for so many bytes, which there are not even without the reserve. Resolves with whether they were made free. */
+  /** Called when a frame needs `bytes` and even the reserve lacks them. Resolves with whether they were freed. */
   readonly onStuck: (bytes: number) => Promise<boolean>
   readonly onFailure: (error: unknown) => void
 }
@@ -54,21 +55,21 @@ export class FilePreparer {
   #fileNumber: number
   /** Size of the next file; doubles with each. */
   #fileBytes: number
-  /** Size of the largest frame that may come, and of the largest one that was accepted and waits for the file. */
+  /** Sizes of the largest frame that is expected, and of the largest accepted frame that is waiting for the file. */
   #expectedBytes = 0
   #waitingBytes = 0
   #ready: LogFile | undefined
   #making: Promise<void> | undefined
-  /** Bytes per millisecond at which zeros can be written to large files. Infinite until one is made. */
+  /** Zero-fill speed for large files, in bytes per millisecond. Infinite until one has been created. */
   #zerosRate = Number.POSITIVE_INFINITY
-  /** The log needs files faster than zeros can be written, or nearly so. */
+  /** The log consumes files about as fast as they can be zero-filled, or faster. */
   #isHurried = false
-  /** What the log was given last, and when. */
+  /** Size and time of the last file handed to the writer. */
   #taken: { readonly bytes: number; readonly atMs: number } | undefined
   #noSpace = false
   #isStuck = false
   readonly #stopping = new AbortController()
-  /** Aborted when another attempt to make a file may succeed. */
+  /** Aborted to end the back-off early, when a retry may succeed. */
   #pausing: AbortController | undefined
 
   constructor(options: FilePreparerOptions) {
@@ -87,7 +88,7 @@ export class FilePreparer {
     return this.#noSpace
   }
 
-  /** A frame waits for a file, and there is no room for one even without the reserve. */
+  /** A frame is waiting for a file that does not fit even with the reserve. */
   get isStuck(): boolean {
     return this.#isStuck
   }
@@ -96,14 +97,14 @@ export class FilePreparer {
     return this.#spares
   }
 
-  /** Starts to prepare a file with room for a frame of this size, unless there is one, and restores the reserve if it is short. */
+  /** Starts preparing a file for a frame of this size, unless one is ready. Also refills a short reserve. */
   prepare(frameBytes: number): void {
     this.#expectedBytes = Math.max(this.#expectedBytes, frameBytes)
     if (this.#making !== undefined || this.#stopping.signal.aborted || this.#isPrepared) return
     this.#making = this.#make().then(
       () => {
         this.#making = undefined
-        // A write may have drawn on the reserve since `#make` has looked, and its `prepare` was passed over.
+        // A write may have borrowed from the reserve since `#make` checked, and its `prepare` call was ignored.
         if (this.#options.run.reserve.isShort) this.prepare(0)
         this.#options.onChange()
       },
@@ -114,7 +115,7 @@ export class FilePreparer {
     )
   }
 
-  /** Prepares a file for a frame that was accepted: on a full volume, in place of the reserve. */
+  /** Prepares a file for an accepted frame, borrowing from the reserve if the volume is full. */
   need(frameBytes: number): void {
     if (frameBytes > this.#waitingBytes) {
       this.#waitingBytes = frameBytes
@@ -137,7 +138,7 @@ export class FilePreparer {
     return file
   }
 
-  /** Keeps a freed file for reuse, or removes it if it is too small, there are enough, or its room is needed. */
+  /** Keeps a freed file for recycling. Removes it if it is too small, there are enough spares, or space is short. */
   async release(spare: SpareFile): Promise<void> {
     const isWelcome = spare.bytes >= this.#fileBytes / 2 && !this.#options.run.reserve.isShort
     if (isWelcome && this.#spares.length < SPARES_MAX) this.#spares.push(spare)
@@ -145,12 +146,12 @@ export class FilePreparer {
     this.onSpace()
   }
 
-  /** The volume has more room than at the last attempt. */
+  /** Call when space was freed, to retry immediately. */
   onSpace(): void {
     this.#pausing?.abort()
   }
 
-  /** Gives up the room of files that have nothing yet. The next one is small. */
+  /** Frees space by removing the spare files and replacing a large prepared file with a small one. */
   async releaseSpares(): Promise<void> {
     while (await this.#removeSpare());
     const file = this.#ready
@@ -165,7 +166,7 @@ export class FilePreparer {
     this.prepare(0)
   }
 
-  /** Stops preparing and removes the file that is ready, because the next start creates its own. */
+  /** Stops preparing. Removes the prepared file, because recovery creates its own. */
   async stop(): Promise<void> {
     this.#stopping.abort()
     this.#pausing?.abort()
@@ -193,7 +194,7 @@ export class FilePreparer {
         if (!this.#isReadyFor(this.#expectedBytes)) await this.#provide(this.#fileBytes, this.#expectedBytes)
         this.#noSpace = false
         this.#isStuck = false
-        // Meanwhile a larger frame may have come, or a write may have drawn on the reserve.
+        // Meanwhile a larger frame may have arrived, or a write may have borrowed from the reserve.
         if (this.#isPrepared) return
       } catch (error) {
         if (!isFull(error)) throw error
@@ -202,7 +203,7 @@ export class FilePreparer {
     }
   }
 
-  /** Makes the next file, or the one that is ready large enough. `isLent` says that it may take the room of the reserve. */
+  /** Creates the next file, or grows the prepared one. With `isLent`, the file may take the reserve's space. */
   async #provide(fileBytes: number, frameBytes: number, isLent = false): Promise<void> {
     const file = this.#ready
     const bytes = sizeFor(frameBytes)
@@ -241,7 +242,7 @@ export class FilePreparer {
     this.#ready = made
   }
 
-  /** The best rate counts: what is written meanwhile slows others down, and no zeros are written once files are sparse. */
+  /** Keeps the best rate: concurrent writes distort a sample, and there are no new samples once files are sparse. */
   #recordZeros(rate: number): void {
     this.#zerosRate = this.#zerosRate === Number.POSITIVE_INFINITY ? rate : Math.max(this.#zerosRate, rate)
   }
@@ -252,7 +253,7 @@ export class FilePreparer {
     return ((await freeBytesOf(run)) ?? 0) >= SPARSE_AMONG * bytes
   }
 
-  /** Removes a file that was not used. If that is impossible now, the next file takes its place. */
+  /** Removes an unused file. If ENOSPC prevents that, the next file replaces it under the same number. */
   async #remove(file: LogFile): Promise<void> {
     this.#fileNumber = file.fileNumber
     await file.closeSlots()
@@ -261,20 +262,20 @@ export class FilePreparer {
     })
   }
 
-  /** There is no room for the next file, or none for the reserve beside it. */
+  /** Handles ENOSPC while creating the next file or growing the reserve to match it. */
   async #onFull(): Promise<void> {
     const { fileBytesFirst, run, clock } = this.#options
     if ((await this.#removeSpare()) || (await this.#dropReady())) return
     const isLarge = this.#fileBytes > Math.max(fileBytesFirst, sizeFor(this.#expectedBytes))
     if (this.#ready === undefined && isLarge && !run.reserve.isShort) {
-      // Half as much may still fit.
+      // Half the size may still fit.
       this.#fileBytes = Math.max(Math.floor(this.#fileBytes / 2 / PAGE_BYTES) * PAGE_BYTES, fileBytesFirst)
       return
     }
     if (this.#waitingBytes > 0 && !this.#isReadyFor(this.#waitingBytes)) await this.#useReserve()
     this.#noSpace = true
     this.#expectedBytes = this.#waitingBytes
-    // First: the writer may take the file and need the next one at once.
+    // Set before `onChange`, which may take the file and request the next one synchronously.
     this.#pausing = new AbortController()
     this.#options.onChange()
     if (this.#stopping.signal.aborted) return
@@ -294,7 +295,10 @@ export class FilePreparer {
     }
   }
 
-  /** Gives the room of a file that nothing waits for back to the reserve, if that makes it whole. The next file may be smaller. */
+  /**
+   * Removes the prepared file if it is sparse, or if no frame needs it and its space would refill the reserve. The next
+   * file may be smaller.
+   */
   async #dropReady(): Promise<boolean> {
     const file = this.#ready
     const { reserve } = this.#options.run
@@ -308,16 +312,17 @@ export class FilePreparer {
 
   async #useReserve(): Promise<void> {
     const { reserve } = this.#options.run
-    // The frame may find room elsewhere before there is a file.
+    // Take a snapshot: the frame may be written elsewhere before the file exists.
     const waitingBytes = this.#waitingBytes
-    // Each file keeps its last part unused. A copy would lose too much that way in small ones.
+    // The end of each file stays unused. Compaction would waste too much space that way with small files.
     const mostBytes = waitingBytes > SMALL_FRAME_BYTES_MAX ? reserve.fileBytes : reserve.smallFileBytes
-    // Little may be written to it, and the next frame needs room, too.
+    // The file may stay mostly empty, so leave space for the next one.
     const shareBytes = roundUp(reserve.usableBytes / 4, PAGE_BYTES)
     const usualBytes = Math.min(mostBytes, shareBytes, await this.#options.bytesForFile())
-    // A second large frame might not fit, and leave much of the file unused. So the first one gets a file that it fills.
+    // A second large frame might not fit and leave much of the file unused. So a large frame gets an exact fit.
     const isLarge = waitingBytes > reserve.fileBytes / 8
-    // Even a small file will do: this frame or the next one may free room. It keeps some pages for frames without blocks.
+    // A minimal file is better than none, because this frame or the next may free space. It has a few extra pages for
+    // frames without blocks.
     const leastBytes = sizeFor(waitingBytes) + SMALL_FILE_REST_BYTES
     const provide = (fileBytes: number): Promise<void> =>
       reserve.lend(() => this.#provide(fileBytes, waitingBytes, true))
@@ -334,7 +339,7 @@ export class FilePreparer {
   }
 }
 
-/** Size of a file that has room for a frame. */
+/** Size of the smallest file that holds a frame. */
 function sizeFor(frameBytes: number): number {
   return frameBytes === 0 ? 0 : roundUp(FIRST_FRAME_POSITION + frameBytes + LAST_MARKER_BYTES, PAGE_BYTES)
 }

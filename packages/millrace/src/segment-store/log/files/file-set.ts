@@ -1,6 +1,6 @@
 /**
- * The files of the log. When the log has moved on from a file, its index is written beside it. A file is freed when every start
- * would begin after it and no container has bytes in it.
+ * Tracks the log files. A file's index is written when the file is sealed. A file is freed once recovery would start
+ * after it and no container has live bytes in it.
  */
 import type { Clock } from '../../../base/host.ts'
 import type { BlockReader } from '../block-reader.ts'
@@ -17,7 +17,7 @@ export interface FileSetOptions {
   readonly clock: Clock
   readonly reader: BlockReader
   readonly preparer: FilePreparer
-  /** The first file that a start would read. */
+  /** The first file that recovery would read. */
   readonly oldestNeeded: () => FileNumber
   readonly onFailure: (error: unknown) => void
 }
@@ -39,12 +39,12 @@ export class FileSet {
     return [...this.#files.values()]
   }
 
-  /** Files that are not there, although containers have bytes in them. */
+  /** Missing files in which containers still have live bytes. */
   get missing(): readonly FileNumber[] {
     return [...this.#missing].filter(([, containers]) => containers.size > 0).map(([file]) => file)
   }
 
-  /** Size of the files from this one on that are full. */
+  /** Total size of the sealed files from `first` on. */
   bytesFrom(first: FileNumber): number {
     let total = 0
     for (const { fileNumber, sealed, bytes } of this.#files.values())
@@ -112,7 +112,7 @@ export class FileSet {
     }
   }
 
-  /** No further index is begun. */
+  /** Prevents further indexes from being written. */
   stop(): void {
     this.#stopping.abort()
   }
@@ -139,7 +139,7 @@ export class FileSet {
     if (run.reserve.isShort) await this.#trim(file)
     await retryWhenFull(clock, this.#stopping.signal, async () => {
       const { index } = file
-      // An index with gaps is not written: the next start makes it anew, and the damage may have been repaired by then.
+      // An incomplete index is not written. Recovery rebuilds it, and the corruption may have been repaired by then.
       if (index === undefined || index.corruption !== undefined) return
       if (!this.#isNeeded(file) || this.#stopping.signal.aborted) return
       file.users++
@@ -153,7 +153,10 @@ export class FileSet {
     this.#freeIfUnneeded(file)
   }
 
-  /** A small frame may get a file that the next one does not fit. A few such ends would take the room that a copy of compaction has counted on. */
+  /**
+   * Truncates the unused end of a sealed file. When the next frame does not fit, a file is sealed mostly empty, and a
+   * few such files would take the space that compaction is counting on.
+   */
   async #trim(file: LogFile): Promise<void> {
     const { run, preparer } = this.#options
     if (!this.#isNeeded(file) || this.#stopping.signal.aborted) return
@@ -185,7 +188,7 @@ export class FileSet {
     await file.closeSlots()
     await reader.forget(file.fileNumber)
     await retryWhenFull(clock, this.#stopping.signal, async () => {
-      // The index goes first, or a start might find it after its file was used again.
+      // Remove the index first, or recovery might find it after its file was recycled.
       await removeIfThere(run.disk, `${run.directory}/${indexName(file.fileNumber)}`)
       await preparer.release({ path: file.path, bytes: file.filledBytes })
     })

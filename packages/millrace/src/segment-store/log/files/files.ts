@@ -1,9 +1,9 @@
-/** What the log does with files as a whole: opens, reads, replaces and removes them. */
+/** Whole-file helpers: open, read, replace atomically, remove. */
 import { type Disk, DiskError, type File } from '../../../base/host.ts'
 import { tolerantRead } from '../../tolerant-read.ts'
 import { unfinishedName } from '../format/names.ts'
 
-/** A system call takes at most about a thousand pieces. */
+/** `writev` accepts about 1,000 buffers. */
 const PIECES_MAX = 900
 const BYTES_MAX = 1024 * 1024
 
@@ -12,10 +12,7 @@ export interface DiskDirectory {
   readonly directory: string
 }
 
-/**
- * Replaces a file as a whole or not at all: writes the new one under another name, syncs it, renames it, and syncs the
- * directory.
- */
+/** Replaces a file atomically and durably: write a temporary file, fsync, rename, fsync the directory. */
 export async function replaceFile(
   target: DiskDirectory,
   name: string,
@@ -25,7 +22,7 @@ export async function replaceFile(
   await target.disk.syncDirectory(target.directory)
 }
 
-/** The same without the last step: until the directory is synced, a power cut may bring back what was there before. */
+/** `replaceFile` without the directory fsync. Until the caller does that, a power cut may undo the rename. */
 export async function placeFile(
   { disk, directory }: DiskDirectory,
   name: string,
@@ -47,8 +44,8 @@ export async function placeFile(
 }
 
 /**
- * Takes each piece only when the earlier ones are written, so that a generator need not hold all of them in memory. After an empty one it writes
- * what it has: others get a turn meanwhile.
+ * Pulls pieces lazily, so that a generator need not hold them all in memory. An empty piece forces a write, which
+ * yields to the event loop.
  */
 async function writePieces(file: File, pieces: Iterable<Buffer>): Promise<void> {
   let position = 0
@@ -66,7 +63,7 @@ async function writePieces(file: File, pieces: Iterable<Buffer>): Promise<void> 
   if (batch.length > 0) await file.write(batch, position)
 }
 
-/** Creates a file, in place of one that an earlier attempt may have left. */
+/** Creates a file, replacing any leftover of an earlier attempt. */
 export async function createFresh(disk: Disk, path: string): Promise<File> {
   await removeIfThere(disk, path)
   return disk.open(path, 'create')
@@ -80,7 +77,7 @@ export async function removeIfThere(disk: Disk, path: string): Promise<void> {
   }
 }
 
-/** Undefined if the file is missing, or larger than a file of its kind can be. */
+/** Undefined if the file is missing or larger than `bytesMax`. */
 export async function readWholeFile(disk: Disk, path: string, bytesMax: number): Promise<Buffer | undefined> {
   try {
     return await withFile(disk, path, 'read', async (file) => {
@@ -103,7 +100,7 @@ export async function sizeOf(disk: Disk, path: string): Promise<number | undefin
   }
 }
 
-/** Undefined if the volume does not tell. Then nothing is refused for want of room before a write has found none. */
+/** Undefined if the volume does not report its size. The log then detects a full disk only by ENOSPC. */
 export async function freeBytesOf({ disk, directory }: DiskDirectory): Promise<number | undefined> {
   const space = await disk.space(directory).catch(() => undefined)
   return space?.totalBytes === 0 ? undefined : space?.freeBytes
@@ -119,7 +116,7 @@ async function readBytes(file: File, length: number): Promise<Buffer> {
   return bytes.subarray(0, await tolerantRead(file, bytes, 0))
 }
 
-/** Opens a file, and closes it once it has been used. */
+/** Opens a file for the duration of `use`. */
 export async function withFile<T>(
   disk: Disk,
   path: string,

@@ -1,4 +1,4 @@
-/** A file of the log, its header, and how it is created. */
+/** A log file, its header, and its creation. */
 import { crc32 } from 'node:zlib'
 import { assert } from '../../../base/assert.ts'
 import { readSafeInt64, writeSafeInt64 } from '../../../base/bytes.ts'
@@ -14,7 +14,7 @@ import type { Reserve } from './reserve.ts'
 /** The header has a page of its own. */
 export const FIRST_FRAME_POSITION: number = PAGE_BYTES
 
-/** The last page is kept for the mark that `close` writes. */
+/** The last page is reserved for the end marker that `close` writes. */
 export const LAST_MARKER_BYTES: number = PAGE_BYTES
 
 export class LogFile {
@@ -26,23 +26,23 @@ export class LogFile {
   index: MemoryIndex | undefined
   /** Where the next frame goes. */
   position: number = FIRST_FRAME_POSITION
-  /** The first bytes, up to the end of the last durable frame. They never change any more. */
+  /** End of the last durable frame. Bytes before it are immutable. */
   fixedBytes: number = FIRST_FRAME_POSITION
-  /** Blocks in its frames, with those that are not durable yet. */
+  /** Number of blocks, including those not yet durable. */
   blocks = 0
-  /** Writes whose frames have not been told yet that they are durable. */
+  /** Writes whose frames are not yet acknowledged. */
   writesRunning = 0
-  /** Reads and other uses under way; the file is not freed meanwhile. */
+  /** Reads and other operations in flight. The file is not freed meanwhile. */
   users = 0
-  /** Backups that may copy it; the file is not freed meanwhile. */
+  /** Backups that hold the file. It is not freed meanwhile. */
   holds = 0
-  /** The log has moved on, and writes no frame to it any more. */
+  /** The log has rolled past this file and writes no more frames to it. */
   sealed = false
-  /** Set by a start that finds no frame in it that counts. */
+  /** Set if recovery found no valid frame in the file. */
   isEmpty = false
-  /** What was not written yet takes no room on the volume, and so may find none. */
+  /** The unwritten part is not allocated, so a write to it may fail with ENOSPC. */
   readonly isSparse: boolean
-  /** Containers with bytes in it. */
+  /** Containers with live bytes in the file. */
   readonly pins: Set<number> = new Set()
   #bytes: number
 
@@ -57,17 +57,17 @@ export class LogFile {
     return this.#bytes
   }
 
-  /** The first bytes, which have their room. */
+  /** Length of the allocated prefix. */
   get filledBytes(): number {
     return this.isSparse ? Math.min(this.position, this.#bytes) : this.#bytes
   }
 
-  /** On a full volume, frames go only to files that have their room. */
+  /** On a full volume, frames go only to fully allocated files. */
   takesFrames({ reserve }: LogRun): boolean {
     return !this.isSparse || !reserve.isShort
   }
 
-  /** Makes an unused file larger. On a full volume it gives back what it has taken. */
+  /** Extends an unused file. On ENOSPC it is truncated back to its old size. */
   async grow(disk: Disk, bytes: number): Promise<void> {
     try {
       await withFile(disk, this.path, 'write', async (file) => {
@@ -82,15 +82,15 @@ export class LogFile {
   }
 
   /**
-   * Gives back the room from the last frames on, which could not be written. A file system that writes everything to a new place has room for
-   * them then. No further frames fit.
+   * Truncates the file at frames that could not be written, which frees the space that a copy-on-write file system
+   * needs to write them. No further frames fit afterwards.
    */
   async cut(disk: Disk, position: number): Promise<void> {
     this.#bytes = this.position + LAST_MARKER_BYTES
     await withFile(disk, this.path, 'write', (file) => file.truncate(position))
   }
 
-  /** Gives back the room behind the last mark of a sealed file. Resolves with whether there was any to give. */
+  /** Truncates a sealed file after its end marker. Resolves with whether that freed anything. */
   async trim(disk: Disk): Promise<boolean> {
     const bytes = Math.max(this.position, this.fixedBytes) + LAST_MARKER_BYTES
     if (this.isSparse || bytes >= this.#bytes) return false
@@ -107,7 +107,7 @@ export class LogFile {
     try {
       await file.writeDurable(pieces, position)
     } catch (error) {
-      // After a failed sync only a newly opened file tells the truth.
+      // After a failed fsync, the descriptor may report success for lost pages. Reopen the file.
       this.slots[slot] = undefined
       await file.close()
       throw error
@@ -120,7 +120,7 @@ export class LogFile {
     for (const slot of slots) await slot?.close()
   }
 
-  /** For the steps of a start that come after this file was made: if one fails, nobody else would close it. */
+  /** Closes this file if `step` fails. For startup steps, during which the file has no owner yet. */
   async orClose<T>(step: Promise<T>): Promise<T> {
     try {
       return await step
@@ -131,13 +131,13 @@ export class LogFile {
   }
 }
 
-/** A freed file that may become the next log file. */
+/** A freed file that can be recycled as the next log file. */
 export interface SpareFile {
   readonly path: string
   readonly bytes: number
 }
 
-/** What the files have in common that are written between a start and the next. */
+/** What all files of one epoch, from one startup to the next, have in common. */
 export interface LogRun {
   readonly disk: Disk
   readonly directory: string
@@ -153,19 +153,19 @@ export interface NewLogFile {
   readonly fileNumber: number
   /** The file is larger if what `fill` writes needs more. */
   readonly bytes: number
-  /** Whether the file is not filled with zeros: these double what the disk has to write, but make small writes faster. */
+  /** Skips zero-filling, which doubles the bytes written but makes small writes faster. */
   readonly isSparse?: boolean
-  /** Reused instead of writing zeros. Its old frames carry another file number, so they are never read. */
+  /** A file to recycle instead of zero-filling. Its old frames carry another file number, so they are ignored. */
   readonly spare?: SpareFile | undefined
-  /** Writes frames and a mark before the file gets its name, and resolves with the position of the mark. */
+  /** Writes frames and an end marker before the file is renamed into place. Resolves with the marker's position. */
   readonly fill?: (file: File) => Promise<number>
   /** Makes `createLogFile` remove the file and reject with the signal's reason. */
   readonly signal?: AbortSignal
 }
 
 /**
- * Creates a log file at its full size, so that a later write changes only data and no metadata of the file system. The file
- * gets its name when it is complete and synced. After a failure neither it nor the spare file is left.
+ * Creates a log file at its full size, so that later writes change no file system metadata. The file is renamed into
+ * place once it is complete and fsynced. A failure removes both it and the spare.
  */
 export async function createLogFile(run: LogRun, options: NewLogFile): Promise<LogFile> {
   const { disk, directory } = run
@@ -191,7 +191,7 @@ export async function createLogFile(run: LogRun, options: NewLogFile): Promise<L
   return made
 }
 
-/** Resolves with the position of the first frame to come, and the size of the file. */
+/** Resolves with the position of the next frame and the size of the file. */
 async function writeLogFile(
   run: LogRun,
   path: string,
@@ -200,7 +200,7 @@ async function writeLogFile(
   const { disk, directory } = run
   if (spare !== undefined) {
     await disk.rename(spare.path, path)
-    // Before the header changes, or a power cut might leave the new header under the old name.
+    // Make the rename durable first, or a power cut might leave the new header under the old name.
     await disk.syncDirectory(directory)
   }
   // An earlier attempt may have left a file of this name.
@@ -230,7 +230,7 @@ async function openSlots(run: LogRun, path: string): Promise<File[]> {
 
 const ZEROS: Buffer = Buffer.alloc(1024 * 1024)
 
-/** Zeros are synced in parts of this size, because one large sync would delay the writes of the log. */
+/** Zeros are fsynced in chunks of this size, because one large fsync would stall the log's own writes. */
 const SYNC_BYTES = 4 * 1024 * 1024
 
 async function writeZeros(

@@ -1,7 +1,7 @@
 /**
- * Room on the volume that appends cannot take: a file as large as the largest log file. When the volume is full, the file is cut
- * to make room for whatever frees some, such as truncations and checkpoints, and for what the log has accepted already. The log then
- * takes no appends until there is room for the whole reserve again.
+ * The reserve is a ballast file, as large as the largest log file, that holds disk space which appends cannot use. On a
+ * full volume it is truncated step by step to make space for frames already accepted and for operations that free
+ * space, such as truncations and checkpoints. The log refuses appends until the reserve is back at full size.
  */
 import { roundUp } from '../../../base/bytes.ts'
 import { DiskError, type File, type Random } from '../../../base/host.ts'
@@ -11,30 +11,30 @@ import { PAGE_BYTES } from '../format/frame.ts'
 import { RESERVE_NAME } from '../format/names.ts'
 import { createFresh, type DiskDirectory, removeIfThere, withFile } from './files.ts'
 
-/** File systems that compress do so in parts of this size at most. */
+/** Compressing file systems use blocks of at most this size, so a repeated random piece does not compress. */
 const PIECE_BYTES = 128 * 1024
-/** Log files that the reserve has room for: while one is written, others are emptied. */
+/** How many log files fit in the reserve: one is written while others are compacted. */
 const FILES = 4
-/** Parts in which it is given up. */
+/** The reserve is released in this many steps. */
 const PARTS = 16
 const FILE_BYTES_MIN = 4 * PAGE_BYTES
-/** Only a start may take the last part: it needs a new log file before it can free anything. */
+/** Only recovery may use the last bytes: it needs a new log file before it can free anything. */
 const START_BYTES = 8 * PAGE_BYTES
 
 export class Reserve {
   readonly #target: DiskDirectory
   readonly #random: Random
   readonly #path: string
-  /** Not zeros, for which some file systems take no room. */
+  /** Random bytes, because some file systems allocate no space for zeros. */
   #piece: Buffer | undefined
   #bytes = 0
-  /** The size that the file should have. */
+  /** The target size. */
   #wanted = 0
   #isShort = false
   #isStarted = false
-  /** Writes under way that need the room. */
+  /** Writes in flight that need the reserve's space. */
   #borrowers = 0
-  /** The file is changed by one caller after the other. */
+  /** Serializes changes to the file. */
   readonly #mutex = new Mutex()
   /** Called when `isShort` has changed. */
   onChange: () => void = () => undefined
@@ -45,7 +45,7 @@ export class Reserve {
     this.#path = `${target.directory}/${RESERVE_NAME}`
   }
 
-  /** The volume is full: the reserve is in use, or has not found room again. */
+  /** The reserve is below its target size, which means that the volume is full. */
   get isShort(): boolean {
     return this.#isShort
   }
@@ -58,7 +58,7 @@ export class Reserve {
     return this.#wanted
   }
 
-  /** What can be written in its place. */
+  /** Bytes that can still be released for other writes. */
   get usableBytes(): number {
     return Math.max(0, this.#bytes - this.#startBytes)
   }
@@ -67,30 +67,30 @@ export class Reserve {
     return this.#wanted - this.#bytes
   }
 
-  /** The part that is not kept for what frees room; negative once that needs all that is left. */
+  /** Bytes beyond the half that is kept for operations that free space. Negative once that half is in use. */
   get spareBytes(): number {
     return this.#bytes - this.#wanted / 2
   }
 
-  /** What small changes may take of it: they take whole files. */
+  /** Bytes available to small changes, which consume whole files. */
   get bytesForChanges(): number {
     return this.spareBytes - this.smallFileBytes
   }
 
-  /** Size of the log files that are made on a full volume. */
+  /** Size of the log files created on a full volume. */
   get fileBytes(): number {
     return Math.max(roundUp(this.#wanted / FILES, PAGE_BYTES), FILE_BYTES_MIN)
   }
 
   /**
-   * Size of the files for small frames. Small changes may take half of the reserve. To go on for ever they need room there for two files and the
-   * checkpoints, since a file is freed only after the next one was made.
+   * Size of the files for small frames. Small changes may use half of the reserve. To continue indefinitely they need
+   * space for the checkpoints and two files, since a file is freed only after the next one exists.
    */
   get smallFileBytes(): number {
     return Math.max(roundUp(this.fileBytes / 2, PAGE_BYTES), FILE_BYTES_MIN)
   }
 
-  /** Finds the reserve that an earlier process has left. It should have at least `wanted` bytes. */
+  /** Picks up the reserve left by an earlier process, and sets the target size to at least `wanted`. */
   async open(wanted: number): Promise<void> {
     this.#wanted = wanted
     const names = await this.#target.disk.list(this.#target.directory)
@@ -99,7 +99,7 @@ export class Reserve {
     this.#wanted = Math.max(wanted, this.#bytes)
   }
 
-  /** The start has succeeded, and the next one will need room, too. */
+  /** Call when recovery has succeeded, to set `START_BYTES` aside for the next one. */
   keepForStart(): void {
     this.#isStarted = true
   }
@@ -109,15 +109,15 @@ export class Reserve {
   }
 
   /**
-   * Makes the reserve whole, and at least as large as `bytes`. Rejects with `full` if there is no room; it then has at most its earlier
-   * size.
+   * Refills the reserve to at least `bytes`. Rejects with `full` if there is no space. The reserve is then no larger
+   * than its previous target.
    */
   grow(bytes: number): Promise<void> {
     return this.#mutex.run(async () => {
       const wanted = Math.max(bytes, this.#wanted)
       if (this.#bytes !== wanted)
         await this.#write(wanted).catch((error: unknown) => {
-          // Not even the file could be opened, or its name synced.
+          // Even opening the file or fsyncing its directory may have failed.
           if (isFull(error)) this.#setShort(this.#bytes < this.#wanted)
           throw error
         })
@@ -126,7 +126,7 @@ export class Reserve {
     })
   }
 
-  /** Makes the reserve whole, if there is room. */
+  /** Refills the reserve as far as space allows. */
   async restore(wanted: number = this.#wanted): Promise<void> {
     this.#wanted = wanted
     try {
@@ -137,8 +137,9 @@ export class Reserve {
   }
 
   /**
-   * Runs a write that must find room. If the volume is full, gives up a part of the reserve and runs the write again, until it succeeds or
-   * nothing is left: what the write does not need, another program may take. A large write should tell its size, or it runs many times.
+   * Runs a write that must not fail for lack of space. On ENOSPC, releases part of the reserve and retries, until the
+   * write succeeds or the reserve is empty. It is released in parts because another process may take any excess. Pass
+   * `bytes` for a large write to avoid many retries.
    */
   async lend<T>(write: () => Promise<T>, bytes = 0): Promise<T> {
     try {
@@ -179,11 +180,12 @@ export class Reserve {
         this.#setShort(this.#bytes < this.#wanted)
         await file.truncate(this.#bytes)
       })
-      // A power cut must not take it away: somebody else might use the room. A start may need even a part of it.
+      // The allocation must survive a power cut, or another process might take the space. Even a partial reserve may be
+      // what lets recovery run.
       await file.sync()
     } catch (error) {
       if (!isFull(error)) throw error
-      // Some file systems look for room only when they sync. Then nothing that was added counts, and the file has to be opened anew.
+      // With delayed allocation, ENOSPC appears only at fsync. Discard everything added, through a new descriptor.
       this.#bytes = before
       await withFile(disk, this.#path, 'write', (anew) => anew.truncate(before))
       throw error
@@ -197,7 +199,7 @@ export class Reserve {
     const piece = (this.#piece ??= this.#random.bytes(PIECE_BYTES))
     while (this.#bytes < end) {
       if (this.#borrowers > 0) throw new DiskError('full', this.#path, `The room of ${this.#path} is in use`)
-      // The part for the next start is taken page by page, so that a volume that is nearly full has most of it.
+      // Write the part for recovery page by page, so that a nearly full volume gets as much of it as possible.
       const from = this.#bytes % piece.length
       const most = this.#bytes < START_BYTES ? PAGE_BYTES : piece.length - from
       const length = Math.min(most, end - this.#bytes)
@@ -214,7 +216,7 @@ export class Reserve {
       if (left === 0) await removeIfThere(disk, this.#path)
       else await withFile(disk, this.#path, 'write', (file) => file.truncate(left))
       this.#bytes = left
-      // Some file systems free the room only then.
+      // Some file systems free the space only on fsync.
       if (this.usableBytes === 0) await disk.syncDirectory(directory)
     }
     this.#setShort(true)

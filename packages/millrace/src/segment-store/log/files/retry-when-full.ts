@@ -4,7 +4,7 @@ import { isFull } from './disk-failure.ts'
 
 const RETRY_MS = 500
 
-/** Runs an action again and again while it fails because the volume is full. Resolves with false if the signal is aborted first. */
+/** Retries an action while it fails with ENOSPC. Resolves with false if the signal is aborted first. */
 export async function retryWhenFull(
   clock: Clock,
   signal: AbortSignal,

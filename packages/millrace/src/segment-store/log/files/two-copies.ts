@@ -1,7 +1,7 @@
 /**
- * A file on which all others depend holds its content twice, each copy in pages of its own, so that damage to one of them harms
- * nothing. Two files would not do: after a crash they could differ, and the older one could need what was removed since. Older
- * versions wrote one copy.
+ * Files that the whole store depends on hold their content twice, in separate pages, so that one corrupt copy is
+ * harmless. Two separate files would not work: after a crash they could differ, and the older one could refer to files
+ * that have since been removed. Older versions wrote a single copy.
  */
 import { roundUp } from '../../../base/bytes.ts'
 import { isFull } from './disk-failure.ts'
@@ -13,13 +13,13 @@ export function writeTwice(target: DiskDirectory, name: string, content: Buffer)
   return replaceFile(target, name, [twice(content)])
 }
 
-/** The file as `writeTwice` would make it, for a backup. */
+/** The bytes that `writeTwice` would write, for a backup. */
 export function heldTwice(name: string, content: Buffer): HeldFile {
   const bytes = twice(content)
   return { name, bytes: bytes.length, content: bytes.toString('base64') }
 }
 
-/** Replaces a file that can be used as it is. On a full volume it stays, and the next start tries again. */
+/** Rewrites a file that is still usable. On a full volume the old file stays, and the next startup tries again. */
 export async function rewrite(target: DiskDirectory, name: string, content: Buffer): Promise<void> {
   try {
     await writeTwice(target, name, content)
@@ -29,15 +29,15 @@ export async function rewrite(target: DiskDirectory, name: string, content: Buff
 }
 
 export interface ReadEitherOptions<T> {
-  /** Of one copy. */
+  /** Maximum size of one copy. */
   readonly bytesMax: number
-  /** Returns undefined for anything but a whole and intact copy. */
+  /** Returns undefined unless the copy is complete and intact. */
   readonly decode: (copy: Buffer) => T | undefined
-  /** Only with it, a damaged file is written again: a backup may lie where nobody can write. */
+  /** If set, a corrupt file is repaired in place. Leave it unset for backups, which may be read-only. */
   readonly onRepair?: ((corruption: LogError) => void) | undefined
 }
 
-/** Reads the content from a copy that is intact. Undefined if neither is intact. */
+/** Decodes the first intact copy. Undefined if there is none. */
 export async function readEither<T>(
   target: DiskDirectory,
   name: string,
@@ -67,7 +67,7 @@ function twice(content: Buffer): Buffer {
   return bytes
 }
 
-/** What may be a copy: the whole file if an older version wrote it, or else its two parts. */
+/** Candidate copies: the whole file (the older, single-copy format), then each half. */
 function copiesIn(bytes: Buffer): Buffer[] {
   const second = roundUp(bytes.length / 2, PAGE_BYTES)
   if (bytes.length <= second) return [bytes]

@@ -1,9 +1,7 @@
 import { crc32 } from 'node:zlib'
 import type { Block } from '../durable-log.ts'
 
-/**
- * The checksum of a block also covers its container, extent and offset. So an intact block in the wrong place is detected.
- */
+/** A block's checksum also covers its container, extent and offset, which detects misdirected writes. */
 export function blockCrc(container: number, block: Block): number {
   return crc32(block.bytes, nameCrc(container, block))
 }

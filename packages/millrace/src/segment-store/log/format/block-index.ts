@@ -1,6 +1,6 @@
 /**
- * Finds the blocks of a log file. While the file is written, its index is in memory. Then it is stored in a file of its own
- * (docs/formats/log.md), and loaded when blocks are read.
+ * Locates the blocks of a log file. The index is in memory while the file is being written. It is then stored in a
+ * separate file (docs/formats/log.md) and loaded on demand.
  */
 import { crc32 } from 'node:zlib'
 import { assert } from '../../../base/assert.ts'
@@ -25,8 +25,8 @@ export interface BlockKey {
 }
 
 /**
- * One array per field, in the order of arrival. The entries of an extent are linked from the last to the first, because most
- * reads from a file that is still written want recent blocks.
+ * One array per field, in write order. An extent's entries are linked from newest to oldest, because most reads from
+ * the active file want recent blocks.
  */
 export class MemoryIndex {
   #corruption: LogError | undefined
@@ -38,7 +38,7 @@ export class MemoryIndex {
   #previous = new Int32Array(64)
   readonly #last = new Map<number, Map<number, number>>()
 
-  /** Set if blocks may be missing, because frames of the file are damaged. */
+  /** Set if blocks may be missing because frames of the file are corrupt. */
   get corruption(): LogError | undefined {
     return this.#corruption
   }
@@ -81,7 +81,7 @@ export class MemoryIndex {
     return undefined
   }
 
-  /** The contents of the index file, in pieces, so that they need not be in memory at once, with pauses between them. */
+  /** Yields the index file in pieces, which bounds memory and lets the event loop run in between. */
   *encode(options: { storeId: Buffer; fileNumber: number }): Generator<Buffer> {
     yield encodeIndexHeader({ ...options, count: this.#count })
     let crc = 0
@@ -111,7 +111,7 @@ export class MemoryIndex {
     }
   }
 
-  /** The entries of an extent by offset, which is nearly always the order of arrival. */
+  /** An extent's entries by offset, which is nearly always write order. */
   #chain(last: number): number[] {
     const chain: number[] = []
     for (let index = last; index !== -1; index = this.#previous[index]!) chain.push(index)
@@ -147,7 +147,7 @@ const PAUSE = Buffer.alloc(0)
 const HEADER_BYTES = 64
 const FOOTER_BYTES = 4
 const STORED_ENTRY_BYTES = 32
-/** So many entries take about a millisecond. */
+/** A piece takes about a millisecond to encode. */
 const PIECE_BYTES = 1024 * STORED_ENTRY_BYTES
 
 /** The last frame may take a log file beyond `FILE_BLOCKS_MAX`. */
@@ -186,7 +186,7 @@ export class StoredIndex {
     this.#entries = entries
   }
 
-  /** Undefined if the index is damaged or of another file. */
+  /** Undefined if the index is corrupt or belongs to another file. */
   static parse(bytes: Buffer, expected: { storeId: Buffer; fileNumber: number }): StoredIndex | undefined {
     if (bytes.length < HEADER_BYTES + FOOTER_BYTES) return undefined
     if (crc32(bytes.subarray(0, 60)) !== bytes.readUInt32BE(60)) return undefined
@@ -205,7 +205,7 @@ export class StoredIndex {
     return stored
   }
 
-  /** The contents of its file. */
+  /** The contents of the index file. */
   encode(options: { storeId: Buffer; fileNumber: number }): Buffer[] {
     const footer = Buffer.allocUnsafe(FOOTER_BYTES)
     footer.writeUInt32BE(crc32(this.#entries))
@@ -216,7 +216,10 @@ export class StoredIndex {
     return this.#entries.length
   }
 
-  /** The block that holds the byte. That is the last one that begins at or before it, unless bytes were copied to this file twice. */
+  /**
+   * The block that holds the byte. This is the last block that starts at or before it, unless compaction copied the
+   * same bytes to this file twice.
+   */
   find(key: BlockKey): IndexEntry | undefined {
     const count = this.#entries.length / STORED_ENTRY_BYTES
     const next = firstIndexWhere(count, (index) => this.#isAfter(index, key))

@@ -1,8 +1,9 @@
 /**
- * A frame on disk (docs/formats/log.md): header, table of blocks, metadata, bytes of the blocks, zeros up to the next page.
+ * The on-disk frame (docs/formats/log.md): header, block table, metadata, block bytes, zero padding to the next page.
  *
- * A start searches damaged files for frames, so a header must prove that it belongs where it was found: its checksum covers store,
- * file number and position. Frames of an earlier use of the file, or a copy of a log inside an event, are not taken for frames.
+ * Recovery scans corrupt files for frames, so a header must prove that it belongs where it was found. Its checksum
+ * covers the store id, file number and position. Stale frames in a recycled file, or a log stored inside an event, are
+ * therefore never mistaken for frames.
  */
 import { crc32 } from 'node:zlib'
 import { AssertionError, assert } from '../../../base/assert.ts'
@@ -10,7 +11,7 @@ import { readSafeInt64, roundUp, shortLived, writeSafeInt64 } from '../../../bas
 import { blockCrc } from './block-crc.ts'
 import { BLOCK_BYTES_MAX, type Frame, FRAME_BLOCKS_MAX, FRAME_BYTES_MAX } from '../durable-log.ts'
 
-/** Frames start at multiples of this, so that a torn write damages no earlier frame. */
+/** Frames are aligned to this, so that a torn write cannot corrupt an earlier frame. */
 export const PAGE_BYTES = 4096
 export const HEADER_BYTES = 128
 export const ENTRY_BYTES = 24
@@ -21,9 +22,12 @@ export const NO_CONTAINER = 0xffff_ffff
 const MAGIC = 0x4d72_4672
 const EXTENT_MAX = 2 ** 48 - 1
 
-/** A header alone, which carries a newer `durableThrough`. It has no sequence of its own, so losing one leaves no gap. */
+/**
+ * An end marker is a bare header that carries a newer `durableThrough`. It uses up no sequence, so losing one leaves no
+ * gap.
+ */
 const FLAG_MARKER = 1
-/** The mark written by `close`: no frame of this epoch follows. */
+/** The end marker written by `close`: no frame of this epoch follows. */
 const FLAG_LAST = 2
 const FLAGS_KNOWN = FLAG_MARKER | FLAG_LAST
 
@@ -34,15 +38,15 @@ export interface FrameHeader {
   /** Position of the header in its file. */
   readonly position: number
   readonly epoch: number
-  /** The first sequence of the epoch. Frames of earlier epochs with this sequence or a later one do not count. */
+  /** The first sequence of the epoch. Frames of earlier epochs are invalid from this sequence on. */
   readonly epochStart: number
-  /** Counts the frames of the whole log from 1, without gaps. A mark has the sequence of the next frame. */
+  /** Numbers all frames of the log from 1, without gaps. An end marker has the sequence of the next frame. */
   readonly sequence: number
-  /** Frames up to this sequence were synced when the header was made. */
+  /** Frames up to this sequence were fsynced when the header was built. */
   readonly durableThrough: number
-  /** Sequence of the container's previous frame; 0 if neither this process nor its start has seen one. */
+  /** Sequence of the container's previous frame; 0 if none was written or replayed by this process. */
   readonly containerPrevious: number
-  /** Container of the previous frame in the log. If that frame is lost, this tells whose it was. */
+  /** Container of the previous frame in the log. Identifies the owner if that frame is lost. */
   readonly previousContainer: number
   readonly blockCount: number
   readonly metadataBytes: number
@@ -66,7 +70,7 @@ export type FramePosition = Pick<
   | 'previousContainer'
 >
 
-/** Those that a mark has, too. */
+/** The fields that an end marker has too. */
 type HeaderPosition = Omit<FramePosition, 'container' | 'containerPrevious'>
 
 /** Checks that a frame is within the limits, and returns its length without padding. */
@@ -87,7 +91,7 @@ export function measureFrame(frame: Frame): number {
   return bytes
 }
 
-/** The header, followed by the table of blocks. */
+/** Encodes the header and the block table. */
 export function encodeHead(
   frame: Frame,
   place: FramePosition,
@@ -115,7 +119,7 @@ export function encodeHead(
   return head
 }
 
-/** A page that says only how far the log is durable. `page` may be an earlier mark that is no longer needed. */
+/** Encodes an end marker, a page that only records how far the log is durable. Pass `page` to reuse a buffer. */
 export function encodeMarker(
   place: HeaderPosition,
   options: { storeId: Buffer; last: boolean },
@@ -134,7 +138,7 @@ export function encodeMarker(
   return page
 }
 
-/** In two parts, so that the writer need not join them for each frame. Whoever has a whole header passes it as both. */
+/** Takes the header in two parts, to save an allocation per frame. A complete header can be passed as both. */
 export function writeHeader(
   target: Buffer,
   storeId: Buffer,
@@ -163,7 +167,7 @@ export function writeHeader(
   target.writeUInt32BE(crc32(target.subarray(8, HEADER_BYTES)), 4)
 }
 
-/** A quick look for those who search thousands of pages. */
+/** A cheap filter for scans over thousands of pages. */
 export function mayHaveHeader(source: Buffer, position: number): boolean {
   return source[position] === MAGIC >>> 24
 }
@@ -199,7 +203,7 @@ export function readHeader(
   return header
 }
 
-/** A header with the right checksum was written by this program. This catches its mistakes before memory is allocated. */
+/** A header with a valid checksum was written by Millrace. This catches bugs in it before memory is allocated. */
 function isValid(header: FrameHeader, fileBytes: number): boolean {
   const { epoch, epochStart, sequence, durableThrough, containerPrevious, totalBytes } = header
   if (epoch < 1 || epochStart < 1 || sequence < epochStart) return false
@@ -225,7 +229,7 @@ export function endOf(header: FrameHeader): number {
   return header.position + roundUp(header.totalBytes, PAGE_BYTES)
 }
 
-/** The last sequence that was given when the header was made. */
+/** The last sequence that had been assigned when the header was built. */
 export function lastSequence({ kind, sequence }: FrameHeader): number {
   return kind === 'frame' ? sequence : sequence - 1
 }
@@ -237,7 +241,7 @@ export interface TableEntry {
   readonly crc: number
 }
 
-/** Reads an entry of a table whose checksum is right. */
+/** Reads an entry from a table whose checksum has been verified. */
 export function readEntry(table: Buffer, position: number): TableEntry {
   const extent = readSafeInt64(table, position)
   const offset = readSafeInt64(table, position + 8)
@@ -255,7 +259,7 @@ export interface FrameBody {
   readonly metadata: Buffer
 }
 
-/** Splits what follows the header into its parts; undefined if it is damaged. */
+/** Splits the body into table and metadata; undefined if either is corrupt. */
 export function readBody(header: FrameHeader, body: Buffer): FrameBody | undefined {
   assert(body.length === bodyBytes(header), 'A body is as long as its header says')
   const table = body.subarray(0, header.blockCount * ENTRY_BYTES)

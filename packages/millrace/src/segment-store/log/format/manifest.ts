@@ -1,6 +1,6 @@
 /**
- * Tells a start which checkpoint of each container counts, and from where on to read its frames. Checkpoints and log files may
- * only be removed when an anchor that no longer needs them is durable.
+ * The manifest, stored in the file `anchor`, names each container's current checkpoint and the point from which to
+ * replay its frames. A checkpoint or log file may be removed only once a manifest that no longer needs it is durable.
  */
 import { crc32 } from 'node:zlib'
 import { readSafeInt64, writeSafeInt64 } from '../../../base/bytes.ts'
@@ -12,7 +12,10 @@ export interface LogPoint {
   readonly epoch: number
   readonly fileNumber: FileNumber
   readonly position: number
-  /** Sequence of the next frame. If a start has cut the frames after this point, a later epoch begins with a smaller one. */
+  /**
+   * Sequence of the next frame. If recovery discarded frames before this point, a later epoch begins with a smaller
+   * one.
+   */
   readonly sequence: number
 }
 
@@ -21,14 +24,14 @@ export interface ManifestEntry {
   /** Number of the checkpoint; 0 if there is none. */
   readonly checkpoint: number
   readonly replay: LogPoint
-  /** Set while the container cannot be rebuilt: where the log was when it was shut. It has no frames from there on. */
+  /** Set while the container is quarantined: the log position at which that began. It has no later frames. */
   readonly quarantinedAt?: LogPoint | undefined
 }
 
 export interface Manifest {
   /** All frames up to this sequence are durable. */
   readonly durableThrough: number
-  /** The end of the log when the anchor was made. Containers without an entry have frames only after it. */
+  /** The end of the log when the manifest was written. Containers without an entry have frames only after it. */
   readonly end: LogPoint
   readonly entries: readonly ManifestEntry[]
 }
@@ -42,7 +45,7 @@ const ENTRIES_MAX = 1_000_000
 export const MANIFEST_BYTES_MAX: number = HEADER_BYTES + ENTRIES_MAX * ENTRY_BYTES + FOOTER_BYTES
 
 export function encodeManifest(manifest: Manifest, storeId: Buffer): Buffer {
-  // A second entry of the same container has the point at which it was shut.
+  // The quarantine point is stored as a second entry for the same container.
   const entries = manifest.entries.flatMap((entry) =>
     entry.quarantinedAt === undefined ? [entry] : [entry, { ...entry, replay: entry.quarantinedAt }],
   )
@@ -62,7 +65,7 @@ export function encodeManifest(manifest: Manifest, storeId: Buffer): Buffer {
   return bytes
 }
 
-/** Undefined if the anchor is damaged or of another store. */
+/** Undefined if the manifest is corrupt or belongs to another store. */
 export function decodeManifest(bytes: Buffer, storeId: Buffer): Manifest | undefined {
   if (bytes.length < HEADER_BYTES + FOOTER_BYTES) return undefined
   if (readPreface(bytes, 'anchor') !== FORMAT_VERSION) return undefined
@@ -81,7 +84,7 @@ export function decodeManifest(bytes: Buffer, storeId: Buffer): Manifest | undef
   return { durableThrough: readSafeInt64(bytes, 32) ?? 0, end: readPoint(bytes, 40), entries }
 }
 
-/** The first file with frames of containers that are open. */
+/** The first file to replay for containers that are not quarantined. */
 export function oldestFile({ end, entries }: Manifest): FileNumber {
   const open = entries.filter(({ quarantinedAt }) => quarantinedAt === undefined)
   return Math.min(end.fileNumber, ...open.map(({ replay }) => replay.fileNumber))

@@ -1,4 +1,4 @@
-/** File names in the directory of a log. Files that are not complete end in `.new`; the next start removes them. */
+/** File names in the log directory. Incomplete files end in `.new`, and the next startup removes them. */
 export const MANIFEST_NAME = 'anchor'
 export const RESERVE_NAME = 'reserve'
 export const INDEX_SUFFIX = '.index'
@@ -14,7 +14,7 @@ export function indexName(fileNumber: number): string {
   return `${logName(fileNumber)}${INDEX_SUFFIX}`
 }
 
-/** A user who cannot put a missing log file back creates a file with this name, to go on without its frames. */
+/** An operator who cannot restore a missing log file creates a file of this name to continue without its frames. */
 export function abandonedName(fileNumber: number): string {
   return `${logName(fileNumber)}.lost`
 }
@@ -38,7 +38,7 @@ export interface LogDirectory {
   /** Ascending. */
   readonly fileNumbers: readonly number[]
   readonly indexes: ReadonlySet<number>
-  /** Files that a user has given up. */
+  /** Files that the operator has abandoned. */
   readonly abandoned: ReadonlySet<number>
   /** Names of checkpoints and their copies. */
   readonly checkpoints: readonly string[]
@@ -46,7 +46,7 @@ export interface LogDirectory {
   readonly unfinished: readonly string[]
 }
 
-/** Ignores names that are not of a log. */
+/** Ignores unrelated names. */
 export function parseNames(names: readonly string[]): LogDirectory {
   const fileNumbers: number[] = []
   const indexes = new Set<number>()

@@ -1,8 +1,8 @@
 import { crc32 } from 'node:zlib'
 
 /**
- * The first bytes of every file in the log: its kind and the version of its format. They are the same in all versions, so that
- * every version can tell a damaged file (wrong checksum) from a later format.
+ * The first bytes of every file in the log: its kind and format version. This layout never changes, so any version can
+ * tell a corrupt file (bad checksum) from a newer format.
  */
 export const PREFACE_BYTES = 16
 
@@ -24,7 +24,7 @@ export function writePreface(target: Buffer, kind: FileKind): void {
   target.writeUInt32BE(crc32(target.subarray(0, 12)), 12)
 }
 
-/** The version; undefined if the preface is damaged or of another kind. */
+/** The version; undefined if the preface is corrupt or of another kind. */
 export function readPreface(source: Buffer, kind: FileKind): number | undefined {
   if (source.length < PREFACE_BYTES || source.toString('latin1', 0, 8) !== MAGIC[kind]) return undefined
   if (source.readUInt32BE(12) !== crc32(source.subarray(0, 12))) return undefined

@@ -1,9 +1,9 @@
 /**
- * The containers during a start: gives them their checkpoints and frames, and finds out which of them have lost frames.
+ * Feeds containers their checkpoints and frames during recovery, and works out which containers have lost frames.
  *
- * Sequences are dense, so a missing one is a loss. Other frames tell whose loss it is: each frame names the container of the frame
- * before it, and the previous sequence of its own container. Containers whose chain of sequences is whole go on. Only where no
- * frame is left to tell, every container that may have lost one stays shut.
+ * Sequences are dense, so a gap means a lost frame. Its neighbours identify the owner: each frame names the container
+ * of the previous frame, and the previous sequence of its own container. Containers with an unbroken chain open
+ * normally. If no surviving frame identifies the owner, every possible owner is quarantined.
  */
 import type { Disk } from '../../../base/host.ts'
 import { hasCopy, readCheckpoint } from '../checkpoints/checkpoint-file.ts'
@@ -12,23 +12,23 @@ import type { ManifestEntry, LogPoint } from '../format/manifest.ts'
 import { ENTRY_BYTES, type FrameBody, type FrameHeader, NO_CONTAINER, readEntry } from '../format/frame.ts'
 
 export interface RecoveredContainer extends ManifestEntry {
-  /** Sequence of its last frame; 0 if the start has read none. */
+  /** Sequence of its last frame; 0 if recovery read none. */
   readonly lastSequence: number
   /** Size of the state in its checkpoint. */
   readonly checkpointBytes: number
-  /** Whether its checkpoint is there twice. */
+  /** Whether its checkpoint has a copy. */
   readonly hasCopy: boolean
-  /** Why it stays shut. */
+  /** Why it is quarantined. */
   readonly corruption: LogError | undefined
-  /** Those in which it has bytes. */
+  /** The files in which it has live bytes. */
   readonly files: readonly FileNumber[]
-  /** Its state, if it was shut and is whole again. */
+  /** Its state, if it was quarantined and has now been rebuilt. */
   readonly state: readonly Buffer[] | undefined
 }
 
 export interface RecoveredContainers {
   readonly containers: readonly RecoveredContainer[]
-  /** What holds for containers that the log does not know, if they may have lost frames. */
+  /** Set if containers that the log has no record of may have lost frames. Applies to each of them. */
   readonly unknown: Omit<RecoveredContainer, 'container'> | undefined
 }
 
@@ -55,10 +55,10 @@ export class RecoveringContainers {
   readonly #recover: (container: number) => ContainerRecovery
   readonly #end: LogPoint
   readonly #containers = new Map<number, Recovering>()
-  /** With the sequences whose containers are known. */
+  /** Each gap, with those of its sequences whose containers are known. */
   readonly #gaps = new Map<Gap, Set<number>>()
 
-  /** Containers without an entry in the anchor have frames only after its `end`. */
+  /** Containers without an entry in the manifest have frames only after its `end`. */
   constructor(
     recover: (container: number) => ContainerRecovery,
     { end, entries }: { end: LogPoint; entries: readonly ManifestEntry[] },
@@ -90,7 +90,7 @@ export class RecoveringContainers {
     }
   }
 
-  /** Takes each frame in order, with a `LogError` instead of a body that is damaged. */
+  /** Call for each frame in order, with a `LogError` in place of a corrupt body. */
   addFrame(header: FrameHeader, body: FrameBody | LogError): void {
     const { container, sequence } = header
     this.explain(header.containerPrevious, container)
@@ -105,7 +105,9 @@ export class RecoveringContainers {
     this.#gaps.set(gap, new Set())
   }
 
-  /** Notes that a sequence was a frame of this container. If it is missing, the container has lost it. */
+  /**
+   * Attributes a sequence to a container, and quarantines the container if it needs that frame and the frame is lost.
+   */
   explain(sequence: number, container: number): void {
     if (container === NO_CONTAINER) return
     for (const [gap, explained] of this.#gaps) {
@@ -123,14 +125,14 @@ export class RecoveringContainers {
     const containers = [...this.#containers.values()]
     for (const one of containers) {
       attempt(one, () => {
-        // An anchor for a container that opens again would hide what unknown ones may have lost.
+        // Reopening a container writes a new manifest, which would hide the possible loss of unknown containers.
         if (one.quarantinedAt !== undefined && unexplained !== undefined) throw unexplained
         one.files = [...one.recovery.end()]
         if (one.quarantinedAt !== undefined) one.state = one.recovery.state()
       })
       if (one.corruption === undefined) continue
       one.quarantinedAt ??= end
-      // Its last frames may be among those that are lost.
+      // Its last frames may be among the lost ones.
       one.lastSequence = one.quarantinedAt.sequence - 1
     }
     const unknown = {
@@ -152,9 +154,9 @@ export class RecoveringContainers {
       if (explained.size === gap.last - gap.first + 1) continue
       if (gap.last >= this.#end.sequence) unexplained ??= lossOf(gap, 'Frames of an unknown container are')
       for (const one of this.#containers.values()) {
-        // A later frame would have told of a loss.
+        // A later frame of this container would have revealed the loss.
         if (one.lastSequence > gap.last || one.replay.sequence > gap.last) continue
-        // One that is shut needs only the frames from its checkpoint up to that point, which may be none.
+        // A quarantined container needs only the frames between its checkpoint and its quarantine point.
         if (
           one.quarantinedAt !== undefined &&
           one.quarantinedAt.sequence <= Math.max(gap.first, one.replay.sequence)
@@ -194,7 +196,7 @@ function quarantine(container: Recovering, corruption: LogError): void {
   container.recovery.corrupt(corruption)
 }
 
-/** Runs a step of a recovery, unless the container is shut. */
+/** Runs a recovery step unless the container is quarantined, and quarantines it if the step finds corruption. */
 function attempt(container: Recovering, step: () => void): void {
   if (container.corruption !== undefined) return
   try {

@@ -1,6 +1,6 @@
 /**
- * Finds the frames of a log file in order. Where a frame should begin and none does, it tries every further page, so that it finds
- * the frames after a destroyed header, and skips zeros and frames of an earlier use of the file.
+ * Finds the frames of a log file in order. If there is no frame at the expected position, it probes every later page.
+ * That finds the frames after a corrupt header, and skips zeros and the stale frames of a recycled file.
  */
 import type { DiskError, File } from '../../../base/host.ts'
 import { tolerantRead } from '../../tolerant-read.ts'
@@ -18,10 +18,10 @@ import {
 import { FIRST_FRAME_POSITION } from '../files/log-file.ts'
 
 const WINDOW_BYTES = 256 * 1024
-/** Windows double while each begins where the last one ends, as with small frames, and in the unused rest of a file. */
+/** The window doubles up to this while reads are sequential, as with small frames or the unused end of a file. */
 const WINDOW_BYTES_MAX = 2 * 1024 * 1024
 
-/** With more bytes between two windows the frames are large, and most of what a larger one reads would be their blocks. */
+/** A larger gap between windows means large frames, where a bigger window would mostly read blocks for nothing. */
 const FOLLOWING_BYTES_MAX = 32 * 1024
 
 export interface ScannedFile {
@@ -37,13 +37,13 @@ export class FrameScanner {
   #windowStart = 0
   #windowBytes = 0
   #position: number
-  /** Pages in the window that cannot be read. */
+  /** Unreadable pages in the window. */
   readonly #unreadable = new Set<number>()
-  /** Whether `next` has skipped pages before the last header. */
+  /** Whether `next` skipped pages before the last header. */
   hasSkipped = false
-  /** How many of these cannot be read; 0 if the first of them can, because then no frame began there. */
+  /** How many skipped pages are unreadable; 0 if the first one is readable, because then no frame began there. */
   hiddenPages = 0
-  /** Why a part of the file cannot be read. */
+  /** The last read error, if any part of the file is unreadable. */
   unreadable: DiskError | undefined
 
   constructor(of: ScannedFile, position: number = FIRST_FRAME_POSITION) {
@@ -56,7 +56,7 @@ export class FrameScanner {
     return this.#position
   }
 
-  /** The header of the next frame or mark; undefined at the end of the file. */
+  /** The header of the next frame or end marker; undefined at the end of the file. */
   async next(): Promise<FrameHeader | undefined> {
     const { storeId, fileNumber, bytes: fileBytes } = this.#of
     this.hasSkipped = false
@@ -76,7 +76,7 @@ export class FrameScanner {
     return undefined
   }
 
-  /** Table and metadata of a frame, valid until the next call; undefined if they are damaged. */
+  /** Block table and metadata of a frame, valid until the next call; undefined if they are corrupt. */
   async body(header: FrameHeader): Promise<FrameBody | undefined> {
     const start = header.position + HEADER_BYTES
     const length = bodyBytes(header)

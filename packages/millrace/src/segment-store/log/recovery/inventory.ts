@@ -1,6 +1,6 @@
 /**
- * What a start finds in the directory of a log. A log of a later version stays as it is: nothing is written before all versions are checked, and
- * then only a damaged copy of the anchor is restored.
+ * Lists and validates the log directory at startup. A log written by a newer version stays untouched: nothing is
+ * written until all versions are checked, and then only to repair a corrupt copy of the manifest.
  */
 import type { Disk } from '../../../base/host.ts'
 import { tolerantRead } from '../../tolerant-read.ts'
@@ -25,10 +25,10 @@ export interface FoundFile {
   readonly fileNumber: number
   readonly path: string
   bytes: number
-  /** From the file's header or, if that is damaged, from its first frame; undefined if there is neither. */
+  /** From the file header or, if that is corrupt, from the first frame; undefined if neither is readable. */
   readonly header: LogHeader | undefined
   readonly hasIndex: boolean
-  /** Set when this start has read all from there on, and found no frame. Otherwise it would search the unused rest twice. */
+  /** Recovery has scanned from here to the end and found no frame. Saves a second scan of the unused end. */
   unusedFrom?: number
 }
 
@@ -85,7 +85,7 @@ async function checkVersion(
   const start = readStart(disk, path, PREFACE_BYTES)
   const isRedundant = kind === 'index' || kind === 'checkpoint'
   const version = readPreface(await (isRedundant ? start.catch(noBytesIfUnreadable) : start), kind)
-  // Damage is reported when the file is needed.
+  // Corruption is reported later, when the file is needed.
   if (version === undefined || version === FORMAT_VERSION) return
   throw new LogError(
     'unknown-version',
@@ -127,8 +127,8 @@ async function readManifest(options: InventoryOptions): Promise<Manifest> {
 }
 
 /**
- * A checkpoint stays until a durable anchor names a later one. So if only a later one is there, somebody has put an older anchor back, and a start
- * would remove what the last one names.
+ * Detects a stale manifest. A checkpoint is kept until a durable manifest names a later one. If only a later one
+ * exists, an old manifest was copied back, and recovery would delete the current checkpoints.
  */
 function checkAge(
   { directory }: InventoryOptions,
@@ -149,7 +149,9 @@ function checkAge(
   }
 }
 
-/** A new log gets its anchor before its first frame. So a log with a frame or a checkpoint has lost its anchor. */
+/**
+ * A new log writes its manifest before its first frame, so any frame or checkpoint proves that the manifest was lost.
+ */
 async function checkUnused(
   { disk, directory, storeId }: InventoryOptions,
   names: LogDirectory,

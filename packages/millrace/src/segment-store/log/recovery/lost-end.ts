@@ -1,6 +1,6 @@
 /**
- * When a start refuses to go on: the newest frames are missing or cannot be read, and going on would cut them for good. A user who cannot get
- * them back creates a file that gives them up.
+ * Cases in which recovery refuses to continue: the newest frames are missing or unreadable, and continuing would
+ * discard them permanently. An operator who cannot restore them abandons them by creating a `.lost` file.
  */
 import { LogError } from '../durable-log.ts'
 import type { Manifest } from '../format/manifest.ts'
@@ -10,11 +10,11 @@ import type { FoundFile, Inventory } from './inventory.ts'
 
 export type FoundLog = Pick<Inventory, 'files' | 'names'> & { readonly manifest: Manifest }
 
-/** The disk cannot read a place where frames were written that may be acknowledged. */
+/** The disk cannot read pages that may hold acknowledged frames. */
 export class HiddenFrames extends LogError {
-  /** The last of them. */
+  /** Sequence of the last affected frame. */
   readonly through: number
-  /** How many pages cannot be read. */
+  /** Number of unreadable pages. */
   readonly pages: number
 
   constructor({ path }: FoundFile, position: number, { through, pages }: { through: number; pages: number }) {
@@ -25,25 +25,28 @@ export class HiddenFrames extends LogError {
   }
 }
 
-/** Whether a user goes on without the end of the log. What they gave up earlier says nothing about the present end. */
+/**
+ * Whether the operator has abandoned the current end of the log. A `.lost` file for an older log file does not count.
+ */
 export function isAbandoned({ names, manifest }: FoundLog): boolean {
   return [...names.abandoned].some((fileNumber) => fileNumber >= manifest.end.fileNumber)
 }
 
 /**
- * The anchor tells of a frame in each file. If neither that frame nor anything of its file is there, the newest file is missing, and nothing else knows
- * what was in it. Going on without it would cut its frames for good, also for a user who can still put it back.
+ * Throws if the newest log file is missing. The manifest refers to a frame in every file, so the file is missing if
+ * neither that frame nor any part of the file exists. Continuing would discard its frames permanently, even if the
+ * operator could still restore it.
  */
 export function checkNewestFile(
   { files, manifest }: FoundLog,
   { directory, headers }: { directory: string; headers: readonly FrameHeader[] },
 ): void {
   const { fileNumber, epoch } = manifest.end
-  // A start that has begun a later epoch had all files.
+  // A recovery that began a later epoch had all the files.
   const isKnown = (file: FoundFile): boolean =>
     file.header !== undefined && (file.fileNumber === fileNumber || file.header.epoch > epoch)
   if (files.some(isKnown)) return
-  // An earlier epoch may have headers of frames that were cut, and whose sequences were used again.
+  // An earlier epoch may hold discarded frames whose sequences were reused.
   const isLast = (header: FrameHeader): boolean =>
     header.epoch >= epoch && lastSequence(header) >= manifest.durableThrough
   if (manifest.durableThrough === 0 || headers.some(isLast)) return

@@ -1,6 +1,6 @@
 /**
- * Reads the log from where the anchor says, gives the containers their frames, and makes the indexes that are missing. Where a
- * sequence is missing, `RecoveringContainers` finds out whose frame it was.
+ * Replays the log from the points in the manifest, passes the frames to their containers, and rebuilds missing indexes.
+ * `RecoveringContainers` attributes missing sequences to containers.
  */
 import type { Disk } from '../../../base/host.ts'
 import { type ContainerRecovery, type FileNumber, LogError } from '../durable-log.ts'
@@ -18,7 +18,7 @@ export interface ReplayOptions {
   readonly directory: string
   readonly storeId: Buffer
   readonly manifest: Manifest
-  /** By file number, with the file of the new epoch. */
+  /** Sorted by file number, including the new epoch's file. */
   readonly files: readonly FoundFile[]
   /** The end of the log. */
   readonly end: LogPoint
@@ -28,9 +28,9 @@ export interface ReplayOptions {
 }
 
 export interface ReplayedFile {
-  /** Undefined for a file that has its index beside it. */
+  /** Undefined if the file's index is on disk. */
   readonly index: MemoryIndex | undefined
-  /** None of its frames counts, so the file can go. */
+  /** The file has no valid frames and can be removed. */
   readonly isEmpty: boolean
 }
 
@@ -59,7 +59,7 @@ class Replay {
   #expectedAt: {
     readonly file: FoundFile
     readonly position: number
-    /** Of this file and those read since: if the frame is missing, it may have been in any of them. */
+    /** Indexes of this file and those read since. A missing frame may have been in any of them. */
     readonly indexes: MemoryIndex[]
   }
 
@@ -86,16 +86,17 @@ class Replay {
   }
 
   /**
-   * A point may lie after frames that a later start has cut. The next epoch then began with a smaller sequence, which is where
-   * the frames after the point begin.
+   * Adjusts a point that lies after frames that a later recovery discarded. The next epoch then began with a smaller
+   * sequence, and replay must start there.
    */
   #withoutCut(point: LogPoint): LogPoint {
     return { ...point, sequence: Math.min(point.sequence, this.#sequenceAfter(point.epoch)) }
   }
 
   /**
-   * Files are kept for a shut container up to this point. If it was shut at frame 12 while 10 and 11 were not synced, a later start has cut these or
-   * written them again, and only the file of that start says so. So that file has to be kept, too.
+   * Files are kept for a quarantined container up to the returned point. Suppose it was quarantined at frame 12 while
+   * 10 and 11 were not yet fsynced. A later recovery discarded or rewrote those two, and only that recovery's file
+   * records which. So that file must be kept too.
    */
   #keptUpTo(quarantinedAt: LogPoint): LogPoint {
     return this.#sequenceAfter(quarantinedAt.epoch) < quarantinedAt.sequence
@@ -103,12 +104,12 @@ class Replay {
       : quarantinedAt
   }
 
-  /** The first sequence of the later epochs. Frames of this epoch do not count from there on. */
+  /** The first sequence of any later epoch. From there on, frames of `epoch` are invalid. */
   #sequenceAfter(epoch: number): number {
     let first = Number.POSITIVE_INFINITY
     for (const { header } of this.#options.files)
       if (header !== undefined && header.epoch > epoch) first = Math.min(first, header.epochStart)
-    // The files that a container was shut after are kept, but perhaps none of the epoch in which that happened.
+    // A quarantined container's older files are kept, but all files of the epoch of its quarantine may be gone.
     for (const { quarantinedAt } of this.#options.manifest.entries)
       if (quarantinedAt !== undefined && quarantinedAt.epoch > epoch)
         first = Math.min(first, quarantinedAt.sequence)
@@ -131,7 +132,7 @@ class Replay {
       const positions = points
         .filter(({ fileNumber }) => fileNumber === file.fileNumber)
         .map(({ position }) => position)
-      // A file without an index is read from its start to make one. In all but the first one a container may need every frame.
+      // Only the first file can be read from the middle, and only if its index need not be rebuilt.
       const isBegunWithin = file.fileNumber === first && file.hasIndex
       const start = isBegunWithin ? Math.min(...positions) : FIRST_FRAME_POSITION
       await this.#readFile(file, { start, filledTo: Math.max(FIRST_FRAME_POSITION, ...positions) })
@@ -140,7 +141,7 @@ class Replay {
     onProgress({ doneBytes, totalBytes })
   }
 
-  /** There were frames at least up to `filledTo`. */
+  /** The file is known to have held frames at least up to `filledTo`. */
   async #readFile(file: FoundFile, { start, filledTo }: { start: number; filledTo: number }): Promise<void> {
     const { disk, storeId } = this.#options
     const index = file.hasIndex ? undefined : new MemoryIndex()
@@ -159,7 +160,7 @@ class Replay {
     this.#files.set(file.fileNumber, { index, isEmpty })
   }
 
-  /** `reached` is where the last frame or mark before `filledTo` ends. */
+  /** `reached` is the end of the last frame or end marker before `filledTo`. */
   async #readFrames(
     reading: Reading,
     { start, filledTo }: { start: number; filledTo: number },
@@ -174,7 +175,7 @@ class Replay {
       const header = position === file.unusedFrom ? undefined : await scanner.next()
       if (header === undefined || lastSequence(header) >= sequenceAfter) break
       if (scanner.hasSkipped) {
-        // What was skipped may have been a frame.
+        // The skipped pages may have held a frame.
         index?.addCorruption(holeAt(file, position))
         this.#expectedAt = { file, position, indexes }
       }
@@ -201,7 +202,7 @@ class Replay {
     this.#containers.addFrame(header, body)
   }
 
-  /** A frame or mark shows which sequences should have come before it. */
+  /** Detects a gap between the expected sequence and that of this frame or end marker. */
   #checkMissing({ sequence, previousContainer }: FrameHeader): void {
     if (sequence <= this.#expected) return
     this.#addGap(sequence - 1)
@@ -217,7 +218,7 @@ class Replay {
   }
 }
 
-/** Whether the file may have frames that are needed to rebuild a container that is shut. */
+/** Whether the file may hold frames that are needed to rebuild a quarantined container. */
 function isKeptFor({ replay: from, quarantinedAt }: ManifestEntry, fileNumber: FileNumber): boolean {
   return (
     quarantinedAt !== undefined && fileNumber >= from.fileNumber && fileNumber <= quarantinedAt.fileNumber

@@ -1,17 +1,20 @@
-/** Tells the copy of a log file that was damaged since from that of another file with the same name. */
+/**
+ * Distinguishes a backup copy of a log file that has since become corrupt from a copy of a different file of that name.
+ */
 import { tolerantRead } from '../../tolerant-read.ts'
 import { endOf, type FrameHeader, HEADER_BYTES, PAGE_BYTES, readHeader } from '../format/frame.ts'
 import { FrameScanner, type ScannedFile } from './frame-scanner.ts'
 import { isIntact } from './tail.ts'
 
 export interface FileCopy extends Pick<ScannedFile, 'file' | 'bytes'> {
-  /** Positions of pages that it lacks. */
+  /** Positions of the pages that the copy lacks. */
   readonly gaps: readonly number[]
 }
 
 /**
- * Whether a copy has all frames of a log file that are intact, as far as it goes, and none where the file has ended. Where else they differ, the file was
- * damaged since it was copied: perhaps nothing of it is left. False if the copy has no intact frame.
+ * Whether the copy, as far as it extends, matches every intact frame of the file and has no frame where the file has an
+ * end marker. Any other difference is then corruption of the file, possibly total. False if the copy has no intact
+ * frame.
  */
 export async function hasSameFrames(of: ScannedFile, copy: FileCopy): Promise<boolean> {
   for await (const { header, bytes } of intactFrames(of)) {
@@ -30,7 +33,7 @@ export async function hasSameFrames(of: ScannedFile, copy: FileCopy): Promise<bo
   return false
 }
 
-/** Whether a frame begins in these pages of a log file. Its header has a checksum of all that is in it. */
+/** Whether a frame begins in these pages of a log file. Its header checksums the whole frame. */
 export function hasFrame(pages: Buffer, first: Parameters<typeof readHeader>[1]): boolean {
   for (let at = 0; at + HEADER_BYTES <= pages.length; at += PAGE_BYTES) {
     const header = readHeader(pages.subarray(at, at + HEADER_BYTES), {
@@ -42,7 +45,7 @@ export function hasFrame(pages: Buffer, first: Parameters<typeof readHeader>[1])
   return false
 }
 
-/** With the marks. */
+/** Includes end markers. */
 async function* intactFrames(of: ScannedFile): AsyncGenerator<{ header: FrameHeader; bytes: Buffer }, void> {
   const scanner = new FrameScanner(of)
   for (let header = await scanner.next(); header !== undefined; header = await scanner.next()) {

@@ -4,7 +4,10 @@ import { MemoryIndex } from '../format/block-index.ts'
 import { blocksPosition } from '../format/frame.ts'
 import { FrameScanner, type ScannedFile } from './frame-scanner.ts'
 
-/** Makes the index of a log file from the tables of the frames that are intact. It is damaged if some are not: they may be repaired later. */
+/**
+ * Rebuilds a log file's index from its intact frames. If any frame is corrupt, the index is flagged, because the file
+ * may be repaired later.
+ */
 export async function scanIndex(of: ScannedFile): Promise<MemoryIndex> {
   const { path } = of.file
   const index = new MemoryIndex()

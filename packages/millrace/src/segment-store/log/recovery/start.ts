@@ -28,7 +28,7 @@ export interface StartedLog {
   /** The file that takes the next frames. */
   readonly file: LogFile
   readonly sealedFiles: readonly LogFile[]
-  /** The next start would begin to read here. */
+  /** The first file that the next recovery would read. */
   readonly oldestNeeded: FileNumber
   /** Sequence of the next frame. */
   readonly sequence: number
@@ -40,7 +40,8 @@ export interface StartedLog {
 
 export async function startLog(options: StartOptions): Promise<StartedLog> {
   await options.disk.makeDirectory(options.directory)
-  // A killed process may have left an anchor that a power cut can still undo, and what only the previous one needs is removed below.
+  // A killed process may have left a manifest that a power cut can still undo. Make it durable before removing files
+  // that only the previous manifest needs.
   await options.disk.syncDirectory(options.directory)
   const { reserve, fileBytesFirst } = options
   const inventory = await takeInventory(options)
@@ -51,20 +52,20 @@ export async function startLog(options: StartOptions): Promise<StartedLog> {
   const started = await (manifest === undefined
     ? createLog(options, files)
     : recoverLog(options, { ...inventory, manifest }))
-  // Not `Math.max` of all: a large store has more files than a call may have arguments.
+  // Not `Math.max(...sizes)`: a large store has more files than a call can take arguments.
   const largest = started.sealedFiles.reduce((most, { bytes }) => Math.max(most, bytes), started.file.bytes)
   await started.file.orClose(reserve.restore(largest))
   reserve.keepForStart()
   return started
 }
 
-/** If a user has given up the newest file, the log ends with the last frame that is there. */
+/** If the operator has abandoned the newest file, the log ends at the last frame that exists. */
 function withoutAbandoned({ names, manifest }: Inventory): Manifest | undefined {
   if (manifest === undefined || !names.abandoned.has(manifest.end.fileNumber)) return manifest
   return { ...manifest, durableThrough: 0 }
 }
 
-/** Removes what a crash left of files that were being made or removed. */
+/** Removes the leftovers of file creations and removals that a crash interrupted. */
 async function removeLeftovers(
   { disk, directory }: StartOptions,
   { names, manifest }: Inventory,
@@ -91,7 +92,7 @@ async function createLog(options: StartOptions, files: readonly FoundFile[]): Pr
   const run: LogRun = { ...options, epoch: 1, epochStart: 1 }
   const file = await createLogFile(run, { fileNumber, bytes: fileBytesFirst })
   const end = { epoch: 1, fileNumber, position: FIRST_FRAME_POSITION, sequence: 1 }
-  // The anchor comes last: a log without one never had a frame.
+  // Write the manifest last. A log without a manifest has then never held a frame.
   await file.orClose(
     writeTwice(run, MANIFEST_NAME, encodeManifest({ durableThrough: 0, end, entries: [] }, storeId)),
   )
@@ -121,13 +122,13 @@ async function recoverLog(
   const { containers, unknown } = replayed
   file.index = replayed.files.get(fileNumber)?.index
   file.blocks = file.index?.count ?? 0
-  // Earlier processes may have left holes in them.
+  // Treat these as sparse, since an earlier process may have created them so.
   const sealedFiles = old.map(({ fileNumber: number, bytes }) => {
     const sealed = new LogFile({ fileNumber: number, directory, bytes, isSparse: true })
     sealed.sealed = true
     sealed.fixedBytes = bytes
     sealed.index = replayed.files.get(number)?.index
-    // A file that seems empty may have had the frames that are lost.
+    // A file that looks empty may have held the lost frames.
     sealed.isEmpty = unknown === undefined && replayed.files.get(number)?.isEmpty === true
     return sealed
   })

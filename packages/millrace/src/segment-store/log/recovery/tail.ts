@@ -1,13 +1,13 @@
 /**
- * The end of the log after a crash. Frames up to `durableThrough` were synced. Later ones may be acknowledged or not, whole or
- * torn, and even whole ones may be only in the page cache. So before any container sees them, the frames that are whole and
- * follow without a gap are written again, to a new file of a new epoch. The others are cut.
+ * Recovers the tail of the log after a crash. Frames up to `durableThrough` were fsynced. Later frames may or may not
+ * be acknowledged, may be torn, and may exist only in the page cache. So before any container sees them, the intact
+ * frames that follow without a gap are rewritten to a new file of a new epoch. The rest are discarded.
  *
- * The new file gets its name when it is synced. Before that, a crash changes nothing that counts. After that, the next start finds the frames
- * there, and ignores their copies in the old files, because those are of an older epoch.
+ * The commit point is the rename of the new file, after its fsync. A crash before that loses no valid frame. After it,
+ * recovery reads the frames from the new file and ignores the originals, which belong to an older epoch.
  *
- * If the last file has few frames, all of them are written again, and the file is removed. Otherwise a program that opens the store
- * again and again, each time for a few events, would leave a file each time.
+ * If the last file has only a few frames, all of them are rewritten and the file is removed. Otherwise a short-lived
+ * application would leave one mostly empty file per run.
  */
 import { roundUp } from '../../../base/bytes.ts'
 import type { Disk, File } from '../../../base/host.ts'
@@ -39,26 +39,26 @@ import { createLogFile, FIRST_FRAME_POSITION, type LogFile, type LogRun } from '
 
 export interface NewEpoch {
   readonly run: LogRun
-  /** Begins with the frames that were written again, and takes the next ones. */
+  /** Starts with the rewritten frames, and receives new ones. */
   readonly file: LogFile
   /** Sequence of the last frame that is kept. */
   readonly sequenceLast: number
-  /** Its container. */
+  /** Container of that frame. */
   readonly lastContainer: number
-  /** The older files that are left. */
+  /** The older files that remain. */
   readonly files: readonly FoundFile[]
 }
 
 interface Tail {
   /** Frames up to this sequence stay where they are. */
   readonly durableThrough: number
-  /** The frames after it, without a gap. Their bodies may be damaged. */
+  /** The frames that follow without a gap. Their bodies may be corrupt. */
   readonly frames: readonly TailFrame[]
-  /** Set if the disk cannot read those that follow. */
+  /** Set if the frames after these are unreadable. */
   readonly hidden: HiddenFrames | undefined
-  /** So many of them were synced and must not be cut. */
+  /** How many of `frames` were fsynced and must not be discarded. */
   readonly synced: number
-  /** Container of the frame `durableThrough`. */
+  /** Container of frame `durableThrough`. */
   readonly lastContainer: number
 }
 
@@ -70,7 +70,7 @@ interface LastFile {
 interface FoundTail {
   readonly lastEpoch: number
   readonly found: readonly TailFrame[]
-  /** The frames that may not have been synced. */
+  /** The frames that may not have been fsynced. */
   readonly tail: Tail
   /** The last file with all its frames, if they are few. */
   readonly lastFile: LastFile | undefined
@@ -78,13 +78,13 @@ interface FoundTail {
   readonly unused: readonly FoundFile[]
 }
 
-/** A frame or a mark. */
+/** A frame or an end marker. */
 interface TailFrame {
   readonly file: FoundFile
   readonly header: FrameHeader
-  /** How many pages the disk cannot read where a frame before it should begin. */
+  /** Number of unreadable pages where an earlier frame should begin. */
   readonly hiddenBefore: number
-  /** Whether the mark that ended its write, or a later frame, comes next, as far as the disk can read. If not, the write was cut short. */
+  /** Whether an end marker, a later frame or an unreadable page follows directly. If not, the write was torn. */
   isWritten: boolean
 }
 
@@ -92,7 +92,7 @@ interface TailOptions extends Omit<LogRun, 'epoch' | 'epochStart'> {
   readonly fileBytesFirst: number
 }
 
-/** Writes the tail of the log to a new file, and removes files that are of no use then. */
+/** Rewrites the tail of the log to a new file, and removes the files that this makes obsolete. */
 export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<NewEpoch> {
   const { disk, reserve } = options
   const { files, manifest } = log
@@ -103,7 +103,8 @@ export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<N
     left.delete(file)
   }
   for (const file of unused) await remove(file)
-  // Before the new file, which is smaller if there is no room for both. Otherwise a later start might find none.
+  // Refill the reserve first, and let the new file shrink if both do not fit. Otherwise a later recovery might have no
+  // space at all.
   await reserve.restore()
   if (reserve.isShort && (await trimLastFile(disk, { found, tail }).catch(unlessImpossible)))
     await reserve.restore()
@@ -114,7 +115,7 @@ export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<N
   if (lastFile !== undefined) {
     const copied = await copy(lastFile.tail).catch(unlessImpossible)
     if (copied !== undefined) {
-      // At once: a process that is killed while it reads the log, again and again, must not leave a file each time.
+      // Remove it before replay: a process that is repeatedly killed during replay must not leave a file each time.
       await copied.file.orClose(remove(lastFile.file))
       return { ...copied, files: [...left] }
     }
@@ -129,9 +130,9 @@ export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<N
         rest = tailAfter(through, found, through)
         continue
       }
-      // One page is a bad sector. More may be a fault that passes, so nothing is decided then.
+      // One unreadable page is a bad sector. Several may be a transient fault, so refuse to decide.
       if (!(error instanceof HiddenFrames) || (error.pages > 1 && !isAbandoned(log))) throw error
-      // The frames stay where they are, with those before them, because a later start may be able to read them.
+      // Leave these frames and the earlier ones in place, because a later recovery may be able to read them.
       await syncFiles(disk, found)
       rest = tailAfter(error.through, found, error.through)
     }
@@ -139,29 +140,30 @@ export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<N
 }
 
 /**
- * Gives back what the last file with frames has not used: nothing is written there any more. Without that room, a volume that is full to the last
- * byte might have none for the new file. Resolves with false if there is nothing to give back.
+ * Truncates the unused end of the last file with frames. A completely full volume may need that space for the new file.
+ * Resolves with false if there is nothing to free.
  */
 async function trimLastFile(
   disk: Disk,
   { found, tail }: Pick<FoundTail, 'found' | 'tail'>,
 ): Promise<boolean> {
   const last = found.at(-1)
-  // Otherwise synced frames are missing, and may be behind it.
+  // Do not truncate while fsynced frames are missing: they may lie past the last readable frame.
   if (last === undefined || lastSequence(last.header) < tail.durableThrough) return false
   return shorten(disk, last.file, endOf(last.header))
 }
 
 /**
- * Removes frames and marks that tell of later frames than the last one that is kept. Otherwise only the files of the new epoch would say that these do not
- * count, and if those were lost, the frames would pass for theirs. Before the new file has its name, since later starts search only the last epoch.
+ * Truncates the frames and end markers that refer to sequences after `sequenceLast`. Otherwise only the new epoch's
+ * files would invalidate them, and if those files were lost, the discarded frames would pass for their contents. This
+ * must precede the rename of the new file, since later recoveries scan only the last epoch.
  */
 async function removeCut(disk: Disk, found: readonly TailFrame[], sequenceLast: number): Promise<void> {
   for (const { file, header } of found)
     if (lastSequence(header) > sequenceLast) await shorten(disk, file, header.position)
 }
 
-/** Resolves with false if the file is no longer than that. */
+/** Resolves with false if the file is already that short. */
 async function shorten(disk: Disk, file: FoundFile, bytes: number): Promise<boolean> {
   if (bytes >= file.bytes) return false
   await withFile(disk, file.path, 'write', async (opened) => {
@@ -173,15 +175,16 @@ async function shorten(disk: Disk, file: FoundFile, bytes: number): Promise<bool
 }
 
 /**
- * Writes frames that may not have been synced once more where they are, because the volume has no room for a copy. Resolves with the sequence of
- * the last one that is whole.
+ * Rewrites and fsyncs the tail frames in place, when the volume has no space for a copy. Resolves with the sequence of
+ * the last intact frame.
  */
 async function writeInPlace(disk: Disk, tail: Tail): Promise<number> {
   let through = tail.durableThrough
   for await (const { file, header, bytes } of intactFrames({ disk }, tail)) {
     await withFile(disk, file.path, 'write', async (opened) => {
       await opened.write([bytes], header.position).catch((error: unknown) => {
-        // Some file systems write everything to a new place. What they have taken already has its room.
+        // A copy-on-write file system may refuse the overwrite. The original write already has its space, so the fsync
+        // below suffices.
         if (!isFull(error)) throw error
       })
       await opened.sync()
@@ -191,7 +194,7 @@ async function writeInPlace(disk: Disk, tail: Tail): Promise<number> {
   return through
 }
 
-/** A process that was killed may have left the frames in the page cache alone. */
+/** A killed process may have left the frames only in the page cache. */
 async function syncFiles(disk: Disk, frames: readonly TailFrame[]): Promise<void> {
   for (const path of new Set(frames.map(({ file }) => file.path))) {
     const file = await disk.open(path, 'write')
@@ -203,14 +206,12 @@ async function syncFiles(disk: Disk, frames: readonly TailFrame[]): Promise<void
   }
 }
 
-/** There is no room, not even for this, or some frames are damaged. */
+/** Swallows ENOSPC and corruption, for steps that are optional. */
 function unlessImpossible(error: unknown): undefined {
   if (!isFull(error) && !(error instanceof LogError && error.code === 'damaged')) throw error
 }
 
-/**
- * Searches the files of the last epoch from the end, until it finds the frames that follow `durableThrough`.
- */
+/** Scans the files of the last epoch, newest first, until it finds the frames that follow `durableThrough`. */
 async function findTail(options: TailOptions, log: FoundLog): Promise<FoundTail> {
   const { files, manifest } = log
   const last = files.findLast((file) => file.header !== undefined)?.header
@@ -222,9 +223,10 @@ async function findTail(options: TailOptions, log: FoundLog): Promise<FoundTail>
     if (file.header !== undefined && file.header.epoch !== epoch) break
     const { frames, end, hiddenPages } = await readHeaders(options, file)
     const [next] = found
-    // Every write ends with a mark. So one page alone hides no frame after the last that was found. More may, and nobody knows whose.
+    // Every write ends with an end marker, so one unreadable page cannot hide a frame after the last one found. Several
+    // pages can, and the frame's container would be unknown.
     const isEndHidden = next === undefined && hiddenPages > 1
-    // Without a header, it had no frames that could be read a moment ago.
+    // The file had no readable frames a moment ago, so the disk is failing intermittently.
     const hasReturned = file.header === undefined && frames.length > 0
     if ((isEndHidden || hasReturned) && !isAbandoned(log))
       throw new HiddenFrames(file, end, { through: Number.POSITIVE_INFINITY, pages: hiddenPages })
@@ -235,7 +237,7 @@ async function findTail(options: TailOptions, log: FoundLog): Promise<FoundTail>
     if (frames.some(({ header }) => header.kind === 'frame' && header.sequence <= durableThrough + 1)) break
   }
   checkNewestFile(log, { directory: options.directory, headers: found.map(({ header }) => header) })
-  // If the last durable frame is missing, it may be in a file that only seems unused.
+  // If the last durable frame is missing, it may be in a file that only looks unused.
   const isWhole = durableThrough === 0 || found.some(({ header }) => lastSequence(header) === durableThrough)
   const tail = tailAfter(durableThrough, found, durableThrough)
   const lastFile = sparseLastFile(options, { manifest, found, durableThrough })
@@ -243,8 +245,8 @@ async function findTail(options: TailOptions, log: FoundLog): Promise<FoundTail>
 }
 
 /**
- * Undefined if the last file has many frames or lacks some. It also stays if a container was shut after its first frame: what such a
- * container had is kept only in files up to that point.
+ * The last file, if it is worth rewriting entirely. Undefined if it has many frames or lacks some. Also undefined if a
+ * container was quarantined after the file's first frame, since only files up to that point are kept for it.
  */
 function sparseLastFile(
   { fileBytesFirst }: TailOptions,
@@ -258,7 +260,7 @@ function sparseLastFile(
   if (first === undefined || found.some(({ file }) => file !== first.file)) return undefined
   const { position, sequence } = first.header
   if (position !== FIRST_FRAME_POSITION || sequence > durableThrough + 1) return undefined
-  // Each has a page at least, and there may be tens of thousands.
+  // Cheap early exit: each frame takes at least a page, and there may be tens of thousands.
   if ((durableThrough - sequence) * PAGE_BYTES > fileBytesFirst / 2) return undefined
   if (
     manifest.entries.some(
@@ -275,7 +277,7 @@ function bytesOf(frames: readonly TailFrame[]): number {
   return frames.reduce((total, { header }) => total + endOf(header) - header.position, 0)
 }
 
-/** The tail that begins after a frame. Frames up to `durableThrough` were synced. */
+/** The tail that follows frame `sequenceBefore`. Frames up to `durableThrough` were fsynced. */
 function tailAfter(sequenceBefore: number, found: readonly TailFrame[], durableThrough: number): Tail {
   const frames: TailFrame[] = []
   let hidden: HiddenFrames | undefined
@@ -286,7 +288,7 @@ function tailAfter(sequenceBefore: number, found: readonly TailFrame[], durableT
     if (kind === 'frame' && sequence === sequenceBefore) lastContainer = container
     const next = sequenceBefore + 1 + frames.length
     if (sequence > next) {
-      // Each of them has a page of its own. If one of these can be read, it was not written.
+      // Each frame starts a page. With fewer unreadable pages than missing frames, some frame was never written.
       const { file, header, hiddenBefore: pages } = one
       if (sequence - next <= pages)
         hidden = new HiddenFrames(file, header.position, { through: sequence - 1, pages })
@@ -298,7 +300,7 @@ function tailAfter(sequenceBefore: number, found: readonly TailFrame[], durableT
   return { durableThrough: sequenceBefore, frames, hidden, synced, lastContainer }
 }
 
-/** Also tells where the next frame would begin, and how many pages from there on cannot be read. */
+/** Also returns where the next frame would begin, and how many pages from there on are unreadable. */
 function readHeaders(
   { disk, storeId }: TailOptions,
   file: FoundFile,
@@ -320,7 +322,7 @@ function readHeaders(
   })
 }
 
-/** Rejects with `damaged` if frames that were synced cannot be copied; then nothing has changed. */
+/** Rejects with `damaged`, having changed nothing, if fsynced frames cannot be copied. */
 async function copyTail(
   options: TailOptions,
   {
@@ -353,7 +355,7 @@ async function copyTail(
       lastContainer = header.container
     }
     if (kept < tail.synced) throw new LogError('damaged', 'Frames of the last file are damaged')
-    // True once the file has its name, and until then no start reads it.
+    // This becomes true when the file is fsynced and renamed, and recovery does not read it before then.
     const durableThrough = tail.durableThrough + kept
     await removeCut(run.disk, found, durableThrough).catch(unlessImpossible)
     const sequence = durableThrough + 1
@@ -376,12 +378,12 @@ async function copyTail(
   }
   const file = await create(options.fileBytesFirst)
     .catch(orSmaller(() => run.reserve.fileBytes))
-    // Even the smallest will do: without it, the store could not be opened, and nothing deleted.
+    // Fall back to the smallest file. Without one the store cannot open, so nothing could be deleted.
     .catch(orSmaller(() => 0))
   return { run, file, sequenceLast: tail.durableThrough + kept, lastContainer }
 }
 
-/** Reads whole frames up to the first that is damaged. Throws `HiddenFrames` if that may be the fault of the disk. */
+/** Reads frames up to the first corrupt one. Throws `HiddenFrames` if an unreadable page may be the only fault. */
 async function* intactFrames(
   { disk }: Pick<LogRun, 'disk'>,
   { frames, hidden }: Tail,
@@ -409,7 +411,7 @@ async function* intactFrames(
   }
 }
 
-/** What touches one of the pages that begin at `unread` in the bytes may be intact. */
+/** Verifies a frame's checksums. Parts that overlap a page in `unread` (offsets into `bytes`) are presumed intact. */
 export function isIntact(header: FrameHeader, bytes: Buffer, unread: readonly number[] = []): boolean {
   const isUnread = (start: number, length: number): boolean =>
     unread.some((page) => page < start + length && start < page + PAGE_BYTES)
