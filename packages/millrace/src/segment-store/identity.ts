@@ -72,12 +72,12 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
       throw new DiskError(
         'exists',
         directory,
-        `The store in ${directory} has ${known.containers} containers, which cannot be changed to ${options.containers}. Leave the setting out`,
+        `The store in ${directory} has ${known.containers} containers, which cannot be changed to ${options.containers}. Remove the setting`,
       )
     if (names.includes(BEGUN_NAME) && !(await hasLog(host.disk, directory)))
       throw new LogError(
         'damaged',
-        `${directory}/log is missing or empty, and with it all events of the store. Put it back or restore a backup. To begin anew, empty ${directory}`,
+        `${directory}/log is missing or empty, so the store has no events. Put it back or restore a backup. To start a new store, empty ${directory}`,
         { path: `${directory}/log` },
       )
     if (version < VERSION) await rewrite({ disk: host.disk, directory }, IDENTITY_NAME, encode(known))
@@ -86,7 +86,7 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
   if (await hasLog(host.disk, directory))
     throw new LogError(
       'damaged',
-      `${directory} holds a log, but the file ${directory}/${IDENTITY_NAME} that says whose it is is missing; put it back, or choose another directory. If a restore was cut short there, empty the directory and restore again`,
+      `${directory} has a log, but its identity file ${directory}/${IDENTITY_NAME} is missing. Put it back or choose another directory. If a restore was interrupted, empty the directory and restore again`,
       { path: `${directory}/${IDENTITY_NAME}` },
     )
   refuseNew(names, options)
@@ -115,7 +115,7 @@ function refuseNew(names: readonly string[], { directory, mustExist }: IdentityO
     throw new DiskError(
       'exists',
       directory,
-      `${directory} has other files and no store, for example ${other}. Choose an empty folder, or a new one below it`,
+      `${directory} is not a store and contains other files, such as ${other}. Choose an empty directory or a new subdirectory`,
     )
 }
 
@@ -162,10 +162,10 @@ export async function readIdentity(
   const start = await readStart(disk, path, BYTES)
   const version = start.length < BYTES || !hasMagic(start) ? VERSION : start.readUInt32BE(8)
   if (version <= VERSION)
-    throw new LogError('damaged', `${path} is damaged. Put the file back from a copy`, { path, position: 0 })
+    throw new LogError('damaged', `${path} is corrupt. Restore the file from a backup`, { path, position: 0 })
   throw new LogError(
     'unknown-version',
-    `${path} is of version ${version}, this Millrace knows versions up to ${VERSION}; nothing was changed`,
+    `${path} has format version ${version}, but this Millrace supports only up to ${VERSION}. Upgrade Millrace; nothing was changed`,
     { path, position: 8 },
   )
 }

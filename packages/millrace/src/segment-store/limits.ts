@@ -2,13 +2,13 @@
 import { assert } from '../base/assert.ts'
 import { FRAME_BYTES_MAX } from './log/durable-log.ts'
 
-/** Pravega's default is 4; 16 leave room to spread over cores and machines. Fixed when a store is made. */
+/** Pravega's default is 4; 16 allow spreading over cores and machines later. Fixed when a store is created. */
 export const CONTAINERS_DEFAULT = 16
 
-/** A frame that has reached this size takes no more operations: large enough to amortise a sync, small enough to share one. */
+/** A frame of this size accepts no more operations: large enough to amortise an fsync, small enough to share one. */
 export const FRAME_BYTES_TARGET: number = 1024 * 1024
 
-/** A system call writes about 1000 buffers; each piece of event bytes is one. */
+/** `writev` accepts about 1,000 buffers, and each piece of event bytes takes one. */
 export const FRAME_PIECES_MAX = 800
 
 /** One append. Pravega's clients stay below 10 MiB: a batch of 2 MiB, or one event of 8 MiB. */
@@ -18,47 +18,48 @@ assert(
   'The largest append fits into a frame that is nearly full, with its table of blocks',
 )
 
-/** A small change, which a full volume still takes: the state of a reader group with thousands of segments. */
+/** The largest change that a full volume still accepts: the state of a reader group with thousands of segments. */
 export const SMALL_CHANGE_BYTES_MAX: number = 256 * 1024
 
-/** Memory that an operation takes until it is durable, besides its bytes. It bounds the number of appends that have none. */
+/** Memory overhead of an operation until it is durable. This bounds the number of empty appends in flight. */
 export const OPERATION_BYTES = 512
 
-/** Memory for a part of a segment that was merged or deleted, until that is durable. A segment may have hundreds of thousands. */
+/** Memory for each merged or deleted run until the operation is durable. A segment may have hundreds of thousands. */
 export const PART_BYTES = 100
 
 /**
- * Parts that merges may link, a third of a second of a start, before a container makes a checkpoint. A merge takes a few bytes of the log
- * however many parts it passes on, so the size of the log does not tell. A container with a large state waits for as many as that has bytes.
+ * Runs that merges may link before the container checkpoints, about a third of a second of recovery. Log size cannot
+ * trigger this, because a merge logs a few bytes however many runs it links. A container with a large state waits for
+ * one run per byte of state.
  */
 export const LINKED_PER_CHECKPOINT = 1_000_000
 
 /**
- * Merged segments that a segment may have in it and still be merged itself. Each such merge goes through all of them, and one request may ask for many.
- * The segments that known clients merge, those of transactions and large events, have none.
+ * Maximum runs in the source of a merge. A merge visits every run, and one request may contain many merges. The sources
+ * that known clients use, transactions and large events, have none.
  */
 export const RUNS_OF_SOURCE_MAX = 100
-/** Those of all sources in one request of a client. */
+/** Maximum runs in all sources of one client request. */
 export const RUNS_OF_BATCH_MAX = 10_000
 
-/** Stretches of bytes that a container gives up at once: they take a few milliseconds. So many of their ranges count as one more. */
+/** Extent ranges released per time slice, a few milliseconds. `RANGES_PER_RELEASE` file ranges count as one more. */
 export const RELEASED_PER_STEP = 1000
 export const RANGES_PER_RELEASE = 10
 
-/** Compaction waits for a sync after so many bytes, so that it does not crowd out what clients write. */
+/** Compaction waits for an fsync after this many bytes, so that it does not crowd out client writes. */
 export const MOVE_BYTES_TARGET: number = 512 * 1024
 export const MOVE_READS_CONCURRENCY = 16
 
 /**
- * Merges copy a segment of up to this size, if it is in memory, instead of linking it. A link takes some 700 bytes of memory for
- * as long as the bytes are there, and thousands of small pieces are slow to read.
+ * A merge copies a cached source of up to this size instead of linking it. A link costs about 700 bytes of memory for
+ * the life of the data, and thousands of small pieces are slow to read.
  */
 export const MERGE_COPY_BYTES_MAX: number = 64 * 1024
 
-/** Merges copy nothing while so many frames of the container wait for the log: one request may merge thousands of segments. */
+/** Merges stop copying while this many frames are queued: one request may merge thousands of segments. */
 export const MERGE_COPY_FRAMES_MAX = 16
 
-/** One answer to a read, as in Pravega. */
+/** Maximum size of a read reply, as in Pravega. */
 export const READ_BYTES_MAX: number = 2 * 1024 * 1024
 
 /** One answer to a read while replies on their way take all memory that they may: copied, so that it holds nothing else. */
@@ -78,10 +79,10 @@ export const READS_MAX = 4_000
 export const READS_OF_ALL_MAX = 50_000
 export const READS_FEW = 10
 
-/** Reads of bytes that are there, which one connection may have under way. With more, the server takes no further requests from it. */
+/** Reads of existing bytes that one connection may have in flight. Beyond that, the server stops reading from it. */
 export const READS_IN_FLIGHT_MAX: number = 1000
 
-/** Items of one request or answer about a table, or merges in one request: a thousand take some milliseconds. */
+/** Items in one table request or reply, or merges in one request. A thousand take a few milliseconds. */
 export const ITEMS_MAX = 10_000
 
 /** Memory that a writer takes while the segment of its transaction is created. */
@@ -93,24 +94,24 @@ export const ITEM_BYTES = 256
 /** Memory of requests that one connection has open. With more, the server reads no further ones. */
 export const CONNECTION_BYTES_MAX: number = 16 * 1024 * 1024
 
-/** A reply that holds this much does not wait for more from the disk; clients expect short replies. */
+/** A reply of this size is sent without waiting for more from disk. Clients expect short replies. */
 export const READ_BYTES_FILLED: number = 256 * 1024
 
 export const TABLE_KEY_BYTES_MAX = 8192
-/** A `Map` with more than 2^23 keys has no room for further ones after some millions of changes, and the last request adds `ITEMS_MAX`. */
+/** A `Map` with over 2^23 keys overflows after a few million changes, and the last request may add `ITEMS_MAX`. */
 export const TABLE_KEYS_MAX = 8_000_000
-/** One answer to a listing of a table. */
+/** Maximum size of one reply to a table listing. */
 export const TABLE_REPLY_BYTES_MAX: number = 2 * 1024 * 1024
 
-/** Names come from clients in 16 bits of length, ours are shorter. */
+/** The wire format allows 64 KiB, but real names are much shorter. */
 export const SEGMENT_NAME_BYTES_MAX = 1024
 
-/** Attributes that clients set. Pravega's have a handful. */
+/** Limit on attributes set by clients. Pravega's clients set a handful. */
 export const ATTRIBUTES_PER_SEGMENT_MAX = 10_000
 
 /**
- * What is always in memory, see `StateMemory`: a segment with what the controller knows of it, a table's entry besides its key and value, and
- * what else a segment has. Measured with Node 24.
+ * Heap sizes that `StateMemory` charges, measured with Node 24. `SEGMENT_BYTES` includes the controller's state for the
+ * segment. `TABLE_ENTRY_BYTES` excludes key and value.
  */
 export const SEGMENT_BYTES = 2000
 export const TABLE_ENTRY_BYTES = 400
@@ -118,36 +119,38 @@ export const WRITER_BYTES = 110
 export const ATTRIBUTE_BYTES = 100
 export const MERGED_RUN_BYTES = 680
 
-/** What a name takes beyond a usual one, which those figures include. One character outside of Latin-1 makes each take two bytes. */
+/** Extra memory for a name longer than the sizes above assume. One non-Latin-1 character doubles the size of all. */
 export function longNameBytes(name: string): number {
   return 2 * Math.max(0, name.length - 80)
 }
 
-/** Writers that a segment remembers, some 100 bytes each: this many at least if there were more, and at most twice as many. */
+/** A segment remembers at least this many writers, and at most twice as many, at about 100 bytes each. */
 export const WRITERS_PER_GENERATION_MAX = 500_000
 
-/** How long a segment remembers a writer after its last append, at least, to recognise events that are sent again. */
+/** Deduplication window: the minimum time for which a segment remembers a writer after its last append. */
 export const WRITERS_KEPT_MS: number = 14 * 24 * 3_600_000
 
 /**
- * Writers of deleted segments that a container remembers, about 100 bytes each; a segment itself takes as much as three. Those of the segment
- * that was deleted last come on top.
+ * Writers of deleted segments that a container remembers, at about 100 bytes each. Each segment counts as three more.
+ * The writers of the last deleted segment may exceed the limit.
  */
 export const DELETED_WRITERS_MAX = 50_000
 
-/** The least memory for cache, operations under way and replies together. */
+/** Minimum total memory for the cache, operations in flight and replies. */
 export const MEMORY_BYTES_MIN: number = 16 * 1024 * 1024
 
-/** Segments whose load is measured, about 300 bytes each. A scope gets a share of them: if more of its own are busy, the busiest are measured. */
+/** Segments whose load is tracked, at about 300 bytes each. A scope over its fair share keeps its busiest ones. */
 export const LOADS_MAX = 64_000
 
-/** Segments for the parts of large events that one connection has. A writer of Java's has one at a time. */
+/** Transient segments, for the parts of large events, per connection. A Java writer uses one at a time. */
 export const TRANSIENTS_MAX = 1024
 
-/** The copy of so few is little beside `SEGMENT_BYTES`. */
+/** A copy of this many is negligible next to `SEGMENT_BYTES`. */
 const ATTRIBUTES_USUAL = 16
 
-/** Further ones count three times: their map may be half empty, and a checkpoint copies it at a change that is never refused. */
+/**
+ * Further attributes count triple: their map may be half empty, and a checkpoint copies it, which cannot be refused.
+ */
 export function attributesBytes(count: number): number {
   return ATTRIBUTE_BYTES * (count + 2 * Math.max(0, count - ATTRIBUTES_USUAL))
 }

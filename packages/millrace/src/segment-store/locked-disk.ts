@@ -30,7 +30,7 @@ export function lockedDisk(disk: Disk, lock: Lock, clock: Pick<Clock, 'monotonic
       throw new DiskError(
         'io',
         found.path,
-        `${found.path} was deleted or moved while it was in use, so nothing more is written there`,
+        `${found.path} was deleted or moved while it was in use, so writing has stopped`,
       )
   })
   const open: Disk['open'] = async (path, mode) => {

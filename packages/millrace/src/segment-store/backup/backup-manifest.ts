@@ -73,10 +73,10 @@ export async function readBackupManifest(disk: Disk, directory: string): Promise
   if (version !== undefined && version !== FORMAT_VERSION)
     throw new LogError(
       'unknown-version',
-      `The backup in ${directory} is of version ${version}, this Millrace knows only ${FORMAT_VERSION}. Use a newer Millrace`,
+      `The backup in ${directory} has format version ${version}, but this Millrace supports only ${FORMAT_VERSION}. Use a newer Millrace`,
       { path },
     )
-  const message = `The backup in ${directory} is damaged: ${path} is not what was written. Use another backup, and make new ones in an empty folder`
+  const message = `The backup in ${directory} has a corrupt manifest, ${path}. Use another backup, and write new ones to an empty directory`
   throw new LogError('damaged', message, { path })
 }
 

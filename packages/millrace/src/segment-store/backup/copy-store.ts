@@ -115,9 +115,9 @@ async function beginIn({ host: { disk }, to, held }: CopyStoreOptions): Promise<
     await disk.makeDirectory(to)
     const others = (await disk.list(to)).filter((name) => !LEFT_NAMES.includes(name))
     if (others.length > 0)
-      throw new DiskError('exists', to, `${to} is not empty and has no backup. Choose an empty folder`)
+      throw new DiskError('exists', to, `${to} is not empty and has no backup. Choose an empty directory`)
   } else if (last.storeId !== storeId)
-    throw new DiskError('exists', to, `${to} has backups of another store. Choose another folder`)
+    throw new DiskError('exists', to, `${to} has backups of another store. Choose another directory`)
   return last ?? { number: 0, atMs, storeId, files: [] }
 }
 
@@ -181,14 +181,14 @@ class Backup {
       const isNeeded = held.missing.includes(name)
       if (present.has(name) || !(isNeeded || (numberOf(name) ?? Infinity) <= held.shutThrough)) continue
       const path = `${from}/${name}`
-      const problem = `${path} is ${isNeeded ? 'missing' : 'missing, or was freed before a container was shut'}`
+      const problem = `${path} is ${isNeeded ? 'missing' : 'missing, or was freed before a container was quarantined'}`
       const report = (message: string): void => onCorruption?.(new LogError('damaged', message, { path }))
       if (!copies.has(copy)) report(`${problem}, and so is its copy in the backup`)
       else if (await this.#fitsBefore(file)) {
-        report(`${problem}. The backup keeps what it has of it, and a store that is restored has that again`)
+        report(`${problem}. The backup keeps its earlier copy, which a restore will use`)
         kept.push(file)
       } else if (isNeeded)
-        report(`${problem}, and its copy is from before the store went back to an older state`)
+        report(`${problem}, and its copy predates a rollback of the store`)
     }
     return kept
   }
@@ -211,7 +211,7 @@ class Backup {
       if (isKept) now.set(index, earlier)
       const path = `${from}/${index}`
       const effect = isKept ? '. The backup keeps its copy' : ', and so is its copy in the backup'
-      onCorruption?.(new LogError('damaged', `${path} is missing or damaged${effect}`, { path }))
+      onCorruption?.(new LogError('damaged', `${path} is missing or corrupt${effect}`, { path }))
     }
     return [...now.values()]
   }
@@ -261,13 +261,13 @@ class Backup {
       const isOfIt = (file: CopiedFile): boolean => CHECKPOINT.exec(file.name)?.[0] === name
       if (await this.#isAnyWhole(files.filter(isOfIt))) continue
       const path = `${from}/${name}`
-      const problem = `${path} is lost or damaged, and so is its copy`
+      const problem = `${path} is missing or corrupt, and so is its copy`
       if (last.number > 0 && !last.files.some(isOfIt) && last.lost?.includes(name) !== true) {
-        const message = `${problem}. The backup in ${to} stays as it is, since it has more of that container. Back up into another folder`
+        const message = `${problem}. The backup in ${to} was left unchanged, because it can still restore that container. Back up to another directory`
         throw new LogError('damaged', message, { path })
       }
       onCorruption?.(
-        new LogError('damaged', `${problem}. A store that is restored lacks that container`, { path }),
+        new LogError('damaged', `${problem}. A restore will lack that container`, { path }),
       )
       lost.push(name)
     }
@@ -359,7 +359,7 @@ class Backup {
       // file has lost.
       return (await this.#isValid(last)) || !(await hasSameFrames({ ...copy, storeId, fileNumber }, own))
     })
-    const message = `${path} is damaged. The backup keeps what it has of it, and a store that is restored has that again`
+    const message = `${path} is corrupt. The backup keeps its earlier copy, which a restore will use`
     if (isSame) onCorruption?.(new LogError('damaged', message, { path }))
     return isSame
   }
@@ -402,7 +402,7 @@ class Backup {
     } finally {
       await to.close()
     }
-    const message = `${from} is shorter than it was. Open the store again to see what it has lost`
+    const message = `${from} was truncated. Reopen the store to find out what it has lost`
     throw new LogError('damaged', message, { path: from })
   }
 
@@ -463,7 +463,7 @@ class Backup {
           const cause = unreadable.get(position)
           if (cause === undefined) continue
           gaps.push(position)
-          const message = `${path} cannot be read at ${position}, and is damaged there in the backup, too: ${cause.message}`
+          const message = `${path} cannot be read at ${position}, so the backup lacks that page too: ${cause.message}`
           this.#options.onCorruption?.(new LogError('damaged', message, { path, position, cause }))
         }
         return filled

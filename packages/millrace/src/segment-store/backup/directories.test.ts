@@ -279,7 +279,7 @@ test('events that the store reads although the header of their frame is damaged 
     disk.flipBit(`later/${FILES_NAME}/${name}.1`, 70, 1)
     await rejects(
       restoreStore({ host, from: 'later', to: 'last' }),
-      refusal('damaged', /\.index\.1 is not what/),
+      refusal('damaged', /\.index\.1 is corrupt/),
     )
   })
 })
@@ -352,7 +352,7 @@ test('a store is restored from a folder that only can be read, and not while a b
 test('a folder that is used for something else is refused, and nothing is changed there', async () => {
   await withBackup(async (_, { host }, store) => {
     const other = await open(host, 'other')
-    await rejects(backUp(other), refusal('exists', /another store.*another folder/))
+    await rejects(backUp(other), refusal('exists', /another store.*another directory/))
     const files = await host.disk.list('other')
     await rejects(backUp(store, { to: 'other' }), refusal('exists', /not empty.*empty folder/))
     await rejects(
@@ -384,7 +384,7 @@ test('a backup that is damaged, incomplete or newer is refused, and leaves the f
     const restore = (): Promise<unknown> => restoreStore({ host, from: 'backup', to: 'restored' })
 
     disk.flipBit(log, 50_000, 3)
-    await rejects(restore(), refusal('damaged', /not what was written.*delete this file/))
+    await rejects(restore(), refusal('damaged', /is corrupt.*delete this file/))
     disk.flipBit(log, 50_000, 3)
 
     await host.disk.rename(log, 'backup/away')
@@ -439,7 +439,7 @@ test('a backup that somebody has altered makes no files but those of a store', a
       await writeBackupManifest(host.disk, 'backup', { ...manifest, files })
       await rejects(
         restoreStore({ host, from: 'backup', to: 'restored' }),
-        refusal('damaged', /manifest is not what was written/),
+        refusal('damaged', /has a corrupt manifest/),
       )
     }
     await writeBackupManifest(host.disk, 'backup', manifest)
@@ -471,7 +471,7 @@ test('a backup that is aborted leaves the one before, and a first one says that 
     await rejects(backUp(store, { to: 'first', signal: aborted.signal }), /No more/)
     await rejects(
       restoreStore({ host, from: 'first', to: 'new' }),
-      refusal('damaged', /interrupted.*make this one again/),
+      refusal('damaged', /interrupted.*repeat this one/),
     )
     await backUp(store)
     strictEqual(await restoredEvents(host, 'again'), 60)
@@ -759,12 +759,12 @@ test('a backup is not replaced by one that lacks a newer checkpoint, and another
       for (const path of await pathsIn(node, /^checkpoint/))
         if (isRemoved) await node.host.disk.remove(path)
         else node.disk.flipBit(path, 100, 3)
-      await rejects(backUp(store), refusal('damaged', /checkpoint-0-\d+ is lost or damaged.*another folder/))
+      await rejects(backUp(store), refusal('damaged', /checkpoint-0-\d+ is missing or corrupt.*another directory/))
       strictEqual(await restoredEvents(node.host, 'restored'), 40)
       for (let backups = 0; backups < 2; backups++) {
         const said: string[] = []
         await backUp(store, { to: 'other', onCorruption: ({ message }) => said.push(message) })
-        match(said.join(), /is lost or damaged/)
+        match(said.join(), /is missing or corrupt/)
       }
     })
 })
@@ -780,7 +780,7 @@ test('a backup that has a container only in log files is not replaced by one tha
     store.containers[0]!.checkpointDue()
     await world.sleep(1000)
     for (const path of await pathsIn(node, /^checkpoint/)) node.disk.flipBit(path, 100, 3)
-    await rejects(backUp(store), refusal('damaged', /checkpoint-0-\d+ is lost or damaged.*another folder/))
+    await rejects(backUp(store), refusal('damaged', /checkpoint-0-\d+ is missing or corrupt.*another directory/))
     strictEqual(await restoredEvents(node.host, 'restored'), 40)
     await store.close()
   })

@@ -56,11 +56,11 @@ export async function restoreStore(options: RestoreStoreOptions): Promise<Restor
     throw new DiskError(
       'exists',
       to,
-      `${to} is not empty, so nothing was restored. Choose an empty folder, or empty this one if it has only what an interrupted restore left`,
+      `${to} is not empty, so nothing was restored. Choose an empty directory, or empty this one if it holds only an interrupted restore`,
     )
   await readComplete(disk, from)
   // A concurrent backup would remove files that the restore still needs.
-  const lock = await disk.lock(from, 'somebody who restores it').catch((error: unknown) => {
+  const lock = await disk.lock(from, 'a restore').catch((error: unknown) => {
     // The backup may be read-only for this user.
     if (!(error instanceof DiskError) || error.code === 'locked') throw error
   })
@@ -88,8 +88,8 @@ function isIndex({ name }: CopiedFile): boolean {
   return name.endsWith(INDEX_SUFFIX)
 }
 
-function corrupt(from: string, reason: string, wayOut = 'make this one again'): LogError {
-  const message = `The backup in ${from} is not complete: ${reason}. Use another backup, or ${wayOut}`
+function corrupt(from: string, reason: string, wayOut = 'repeat this one'): LogError {
+  const message = `The backup in ${from} is incomplete: ${reason}. Use another backup, or ${wayOut}`
   return new LogError('damaged', message, { path: from })
 }
 
@@ -168,8 +168,8 @@ async function restoreIndex(target: Target, name: string): Promise<void> {
 
 function reportCorruption({ from, onCorruption }: Target, path: string): void {
   const wayOut =
-    'delete this file and make the backup again. If there is neither, restore what is intact with --damaged'
-  const corruption = corrupt(from, `${path} is not what was written`, wayOut)
+    'delete this file and repeat the backup. As a last resort, restore what is intact with --damaged'
+  const corruption = corrupt(from, `${path} is corrupt`, wayOut)
   if (onCorruption === undefined) throw corruption
   onCorruption(corruption)
 }

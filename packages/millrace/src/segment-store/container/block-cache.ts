@@ -148,7 +148,7 @@ export class BlockCache {
   #evict(block: CacheBlock): void {
     const { blocks } = block.extent
     const index = indexAfter(blocks, block.offset) - 1
-    assert(blocks.get(index) === block, 'A block stands where its offset says')
+    assert(blocks.get(index) === block, 'Blocks are sorted by offset')
     blocks.splice(index, 1)
     this.#forget(block)
   }

@@ -99,7 +99,7 @@ export function encodedBytes({ state, extents }: CheckpointParts): number {
 export function decodeState(bytes: Buffer, into: CheckpointParts, nowMs: number): number {
   const from = new BinaryReader(bytes)
   const version = from.byte()
-  if (version < 1 || version > VERSION) throw new FormatError(`Checkpoint version ${version} is not known`)
+  if (version < 1 || version > VERSION) throw new FormatError(`Unknown checkpoint version ${version}`)
   const operations = from.integer()
   into.state.restoreLastId(from.integer())
   if (version > 1) into.state.writersTurnedAtMs = from.integer()
@@ -121,7 +121,7 @@ export function decodeState(bytes: Buffer, into: CheckpointParts, nowMs: number)
   if (version > 2)
     for (let left = countOf(from, 12); left > 0; left--)
       into.state.deletedWriters.keep(from.text(), readWriters(from))
-  if (from.left > 0) throw new FormatError(`${from.left} bytes follow the end of a checkpoint`)
+  if (from.left > 0) throw new FormatError(`${from.left} unexpected bytes after the end of a checkpoint`)
   return operations
 }
 

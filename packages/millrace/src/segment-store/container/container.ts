@@ -313,7 +313,7 @@ export class Container implements FrameSource {
       const isTold = error instanceof LogError && error.code !== 'not-found'
       if (this.#failure?.code !== 'damaged' || isTold) throw error
       // Compaction may have moved the bytes after the last operation that was recovered.
-      const message = `Container ${this.id} is damaged and no longer knows where these bytes are`
+      const message = `Container ${this.id} is quarantined and cannot locate these bytes`
       throw new LogError('damaged', message, { cause: error })
     }
   }
@@ -451,7 +451,7 @@ export class Container implements FrameSource {
   /** Confines an internal error to this container. Its log is intact, so a restart recovers it. */
   #breakOff(error: unknown): LogError {
     const reason = error instanceof Error ? error.message : String(error)
-    const message = `Container ${this.id} stopped because of an error in the program. What was stored is safe: start the server again. ${reason}`
+    const message = `Container ${this.id} stopped after an internal error. Stored data is safe: restart the server. ${reason}`
     const failure = new LogError('damaged', message, { cause: error })
     this.fail(failure)
     this.#log?.quarantine()

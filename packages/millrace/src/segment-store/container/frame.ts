@@ -131,7 +131,7 @@ export class FrameBuilder implements Effects {
 function* readFrame(metadata: Buffer): Generator<readonly [number: number, operation: Operation]> {
   const reader = new BinaryReader(metadata)
   const version = reader.byte()
-  if (version !== VERSION) throw new FormatError(`Frame version ${version} is not known`)
+  if (version !== VERSION) throw new FormatError(`Unknown frame version ${version}`)
   const first = reader.integer()
   const count = reader.uint32()
   for (let index = 0; index < count; index++) yield [first + index, readOperation(reader)]

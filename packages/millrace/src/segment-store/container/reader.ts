@@ -172,7 +172,7 @@ export class ContainerReader {
         release()
         if (refused !== undefined) return { refused }
         if (!(error instanceof NoFileError)) throw error
-        const message = `The bytes of ${segment.name} at ${offset} are lost with a file of the log that is gone`
+        const message = `The bytes of ${segment.name} at ${offset} are lost: their log file is missing`
         throw new LogError('damaged', message, { cause: error })
       }
     }
@@ -347,7 +347,7 @@ function unlessLog(error: unknown): undefined {
 function refuseRead(segment: Segment, offset: number): Refusal | undefined {
   const { name } = segment
   if (segment.deleted) return { code: 'no-such-segment', segment: name }
-  if (segment.table !== undefined) return { code: 'invalid', segment: name, reason: 'It is a table' }
+  if (segment.table !== undefined) return { code: 'invalid', segment: name, reason: 'The segment is a table' }
   if (offset < segment.startOffset)
     return { code: 'truncated', segment: name, startOffset: segment.startOffset }
   if (segment.durablySealed && offset > segment.durableLength)

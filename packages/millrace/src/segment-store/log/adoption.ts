@@ -98,7 +98,7 @@ export async function adoptCheckpoints(log: DiskDirectory, { before, after }: Ow
   })
   if (manifest === undefined) {
     const path = `${log.directory}/${MANIFEST_NAME}`
-    throw new LogError('damaged', `${path} is damaged or of another store`, { path })
+    throw new LogError('damaged', `${path} is corrupt or belongs to another store`, { path })
   }
   for (const { container, checkpoint } of manifest.entries) {
     if (checkpoint === 0) continue

@@ -200,7 +200,7 @@ export class BlockReader {
     if (index?.find(key) !== undefined) return index
     const corruption = new LogError(
       'damaged',
-      `${path} is damaged or missing; it is made again from ${file.path}`,
+      `${path} is corrupt or missing; rebuilding it from ${file.path}`,
       {
         path,
         position: 0,
@@ -277,12 +277,12 @@ function notFound(file: LogFile, key: BlockKey): LogError {
 }
 
 function lost(file: LogFile, key: BlockKey): LogError {
-  const message = `${file.path} is damaged and the block of ${describe(key)} is not among what is left`
+  const message = `${file.path} is corrupt: the block of ${describe(key)} is missing`
   return new LogError('damaged', message, { path: file.path })
 }
 
 function corruptBlock(file: LogFile, key: BlockKey, position: number, unreadable?: DiskError): LogError {
-  const reason = unreadable?.message ?? `it is not what was written for ${describe(key)}`
-  const message = `${file.path} at ${position} is damaged: ${reason}`
+  const reason = unreadable?.message ?? `checksum mismatch for ${describe(key)}`
+  const message = `${file.path} at ${position} is corrupt: ${reason}`
   return new LogError('damaged', message, { path: file.path, position, cause: unreadable })
 }

@@ -385,7 +385,7 @@ class FileLog implements DurableLog {
         await this.#checkpoints.begin(container).save(state)
       } catch (error) {
         if (!(error instanceof LogError) || error.code !== 'full') throw error
-        const message = `Container ${container} is whole again, but the volume has no room for its checkpoint: free some and restart`
+        const message = `Container ${container} was recovered, but there is no disk space for its checkpoint. Free some space and restart`
         const corruption = new LogError('damaged', message, { cause: error })
         this.#checkpoints.addQuarantined(one)
         this.#recovered.set(container, { ...one, corruption })
@@ -429,7 +429,7 @@ class FileLog implements DurableLog {
 
   #quarantine(id: number): void {
     const path = this.#run.directory
-    this.#writer.drop(id, new LogError('closed', `Container ${id} was shut`, { path }))
+    this.#writer.drop(id, new LogError('closed', `Container ${id} was quarantined`, { path }))
     this.#containers.delete(id)
     const first = this.#checkpoints.quarantine(id)
     for (const { fileNumber } of this.#files.all) if (fileNumber >= first) this.#files.pin(fileNumber, id)

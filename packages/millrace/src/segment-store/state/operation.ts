@@ -129,7 +129,7 @@ export function writeType(to: BinaryWriter, type: SegmentType): void {
 export function readType(from: BinaryReader): SegmentType {
   const code = from.byte()
   const type = SEGMENT_TYPES[code]
-  if (type === undefined) throw new FormatError(`There is no segment type ${code}`)
+  if (type === undefined) throw new FormatError(`Unknown segment type ${code}`)
   return type
 }
 
@@ -255,7 +255,7 @@ export function readOperation(from: BinaryReader): Operation {
     case CODES.move:
       return { kind: 'move', extent: from.integer(), offset: from.integer(), length: from.integer() }
     default:
-      throw new FormatError(`No operation ${code}`)
+      throw new FormatError(`Unknown operation ${code}`)
   }
 }
 
@@ -289,6 +289,6 @@ export function repeated<T>(count: number, read: () => T): T[] {
 /** Reads an item count. Throws if that many items of at least `bytesMin` bytes cannot fit in the remaining input. */
 export function countOf(from: BinaryReader, bytesMin: number): number {
   const count = from.uint32()
-  if (count * bytesMin > from.left) throw new FormatError(`${count} items in ${from.left} bytes`)
+  if (count * bytesMin > from.left) throw new FormatError(`${count} items cannot fit in ${from.left} bytes`)
   return count
 }

@@ -42,7 +42,7 @@ export class StateMemory {
     const scope = scopeOf(segment)
     // Operations that free memory also write to the system tables.
     if (scope === SYSTEM_SCOPE || this.#scopes.mayTakeMore(scope)) return undefined
-    return `scope ${scope} has ${show(this.#scopes.takenBy(scope))} of streams, writers and table entries in memory, and no room for more; delete some, or give the server's process a larger heap`
+    return `scope ${scope} has ${show(this.#scopes.takenBy(scope))} of streams, writers and table entries in memory and has reached its limit; delete some, or give the server's process a larger heap`
   }
 }
 

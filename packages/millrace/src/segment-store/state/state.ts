@@ -256,7 +256,7 @@ export class ContainerState {
 
   #create(operation: Operation & { kind: 'create' }): void {
     if (operation.id <= this.#lastId || this.find(operation.name) !== undefined)
-      throw new FormatError(`Segment ${operation.id}, ${operation.name}, is made twice`)
+      throw new FormatError(`Segment ${operation.id}, ${operation.name}, is created twice`)
     const segment = newSegment(operation)
     this.deletedWriters.forget(segment.name)
     setAttributes(segment, operation.attributes)
@@ -310,12 +310,12 @@ function release({ released }: Effects, segment: Segment, offset: number): void 
 
 function checkNext(segment: Segment, offset: number): void {
   if (offset === segment.length) return
-  throw new FormatError(`Bytes for ${segment.name} at ${offset}, where ${segment.length} is next`)
+  throw new FormatError(`Append to ${segment.name} at offset ${offset}, expected ${segment.length}`)
 }
 
 function tableOf(segment: Segment, length: number): Table {
   const { table } = segment
   if (table === undefined || table.length !== length)
-    throw new FormatError(`A change of table ${segment.name} at ${length}, where ${table?.length} is next`)
+    throw new FormatError(`Change to table ${segment.name} at offset ${length}, expected ${table?.length}`)
   return table
 }

@@ -589,7 +589,7 @@ test('readers pass the events that were in a log file which is given up', async 
     await ordersOf(world.node('writer').host).write('1')
     await rejects(valuesOf(orders.read({ until: 'tail' })), {
       code: 'data-loss',
-      message: /lost with a file/,
+      message: /lost: their log file is missing/,
     })
     strictEqual((await valuesOf(orders.read({ until: 'tail', onDamage: 'skip' }))).at(-1), '1')
     await server.close()
@@ -620,7 +620,7 @@ test('two reads at once hear of the loss if a segment has only bytes of a log fi
       capacity: () => 1000,
       capacityGrown: async () => undefined,
     }
-    const lost = { code: 'damaged', message: /lost with a file/ }
+    const lost = { code: 'damaged', message: /lost: their log file is missing/ }
     await Promise.all([1, 2].map(() => rejects(container.read(request), lost)))
     await server.close()
   })

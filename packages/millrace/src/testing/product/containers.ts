@@ -147,7 +147,7 @@ class Lives {
     this.#compareCopies()
     this.#shut = new Set()
     for (const container of this.#store.containers) {
-      const isDiskFull = container.failure?.message.includes('no room for its checkpoint') === true
+      const isDiskFull = container.failure?.message.includes('no disk space for its checkpoint') === true
       // A start removes a checkpoint that no anchor has named yet.
       if (container.failure === undefined || isDiskFull) this.#damaged.delete(container.id)
       if (isDiskFull || this.#damaged.has(container.id)) this.#shut.add(container)

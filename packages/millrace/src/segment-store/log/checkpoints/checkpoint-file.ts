@@ -220,7 +220,7 @@ async function readState(source: CheckpointDirectory, name: string, id: Checkpoi
   const corrupt = (position: number): LogError =>
     new LogError(
       'damaged',
-      `The checkpoint of container ${id.container} is damaged: ${path} at ${position} is not what was written`,
+      `The checkpoint of container ${id.container} is corrupt: ${path} fails verification at ${position}`,
       { path, position },
     )
   return withFile(source.disk, path, 'read', async (file) => {

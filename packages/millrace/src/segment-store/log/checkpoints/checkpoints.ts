@@ -291,7 +291,7 @@ export class Checkpoints {
     entry.quarantinedAt = undefined
     return {
       save: async (state) => {
-        const message = `A later checkpoint of container ${container} was begun, or this one saved`
+        const message = `This checkpoint of container ${container} was superseded or already saved`
         assert(entry.begun === point, message)
         entry.begun = undefined
         const { named } = await this.#saving.run(() => this.#save({ container, entry, point }, state))

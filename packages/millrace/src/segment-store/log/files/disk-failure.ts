@@ -10,8 +10,8 @@ export function asLogError(error: unknown): LogError {
     return new LogError(code, error.message, { path: error.path, cause: error })
   }
   const reason = error instanceof Error ? error.message : String(error)
-  const kind = error instanceof AssertionError ? 'an invariant is broken' : 'an unexpected error'
-  return new LogError('io', `The log has stopped, ${kind}: ${reason}`, { cause: error })
+  const kind = error instanceof AssertionError ? 'a failed assertion' : 'an unexpected error'
+  return new LogError('io', `The log stopped after ${kind}: ${reason}`, { cause: error })
 }
 
 export function isFull(error: unknown): boolean {

@@ -127,7 +127,7 @@ export class FileSet {
 
   #notPinned(fileNumber: FileNumber, container: number): LogError {
     if (this.#missing.get(fileNumber)?.has(container) !== true)
-      return new LogError('not-found', `Container ${container} has nothing in file ${fileNumber} of the log`)
+      return new LogError('not-found', `Container ${container} has no data in log file ${fileNumber}`)
     const path = `${this.#options.run.directory}/${logName(fileNumber)}`
     return new LogError('damaged', `${path} is missing, and container ${container} has bytes in it`, { path })
   }

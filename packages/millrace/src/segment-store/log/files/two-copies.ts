@@ -51,7 +51,7 @@ export async function readEither<T>(
     if (value === undefined) continue
     const whole = twice(copy)
     if (onRepair === undefined || whole.equals(bytes)) return value
-    const message = `${path} was damaged; it is written again from an intact copy`
+    const message = `${path} was corrupt; repairing it from its second copy`
     if (whole.length === bytes.length) onRepair(new LogError('damaged', message, { path }))
     await rewrite(target, name, copy)
     return value

@@ -253,7 +253,7 @@ export class StoredIndex {
 
   #number(position: number): number {
     const value = readSafeInt64(this.#entries, position)
-    assert(value !== undefined, 'An index that checks holds numbers that were written')
+    assert(value !== undefined, 'A verified index holds safe integers')
     return value
   }
 }

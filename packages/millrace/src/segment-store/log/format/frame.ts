@@ -245,7 +245,7 @@ export interface TableEntry {
 export function readEntry(table: Buffer, position: number): TableEntry {
   const extent = readSafeInt64(table, position)
   const offset = readSafeInt64(table, position + 8)
-  assert(extent !== undefined && offset !== undefined, 'A table that checks holds numbers that were written')
+  assert(extent !== undefined && offset !== undefined, 'A verified table holds safe integers')
   return {
     extent,
     offset,

@@ -218,6 +218,6 @@ function recoveredFrame(header: FrameHeader, { table, metadata }: FrameBody): Re
 
 function lossOf({ first, last, path, position }: Gap, whose: string): LogError {
   const sequences = first === last ? `frame ${first}` : `frames ${first} to ${last}`
-  const message = `${whose} lost: ${path} at ${position} should hold ${sequences} of the log and does not`
+  const message = `${whose} lost: ${path} at ${position} should hold ${sequences} of the log`
   return new LogError('damaged', message, { path, position })
 }

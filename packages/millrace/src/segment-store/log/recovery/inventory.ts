@@ -89,7 +89,7 @@ async function checkVersion(
   if (version === undefined || version === FORMAT_VERSION) return
   throw new LogError(
     'unknown-version',
-    `${path} is of version ${version} of its format, and this program knows only ${FORMAT_VERSION}; nothing was changed`,
+    `${path} has format version ${version}, but this Millrace supports only ${FORMAT_VERSION}. Upgrade Millrace; nothing was changed`,
     { path, position: 0 },
   )
 }
@@ -108,7 +108,7 @@ async function inspect(
     const header = isOurs ? decodeLogHeader(start, { storeId, fileNumber }) : undefined
     if (header !== undefined) return { fileNumber, path, bytes, header, hasIndex }
     const frame = await new FrameScanner({ file, storeId, fileNumber, bytes }).next()
-    const message = `The header of ${path} is damaged; its frames say the same, so nothing is lost`
+    const message = `The header of ${path} is corrupt; its frames hold the same information, so no data is lost`
     if (frame !== undefined) onCorruption(new LogError('damaged', message, { path, position: 0 }))
     return { fileNumber, path, bytes, header: frame, hasIndex }
   })
@@ -122,7 +122,7 @@ async function readManifest(options: InventoryOptions): Promise<Manifest> {
     onRepair: options.onCorruption,
   })
   if (manifest !== undefined) return manifest
-  const message = `${path} is damaged or of another store; without it the log cannot be read`
+  const message = `The manifest ${path} is corrupt or belongs to another store. The log cannot be read without it: restore a backup`
   throw new LogError('damaged', message, { path, position: 0 })
 }
 
@@ -144,7 +144,7 @@ function checkAge(
     )
     if (later === undefined) continue
     const path = `${directory}/${MANIFEST_NAME}`
-    const message = `${path} is older than ${directory}/${later}. Put the last one back, or restore a backup; nothing was changed`
+    const message = `${path} is older than ${directory}/${later}. Put the current manifest back, or restore a backup; nothing was changed`
     throw new LogError('damaged', message, { path })
   }
 }

@@ -18,7 +18,7 @@ export class HiddenFrames extends LogError {
   readonly pages: number
 
   constructor({ path }: FoundFile, position: number, { through, pages }: { through: number; pages: number }) {
-    const message = `The disk cannot read all of ${path}, and events may be there that were acknowledged. Try again, or create ${path}.lost to go on without them`
+    const message = `Parts of ${path} are unreadable and may hold acknowledged events. Retry, or create ${path}.lost to continue without them`
     super('damaged', message, { path, position })
     this.through = through
     this.pages = pages
@@ -53,7 +53,7 @@ export function checkNewestFile(
   const path = `${directory}/${logName(fileNumber)}`
   throw new LogError(
     'damaged',
-    `${path} is missing or has lost its content, and with it events that were acknowledged. Put it back, or create ${path}.lost to go on without them`,
+    `${path} is missing or empty, but held acknowledged events. Put it back, or create ${path}.lost to continue without them`,
     { path },
   )
 }

@@ -226,11 +226,11 @@ function isKeptFor({ replay: from, quarantinedAt }: ManifestEntry, fileNumber: F
 }
 
 function holeAt({ path }: FoundFile, position: number): LogError {
-  const message = `${path} is damaged: at ${position} there is no frame, but there was one`
+  const message = `${path} is corrupt: the frame at ${position} is missing`
   return new LogError('damaged', message, { path, position })
 }
 
 function corruptFrame({ path }: FoundFile, { position, sequence, container }: FrameHeader): LogError {
-  const message = `${path} at ${position} is damaged: frame ${sequence} of container ${container} is not what was written`
+  const message = `${path} at ${position} is corrupt: checksum mismatch in frame ${sequence} of container ${container}`
   return new LogError('damaged', message, { path, position })
 }

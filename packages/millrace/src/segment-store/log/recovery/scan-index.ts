@@ -17,7 +17,7 @@ export async function scanIndex(of: ScannedFile): Promise<MemoryIndex> {
     if (body !== undefined) index.add(header.container, body.table, blocksPosition(header))
     if (body !== undefined && !scanner.hasSkipped) continue
     const { position } = header
-    const message = `${path} is damaged: the frame at ${position}, or one before it, is not what was written`
+    const message = `${path} is corrupt at or before the frame at ${position}`
     index.addCorruption(new LogError('damaged', message, { path, position }))
   }
   if (scanner.unreadable !== undefined) index.addCorruption(asLogError(scanner.unreadable))

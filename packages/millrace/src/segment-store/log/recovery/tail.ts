@@ -354,7 +354,7 @@ async function copyTail(
       kept++
       lastContainer = header.container
     }
-    if (kept < tail.synced) throw new LogError('damaged', 'Frames of the last file are damaged')
+    if (kept < tail.synced) throw new LogError('damaged', 'Frames of the last log file are corrupt')
     // This becomes true when the file is fsynced and renamed, and recovery does not read it before then.
     const durableThrough = tail.durableThrough + kept
     await removeCut(run.disk, found, durableThrough).catch(unlessImpossible)
