@@ -69,7 +69,10 @@ test('a folder with the logs of a project is not taken for a damaged store', () 
   inDirectory(async (data) => {
     await mkdir(join(data, 'log'))
     await writeFile(join(data, 'log/app.log'), '')
-    await rejects(open(data), { code: 'invalid-argument', message: /is not a store and contains other files/ })
+    await rejects(open(data), {
+      code: 'invalid-argument',
+      message: /is not a store and contains other files/,
+    })
     deepStrictEqual(await readdir(data), ['log'])
   }))
 

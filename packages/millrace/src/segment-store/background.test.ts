@@ -4,7 +4,7 @@ import { inBackground } from './background.ts'
 import type { Clock } from '../base/host.ts'
 import { nodeClock } from '../base/node/clock.ts'
 
-test('work is done in order, with a turn of the event loop after each step', async () => {
+test('background work: runs in order, yielding to the event loop after each step', async () => {
   const done: string[] = []
   const doInBackground = inBackground(nodeClock)
   function* work(name: string): Generator<void> {
@@ -25,7 +25,7 @@ test('work is done in order, with a turn of the event loop after each step', asy
   deepStrictEqual(done, ['a1', 'other', 'a2', 'other', 'b1', 'other', 'b2', 'other'])
 })
 
-test('a checkpoint does not wait for the end of a long release', async () => {
+test('background work: a checkpoint does not wait for the end of a long release', async () => {
   const done: string[] = []
   const doInBackground = inBackground(nodeClock)
   const note = (step: string) => (): void => void done.push(step)
@@ -36,7 +36,7 @@ test('a checkpoint does not wait for the end of a long release', async () => {
   deepStrictEqual(done, ['r1', 'c1', 'r2', 'c2', 'r3'])
 })
 
-test('a long step is followed by a longer pause, even if it threw', async () => {
+test('background work: a long step is followed by a longer pause, even if it threw', async () => {
   let nowMs = 0
   const pausesMs: number[] = []
   const clock: Clock = {

@@ -17,7 +17,7 @@ const SOURCES = Array.from(
   (_, index) => `${TARGET}#transaction.${`${index}`.padStart(32, '0')}`,
 )
 
-test('on a full volume small transactions can still be merged, and do not delay a truncation', async () => {
+test('full volume: small transactions can still be merged, and do not delay a truncation', async () => {
   await simulate('full volume', async (world) => {
     const { host, disk } = world.node('server')
     const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
@@ -32,7 +32,7 @@ test('on a full volume small transactions can still be merged, and do not delay 
     await allDurable(container)
     disk.capacityBytes = disk.usedBytes
     for (let number = 1; !store.isDiskFull; number++) {
-      // As connections do: whether there will be room is not known yet.
+      // Wait like a connection does while the free space is unknown.
       if (store.diskSpace(1000) !== 'wait') append(TARGET, number, Buffer.alloc(1000, 1))
       await world.sleep(10)
     }
@@ -50,14 +50,14 @@ test('on a full volume small transactions can still be merged, and do not delay 
   })
 })
 
-test('large appends are taken again after a truncation, also if small ones never found the volume full', async () => {
+test('full volume: large appends resume after a truncation, even if small ones were never refused', async () => {
   await simulate('large appends', async (world) => {
     const { host, disk } = world.node('server')
     const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
     const container = store.containers[0]!
     for (const name of ['kept', 'truncated']) create(container, name)
     await allDurable(container)
-    // Room for files of the log, and a little for what is beside them.
+    // Space for the log files, and a little for the other files.
     disk.capacityBytes = 12 * LOG.fileBytesMax + 40 * 1024
     await fill(world, store, 21_000, (eventNumber) => {
       appendTo(container, 'kept', { eventNumber, data: Buffer.alloc(1000, 1) })
@@ -71,7 +71,7 @@ test('large appends are taken again after a truncation, also if small ones never
   })
 })
 
-test('checkpoints that the reserve cannot hold all at once free a full volume one after the other', async () => {
+test('full volume: checkpoints that do not fit in the reserve together free space one at a time', async () => {
   await simulate('checkpoints', async (world) => {
     const { host, disk } = world.node('server')
     const store = await openSegmentStore({ host, directory: 'data', containers: 8, log: LOG })
@@ -98,7 +98,7 @@ test('checkpoints that the reserve cannot hold all at once free a full volume on
   })
 })
 
-test('a volume with a large table becomes free once events are deleted, and again once the table is, also after a restart', async () => {
+test('full volume: with a large table, deleting events and then the table frees space, also after a restart', async () => {
   const cases = [
     { seed: 'large table', eventBytes: 9000 },
     // In these the table grows on while its checkpoint has no copy.
@@ -135,7 +135,7 @@ test('a volume with a large table becomes free once events are deleted, and agai
     })
 })
 
-test('a volume with tables in many containers frees its log once events are deleted, and everything once the tables are', async () => {
+test('full volume: with tables in many containers, deleting events frees the log and deleting tables frees the rest', async () => {
   for (let seed = 0; seed < 16; seed++)
     await simulate(`many tables ${seed}`, async (world) => {
       const { host, disk } = world.node('server')
@@ -172,7 +172,7 @@ test('a volume with tables in many containers frees its log once events are dele
     })
 })
 
-test('a volume becomes free once events are deleted, whatever has made the state large', async () => {
+test('full volume: deleting events frees space, whatever has made the state large', async () => {
   const growths: Record<string, (container: Container, nth: number) => unknown> = {
     segments: (container, nth) => create(container, `shop/orders-of-customer-${nth}/0.#epoch.0`),
     'small entries': (container, nth) => {
@@ -202,7 +202,7 @@ test('a volume becomes free once events are deleted, whatever has made the state
     })
 })
 
-test('a volume becomes free after many small truncations, although a table has grown within its last files', async () => {
+test('full volume: many small truncations free space although a table has grown in the last files', async () => {
   const [fileBytes, bytes] = [1024 * 1024, 64 * 1024]
   for (const lateFiles of [0.8, 1.2, 1.6, 2.2])
     await simulate('n', async (world) => {
@@ -226,7 +226,7 @@ test('a volume becomes free after many small truncations, although a table has g
     })
 })
 
-test('it does so, too, if the table grows by changes that are all under way at once', async () => {
+test('full volume: truncations free space although a table has grown by concurrent changes', async () => {
   const [fileBytes, bytes] = [1024 * 1024, 16 * 1024]
   for (const lateFiles of [1, 1.4, 1.8])
     await simulate('burst', async (world) => {
@@ -255,7 +255,7 @@ test('it does so, too, if the table grows by changes that are all under way at o
     })
 })
 
-test('it does so, too, if another program has taken the room while the table had not been saved', async () => {
+test('full volume: truncations free space although another process filled the volume before the table was checkpointed', async () => {
   const [fileBytes, bytes] = [1024 * 1024, 32 * 1024]
   for (const [events, share] of [
     [137, 0.39],
@@ -292,7 +292,7 @@ test('it does so, too, if another program has taken the room while the table had
     })
 })
 
-test('small requests that are all under way at once do not take the room of the checkpoint', async () => {
+test("full volume: concurrent small requests do not take the checkpoint's headroom", async () => {
   const fileBytes = 1024 * 1024
   const name = 'shop/_RGbilling/table'
   for (const [files, stateBytes, kind] of [
@@ -340,7 +340,7 @@ test('small requests that are all under way at once do not take the room of the 
     })
 })
 
-test('a file that has no room to grow for a large append does not keep what it has found', async () => {
+test('full volume: a file that cannot grow for a large append releases what it has allocated', async () => {
   await simulate('growth', async (world) => {
     const { host, disk } = world.node('server')
     disk.capacityBytes = 60 * 1024 * 1024
@@ -359,7 +359,7 @@ test('a file that has no room to grow for a large append does not keep what it h
   })
 })
 
-test('spare files of the log are removed while their room is needed for a checkpoint', async () => {
+test('full volume: spare log files are removed when a checkpoint needs their space', async () => {
   await simulate('spares', async (world) => {
     const { host, disk } = world.node('server')
     const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
@@ -380,7 +380,7 @@ test('spare files of the log are removed while their room is needed for a checkp
   })
 })
 
-test('a large file that is ready for events gives way to a checkpoint, since they are refused', async () => {
+test('full volume: a large prepared file is removed for a checkpoint while events are refused', async () => {
   await simulate('ready', async (world) => {
     const { host, disk } = world.node('server')
     const log = { ...LOG, fileBytesFirst: 16 * 1024 }
@@ -398,14 +398,14 @@ test('a large file that is ready for events gives way to a checkpoint, since the
     })
     container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
     await world.sleep(20_000)
-    // The next file is made when somebody asks for it.
+    // The next file is created on demand.
     if (store.diskSpace(100) === 'wait') await world.sleep(100)
     deepStrictEqual(store.diskSpace(100), 'open')
     await store.close()
   })
 })
 
-test('a copy that was given up for a checkpoint comes back, although that found no room either', async () => {
+test('full volume: a copy that was removed for a checkpoint is restored even if that checkpoint failed', async () => {
   await simulate('given up', async (world) => {
     const { host, disk } = world.node('server')
     const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
@@ -427,7 +427,7 @@ test('a copy that was given up for a checkpoint comes back, although that found 
   })
 })
 
-test('a checkpoint that a start finds without its copy is replaced by one that has it', async () => {
+test('full volume: a checkpoint recovered without its copy is replaced by one that has it', async () => {
   await simulate('no copy', async (world) => {
     const { host, disk } = world.node('server')
     const options = { host, directory: 'data', containers: 1, log: LOG }
@@ -445,7 +445,7 @@ test('a checkpoint that a start finds without its copy is replaced by one that h
   })
 })
 
-test('an anchor that found no room is written later, so that a full volume becomes free', async () => {
+test('full volume: a manifest write is retried after ENOSPC, which frees space', async () => {
   await simulate('anchor', async (world) => {
     const { host, disk } = world.node('server')
     const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
@@ -466,7 +466,7 @@ test('an anchor that found no room is written later, so that a full volume becom
   })
 })
 
-test('a checkpoint that found no room is made later, though nobody writes or deletes any more', async () => {
+test('full volume: a checkpoint is retried after ENOSPC in an idle store', async () => {
   await simulate('checkpoint', async (world) => {
     const { host, disk } = world.node('server')
     const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
@@ -490,7 +490,7 @@ test('a checkpoint that found no room is made later, though nobody writes or del
   })
 })
 
-test('a large checkpoint for which there is little room is not written again and again', async () => {
+test('full volume: a large checkpoint that does not fit backs off', async () => {
   for (const room of [0.5, 1.3])
     await simulate(`large checkpoint ${room}`, async (world) => {
       const { host, disk } = world.node('server')
@@ -528,7 +528,7 @@ test('a large checkpoint for which there is little room is not written again and
     })
 })
 
-test('when only the copies of new checkpoints leave no room for the anchor, they make some', async () => {
+test('full volume: copies of new checkpoints are removed to make space for the manifest', async () => {
   await simulate('copies', async (world) => {
     const { host, disk } = world.node('server')
     const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
@@ -550,7 +550,7 @@ test('when only the copies of new checkpoints leave no room for the anchor, they
   })
 })
 
-test('a full volume becomes free after truncations that leave much in each file, and copies that once', async () => {
+test('full volume: truncations that leave much in each file free space, and each byte is copied once', async () => {
   const MB = 1024 * 1024
   const volumes = [
     { fileBytes: 4 * MB, files: 5, kept: 0.75 },
@@ -578,7 +578,7 @@ test('a full volume becomes free after truncations that leave much in each file,
     })
 })
 
-test('what is deleted on a full volume can be written again, though every file keeps most of its bytes', async () => {
+test('full volume: deleted space can be rewritten although every file keeps most of its bytes', async () => {
   const fileBytes = 4 * 1024 * 1024
   const log = { fileBytesFirst: fileBytes, fileBytesMax: fileBytes }
   await simulate('deleted evenly', async (world) => {
@@ -610,7 +610,7 @@ test('what is deleted on a full volume can be written again, though every file k
   })
 })
 
-test('a full volume becomes free after a thousand truncations, though another program takes every byte that they free', async () => {
+test('full volume: a thousand truncations succeed although another process takes every byte that they free', async () => {
   await simulate('neighbour', async (world) => {
     const { host, disk } = world.node('server')
     const store = await openSegmentStore({ host, directory: 'data', containers: 1 })
@@ -636,7 +636,7 @@ test('a full volume becomes free after a thousand truncations, though another pr
   })
 })
 
-test('a file that cannot be read for a moment is emptied later', async () => {
+test('full volume: a briefly unreadable file is compacted later', async () => {
   await simulate('too many open files', async (world) => {
     const { host, disk } = world.node('server')
     const store = await openSegmentStore({ host, directory: 'data', containers: 1, log: LOG })
@@ -658,7 +658,7 @@ test('a file that cannot be read for a moment is emptied later', async () => {
   })
 })
 
-test('a store whose volume fills up while it closes leaves out what it has not acknowledged', async () => {
+test('full volume: a store that runs out of space while closing drops only unacknowledged operations', async () => {
   for (const copyOnWrite of [false, true])
     await simulate('close', async (world) => {
       const { host, disk } = world.node('server')
@@ -667,7 +667,7 @@ test('a store whose volume fills up while it closes leaves out what it has not a
       const container = store.containers[0]!
       create(container, 'events')
       await world.sleep(2000)
-      // Other programs have filled it.
+      // Other processes have filled the volume.
       disk.capacityBytes = 0
       for (let eventNumber = 1; eventNumber < 8; eventNumber++)
         appendTo(container, 'events', { eventNumber, data: Buffer.alloc(60_000, 1) })
@@ -684,7 +684,7 @@ function truncate(container: Container, name: string): void {
   ok('operation' in container.submit({ kind: 'truncate', name, offset: container.find(name)!.length }))
 }
 
-/** Appends whenever there is room for so many bytes, until there has been none for some seconds. */
+/** Appends whenever `bytes` fit, until they have not for a few seconds. */
 async function fill(
   world: World,
   store: SegmentStore,
@@ -715,7 +715,7 @@ function copiesOn({ tree }: ReturnType<World['node']>['disk']): string[] {
   return [...tree.directory('data/log').names.keys()].filter((name) => /^checkpoint.*copy$/.test(name))
 }
 
-test('a store that is closed while it makes a file in place of its reserve has not failed', async () => {
+test('full volume: closing while a file is created in the reserve is not a failure', async () => {
   for (let nth = 1; nth <= 12; nth++)
     await simulate(nth, async (world) => {
       const node = world.node('server')

@@ -59,11 +59,11 @@ async function readHeld(disk: Disk, { files }: HeldFiles): Promise<Buffer[]> {
   return contents
 }
 
-test('a copy of exactly the bytes that are held opens as a store with everything that was acknowledged before', async () => {
+test('holdFiles: a copy of exactly the held bytes opens with everything acknowledged before', async () => {
   await simulate('held and copied', async (world) => {
     const { host } = world.node('server')
     const store = await open(world)
-    // These are under way, and may not count.
+    // These are in flight, so the copy may lack them.
     appendAll(store, 20)
     const held = await store.holdFiles()
     await write(store, 21, 60)
@@ -90,7 +90,7 @@ test('a copy of exactly the bytes that are held opens as a store with everything
   })
 })
 
-test('held files keep their bytes while the store goes on, and give their room back afterwards', async () => {
+test('holdFiles: held bytes do not change while the store runs, and are freed afterwards', async () => {
   await simulate('held', async (world) => {
     const { host, disk } = world.node('server')
     const store = await open(world)
@@ -113,7 +113,7 @@ test('held files keep their bytes while the store goes on, and give their room b
   })
 })
 
-test('files can be held on a full volume, and nothing is written for that', async () => {
+test('holdFiles: works on a full volume, without writing', async () => {
   await simulate('held on a full volume', async (world) => {
     const { host, disk } = world.node('server')
     const store = await open(world)
@@ -129,7 +129,7 @@ test('files can be held on a full volume, and nothing is written for that', asyn
   })
 })
 
-test('whoever copies files of a store that was closed meanwhile is told so', async () => {
+test('holdFiles: release fails if the store was closed meanwhile', async () => {
   await simulate('held and closed', async (world) => {
     const store = await open(world)
     const held = await store.holdFiles()

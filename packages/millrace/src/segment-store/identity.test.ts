@@ -18,7 +18,7 @@ async function inWorld(scenario: (world: World) => Promise<void>): Promise<void>
   await simulate('identity', scenario)
 }
 
-test('a store keeps its id and its number of containers, and is refused if another one is asked for', () =>
+test('identity: a store keeps its id and number of containers, and refuses a different number', () =>
   inWorld(async (world) => {
     const node = world.node('a')
     const first = await open(node.host, 5)
@@ -29,7 +29,7 @@ test('a store keeps its id and its number of containers, and is refused if anoth
     for (const containers of [undefined, 5]) deepStrictEqual(await open(host, containers), first)
   }))
 
-test('a crash while it is made leaves an empty directory or a store', async () => {
+test('identity: a crash during creation leaves an empty directory or a store', async () => {
   for (let seed = 0; seed < 60; seed++) {
     await simulate(`identity ${seed}`, async (world) => {
       const node = world.node('a')
@@ -47,7 +47,7 @@ test('a crash while it is made leaves an empty directory or a store', async () =
 /** Each of the two copies begins a page. */
 const COPIES = [0, 4096]
 
-test('damage to one of the two copies of an identity is repaired, and an older file gets its second copy', () =>
+test('identity: repairs one corrupt copy, and adds the second copy to an older file', () =>
   inWorld(async (world) => {
     const { disk, host } = world.node('a')
     const path = `${directory}/store`
@@ -71,7 +71,7 @@ test('damage to one of the two copies of an identity is repaired, and an older f
     strictEqual(repairs.length, 3, 'It was not damaged')
   }))
 
-test('an identity that is damaged twice, or newer, is named and left as it is', () =>
+test('identity: reports a doubly corrupt or newer file, and leaves it unchanged', () =>
   inWorld(async (world) => {
     const { disk, host } = world.node('a')
     await open(host)
@@ -93,7 +93,7 @@ test('an identity that is damaged twice, or newer, is named and left as it is', 
     strictEqual((await open(host)).containers, 16)
   }))
 
-test('a store of an earlier version becomes one of this version, so that earlier ones refuse it', () =>
+test('identity: upgrades the version of an older store, so that earlier versions refuse it', () =>
   inWorld(async (world) => {
     const { disk, host } = world.node('a')
     const path = `${directory}/store`
@@ -115,7 +115,7 @@ test('a store of an earlier version becomes one of this version, so that earlier
     for (const copy of COPIES) deepStrictEqual(stored.subarray(copy, copy + 36), present)
   }))
 
-test('a log without the identity it belongs to is not taken for a new store', () =>
+test('identity: a log without its identity file is not mistaken for a new store', () =>
   inWorld(async (world) => {
     const { host } = world.node('a')
     await host.disk.makeDirectory(`${directory}/log`)
@@ -124,7 +124,7 @@ test('a log without the identity it belongs to is not taken for a new store', ()
     deepStrictEqual(await host.disk.list(directory), ['log'])
   }))
 
-test('a folder may have users before it is a store, but nothing of others', () =>
+test("identity: a new store's directory may contain a users file, but no foreign files", () =>
   inWorld(async (world) => {
     const { host } = world.node('a')
     const put = async (name: string): Promise<void> => {

@@ -10,7 +10,7 @@ const KB = 1024
 const LOG = { fileBytesFirst: 64 * KB, fileBytesMax: 64 * KB }
 const TABLE_BYTES = 512 * KB
 
-test('checkpoints of a large table write less than the log, and a start reads a bounded part of it', async () => {
+test('large state: checkpoints write less than the log, and replay is bounded', async () => {
   await simulate('large table', async (world) => {
     const node = world.node('server')
     const open = { directory: 'data', containers: 2, log: LOG }
@@ -59,7 +59,7 @@ test('checkpoints of a large table write less than the log, and a start reads a 
 })
 
 for (const how of ['fails', 'has only zeros'])
-  test(`a store with a large table takes events on a volume whose account of its room ${how}`, async () => {
+  test(`large state: accepts events on a volume whose report of free space ${how}`, async () => {
     await simulate('unknown room', async (world) => {
       const node = world.node('server')
       node.disk.inject({ action: 'free-bytes', code: 'io' })
@@ -85,7 +85,7 @@ for (const [when, afterMs] of [
   ['while', 50],
   ['after', 30_000],
 ] as const)
-  test(`keys that are removed ${when} their checkpoint is written do not stay on the disk`, async () => {
+  test(`large state: keys removed ${when} their checkpoint is written do not stay on disk`, async () => {
     await simulate('deleted meanwhile', async (world) => {
       const { host, disk } = world.node('server')
       const store = await openSegmentStore({ host, directory: 'data', containers: 1 })

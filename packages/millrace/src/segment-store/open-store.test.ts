@@ -17,7 +17,7 @@ async function append(store: SegmentStore, eventNumber: number, data: Buffer): P
   await allDurable(container)
 }
 
-test('a new store opens after its first process was killed and the next one lost power', async () => {
+test('open: a new store opens after its first process was killed and the next one lost power', async () => {
   for (let seed = 0; seed < 20; seed++)
     await simulate(`new store ${seed}`, async (world) => {
       const node = world.node('server')
@@ -35,13 +35,13 @@ test('a new store opens after its first process was killed and the next one lost
     })
 })
 
-test('a store whose directory was deleted ends, and leaves a new store in its place alone', async () => {
+test('open: a store whose directory was deleted stops, and does not touch a new store at that path', async () => {
   await simulate('deleted directory', async (world) => {
     const { host, disk } = world.node('server')
     const options = { host, directory: DIRECTORY, containers: 1, log: LOG }
     const old = await openSegmentStore(options)
     await append(old, 1, Buffer.alloc(1000))
-    // A call that is under way would fail with words of its own.
+    // A call in flight would fail with a different message.
     await world.sleep(10)
     disk.removeTree(DIRECTORY)
     const event = Buffer.from('acknowledged')
@@ -60,7 +60,7 @@ test('a store whose directory was deleted ends, and leaves a new store in its pl
   })
 })
 
-test('a store that is opened a hundred times for one event each does not leave more and more files', async () => {
+test('open: a hundred runs of one event each do not accumulate files', async () => {
   await simulate('short lives', async (world) => {
     const node = world.node('server')
     const counts: number[] = []
@@ -79,7 +79,7 @@ test('a store that is opened a hundred times for one event each does not leave m
   })
 })
 
-test('a start that fails at any call leaves no file open', async () => {
+test('open: a failure at any call leaves no file open', async () => {
   for (const action of ['size', 'write', 'sync', 'remove'] as const)
     for (let nth = 0; nth < 12; nth++)
       await simulate(`${action} ${nth}`, async (world) => {

@@ -7,7 +7,7 @@ import type { SegmentStore } from './segment-store.ts'
 
 const KB = 1024
 
-test('a container that an error has stopped is whole after the next start, also if a frame waited for the next log file', async () => {
+test('quarantine: a container stopped by an internal error recovers on restart, even if a frame was waiting for the next file', async () => {
   for (let moment = 0; moment < 30; moment++)
     await simulate(moment, async (world) => {
       const node = world.node('server')

@@ -9,7 +9,7 @@ import type { SegmentStore } from './segment-store.ts'
 const FILE_BYTES = 256 * 1024
 const LOG = { fileBytesFirst: FILE_BYTES, fileBytesMax: FILE_BYTES }
 
-test('a start does not look for the frames of a container in files that it has not used', async () => {
+test("recovery: does not look for a container's frames in files that it has not used", async () => {
   await simulate('quiet', async (world) => {
     const node = world.node('server')
     let startBytes = 0

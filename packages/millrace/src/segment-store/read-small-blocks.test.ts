@@ -14,7 +14,7 @@ import type { SegmentStore } from './segment-store.ts'
 const STREAMS = 20
 const ROUNDS = 20
 
-test('readers whose small events are far apart in the log read little more than these', async () => {
+test('small blocks: reading small events that are far apart in the log causes little read amplification', async () => {
   await simulate('small blocks', async (world) => {
     const read = { bytes: 0 }
     const { store, close } = await embeddedStore(world.node('a').host)
@@ -75,7 +75,7 @@ function readOnce(
   return answer as Promise<ReadResult>
 }
 
-test('a read of one byte, or one that was given up, does not go through thousands of tiny blocks', async () => {
+test('small blocks: a one-byte or cancelled read does not load thousands of blocks', async () => {
   const requests = {
     'one byte': () => ({ capacity: () => 1 }),
     'given up': (read: { bytes: number }) => ({ capacity: () => 1e6, isCancelled: () => read.bytes > 0 }),
@@ -93,7 +93,7 @@ test('a read of one byte, or one that was given up, does not go through thousand
     })
 })
 
-test('a reply ends after some hundred tiny blocks from the disk, however many bytes were asked for', async () => {
+test('small blocks: a reply ends after a few hundred blocks from disk, however many bytes were requested', async () => {
   await simulate('large read', async (world) => {
     const store = await withTinyBlocks(world.node('a').host, { bytes: 0 })
     const reply = await readOnce(store, TINY, { offset: 0, capacity: () => 1e6 })
@@ -104,7 +104,7 @@ test('a reply ends after some hundred tiny blocks from the disk, however many by
   })
 })
 
-test('tiny blocks before those in memory are kept, too, and not read again and again', async () => {
+test('small blocks: blocks before cached ones are cached too, and not read repeatedly', async () => {
   await simulate('overlap', async (world) => {
     const store = await withTinyBlocks(world.node('a').host, { bytes: 0 })
     const readByte = async (offset: number): Promise<number> => {
@@ -117,7 +117,7 @@ test('tiny blocks before those in memory are kept, too, and not read again and a
   })
 })
 
-test('tiny blocks that were read backwards count as more than their bytes, and a reply takes few and pins none', async () => {
+test('small blocks: blocks read backwards are charged their overhead, and a reply takes few and pins none', async () => {
   await simulate('backwards', async (world) => {
     const store = await withTinyBlocks(world.node('a').host, { bytes: 0 })
     for (let event = TINY_EVENTS - 1; event >= 0; event--)
@@ -132,7 +132,7 @@ test('tiny blocks that were read backwards count as more than their bytes, and a
   })
 })
 
-test('a reply of many small transactions pins little more than its bytes', async () => {
+test('small blocks: a reply of many small transactions pins little more than its bytes', async () => {
   await simulate('pins', async (world) => {
     const options = { host: world.node('a').host, directory: 'data', containers: 1 }
     const sources = Array.from({ length: 50 }, (_, n) => `${TINY}#transaction.${n}`)

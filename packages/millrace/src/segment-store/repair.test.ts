@@ -9,7 +9,7 @@ import type { SegmentStore } from './segment-store.ts'
 
 const LOG = 'data/log'
 const FILE_BYTES = 256 * 1024
-/** More than a start would write again together with the frames that may not be synced. */
+/** More than recovery would rewrite along with the frames that may not be fsynced. */
 const FIRST_BYTES = 140_000
 
 function open(world: World): Promise<SegmentStore> {
@@ -22,7 +22,7 @@ async function append(container: Container, bytes: number): Promise<void> {
   await allDurable(container)
 }
 
-/** Damages both copies, or repairs them. */
+/** Corrupts both copies, or repairs them. */
 async function flipCheckpoint(world: World, container = 0): Promise<void> {
   const node = world.node('a')
   for (const name of await node.host.disk.list(LOG))
@@ -42,7 +42,7 @@ async function workOn(world: World): Promise<void> {
   }
 }
 
-test('writes that a power cut has torn stay cut when their container is repaired', async () => {
+test('repair: torn writes stay discarded when their container is repaired', async () => {
   for (let seed = 0; seed < 20; seed++)
     await simulate(`repair ${seed}`, async (world) => {
       const node = world.node('a')
@@ -74,10 +74,10 @@ test('writes that a power cut has torn stay cut when their container is repaired
     })
 })
 
-test('a container that is repaired goes on while another one stays damaged', async () => {
+test('repair: a repaired container resumes while another stays quarantined', async () => {
   await simulate('two damaged', async (world) => {
     const much = [...Array<number>(18).fill(50_000), FIRST_BYTES]
-    /** Resolves with the containers that are shut. */
+    /** Resolves with the quarantined containers. */
     const live = async (appends: readonly number[]): Promise<number[]> => {
       const store = await open(world)
       const { containers } = store

@@ -79,7 +79,7 @@ function play(name: string, scenario: (scene: Scene) => Promise<void>): void {
   })
 }
 
-play('events grow old with the clock, however often it is corrected a little', async (scene) => {
+play('store time: events age with the clock, however often it is corrected a little', async (scene) => {
   const arrivedMs = scene.arrive()
   for (let day = 1; day <= 7; day++) {
     await scene.pass(DAY)
@@ -90,7 +90,7 @@ play('events grow old with the clock, however often it is corrected a little', a
   deepStrictEqual(scene.events, [])
 })
 
-play('events grow old while the machine sleeps', async (scene) => {
+play('store time: events age while the machine sleeps', async (scene) => {
   const arrivedMs = scene.arrive()
   await scene.sleep(DAY)
   await scene.pass(DAY)
@@ -98,7 +98,7 @@ play('events grow old while the machine sleeps', async (scene) => {
   deepStrictEqual(scene.events, [])
 })
 
-play('events do not grow old by a jump of the clock, whatever happens later', async (scene) => {
+play('store time: events do not age by a clock step, whatever happens later', async (scene) => {
   const arrivedMs = scene.arrive()
   await scene.pass(DAY)
   scene.jump(YEAR)
@@ -120,14 +120,14 @@ play('events do not grow old by a jump of the clock, whatever happens later', as
   strictEqual(scene.events.length, 1)
 })
 
-play('time in which no process ran counts at once if the machine has seen it pass', async (scene) => {
+play('store time: downtime counts immediately if the uptime confirms it', async (scene) => {
   const arrivedMs = scene.arrive()
   await scene.restart(8 * DAY)
   strictEqual(scene.ageOf(arrivedMs), 8 * DAY)
   deepStrictEqual(scene.events, [])
 })
 
-play('pauses that the machine has seen count also after the clock was ahead once', async (scene) => {
+play('store time: confirmed downtime counts also after the clock was ahead once', async (scene) => {
   scene.jump(YEAR)
   scene.arrive()
   scene.jump(-YEAR)
@@ -139,7 +139,7 @@ play('pauses that the machine has seen count also after the clock was ahead once
   strictEqual(scene.ageOf(arrivedMs), 3 * DAY)
 })
 
-play('time in which the machine was off counts once the clock has gone on for an hour', async (scene) => {
+play('store time: unconfirmed downtime counts once the clock has run for an hour', async (scene) => {
   const arrivedMs = scene.arrive()
   await scene.reboot(8 * DAY)
   deepStrictEqual(scene.events, [{ kind: 'clock-doubted', byMs: 8 * DAY, waitMs: HOUR }])
@@ -154,7 +154,7 @@ play('time in which the machine was off counts once the clock has gone on for an
   strictEqual(scene.ageOf(arrivedMs), 8 * DAY + HOUR + MINUTE)
 })
 
-play('a wrong clock that is corrected within the hour has no effect', async (scene) => {
+play('store time: a wrong clock that is corrected within the hour has no effect', async (scene) => {
   const arrivedMs = scene.arrive()
   scene.jump(YEAR)
   await scene.restart(MINUTE)
@@ -167,7 +167,7 @@ play('a wrong clock that is corrected within the hour has no effect', async (sce
 })
 
 play(
-  'a program that runs for a second a day, each time on a new machine, sees events grow old three days later',
+  'store time: an application that runs for a second a day, each time on a new machine, sees events age three days later',
   async (scene) => {
     const arrivedMs = scene.arrive()
     const days: number[] = []
@@ -182,7 +182,7 @@ play(
   },
 )
 
-play('many starts with a wrong clock within the hour do not make it right', async (scene) => {
+play('store time: many restarts within the hour do not verify a wrong clock', async (scene) => {
   const arrivedMs = scene.arrive()
   for (let start = 0; start < 10; start++) {
     await scene.reboot(5 * MINUTE, { aheadMs: YEAR })
@@ -192,7 +192,7 @@ play('many starts with a wrong clock within the hour do not make it right', asyn
   strictEqual(scene.ageOf(arrivedMs), 0)
 })
 
-play('events grow old on a machine whose clock starts in 1970 again and again', async (scene) => {
+play('store time: events age on a machine whose clock starts in 1970 again and again', async (scene) => {
   const arrivedMs = scene.arrive()
   for (let start = 0; start < 2000; start++) {
     const behindMs = scene.time.now() - start
@@ -209,23 +209,26 @@ play('events grow old on a machine whose clock starts in 1970 again and again', 
   ok(scene.time.record!.length < 20_000, `${scene.time.record!.length} bytes`)
 })
 
-play('a time of the wall clock finds what arrived then, although the clock was once ahead', async (scene) => {
-  await scene.pass(MINUTE)
-  const wallMs = scene.arrive()
-  await scene.pass(HOUR)
-  scene.jump(YEAR)
-  const wrongMs = scene.arrive()
-  await scene.pass(MINUTE)
-  scene.jump(-YEAR)
-  await scene.pass(HOUR)
-  const lateMs = scene.arrive()
-  ok(lateMs > wrongMs)
-  for (const [ms, at] of [
-    [wallMs, wallMs],
-    [wrongMs, wallMs + HOUR],
-    [lateMs, wallMs + 2 * HOUR + MINUTE],
-  ] as const) {
-    ok(Math.abs(scene.time.toWall(ms) - at) <= 2)
-    ok(Math.abs(scene.time.ofWall(at) - ms) <= 2)
-  }
-})
+play(
+  'store time: a wall-clock time finds what arrived then, although the clock was once ahead',
+  async (scene) => {
+    await scene.pass(MINUTE)
+    const wallMs = scene.arrive()
+    await scene.pass(HOUR)
+    scene.jump(YEAR)
+    const wrongMs = scene.arrive()
+    await scene.pass(MINUTE)
+    scene.jump(-YEAR)
+    await scene.pass(HOUR)
+    const lateMs = scene.arrive()
+    ok(lateMs > wrongMs)
+    for (const [ms, at] of [
+      [wallMs, wallMs],
+      [wrongMs, wallMs + HOUR],
+      [lateMs, wallMs + 2 * HOUR + MINUTE],
+    ] as const) {
+      ok(Math.abs(scene.time.toWall(ms) - at) <= 2)
+      ok(Math.abs(scene.time.ofWall(at) - ms) <= 2)
+    }
+  },
+)

@@ -5,7 +5,7 @@ import { tolerantRead } from './tolerant-read.ts'
 
 const PAGE = 4096
 
-test('only pages that cannot be read come as zeros, wherever a read begins and ends', async () => {
+test('tolerant read: zeroes only the unreadable pages, wherever a read starts and ends', async () => {
   for (let seed = 0; seed < 50; seed++) {
     await simulate(seed, async (world) => {
       const { random } = world

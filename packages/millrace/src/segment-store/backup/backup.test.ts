@@ -7,7 +7,7 @@ const WORLDS = 7
 
 // More than a hundred backups in all.
 for (const part of [0, 1, 2])
-  test(`through crashes and full disks, every backup made under load has all that was acknowledged before it, part ${part}`, async () => {
+  test(`backup: has everything acknowledged before it, under load, crashes and full disks, part ${part}`, async () => {
     let complete = 0
     for (let world = 0; world < WORLDS; world++)
       complete += (await simulate(`backups ${part * WORLDS + world}`, backups)).value

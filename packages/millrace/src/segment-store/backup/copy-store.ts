@@ -187,8 +187,7 @@ class Backup {
       else if (await this.#fitsBefore(file)) {
         report(`${problem}. The backup keeps its earlier copy, which a restore will use`)
         kept.push(file)
-      } else if (isNeeded)
-        report(`${problem}, and its copy predates a rollback of the store`)
+      } else if (isNeeded) report(`${problem}, and its copy predates a rollback of the store`)
     }
     return kept
   }
@@ -266,9 +265,7 @@ class Backup {
         const message = `${problem}. The backup in ${to} was left unchanged, because it can still restore that container. Back up to another directory`
         throw new LogError('damaged', message, { path })
       }
-      onCorruption?.(
-        new LogError('damaged', `${problem}. A restore will lack that container`, { path }),
-      )
+      onCorruption?.(new LogError('damaged', `${problem}. A restore will lack that container`, { path }))
       lost.push(name)
     }
     return lost
@@ -289,14 +286,14 @@ class Backup {
       const last = known.get(name)
       const isKnown = last !== undefined && (await this.#isCopied(file, last))
       const copy = `${name.slice(name.lastIndexOf('/') + 1)}.${this.#last.number + 1}`
-      const anew = { name, copy, bytes: 0, crc: 0 }
+      const fresh = { name, copy, bytes: 0, crc: 0 }
       // A sealed log file is extended too, since it may have been truncated when it was copied. Extra bytes in a
       // checkpoint are corruption.
       const end = isKnown && file.grows === undefined ? last.bytes : bytes
-      if (!isKnown) steps.push({ file, copy: anew, end })
+      if (!isKnown) steps.push({ file, copy: fresh, end })
       else if (last.bytes > bytes) steps.push({ file, copy: last, end: last.bytes })
       // Pages that were unreadable may be readable now.
-      else if (last.gaps !== undefined) steps.push({ file, copy: anew, end, earlier: last })
+      else if (last.gaps !== undefined) steps.push({ file, copy: fresh, end, earlier: last })
       else steps.push({ file, copy: last, end })
     }
     return steps

@@ -68,7 +68,7 @@ function refusal(code: string, text: RegExp): (error: unknown) => boolean {
   }
 }
 
-test('the next backup copies only what is new, also after a restart', async () => {
+test('backup: is incremental, also after a restart', async () => {
   await withBackup(async (world, node, store) => {
     await write(store, 40, 44)
     const progress: number[] = []
@@ -88,7 +88,7 @@ test('the next backup copies only what is new, also after a restart', async () =
   })
 })
 
-test('a backup that is made right after a start has the events that the start has moved to a new file', async () => {
+test('backup: includes events that recovery has just moved to a new file', async () => {
   await simulate('few events', async (world) => {
     const { host } = world.node('server')
     const store = await open(host)
@@ -101,7 +101,7 @@ test('a backup that is made right after a start has the events that the start ha
   })
 })
 
-test('a store that was put back to an older state, and went on from there, is copied as it is now', async () => {
+test('backup: copies the current state of a store that was rolled back and has diverged', async () => {
   await withBackup(async (_, { host }, store) => {
     await store.close()
     await copyFolder(host, 'data', 'older')
@@ -146,7 +146,7 @@ for (const [where, bytes] of [
   ['reaches beyond the copy', EVENT_BYTES],
   ['lies in the next file', 8 * EVENT_BYTES],
 ] as const)
-  test(`a store that went back is copied again also if its first other frame ${where}`, async () => {
+  test(`backup: detects a rollback also if the first differing frame ${where}`, async () => {
     await simulate('other frame', async (world) => {
       const { host, disk } = world.node('server')
       const store = await goneBack(host, (newer) => append(newer, 2, Buffer.alloc(100)))
@@ -162,7 +162,7 @@ for (const [where, bytes] of [
     })
   })
 
-test('a bad sector does not hide that a store went back', async () => {
+test('backup: a bad sector does not hide a rollback', async () => {
   await simulate('back and bad', async (world) => {
     const { host, disk } = world.node('server')
     const store = await goneBack(host, async (newer) => {
@@ -182,7 +182,7 @@ test('a bad sector does not hide that a store went back', async () => {
   })
 })
 
-test('beside a shut container, a store that went back does not get files of the starts that were abandoned', async () => {
+test('backup: a rolled-back store with a quarantined container gets no files of abandoned epochs', async () => {
   await simulate('back and shut', async (world) => {
     const node = world.node('server')
     let { host } = node
@@ -200,9 +200,9 @@ test('beside a shut container, a store that went back does not get files of the 
     older.containers[0]!.submit({ kind: 'truncate', name: NAME, offset: 200 * EVENT_BYTES })
     await world.sleep(10_000)
     older.containers[1]!.submit({ kind: 'create', name: 'to be damaged', type: 'stream', attributes: [] })
-    // Until a mark says that it is durable.
+    // Wait until an end marker records that it is durable.
     await world.sleep(500)
-    // Only the log is to be damaged. A close would write the name into a checkpoint, too.
+    // Corrupt only the log. A clean close would also write the name into a checkpoint.
     node.crash()
     host = node.restart()
     for (const name of await host.disk.list('older/log'))
@@ -220,7 +220,7 @@ test('beside a shut container, a store that went back does not get files of the 
   })
 })
 
-test('a file that a start has sealed is copied again if it has other frames before its unused end', async () => {
+test('backup: recopies a file sealed by recovery if its frames differ before the unused end', async () => {
   await simulate('sealed', async (world) => {
     const node = world.node('server')
     const log = { fileBytesFirst: 512 * 1024, fileBytesMax: 512 * 1024 }
@@ -249,7 +249,7 @@ async function copyFolder({ disk }: Host, from: string, to: string): Promise<voi
   }
 }
 
-test('a restored store has the indexes of its full log files', async () => {
+test('backup: a restored store has the indexes of its sealed log files', async () => {
   await withBackup(async (_, { host }) => {
     await restoreStore({ host, from: 'backup', to: 'restored' })
     const names = await host.disk.list('restored/log')
@@ -259,7 +259,7 @@ test('a restored store has the indexes of its full log files', async () => {
   })
 })
 
-test('events that the store reads although the header of their frame is damaged are in a restored store, too', async () => {
+test('backup: restores events that are readable despite a corrupt frame header', async () => {
   await withBackup(async (_, { host, disk }, store) => {
     const name = (await host.disk.list('data/log')).findLast((one) => one.endsWith('.index'))!
     await write(store, 40, 100)
@@ -284,7 +284,7 @@ test('events that the store reads although the header of their frame is damaged 
   })
 })
 
-test('an index that the store has lost stays beside a log file with a bad sector, and is given up when its copy is gone, too', async () => {
+test('backup: keeps a lost index for a log file with a bad sector, and drops it once its copy is gone too', async () => {
   await withBackup(async (_, { host, disk }, store) => {
     const name = (await host.disk.list('data/log')).findLast((one) => one.endsWith('.index'))!
     disk.losePage(`data/log/${name.replace('.index', '')}`, 20_000)
@@ -303,7 +303,7 @@ test('an index that the store has lost stays beside a log file with a bad sector
   })
 })
 
-test('damage to the header of the last frame in a backup shuts only the container of that frame', async () => {
+test("backup: a corrupt header in the last frame quarantines only that frame's container", async () => {
   await simulate('last frame', async (world) => {
     const { host, disk } = world.node('server')
     const start = (directory: string): Promise<SegmentStore> =>
@@ -326,7 +326,7 @@ test('damage to the header of the last frame in a backup shuts only the containe
   })
 })
 
-test('a backup is complete without the copies of indexes', async () => {
+test('backup: is complete without the copies of indexes', async () => {
   await withBackup(async (_, { host, disk }) => {
     const directory = `backup/${FILES_NAME}`
     const [missing, damaged] = (await host.disk.list(directory)).filter((name) => name.includes('.index'))
@@ -336,7 +336,7 @@ test('a backup is complete without the copies of indexes', async () => {
   })
 })
 
-test('a store is restored from a folder that only can be read, and not while a backup is made there', async () => {
+test('backup: restores from a read-only directory, but not during a backup', async () => {
   await withBackup(async (_, { host, disk }) => {
     const lock = await host.disk.lock('backup', 'a backup')
     await rejects(restoreStore({ host, from: 'backup', to: 'restored' }), refusal('locked', /a backup/))
@@ -349,15 +349,15 @@ test('a store is restored from a folder that only can be read, and not while a b
   })
 })
 
-test('a folder that is used for something else is refused, and nothing is changed there', async () => {
+test('backup: refuses a directory with other contents, and leaves it unchanged', async () => {
   await withBackup(async (_, { host }, store) => {
     const other = await open(host, 'other')
     await rejects(backUp(other), refusal('exists', /another store.*another directory/))
     const files = await host.disk.list('other')
-    await rejects(backUp(store, { to: 'other' }), refusal('exists', /not empty.*empty folder/))
+    await rejects(backUp(store, { to: 'other' }), refusal('exists', /not empty.*empty directory/))
     await rejects(
       restoreStore({ host, from: 'backup', to: 'other' }),
-      refusal('exists', /not empty.*empty folder/),
+      refusal('exists', /not empty.*empty directory/),
     )
     deepStrictEqual(await host.disk.list('other'), files)
     await rejects(
@@ -369,7 +369,7 @@ test('a folder that is used for something else is refused, and nothing is change
   })
 })
 
-test('a new volume counts as empty, for a backup and for a restore', async () => {
+test('backup: a new volume counts as empty, for backup and restore', async () => {
   await withBackup(async (_, { host }, store) => {
     for (const volume of ['second', 'restored']) await host.disk.makeDirectory(`${volume}/lost+found`)
     await backUp(store, { to: 'second' })
@@ -377,7 +377,7 @@ test('a new volume counts as empty, for a backup and for a restore', async () =>
   })
 })
 
-test('a backup that is damaged, incomplete or newer is refused, and leaves the folder for another one', async () => {
+test('backup: restore refuses a corrupt, incomplete or newer backup, and leaves the target usable', async () => {
   await withBackup(async (_, { host, disk }, store) => {
     const files = await host.disk.list('backup/files')
     const log = `backup/files/${files.find((name) => name.startsWith('log-'))!}`
@@ -424,7 +424,7 @@ test('a backup that is damaged, incomplete or newer is refused, and leaves the f
   })
 })
 
-test('a backup that somebody has altered makes no files but those of a store', async () => {
+test('backup: a forged manifest cannot create files outside the store layout', async () => {
   await withBackup(async (_, { host }) => {
     const manifest = (await readBackupManifest(host.disk, 'backup'))!
     const [file] = manifest.files
@@ -447,7 +447,7 @@ test('a backup that somebody has altered makes no files but those of a store', a
   })
 })
 
-test('a backup removes no files but copies, wherever somebody has led it', async () => {
+test('backup: removes only its own copies, wherever a symlink leads', async () => {
   await withBackup(async (_, { host }, store) => {
     const others = ['passwd', 'libc.so.6', 'log-0000000001']
     for (const name of others) await (await host.disk.open(`backup/files/${name}`, 'create')).close()
@@ -461,7 +461,7 @@ test('a backup removes no files but copies, wherever somebody has led it', async
   })
 })
 
-test('a backup that is aborted leaves the one before, and a first one says that it is not complete', async () => {
+test('backup: an abort keeps the previous backup, and marks a first one as incomplete', async () => {
   await withBackup(async (_, { host }, store) => {
     await write(store, 40, 60)
     const aborted = new AbortController()
@@ -478,7 +478,7 @@ test('a backup that is aborted leaves the one before, and a first one says that 
   })
 })
 
-test('what the disk of a store cannot read is told, and does not hinder a backup of the rest', async () => {
+test('backup: reports unreadable pages and copies the rest', async () => {
   await simulate('sectors', async (world) => {
     const { host, disk } = world.node('server')
     const store = await open(host)
@@ -500,7 +500,7 @@ test('what the disk of a store cannot read is told, and does not hinder a backup
 
 // The start of a file tells whether it was copied before.
 for (const first of [20 * 1024, 100 * 1024])
-  test(`what the disk of a store could not read at ${first} is told by each backup, and is in the next one after the disk can read it`, async () => {
+  test(`backup: reports pages unreadable at ${first} each time, and copies them once they are readable`, async () => {
     await simulate('sectors that come back', async (world) => {
       const { host, disk } = world.node('server')
       const store = await open(host)
@@ -529,11 +529,11 @@ for (const first of [20 * 1024, 100 * 1024])
   })
 
 for (const isQuarantined of [false, true])
-  test(`a log file that ${isQuarantined ? 'shuts a container' : 'has only events'} and is missing stays in the backup, and is there again after a restore`, async () => {
+  test(`backup: keeps and restores a missing log file that ${isQuarantined ? 'quarantines a container' : 'has only events'}`, async () => {
     await simulate('missing file', async (world) => {
       const node = world.node('server')
       const first = await open(node.host)
-      // Without new checkpoints, a start needs the frames of all files.
+      // Without new checkpoints, recovery needs the frames of all files.
       const isCheckpoint = (path: string): boolean => path.includes('checkpoint')
       if (isQuarantined) node.disk.inject({ action: 'open', path: isCheckpoint, code: 'full' })
       await write(first, 0, 80)
@@ -554,7 +554,7 @@ for (const isQuarantined of [false, true])
     })
   })
 
-test('an old log file that is missing stays in the backup while its container is shut', async () => {
+test('backup: keeps a missing old log file while its container is quarantined', async () => {
   await simulate('missing and shut', async (world) => {
     const { host, disk } = world.node('server')
     const first = await open(host)
@@ -573,7 +573,7 @@ test('an old log file that is missing stays in the backup while its container is
   })
 })
 
-test('a file that is missing in the store and in the backup is named, and the rest can be restored', async () => {
+test('backup: names a file that is missing from both store and backup, and restores the rest', async () => {
   await simulate('missing twice', async (world) => {
     const { host } = world.node('server')
     const first = await open(host)
@@ -591,7 +591,7 @@ test('a file that is missing in the store and in the backup is named, and the re
   })
 })
 
-test('a log file that is damaged after a backup does not replace its copy', async () => {
+test('backup: a log file that later becomes corrupt does not replace its copy', async () => {
   for (const [from, position] of [
     ['start', 0],
     ['start', 20_000],
@@ -614,7 +614,7 @@ for (const [what, bytes] of [
   ['is empty', 0],
   ['is too short', 50_000],
 ] as const)
-  test(`the backup keeps its copy of a log file that ${what}`, async () => {
+  test(`backup: keeps its copy of a log file that ${what}`, async () => {
     await withBackup(async (_, { host }, store) => {
       const held = await store.holdFiles()
       await held.release()
@@ -635,7 +635,7 @@ for (const [what, bytes] of [
     })
   })
 
-test('a copy that is damaged outside of its frames is made anew, and the store is not blamed', async () => {
+test('backup: replaces a copy that is corrupt outside its frames, without blaming the store', async () => {
   await withBackup(async (_, { host, disk }, store) => {
     const { copy } = (await readBackupManifest(host.disk, 'backup'))!.files.find(
       ({ grows }) => grows === false,
@@ -648,7 +648,7 @@ test('a copy that is damaged outside of its frames is made anew, and the store i
   })
 })
 
-test('a checkpoint that is damaged after a backup does not replace its copies', async () => {
+test('backup: a checkpoint that later becomes corrupt does not replace its copies', async () => {
   const cutTo = (bytes: number) => (node: SimNode, path: string) =>
     withFile(node.host.disk, path, 'write', (file) => file.truncate(bytes))
   const harms: ((node: SimNode, path: string) => unknown)[] = [
@@ -680,7 +680,7 @@ test('a checkpoint that is damaged after a backup does not replace its copies', 
     })
 })
 
-test('what is intact of a damaged backup can be restored', async () => {
+test('backup: restores the intact part of a corrupt backup', async () => {
   await withBackup(async (_, { host, disk }) => {
     const log = (await host.disk.list('backup/files')).filter((name) => /^log-\d+\.\d+$/.test(name)).at(-2)!
     disk.flipBit(`backup/files/${log}`, 50_000, 3)
@@ -721,7 +721,7 @@ for (const [what, pattern, bytes] of [
   ['checkpoint', /^checkpoint/, 100],
   ['log file', /^log-0+2$/, 32 * 1024],
 ] as const)
-  test(`a ${what} that was copied while it was cut short is copied again once it is repaired`, async () => {
+  test(`backup: recopies a ${what} that was truncated when copied, once it is repaired`, async () => {
     await simulate('repaired', async (world) => {
       const node = world.node('server')
       const { host } = node
@@ -750,7 +750,7 @@ for (const [what, pattern, bytes] of [
     })
   })
 
-test('a backup is not replaced by one that lacks a newer checkpoint, and another folder takes what there is', async () => {
+test('backup: is not replaced by one that lacks a newer checkpoint, which can go to another directory', async () => {
   for (const isRemoved of [false, true])
     await withBackup(async (world, node, store) => {
       await write(store, 40, 80)
@@ -759,7 +759,10 @@ test('a backup is not replaced by one that lacks a newer checkpoint, and another
       for (const path of await pathsIn(node, /^checkpoint/))
         if (isRemoved) await node.host.disk.remove(path)
         else node.disk.flipBit(path, 100, 3)
-      await rejects(backUp(store), refusal('damaged', /checkpoint-0-\d+ is missing or corrupt.*another directory/))
+      await rejects(
+        backUp(store),
+        refusal('damaged', /checkpoint-0-\d+ is missing or corrupt.*another directory/),
+      )
       strictEqual(await restoredEvents(node.host, 'restored'), 40)
       for (let backups = 0; backups < 2; backups++) {
         const said: string[] = []
@@ -769,7 +772,7 @@ test('a backup is not replaced by one that lacks a newer checkpoint, and another
     })
 })
 
-test('a backup that has a container only in log files is not replaced by one that lacks its first checkpoint', async () => {
+test('backup: is not replaced by one that lacks the first checkpoint of a container it has in log files', async () => {
   await simulate('first checkpoint', async (world) => {
     const node = world.node('store')
     const store = await openSegmentStore({ host: node.host, directory: 'data', containers: 1 })
@@ -780,7 +783,10 @@ test('a backup that has a container only in log files is not replaced by one tha
     store.containers[0]!.checkpointDue()
     await world.sleep(1000)
     for (const path of await pathsIn(node, /^checkpoint/)) node.disk.flipBit(path, 100, 3)
-    await rejects(backUp(store), refusal('damaged', /checkpoint-0-\d+ is missing or corrupt.*another directory/))
+    await rejects(
+      backUp(store),
+      refusal('damaged', /checkpoint-0-\d+ is missing or corrupt.*another directory/),
+    )
     strictEqual(await restoredEvents(node.host, 'restored'), 40)
     await store.close()
   })

@@ -22,7 +22,7 @@ function append(state: ContainerState, offset: number, nowMs: number): void {
   state.apply({ kind: 'append', offset, nowMs, ...written }, effects)
 }
 
-test('events that an earlier version has stored count as if they had arrived when this one opens the store', () => {
+test('checkpoint: events stored by an earlier version count as arriving when the store is opened', () => {
   const state = new ContainerState()
   const effects = { changed: new Set<never>(), released: [], linked: 0 }
   state.apply({ kind: 'create', id: 1, name: 'a', type: 'stream', nowMs: 0, attributes: [] }, effects)
@@ -39,7 +39,7 @@ test('events that an earlier version has stored count as if they had arrived whe
   }
   deepStrictEqual(restore(50_000).find('a')!.sparseIndex.numbers, state.find('a')!.sparseIndex.numbers)
 
-  // An earlier version keeps the marks, and writes the number of its own last operation.
+  // An earlier version preserves the sparse indexes, but writes the number of its own last operation.
   bytes.writeBigInt64BE(7n, 1)
   const segment = restore(50_000).find('a')!
   const time = new StoreTime(nodeHost())
@@ -48,7 +48,7 @@ test('events that an earlier version has stored count as if they had arrived whe
   strictEqual(answerOfIndex(segment, { about: 'arrival', value: 0 }, time), 1000)
 })
 
-test('a number of events that a client has made up harms nothing', () => {
+test('checkpoint: tolerates an event count forged by a client', () => {
   for (const value of [2n ** 63n - 1n, 2n ** 60n, -5]) {
     const state = new ContainerState()
     const effects = { changed: new Set<never>(), released: [], linked: 0 }
@@ -66,7 +66,7 @@ test('a number of events that a client has made up harms nothing', () => {
   }
 })
 
-test('segments that nobody has written to are encoded in pieces, too', () => {
+test('checkpoint: empty segments are encoded in pieces too', () => {
   const state = new ContainerState()
   const effects = { changed: new Set<never>(), released: [], linked: 0 }
   for (let id = 1; id <= 20_000; id++)
@@ -76,7 +76,7 @@ test('segments that nobody has written to are encoded in pieces, too', () => {
   ok(largest < Buffer.concat(pieces).length / 4, `A piece has ${largest} bytes`)
 })
 
-test('a checkpoint has the state of its beginning, whatever changes between its pieces', () => {
+test('checkpoint: is a snapshot as of its first piece', () => {
   const state = new ContainerState()
   const extents = new Extents(() => undefined)
   const effects = { changed: new Set<never>(), released: [], linked: 0 }
@@ -135,7 +135,7 @@ test('a checkpoint has the state of its beginning, whatever changes between its 
   for (const { length } of pieces) ok(length < 66 * 1024, `A piece has ${length} bytes`)
 })
 
-test('the size of the next checkpoint is known to the byte, whatever the state has, and also after a start', async () => {
+test('checkpoint: its size is predicted exactly for any state, also after a restart', async () => {
   await simulate('size', async (world) => {
     const { host } = world.node('server')
     const options = { host, directory: 'data', containers: 1, mergeCopyBytesMax: 0 }
@@ -172,7 +172,7 @@ test('the size of the next checkpoint is known to the byte, whatever the state h
   })
 })
 
-test('the ranges of one extent come in small pieces, as they were when the first of them was written', () => {
+test("checkpoint: one extent's ranges are encoded in small pieces, from a snapshot", () => {
   const extents = new Extents(() => undefined)
   for (let from = 0; from < 40_000; from += 2) extents.add({ extent: 1, from, to: from + 1 }, 1)
   const pieces: Buffer[] = []

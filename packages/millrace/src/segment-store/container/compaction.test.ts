@@ -30,7 +30,7 @@ async function textOf(store: SegmentStore, name: string): Promise<string> {
   return (await readAll(store.containerOf(name), name)).toString('latin1')
 }
 
-test('what is written and truncated during a slow checkpoint goes, although nothing follows', async () => {
+test('compaction: frees data written and truncated during a slow checkpoint, even if the store then idles', async () => {
   await simulate('slow checkpoint', async (world) => {
     const { host } = world.node('server')
     let delayMs = 0
@@ -60,7 +60,7 @@ test('what is written and truncated during a slow checkpoint goes, although noth
   })
 })
 
-test('a quiet stream does not keep the files of a busy one that is truncated, and loses no bytes', async () => {
+test('compaction: a quiet stream does not keep the files of a busy one that is truncated, and loses no bytes', async () => {
   for (let seed = 0; seed < 12; seed++) {
     await simulate(`compaction ${seed}`, async (world) => {
       const node = world.node('server')
@@ -93,7 +93,7 @@ test('a quiet stream does not keep the files of a busy one that is truncated, an
   }
 })
 
-test('compaction keeps up with a busy stream, although each file has bytes of hundreds of quiet ones and reads take time', async () => {
+test('compaction: keeps up with a busy stream despite slow reads and hundreds of quiet streams per file', async () => {
   await simulate('keeping up', async (world) => {
     const { host } = world.node('server')
     const disk = wrapDisk(host.disk, {
@@ -120,7 +120,7 @@ test('compaction keeps up with a busy stream, although each file has bytes of hu
   })
 })
 
-test('a file is emptied later if its bytes were truncated while they were read, or could not be read for a while', async () => {
+test('compaction: retries a file whose bytes were truncated during the read, or were briefly unreadable', async () => {
   for (const trouble of ['none', 'truncated', 'damaged'])
     await simulate('later', async (world) => {
       const { host } = world.node('server')
@@ -163,7 +163,7 @@ test('a file is emptied later if its bytes were truncated while they were read, 
     })
 })
 
-test('an idle store frees the room of a stream that is deleted, and then does nothing more', async () => {
+test("compaction: an idle store frees a deleted stream's space, then stays idle", async () => {
   await simulate('idle', async (world) => {
     const node = world.node('server')
     const store = await open(node.host)
@@ -193,7 +193,7 @@ test('an idle store frees the room of a stream that is deleted, and then does no
   })
 })
 
-test('compaction ends where each event takes far more room than it has bytes', async () => {
+test('compaction: terminates when the overhead per event far exceeds its size', async () => {
   await simulate('tiny segments', async (world) => {
     const store = await open(world.node('server').host)
     const names = Array.from({ length: 1500 }, (_, nth) => `shop/tiny${nth}/0.#epoch.0`)
@@ -210,7 +210,7 @@ test('compaction ends where each event takes far more room than it has bytes', a
   })
 })
 
-test('a full volume copies no file for the sake of its unused end, which the copy would have, too', async () => {
+test('compaction: on a full volume, does not copy a file for an unused end that the copy would have too', async () => {
   await simulate('unused ends', async (world) => {
     const { host, disk } = world.node('server')
     const fileBytes = 4 * 1024 * 1024
@@ -231,7 +231,7 @@ test('a full volume copies no file for the sake of its unused end, which the cop
   })
 })
 
-test('compaction comes to rest in the last small files of a full volume', async () => {
+test('compaction: terminates in the last small files of a full volume', async () => {
   const log = { fileBytesFirst: 32 * 1024, fileBytesMax: 128 * 1024 }
   for (let seed = 0; seed < 100; seed++)
     await simulate(seed, async (world) => {
@@ -257,7 +257,7 @@ test('compaction comes to rest in the last small files of a full volume', async 
     })
 })
 
-test('a full volume leaves a file of one small frame alone, unless it has an unused end', async () => {
+test('compaction: on a full volume, skips a file of one small frame unless it has an unused end', async () => {
   await simulate('one frame', async (world) => {
     const files = [3, 4].map((pages) => {
       return { file: pages, bytes: pages * 4096, frameBytes: 4096, unusedBytes: (pages - 3) * 4096 }
@@ -277,7 +277,7 @@ test('a full volume leaves a file of one small frame alone, unless it has an unu
   })
 })
 
-test('a copy that begins again with smaller parts does not move what is still on its way', async () => {
+test('compaction: restarting with smaller chunks does not move bytes that are in flight', async () => {
   await simulate('less room', async (world) => {
     let freeBytes = 100_000_000
     const files = [{ file: 1, bytes: 4_000_000, frameBytes: 4_000_000, unusedBytes: 0 }]
@@ -305,7 +305,7 @@ test('a copy that begins again with smaller parts does not move what is still on
   })
 })
 
-test('the search for the bytes of a file gives others a turn on a full volume, too', async () => {
+test("compaction: the search for a file's bytes yields to the event loop on a full volume too", async () => {
   await simulate('long search', async (world) => {
     const log = {
       isDiskFull: true,
@@ -343,7 +343,7 @@ function compactStandIns(
   }).run()
 }
 
-test('a copy that a kill has cut short on a full volume is finished, so that small changes are taken again', async () => {
+test('compaction: finishes a copy interrupted by a kill on a full volume, so that small changes resume', async () => {
   const fileBytes = 4 * 1024 * 1024
   const log = { fileBytesFirst: fileBytes / 16, fileBytesMax: fileBytes }
   const event = Buffer.alloc(50_000)
@@ -370,7 +370,7 @@ test('a copy that a kill has cut short on a full volume is finished, so that sma
     })
 })
 
-test('a full volume spends no room on the copy of a file that is damaged near its end', async () => {
+test('compaction: on a full volume, spends no space on a file that is corrupt near its end', async () => {
   const fileBytes = 4 * 1024 * 1024
   const [kept, dropped] = [Buffer.alloc(65_536, 'k'), Buffer.alloc(65_536, 'd')]
   await simulate('damaged', async (world) => {
@@ -408,7 +408,7 @@ test('a full volume spends no room on the copy of a file that is damaged near it
   })
 })
 
-test('compaction leaves a file alone whose copy would fill another one with its blocks', async () => {
+test('compaction: skips a file whose copy would reach the block limit of another', async () => {
   await simulate('tiny blocks', async (world) => {
     const log = { fileBytesFirst: 64 * 1024 * 1024 }
     const store = await openSegmentStore({
@@ -432,7 +432,7 @@ test('compaction leaves a file alone whose copy would fill another one with its 
   })
 })
 
-test('a damaged container does not keep the files of the others', async () => {
+test('compaction: a quarantined container does not pin the files of others', async () => {
   await simulate('damaged container', async (world) => {
     const node = world.node('server')
     const first = await open(node.host)
@@ -462,7 +462,7 @@ test('a damaged container does not keep the files of the others', async () => {
   })
 })
 
-test('what a container keeps that an error has stopped does not fill the volume with copies', async () => {
+test('compaction: files pinned by a failed container do not fill the volume with copies', async () => {
   await simulate('stopped container', async (world) => {
     const { disk, host } = world.node('server')
     const store = await open(host)
@@ -489,7 +489,7 @@ test('what a container keeps that an error has stopped does not fill the volume 
   })
 })
 
-test('a volume that does not tell its room is not compacted as if it were nearly full', async () => {
+test('compaction: a volume that does not report its free space is not treated as nearly full', async () => {
   await simulate('unknown room', async (world) => {
     const { host, disk } = world.node('server')
     disk.inject({ action: 'free-bytes', code: 'io' })
@@ -507,7 +507,7 @@ test('a volume that does not tell its room is not compacted as if it were nearly
   })
 })
 
-test('files that could not be read for a moment are emptied later, although nothing else happens', async () => {
+test('compaction: retries briefly unreadable files in an idle store', async () => {
   await simulate('too many files', async (world) => {
     const { host } = world.node('server')
     const options = { host, directory: 'data', containers: 1, log: LOG }

@@ -48,7 +48,7 @@ function create(container: Container, name: string, type: 'stream' | 'table' | '
   ok('operation' in container.submit({ kind: 'create', name, type, attributes: [] }))
 }
 
-test('answers come in the order of the requests, each when everything before it is durable', () => {
+test('container: responds in request order, each time once everything earlier is durable', () => {
   const log = manualLog()
   const container = openContainer(log)
   const heard: string[] = []
@@ -72,7 +72,7 @@ test('answers come in the order of the requests, each when everything before it 
   deepStrictEqual(heard.slice(4), ['too late io', 'afterwards io'])
 })
 
-test('those who wait for memory hear of it when operations are durable, although nobody waits for these', () => {
+test('container: signals released memory even if no request waits for the operations', () => {
   const log = manualLog()
   let calls = 0
   const container = openContainer(log, { onMemoryReleased: () => calls++ })
@@ -82,7 +82,7 @@ test('those who wait for memory hear of it when operations are durable, although
   strictEqual(calls, 1)
 })
 
-test('what a deleted segment knew of its writers outlasts restarts, from a checkpoint or from operations', async () => {
+test("container: a deleted segment's writers survive restarts, from a checkpoint or from replay", async () => {
   const log = new MemoryLog()
   let container = openContainer(log)
   create(container, 'a')
@@ -97,7 +97,7 @@ test('what a deleted segment knew of its writers outlasts restarts, from a check
   }
 })
 
-test('a checkpoint is made in steps, and a start has what was accepted between them', async () => {
+test('container: checkpoints in steps, and recovers operations accepted between them', async () => {
   const log = new MemoryLog()
   const work: Iterator<unknown>[] = []
   const open = (): Container => openContainer(log, { background: (one) => void work.push(one) })
@@ -132,7 +132,7 @@ test('a checkpoint is made in steps, and a start has what was accepted between t
   strictEqual(again.find('events')!.writers.get(WRITER_ID), steps)
 })
 
-test('merges that pass on many parts lead to a checkpoint, also across restarts', async () => {
+test('container: merges that link many runs trigger a checkpoint, also across restarts', async () => {
   const log = new MemoryLog()
   const open = (): Container => openContainer(log, { mergeCopyBytesMax: 0 })
   let container = open()
@@ -159,7 +159,7 @@ test('merges that pass on many parts lead to a checkpoint, also across restarts'
   strictEqual(open().find(`${merges}`)?.runs.length, parts)
 })
 
-test('a block that was read back keeps no more memory than the cache counts', () => {
+test('container: a block read back retains no more memory than the cache accounts for', () => {
   const cache = new BlockCache({ bytesMax: 1024 })
   const extents = new Extents(() => undefined)
   extents.add({ extent: 1, from: 0, to: 5 }, 1)
@@ -167,7 +167,7 @@ test('a block that was read back keeps no more memory than the cache counts', ()
   deepStrictEqual([buffer.toString(), buffer.buffer.byteLength, cache.bytesUsed], ['small', 5, 1024])
 })
 
-test('appends between merges are given up together', async () => {
+test('container: releases appends between merges together', async () => {
   const work: Iterator<unknown>[] = []
   const background = (one: Iterator<unknown>): void => void work.push(one)
   const container = openContainer(new MemoryLog(), { background, mergeCopyBytesMax: 0 })
@@ -183,7 +183,7 @@ test('appends between merges are given up together', async () => {
   deepStrictEqual([container.liveBytes(1), work.length], [3, 0])
 })
 
-test('the bytes of a segment that lies in thousands of files are given up in steps', async () => {
+test('container: releases a segment that spans thousands of files in steps', async () => {
   const work: Iterator<unknown>[] = []
   const log = new MemoryLog()
   const container = openContainer(log, { background: (one) => void work.push(one) })
@@ -200,7 +200,7 @@ test('the bytes of a segment that lies in thousands of files are given up in ste
   deepStrictEqual(left, [15_000, 5000, 0])
 })
 
-test('the bytes of a segment with thousands of merges are given up in steps', async () => {
+test('container: releases a segment with thousands of merges in steps', async () => {
   const work: Iterator<unknown>[] = []
   const background = (one: Iterator<unknown>): void => void work.push(one)
   const container = openContainer(new MemoryLog(), { background, mergeCopyBytesMax: 0 })
@@ -219,7 +219,7 @@ test('the bytes of a segment with thousands of merges are given up in steps', as
   deepStrictEqual([...left, container.liveBytes(1)], [2500, 1500, 500, 0])
 })
 
-test('where events stand by time and number outlasts restarts, from a checkpoint or from operations', async () => {
+test('container: the sparse index survives restarts, from a checkpoint or from replay', async () => {
   const log = new MemoryLog()
   let container = openContainer(log)
   create(container, 'a')
@@ -238,7 +238,7 @@ test('where events stand by time and number outlasts restarts, from a checkpoint
   }
 })
 
-test('segments that always have something on its way to a slow disk take no more memory than the cache may have', () => {
+test('container: segments with constant writes in flight to a slow disk stay within the cache limit', () => {
   const cache = new BlockCache({ bytesMax: 1024 * 1024 })
   const container = openContainer(manualLog(), { cache })
   const names = Array.from({ length: 200 }, (_, nth) => `segment ${nth}`)
@@ -253,7 +253,7 @@ test('segments that always have something on its way to a slow disk take no more
   }
 })
 
-test('making room does not look at all the blocks that are on their way to the disk', () => {
+test('container: eviction does not scan all pinned blocks', () => {
   const cache = new BlockCache({ bytesMax: 1024 * 1024 })
   const add = (id: number): CacheBlock => cache.tail(new Extents(() => undefined).ensure(id), 0, 1)
   const pinned = Array.from({ length: 10_000 }, (_, id) => {
@@ -267,7 +267,7 @@ test('making room does not look at all the blocks that are on their way to the d
   ok(looks > 0 && looks < pinned.length / 10, `${looks} looks`)
 })
 
-test('the blocks of deleted bytes leave the cache together, and one that goes on after them stays', () => {
+test('container: evicts the blocks of deleted bytes together, and keeps one that extends past them', () => {
   const cache = new BlockCache({ bytesMax: 1024 * 1024 })
   const extent = new Extents(() => undefined).ensure(1)
   for (let offset = 0; offset < 1000; offset += 10) cache.tail(extent, offset, 5).length = 5
@@ -280,7 +280,7 @@ test('the blocks of deleted bytes leave the cache together, and one that goes on
   deepStrictEqual([splice.mock.callCount(), cache.bytesUsed], [1, 4 * 1024])
 })
 
-test('a merge copies a small segment, and links one that is large or not in memory', async () => {
+test('container: a merge copies a small segment, and links a large or uncached one', async () => {
   const log = new MemoryLog()
   const container = openContainer(log, { cacheBytes: 200 * 1024 })
   create(container, 'all')
@@ -311,7 +311,7 @@ test('a merge copies a small segment, and links one that is large or not in memo
   ok((await readAll(openContainer(log), 'all', 0)).equals(all))
 })
 
-test('of many merges at once only the first ones are copied', async () => {
+test('container: copies only the first of many concurrent merges', async () => {
   const container = openContainer(new MemoryLog(), { cacheBytes: 100_000_000 })
   const sources = Array.from({ length: 500 }, (_, number) => `part-${number}`)
   for (const name of ['all', ...sources]) create(container, name)
@@ -322,7 +322,7 @@ test('of many merges at once only the first ones are copied', async () => {
   ok(linked > 200 && linked < 300, `${linked} are linked`)
 })
 
-test('very many reads at the end of one segment are answered in turns, and those of others in between', async () => {
+test('container: wakes many tail reads of one segment in batches, interleaved with other segments', async () => {
   const turns: (() => void)[] = []
   const container = openContainer(new MemoryLog(), { defer: (callback) => void turns.push(callback) })
   const answered: string[] = []
@@ -348,7 +348,7 @@ test('very many reads at the end of one segment are answered in turns, and those
   strictEqual(turns.length, 4)
 })
 
-test('bytes that are truncated while they are being moved are not searched for', async (t) => {
+test('container: does not search for bytes that were truncated during a move', async (t) => {
   const log = new MemoryLog()
   const container = openContainer(log)
   create(container, 'a')
@@ -364,7 +364,7 @@ test('bytes that are truncated while they are being moved are not searched for',
   strictEqual(search.callCount(), 0)
 })
 
-test('a container of which a frame is missing does not open', () => {
+test('container: does not open with a missing frame', () => {
   const log = manualLog()
   const container = openContainer(log)
   for (const name of ['a', 'b', 'c']) {
@@ -377,7 +377,7 @@ test('a container of which a frame is missing does not open', () => {
   ok(failure.message.includes('Operation 3 follows 1'), failure.message)
 })
 
-test('a container with a frame that has no valid operations does not open', () => {
+test('container: does not open with a frame of invalid operations', () => {
   const log = manualLog()
   const container = openContainer(log)
   create(container, 'a')
@@ -386,7 +386,7 @@ test('a container with a frame that has no valid operations does not open', () =
   strictEqual(openContainer(log).failure?.code, 'damaged')
 })
 
-test('each very large append gets a frame of its own', async () => {
+test('container: each very large append gets a frame of its own', async () => {
   const log = manualLog()
   const container = openContainer(log, { cacheBytes: 64 * 1024 * 1024 })
   create(container, 'a')
@@ -398,7 +398,7 @@ test('each very large append gets a frame of its own', async () => {
   for (let number = 1; number <= 4; number++) strictEqual(bytes[number * 3_000_000 - 1], number)
 })
 
-test('bytes before damaged ones are read, and a read that begins with damaged ones fails', async () => {
+test('container: serves the bytes before corrupt ones, and fails a read that starts at them', async () => {
   const log = manualLog()
   const before = openContainer(log)
   create(before, 'a')
@@ -419,7 +419,7 @@ test('bytes before damaged ones are read, and a read that begins with damaged on
   strictEqual((await readAll(container, 'a', 120_000)).length, 40_000)
 })
 
-test('while a backlog is read, three more blocks at most are on their way, and damage in them fails no read before it', async () => {
+test('container: prefetches at most three blocks, and corruption in them fails no earlier read', async () => {
   const log = new MemoryLog()
   const container = openContainer(log)
   create(container, 'a')
@@ -441,7 +441,7 @@ test('while a backlog is read, three more blocks at most are on their way, and d
   strictEqual(atOnceMax, 4)
 })
 
-test('reads of a segment that is deleted while they wait for the disk are refused', async () => {
+test('container: refuses reads of a segment that is deleted while they wait for the disk', async () => {
   const log = manualLog()
   const before = openContainer(log)
   create(before, 'a')
@@ -457,7 +457,7 @@ test('reads of a segment that is deleted while they wait for the disk are refuse
   deepStrictEqual(await answers, [{ refused }, { refused }])
 })
 
-test('a container that an error has stopped while it stored the time logs nothing more, which the next start could not read', () => {
+test('container: logs nothing unrecoverable after an error while storing the time', () => {
   const time = new StoreTime(nodeHost())
   const stateMemory = new StateMemory()
   const container = openContainer(manualLog(), { time, stateMemory })
@@ -470,7 +470,7 @@ test('a container that an error has stopped while it stored the time logs nothin
   strictEqual(container.take(), undefined)
 })
 
-test('a start does not keep the extents of deleted segments until it has read the whole log', async (t) => {
+test('container: recovery drops the extents of deleted segments during replay', async (t) => {
   const log = new MemoryLog()
   const container = openContainer(log)
   for (let round = 0; round < 50; round++) {
@@ -485,7 +485,7 @@ test('a start does not keep the extents of deleted segments until it has read th
   strictEqual((end.calls[0]!.this as Extents).size, 0)
 })
 
-test('what only an unfinished checkpoint still needs counts as memory until it is written', async () => {
+test('container: charges memory that only a running checkpoint needs until it is written', async () => {
   for (const change of ['overwrite', 'delete']) {
     const log = new MemoryLog()
     const work: Iterator<unknown>[] = []

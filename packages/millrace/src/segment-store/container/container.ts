@@ -420,7 +420,7 @@ export class Container implements FrameSource {
         this.#attempt(() => {
           this.#showAll()
           // The checkpoint and the frames it overlaps may still list bytes that were deleted.
-          this.#extents.keepOnly(this.#state.stretches())
+          this.#extents.keepOnly(this.#state.liveRanges())
           this.#durable = this.#accepted
           return [...this.#extents.files]
         }),
@@ -546,27 +546,27 @@ export class Container implements FrameSource {
   /** Releases bytes in time slices. A segment may span hundreds of thousands of extents, each in many files. */
   *#releaseAll(released: readonly Release[]): Generator<void> {
     let left = RELEASED_PER_STEP
-    for (const stretch of rangesOfReleases(released)) {
-      let { from } = stretch
+    for (const range of rangesOfReleases(released)) {
+      let { from } = range
       do {
         if (left <= 0) {
           yield
           left = RELEASED_PER_STEP
         }
         if (this.#failure !== undefined) return
-        const { to, ranges } = this.#extents.firstPart({ ...stretch, from }, left * RANGES_PER_RELEASE)
-        this.#release({ extent: stretch.extent, from, to })
+        const { to, ranges } = this.#extents.firstPart({ ...range, from }, left * RANGES_PER_RELEASE)
+        this.#release({ extent: range.extent, from, to })
         left -= 1 + Math.floor(ranges / RANGES_PER_RELEASE)
         from = to
-      } while (from < stretch.to)
+      } while (from < range.to)
     }
     this.#onReleased()
   }
 
-  #release(stretch: ExtentRange): void {
-    const extent = this.#extents.get(stretch.extent)
-    if (extent !== undefined) this.#cache.release(extent, stretch.from, stretch.to)
-    this.#extents.release(stretch)
+  #release(range: ExtentRange): void {
+    const extent = this.#extents.get(range.extent)
+    if (extent !== undefined) this.#cache.release(extent, range.from, range.to)
+    this.#extents.release(range)
   }
 
   // Compaction.
@@ -600,35 +600,33 @@ export class Container implements FrameSource {
 
   /** The read half of `evacuate`. On its own, it finds corruption before any disk space is spent. */
   async *readToMove(file: FileNumber, partBytes: () => number): AsyncGenerator<readonly ReadMove[], void> {
-    for (const stretches of this.#extents.toMove(file, partBytes)) {
+    for (const chunk of this.#extents.toMove(file, partBytes)) {
       // Each read costs a loop iteration. With sequential reads, a busy server would fill files faster than it compacts
       // them.
-      const read = await mapInParallel(stretches, MOVE_READS_CONCURRENCY, (stretch) =>
-        this.#readLeft(stretch, file),
-      )
+      const read = await mapInParallel(chunk, MOVE_READS_CONCURRENCY, (range) => this.#readLeft(range, file))
       if (this.#failure !== undefined) throw this.#failure
       yield read.filter((one) => one !== undefined)
     }
   }
 
   /** Reads the part of a range that is still live, coalesced into blocks that are as large as possible. */
-  async #readLeft(stretch: ExtentRange, file: FileNumber): Promise<ReadMove | undefined> {
-    const extent = this.#extents.get(stretch.extent)
+  async #readLeft(range: ExtentRange, file: FileNumber): Promise<ReadMove | undefined> {
+    const extent = this.#extents.get(range.extent)
     if (extent === undefined) return undefined
     // The bytes came from a single range. If that is gone, searching by file would scan all later ranges.
-    const range = extent.ranges.at(extent.ranges.indexAt(stretch.from))
-    if (range?.file !== file || range.from >= stretch.to) return undefined
-    const from = Math.max(range.from, stretch.from)
-    const to = Math.min(range.to, stretch.to)
+    const inFile = extent.ranges.at(extent.ranges.indexAt(range.from))
+    if (inFile?.file !== file || inFile.from >= range.to) return undefined
+    const from = Math.max(inFile.from, range.from)
+    const to = Math.min(inFile.to, range.to)
     const blocks: Block[] = []
     for (let offset = from; offset < to; ) {
       const stored = await this.#reader.readStored(extent, offset, (next) => next < to)
       const bytes = stored.bytes.subarray(offset - stored.offset, to - stored.offset)
-      blocks.push({ extent: stretch.extent, offset, bytes })
+      blocks.push({ extent: range.extent, offset, bytes })
       offset += bytes.length
     }
     return {
-      move: { kind: 'move', extent: stretch.extent, offset: from, length: to - from },
+      move: { kind: 'move', extent: range.extent, offset: from, length: to - from },
       blocks,
     }
   }

@@ -38,12 +38,12 @@ function take(extents: Extents, id: number, step: Step): void {
   const from = Math.max(end - length, 0)
   if (step.kind === 'append')
     extents.add({ extent: id, from: end + step.gap, to: end + step.gap + length }, file)
-  // A start reads the last frames again, and may find them longer.
+  // Recovery replays the last frames, and may find them longer.
   else if (step.kind === 'again') extents.add({ extent: id, from, to: from + length + 10 }, file)
   else extents.move({ extent: id, from, to: from + Math.ceil(length / 2) }, file)
 }
 
-test('the bytes in each file are counted as they change, and a file without bytes is freed', () => {
+test('extents: tracks live bytes per file, and frees a file without any', () => {
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.integer({ min: 1, max: 3 }), steps), { maxLength: 40 }), (all) => {
       const freed: number[] = []
@@ -76,7 +76,7 @@ test('the bytes in each file are counted as they change, and a file without byte
   )
 })
 
-test('bytes of a segment that were moved piece by piece are one range again', () => {
+test('extents: bytes moved piece by piece merge back into one range', () => {
   const extents = new Extents(() => undefined)
   for (let file = 1; file <= 9; file++) extents.add({ extent: 1, from: file * 10, to: file * 10 + 10 }, file)
   for (const file of [5, 3, 4, 9, 1, 2, 7, 8, 6])
@@ -84,7 +84,7 @@ test('bytes of a segment that were moved piece by piece are one range again', ()
   deepStrictEqual([...extents.get(1)!.ranges], [{ from: 10, to: 100, file: 10 }])
 })
 
-test('keepOnly gives up all other bytes', () => {
+test('extents: keepOnly releases all other bytes', () => {
   const extents = new Extents(() => undefined)
   for (const extent of [1, 2]) {
     extents.add({ extent, from: 0, to: 100 }, 1)
@@ -97,7 +97,7 @@ test('keepOnly gives up all other bytes', () => {
   deepStrictEqual([extents.liveBytes(1), extents.liveBytes(2), extents.get(1)], [20, 10, undefined])
 })
 
-test('where thousands of segments are written all the time, a log of many files takes little memory, also after a start', () => {
+test('extents: thousands of active segments in many files take little memory, also after a restart', () => {
   setFlagsFromString('--expose-gc')
   const collectGarbage = runInNewContext('gc') as () => void
   const usedHeap = (): number => {
@@ -119,7 +119,7 @@ test('where thousands of segments are written all the time, a log of many files 
   strictEqual(extents.liveBytes(files - 1), segments * bytes)
 })
 
-test('the search for the bytes of a file pauses in a large store, and ends at once where there are none', () => {
+test("extents: the search for a file's bytes yields in a large store, and ends immediately if there are none", () => {
   const extents = new Extents(() => undefined)
   const files = SEARCHED_PER_STEP / 10
   for (let extent = 1; extent <= 11; extent++)
@@ -133,7 +133,7 @@ test('the search for the bytes of a file pauses in a large store, and ends at on
   deepStrictEqual(extents.rangeCount, 11 * files - 10)
 })
 
-test('the search also pauses among very many small extents', () => {
+test('extents: the search also yields among very many small extents', () => {
   const extents = new Extents(() => undefined)
   for (let extent = 1; extent <= 10_000; extent++)
     extents.add({ extent, from: 0, to: 1 }, extent === 1 ? 2 : 1)

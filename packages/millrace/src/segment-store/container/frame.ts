@@ -158,9 +158,9 @@ export function replayFrame(
     const isMoved = moved.some((one) => one.extent === extent && offset >= one.from && offset < one.to)
     if (!isMoved) extents.add({ extent, from: offset, to: offset + length }, frame.file)
   }
-  for (const stretch of moved) extents.move(stretch, frame.file)
+  for (const range of moved) extents.move(range, frame.file)
   // Release immediately: the segments created and deleted since the checkpoint may not all fit in the heap.
-  for (const stretch of rangesOfReleases(effects.released)) extents.release(stretch)
+  for (const range of rangesOfReleases(effects.released)) extents.release(range)
   return { last, linked: effects.linked }
 }
 

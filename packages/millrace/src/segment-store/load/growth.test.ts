@@ -8,7 +8,7 @@ function append(growth: GrownSegments, segment: Segment, bytes: number): void {
   segment.length += bytes
 }
 
-test('each time, the segments are listed that have grown since the last time', () => {
+test('growth: lists the segments that have grown since the last call', () => {
   const [a, b] = ['a', 'b'].map((name) => ({ name, length: 100 }) as Segment) as [Segment, Segment]
   const growth = new GrownSegments()
   let calls = 0

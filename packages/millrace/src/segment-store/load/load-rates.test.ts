@@ -7,7 +7,7 @@ function near(actual: number, expected: number, tolerance = 1e-9): void {
   ok(Math.abs(actual - expected) <= tolerance * Math.max(1, Math.abs(expected)), `${actual}, not ${expected}`)
 }
 
-test('a steady stream of events approaches its rate by 63 % in each horizon', () => {
+test('load rates: a steady stream of events approaches its rate by 63 % in each horizon', () => {
   const moving = new MovingRates()
   for (let second = 1; second <= 60; second++) {
     moving.advance(timeStep(1000), 500)
@@ -18,7 +18,7 @@ test('a steady stream of events approaches its rate by 63 % in each horizon', ()
   near(moving.rates.over2s, 500)
 })
 
-test('when events stop, rates fade by the same law and never go below zero', () => {
+test('load rates: when events stop, rates fade by the same law and never go below zero', () => {
   const moving = new MovingRates()
   moving.advance(timeStep(600_000), 600_000)
   near(moving.rates.over60s, 1000, 1e-4)
@@ -28,7 +28,7 @@ test('when events stop, rates fade by the same law and never go below zero', () 
   ok(moving.rates.over60s >= 0 && moving.rates.over60s < 1e-9)
 })
 
-test('rates do not depend on how often they are read', () => {
+test('load rates: rates do not depend on how often they are read', () => {
   const random = new SimRandom('rates')
   for (let round = 0; round < 100; round++) {
     const [often, seldom] = [new MovingRates(), new MovingRates()]
@@ -42,7 +42,7 @@ test('rates do not depend on how often they are read', () => {
   }
 })
 
-test('an event just before the rates are read is no burst', () => {
+test('load rates: an event just before the rates are read is no burst', () => {
   const moving = new MovingRates()
   moving.advance(timeStep(0.001), 1)
   near(moving.rates.over2s, 0.5, 1e-3)

@@ -86,7 +86,7 @@ function about(actual: number | undefined, expected: number, tolerance = 0.02): 
   )
 }
 
-test('appends show as events and bytes a second, from the first one on', async () => {
+test('segment loads: reports events and bytes per second from the first append on', async () => {
   const scene = new Scene()
   scene.create(ORDERS)
   deepStrictEqual(scene.loads.loads(), [])
@@ -100,7 +100,7 @@ test('appends show as events and bytes a second, from the first one on', async (
   strictEqual(load?.quietMs, 0)
 })
 
-test('a refused append does not count', () => {
+test('segment loads: a refused append does not count', () => {
   const scene = new Scene()
   scene.create(ORDERS)
   ok('operation' in scene.container.submit({ kind: 'seal', name: ORDERS }))
@@ -109,7 +109,7 @@ test('a refused append does not count', () => {
   deepStrictEqual(scene.loads.loads(), [])
 })
 
-test('only segments of streams that can scale are measured', () => {
+test('segment loads: only segments of streams that can scale are measured', () => {
   const scene = new Scene()
   const transaction = `${ORDERS}#transaction.${'1'.repeat(32)}`
   const others = [
@@ -132,7 +132,7 @@ test('only segments of streams that can scale are measured', () => {
   )
 })
 
-test('rates begin at zero after a restart: events that are read back from the log do not count', async () => {
+test('segment loads: rates restart at zero, and replayed events do not count', async () => {
   const scene = new Scene()
   scene.create(ORDERS)
   await scene.run(5, ORDERS, 1000)
@@ -147,7 +147,7 @@ test('rates begin at zero after a restart: events that are read back from the lo
   deepStrictEqual(after.loads.loads(), [])
 })
 
-test('a transaction counts from its merge on, at the rate at which it was written and for as long', async () => {
+test('segment loads: a transaction counts from its merge on, at the rate at which it was written and for as long', async () => {
   const scene = new Scene()
   scene.create(ORDERS)
   const transaction = `${ORDERS}#transaction.${'1'.repeat(32)}`
@@ -166,7 +166,7 @@ test('a transaction counts from its merge on, at the rate at which it was writte
   about(scene.loadOf(ORDERS)?.quietMs, 9000)
 })
 
-test('transactions that overlap add up to the rate at which they are written', async () => {
+test('segment loads: transactions that overlap add up to the rate at which they are written', async () => {
   const scene = new Scene()
   scene.create(ORDERS)
   // Ten are open at any time, each for 10 s, and each writes 100 events a second.
@@ -186,7 +186,7 @@ test('transactions that overlap add up to the rate at which they are written', a
   about(scene.loadOf(ORDERS)?.eventsPerSecond.over10s, 1000, 0.05)
 })
 
-test('a short transaction counts at once, and the parts of a large event count as one event', () => {
+test('segment loads: a short transaction counts at once, and the parts of a large event count as one event', () => {
   const scene = new Scene()
   scene.create(ORDERS)
   const large = `${ORDERS}#transient.${'2'.repeat(32)}.${'3'.repeat(32)}`
@@ -200,7 +200,7 @@ test('a short transaction counts at once, and the parts of a large event count a
   about(load?.bytesPerSecond.over2s, 900_000 * (1 - Math.exp(-1 / 2)))
 })
 
-test('a transaction of a day counts at its mean rate, but not for another day', async () => {
+test('segment loads: a transaction of a day counts at its mean rate, but not for another day', async () => {
   const scene = new Scene()
   scene.create(ORDERS)
   const transaction = `${ORDERS}#transaction.${'1'.repeat(32)}`
@@ -214,7 +214,7 @@ test('a transaction of a day counts at its mean rate, but not for another day', 
   ok(scene.loadOf(ORDERS)!.eventsPerSecond.over2s < 0.001)
 })
 
-test('segments that are sealed, deleted or quiet are forgotten', async () => {
+test('segment loads: stops tracking sealed, deleted and idle segments', async () => {
   const scene = new Scene()
   const names = ['sealed', 'deleted', 'quiet', 'busy'].map((stream) => `shop/${stream}/0.#epoch.0`)
   for (const name of names) {
@@ -238,7 +238,7 @@ test('segments that are sealed, deleted or quiet are forgotten', async () => {
   )
 })
 
-test('when there are more segments than can be measured, the busiest ones are', () => {
+test('segment loads: tracks the busiest segments when there are too many', () => {
   const scene = new Scene({ segmentsMax: 10 })
   const random = new SimRandom('who comes first')
   const names = Array.from({ length: 30 }, (_, i) => `shop/orders/${i}.#epoch.0`)
@@ -255,7 +255,7 @@ test('when there are more segments than can be measured, the busiest ones are', 
   for (const name of busy) about(scene.loadOf(name)?.eventsPerSecond.over10s, 110, 0.2)
 })
 
-test('the segments of one scope neither keep those of another from being measured, nor push them out', () => {
+test('segment loads: one scope cannot block or evict the segments of another', () => {
   const scene = new Scene({ segmentsMax: 10 })
   const crowd = Array.from({ length: 30 }, (_, i) => `other/crowd/${i}.#epoch.0`)
   for (const name of [...crowd, ORDERS]) scene.create(name)
@@ -267,7 +267,7 @@ test('the segments of one scope neither keep those of another from being measure
   strictEqual(scene.loadOf(ORDERS)?.ageMs, 59_000)
 })
 
-test('segments that are not measured take no room from others', () => {
+test('segment loads: unmeasured segments take no slots', () => {
   const scene = new Scene({ segmentsMax: 10 })
   for (let i = 0; i < 50; i++) {
     const name = `${ORDERS}#transaction.${String(i).padStart(32, '0')}`
@@ -281,7 +281,7 @@ test('segments that are not measured take no room from others', () => {
   strictEqual(scene.loads.loads().length, 1)
 })
 
-test('the next append after a pause calls back once, and its events are not spread over the pause', () => {
+test('segment loads: the next append after a pause calls back once, and its events are not spread over the pause', () => {
   const scene = new Scene()
   scene.create(ORDERS)
   scene.create('shop/_RGreaders/0.#epoch.0')
@@ -300,7 +300,7 @@ test('the next append after a pause calls back once, and its events are not spre
   about(scene.loadOf(ORDERS)?.eventsPerSecond.over2s, 1000 * (1 - Math.exp(-1 / 2)))
 })
 
-test('a merge calls back, too', () => {
+test('segment loads: a merge calls back, too', () => {
   const scene = new Scene()
   scene.create(ORDERS)
   const transaction = `${ORDERS}#transaction.${'1'.repeat(32)}`

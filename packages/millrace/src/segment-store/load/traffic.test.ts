@@ -36,7 +36,7 @@ function scene(run: (store: SegmentStore, pass: (ms: number) => Promise<void>) =
 }
 
 test(
-  'what is written to the segments of a stream and read from them is counted together',
+  'traffic: sums writes and reads over the segments of a stream',
   scene(async (store, pass) => {
     const { traffic } = store.loads
     const first = write(store, 'shop/orders/0.#epoch.0', 3, 1)
@@ -52,7 +52,7 @@ test(
 )
 
 test(
-  'events of a transaction count when it is committed, and those of internal streams never',
+  'traffic: events of a transaction count when it is committed, and those of internal streams never',
   scene(async (store) => {
     const { traffic } = store.loads
     const target = 'shop/orders/0.#epoch.0'
@@ -71,7 +71,7 @@ test(
 )
 
 test(
-  'only so many streams have counters of their own, and none loses them to a smaller one',
+  'traffic: limits per-stream counters, and no stream loses its counters to a smaller one',
   scene(async (store) => {
     const { traffic } = store.loads
     for (let n = 0; n < STREAMS_MAX + 5; n++) write(store, `shop/s${n}/0.#epoch.0`, 1)

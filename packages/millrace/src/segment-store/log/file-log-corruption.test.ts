@@ -45,7 +45,7 @@ const HEADER_PARTS: readonly [what: string, position: (frame: FrameHeader) => nu
 ]
 
 for (const [what, positionIn] of HEADER_PARTS) {
-  test(`a flipped bit in the ${what} of an acknowledged frame shuts its container and no other`, async () => {
+  test(`log corruption: a flipped bit in the ${what} of an acknowledged frame quarantines only its container`, async () => {
     for (const nth of [0, 1, 2, 3, 4, 5]) {
       await simulate(nth, async (world) => {
         const { node, store, frames } = await prepared(world)
@@ -82,7 +82,7 @@ for (const [what, positionIn] of HEADER_PARTS) {
   })
 }
 
-test('a flipped bit in a block is found when it is read, and the error says where it is', async () => {
+test('log corruption: a flipped bit in a block is detected on read, with its position', async () => {
   await simulate(1, async (world) => {
     const { node, store, frames } = await prepared(world)
     const frame = frames[4]!
@@ -100,7 +100,7 @@ test('a flipped bit in a block is found when it is read, and the error says wher
   })
 })
 
-test('an intact block in the place of another is damage', async () => {
+test('log corruption: detects a misplaced but intact block', async () => {
   await simulate(2, async (world) => {
     const { node, store, frames } = await prepared(world)
     // The second extent's blocks of one container over those of the first.
@@ -112,7 +112,7 @@ test('an intact block in the place of another is damage', async () => {
   })
 })
 
-test('an intact frame in the place of another is damage', async () => {
+test('log corruption: detects a misplaced but intact frame', async () => {
   await simulate(3, async (world) => {
     const { node, store, frames } = await prepared(world)
     node.disk.misdirect(FIRST, { from: frames[3]!.position, to: frames[1]!.position, length: 4096 })
@@ -121,7 +121,7 @@ test('an intact frame in the place of another is damage', async () => {
   })
 })
 
-test('when several headers in a row are destroyed, later frames tell which containers have lost one', async () => {
+test('log corruption: later frames identify the owners of several consecutive destroyed headers', async () => {
   await simulate(4, async (world) => {
     const { node, store, frames } = await prepared(world)
     for (const frame of frames.slice(1, 3)) node.disk.flipBit(FIRST, frame.position + 8, 1)
@@ -131,7 +131,7 @@ test('when several headers in a row are destroyed, later frames tell which conta
   })
 })
 
-test('when no later frame tells whose frames are lost, all containers that may have lost one are shut', async () => {
+test('log corruption: quarantines every possible owner of lost frames that no later frame identifies', async () => {
   await simulate(5, async (world) => {
     const { node, store, frames } = await prepared(world)
     for (const frame of frames.slice(3, 6)) node.disk.flipBit(FIRST, frame.position + 8, 1)
@@ -141,7 +141,7 @@ test('when no later frame tells whose frames are lost, all containers that may h
   })
 })
 
-test('frames that may not have been synced are cut from the first damaged one on', async () => {
+test('log corruption: discards frames that may not be fsynced, from the first corrupt one on', async () => {
   await simulate(7, async (world) => {
     const { host } = world.node('a')
     const gate = new GatedDisk(host.disk)
@@ -151,7 +151,7 @@ test('frames that may not have been synced are cut from the first damaged one on
     for (const container of store.containers) await putDurably(container)
     // Until the next file is ready, the last part of this one is kept for others.
     await world.sleep(50)
-    // Two writes under way, of which the second alone reaches the disk.
+    // Two writes in flight, of which only the second reaches the disk.
     gate.hold((path) => path === FIRST)
     for (const container of store.containers) {
       container.put({ lengths: [3000] })
@@ -180,7 +180,7 @@ test('frames that may not have been synced are cut from the first damaged one on
   })
 })
 
-test('an anchor that points past frames that were cut does not hide the frames of the next epoch', async () => {
+test('log corruption: a manifest that points past discarded frames does not hide the next epoch', async () => {
   await simulate(8, async (world) => {
     const node = world.node('a')
     const gate = new GatedDisk(node.host.disk)
@@ -196,7 +196,7 @@ test('an anchor that points past frames that were cut does not hide the frames o
       writer.log.wake()
       await world.sleep(1)
     }
-    // The anchor lets the idle container start after four frames that will be cut.
+    // The manifest puts the idle container's replay point after four frames that will be discarded.
     await idle.checkpoint()
     node.crash({ power: true })
     await store.open(node.restart())
@@ -209,7 +209,7 @@ test('an anchor that points past frames that were cut does not hide the frames o
   })
 })
 
-test('frames before a checkpoint count as durable, also if no header says so', async () => {
+test('log corruption: frames before a checkpoint count as durable, also if no header says so', async () => {
   await simulate(9, async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -226,7 +226,7 @@ test('frames before a checkpoint count as durable, also if no header says so', a
   })
 })
 
-test('a file whose only frame is destroyed does not count as unused', async () => {
+test('log corruption: a file whose only frame is destroyed does not count as unused', async () => {
   await simulate(17, async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -250,7 +250,7 @@ test('a file whose only frame is destroyed does not count as unused', async () =
   })
 })
 
-test('a frame that was damaged for some starts is there again with its blocks, whether its container needed it or not', async () => {
+test('log corruption: a temporarily corrupt frame comes back with its blocks, whether or not its container needed it', async () => {
   for (const isNeeded of [true, false])
     await simulate(18, async (world) => {
       const node = world.node('a')
@@ -275,7 +275,7 @@ test('a frame that was damaged for some starts is there again with its blocks, w
     })
 })
 
-test('a log file that was cut short for some starts has all its blocks again when it is put back', async () => {
+test('log corruption: a temporarily truncated log file has all its blocks once it is restored', async () => {
   await simulate(18, async (world) => {
     const node = world.node('a')
     const store = new LogStore(2)
@@ -303,7 +303,7 @@ test('a log file that was cut short for some starts has all its blocks again whe
   })
 })
 
-test('frames of earlier uses of a file are not taken for new ones', async () => {
+test('log corruption: ignores stale frames in a recycled file', async () => {
   await simulate(10, async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -343,7 +343,7 @@ async function indexed(world: World): Promise<{ node: SimNode; host: Host; store
   return { node, host: node.restart(), store }
 }
 
-test('a damaged or missing index is rebuilt; a block that is not in it counts as damaged', async () => {
+test('log corruption: rebuilds a corrupt or missing index, and reports a block that it lacks as corrupt', async () => {
   for (const how of ['flipped', 'removed'] as const) {
     await simulate(11, async (world) => {
       const { node, host, store } = await indexed(world)
@@ -352,7 +352,7 @@ test('a damaged or missing index is rebuilt; a block that is not in it counts as
       else await host.disk.remove(index)
       await store.open(host)
       for (const container of store.containers) await container.verify()
-      // A crash may come before an index is written, so a missing one is no damage.
+      // A crash may precede the write of an index, so a missing one is not corruption.
       const expected = how === 'flipped' ? [['damaged', index]] : []
       deepStrictEqual(
         store.damage.map(({ code, path }) => [code, path]),
@@ -371,7 +371,7 @@ test('a damaged or missing index is rebuilt; a block that is not in it counts as
   }
 })
 
-test('an index, or one of the two files of a checkpoint, that cannot even be opened stops nothing', async () => {
+test('log corruption: tolerates an index or checkpoint file that cannot be opened', async () => {
   for (const name of [/\.index$/, /checkpoint-0-\d+$/, /checkpoint-0-\d+\.copy$/])
     await simulate(11, async (world) => {
       const { node, host, store } = await indexed(world)
@@ -382,7 +382,7 @@ test('an index, or one of the two files of a checkpoint, that cannot even be ope
     })
 })
 
-test('a damaged index is rebuilt once, although other indexes fill the memory meanwhile', async () => {
+test('log corruption: rebuilds a corrupt index only once, despite index cache pressure', async () => {
   await simulate('one load', async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -411,7 +411,7 @@ test('a damaged index is rebuilt once, although other indexes fill the memory me
   })
 })
 
-test('readers in many files do not load all their indexes at once', async () => {
+test('log corruption: bounds concurrent index loads when readers span many files', async () => {
   await simulate('few loads', async (world) => {
     const { host } = world.node('a')
     const store = new LogStore(1)
@@ -438,7 +438,7 @@ test('readers in many files do not load all their indexes at once', async () => 
   })
 })
 
-test('a rebuilt index may fail to be stored on a full volume, but a failed sync ends the log', async () => {
+test('log corruption: storing a rebuilt index tolerates ENOSPC, but a failed fsync stops the log', async () => {
   for (const code of ['full', 'io'] as const) {
     await simulate(12, async (world) => {
       const { node, host, store } = await indexed(world)
@@ -451,7 +451,7 @@ test('a rebuilt index may fail to be stored on a full volume, but a failed sync 
   }
 })
 
-test('a block that the disk cannot read is damaged, until it can', async () => {
+test('log corruption: an unreadable block is corrupt only until the disk recovers', async () => {
   for (const path of [FIRST, '']) {
     await simulate(`13 ${path}`, async (world) => {
       const { node, store } = await prepared(world)
@@ -469,7 +469,7 @@ test('a block that the disk cannot read is damaged, until it can', async () => {
   }
 })
 
-test('a checkpoint that is damaged or missing with its copy shuts its container, and alone it harms nobody', async () => {
+test('log corruption: losing one checkpoint file is harmless, losing both quarantines the container', async () => {
   for (const how of ['header', 'state', 'removed', 'short'] as const) {
     await simulate(12, async (world) => {
       const node = world.node('a')
@@ -516,7 +516,7 @@ test('a checkpoint that is damaged or missing with its copy shuts its container,
   }
 })
 
-test('an anchor with one damaged copy loses nothing, and is repaired', async () => {
+test('log corruption: repairs a manifest with one corrupt copy', async () => {
   for (const copy of ANCHOR_COPIES)
     await simulate(13, async (world) => {
       const { node, store } = await prepared(world)
@@ -532,7 +532,7 @@ test('an anchor with one damaged copy loses nothing, and is repaired', async () 
     })
 })
 
-test('an anchor of an older version, which has one copy, is read and gets the second one', async () => {
+test('log corruption: reads an old single-copy manifest and adds the second copy', async () => {
   await simulate(13, async (world) => {
     const { node, store } = await prepared(world)
     const host = node.restart()
@@ -540,7 +540,7 @@ test('an anchor of an older version, which has one copy, is read and gets the se
     const file = await host.disk.open(path, 'write')
     const bytes = await file.size()
     await file.truncate(bytes - ANCHOR_COPIES[1]!)
-    // A crash while the next anchor was written has left this.
+    // Left by a crash during the next manifest write.
     await host.disk.open(`${path}.new`, 'create')
     await store.open(host)
     for (const container of store.containers) await container.verify()
@@ -549,7 +549,7 @@ test('an anchor of an older version, which has one copy, is read and gets the se
   })
 })
 
-test('without its anchor a log is refused as a whole, and nothing is changed', async () => {
+test('log corruption: refuses a log without its manifest, and changes nothing', async () => {
   for (const how of ['flipped', 'removed'] as const) {
     await simulate(13, async (world) => {
       const { node, store } = await prepared(world)
@@ -565,7 +565,7 @@ test('without its anchor a log is refused as a whole, and nothing is changed', a
   }
 })
 
-test('with an older anchor a log is refused, and opens again with the last one', async () => {
+test('log corruption: refuses a stale manifest, and opens with the current one', async () => {
   await simulate(13, async (world) => {
     const { node, store } = await prepared(world)
     const host = node.restart()
@@ -594,7 +594,7 @@ test('with an older anchor a log is refused, and opens again with the last one',
   })
 })
 
-test('the log of another store is refused', async () => {
+test('log corruption: refuses the log of another store', async () => {
   await simulate(14, async (world) => {
     const { node, store } = await prepared(world)
     const host = node.restart()
@@ -603,7 +603,7 @@ test('the log of another store is refused', async () => {
   })
 })
 
-test('a damaged file header is reported, and loses nothing', async () => {
+test('log corruption: reports a corrupt file header and loses nothing', async () => {
   for (const position of [3, 45]) {
     await simulate(15, async (world) => {
       const { node, store } = await prepared(world)
@@ -621,7 +621,7 @@ test('a damaged file header is reported, and loses nothing', async () => {
   }
 })
 
-test('a log with any file of a later version is refused and not changed', async () => {
+test('log corruption: refuses a log with any file of a newer version, and changes nothing', async () => {
   await simulate(16, async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -655,7 +655,7 @@ const HARM = {
 }
 
 for (const [harm, inflict] of Object.entries(HARM))
-  test(`after any single ${harm}, whatever is not reported as damaged is intact`, async () => {
+  test(`log corruption: after any single ${harm}, everything not reported as corrupt is intact`, async () => {
     const outcomes = new Map<string, number>()
     for (let seed = 0; seed < 120; seed++) {
       await simulate(seed, async (world) => {

@@ -13,16 +13,16 @@ const SEEDS = 150
 const STORE_ID = Buffer.alloc(16, 7)
 const COMMAND = 'node packages/millrace/src/segment-store/log/file-log-crash.test.ts'
 
-test('crashes, power cuts and disk faults lose no acknowledged frame and invent none', async () => {
+test('recovery: crashes, power cuts and disk faults lose no acknowledged frame and invent none', async () => {
   for (const seed of seedsToRun()) await simulate(seed, live, { command: COMMAND })
 })
 
-test('the same seed gives the same history', async () => {
+test('recovery: the same seed gives the same history', async () => {
   const { traceHash } = await simulate(3, live)
   strictEqual((await simulate(3, live)).traceHash, traceHash)
 })
 
-test('a start that follows a kill relies on nothing that a power cut can still undo', async () => {
+test('recovery: fsyncs the directory before trusting a manifest left by a killed process', async () => {
   for (let seed = 0; seed < 40; seed++)
     await simulate(`kill, then power cut ${seed}`, async (world) => {
       const node = world.node('a')
@@ -32,7 +32,7 @@ test('a start that follows a kill relies on nothing that a power cut can still u
       await putDurably(container)
       await container.checkpoint()
       await putDurably(container)
-      // The process dies when the second anchor has its name, before that is durable.
+      // The process dies after renaming the second manifest, before the rename is durable.
       let isNamed = false
       const noteAnchor = (path: string): boolean => {
         isNamed ||= path.endsWith('anchor.new')
@@ -54,7 +54,7 @@ test('a start that follows a kill relies on nothing that a power cut can still u
     })
 })
 
-test('a power cut at any moment while a start copies the last file loses nothing', async () => {
+test('recovery: a power cut at any point while the last file is rewritten loses nothing', async () => {
   for (let seed = 0; seed < 4; seed++) {
     let isCut = true
     for (let step = 1; isCut; step++)

@@ -21,7 +21,7 @@ const WRITING: readonly DiskAction[] = [
   'sync-directory',
 ]
 
-test('a full volume may refuse any call: the log waits, loses nothing, and goes on', async () => {
+test('log on a full volume: survives ENOSPC from any call, loses nothing and resumes', async () => {
   for (let seed = 0; seed < 15; seed++) {
     await simulate(seed, async (world) => {
       const node = world.node('a')
@@ -56,7 +56,7 @@ test('a full volume may refuse any call: the log waits, loses nothing, and goes 
   }
 })
 
-test('a log that is closed while its writes find no room touches no file afterwards', async () => {
+test('log on a full volume: touches no file after closing with blocked writes', async () => {
   for (let seed = 0; seed < 20; seed++)
     await simulate(`closed ${seed}`, async (world) => {
       const node = world.node('a')
@@ -76,7 +76,7 @@ test('a log that is closed while its writes find no room touches no file afterwa
     })
 })
 
-/** Makes calls fail as on a full volume. Resolves when there is room again. */
+/** Makes calls fail with ENOSPC. Resolves when they succeed again. */
 async function refuseCalls(world: World, { disk }: SimNode): Promise<void> {
   const ends = WRITING.map((action) =>
     disk.inject({
@@ -131,7 +131,7 @@ function withPoisonedFiles(disk: Disk): Disk {
   })
 }
 
-test('the next file gives its room to the reserve, so that the log goes on when the volume has little more than it needs', async () => {
+test("log on a full volume: gives the prepared file's space to the reserve, and keeps running with little to spare", async () => {
   await simulate(1, async (world) => {
     const { host, disk } = world.node('a')
     const store = new LogStore(1)
@@ -139,7 +139,7 @@ test('the next file gives its room to the reserve, so that the log goes on when 
     await putDurably(store.container(0))
     await world.sleep(1000)
     disk.capacityBytes = disk.usedBytes
-    // Takes room of the reserve, and leaves less than there was.
+    // Borrows from the reserve, and leaves less space than before.
     await store.container(0).checkpoint()
     strictEqual(store.log.diskSpace(0, 1000), 'full')
     await world.sleep(2000)
@@ -148,7 +148,7 @@ test('the next file gives its room to the reserve, so that the log goes on when 
   })
 })
 
-test('a start on a volume with little room leaves some for the next start', async () => {
+test('log on a full volume: recovery leaves space for the next recovery', async () => {
   await simulate(1, async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -167,7 +167,7 @@ test('a start on a volume with little room leaves some for the next start', asyn
   })
 })
 
-test('a log closes at once while it looks for room', async () => {
+test('log on a full volume: closes promptly while waiting for space', async () => {
   for (let seed = 0; seed < 10; seed++)
     await simulate(`closed ${seed}`, async (world) => {
       const { host, disk } = world.node('a')
@@ -188,7 +188,7 @@ test('a log closes at once while it looks for room', async () => {
     })
 })
 
-test('a start on a full volume does not copy the last frames: those that are whole stay where they are, and a torn one is cut', async () => {
+test('log on a full volume: recovery keeps intact tail frames in place and discards a torn one', async () => {
   for (const isTorn of [false, true])
     await simulate(`full start ${isTorn}`, async (world) => {
       const node = world.node('a')
@@ -202,7 +202,7 @@ test('a start on a full volume does not copy the last frames: those that are who
       node.crash()
       if (isTorn) {
         disk.flipBit(`${LOG_DIRECTORY}/${logName(container.fileOf(number))}`, 50_000, 1)
-        // Nobody has heard of it.
+        // It was never acknowledged.
         container.acknowledged = number - 1
       }
       leaveRoom(disk, 12 * 1024)
@@ -218,7 +218,7 @@ test('a start on a full volume does not copy the last frames: those that are who
     })
 })
 
-test('a log opens on a volume that is full to the last byte, and writes what may free some', async () => {
+test('log on a full volume: opens with zero free bytes, and writes operations that free space', async () => {
   for (const copyOnWrite of [false, true])
     await simulate(`full to the last byte ${copyOnWrite}`, async (world) => {
       const node = world.node('a')
@@ -226,7 +226,7 @@ test('a log opens on a volume that is full to the last byte, and writes what may
       const container = store.container(0)
       const options = { fileBytesFirst: 1024 * 1024, fileBytesMax: 1024 * 1024 }
       await store.open(node.host, options)
-      // There is some room behind these in their file.
+      // Their file has some space left after them.
       await putDurably(container, { lengths: Array.from({ length: 15 }, () => 60_000) })
       await store.log.close()
       node.crash()
@@ -246,7 +246,7 @@ test('a log opens on a volume that is full to the last byte, and writes what may
     })
 })
 
-test('a start goes on where a full volume does not even take back what it has given', async () => {
+test('log on a full volume: recovery succeeds even if freed space cannot be allocated again', async () => {
   await simulate(1, async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -262,7 +262,7 @@ test('a start goes on where a full volume does not even take back what it has gi
   })
 })
 
-test('under a quota a log tries ever more rarely to give a checkpoint its copy, and does so unasked once there is room', async () => {
+test('log on a full volume: under a quota, backs off from copying a checkpoint and succeeds once there is space', async () => {
   await simulate('no room for the copy', async (world) => {
     const { host, disk } = world.node('a')
     disk.hasQuota = true
@@ -298,7 +298,7 @@ test('under a quota a log tries ever more rarely to give a checkpoint its copy, 
   })
 })
 
-test('under a quota that has no room for a checkpoint, none is tried again and again for the sake of a copy', async () => {
+test('log on a full volume: does not keep retrying a checkpoint for its copy when the quota fits neither', async () => {
   await simulate('no room for either file', async (world) => {
     const { host, disk } = world.node('a')
     const store = new LogStore(1)
@@ -318,7 +318,7 @@ test('under a quota that has no room for a checkpoint, none is tried again and a
   })
 })
 
-test('the copy of an attempt that has failed never stands beside a later checkpoint of the same number', async () => {
+test("log on a full volume: never pairs a failed attempt's copy with a later checkpoint of the same number", async () => {
   await simulate('stale copy', async (world) => {
     const { host, disk } = world.node('a')
     const store = new LogStore(1)
@@ -334,7 +334,7 @@ test('the copy of an attempt that has failed never stands beside a later checkpo
     disk.inject({ action: 'write', path: (name) => name.includes('.copy'), code: 'full' })
     await putDurably(container)
     ok((await host.disk.list(LOG_DIRECTORY)).some(isCopy))
-    // One damaged byte in its first file would bring back the earlier state.
+    // One corrupt byte in its primary file would bring back the earlier state.
     await failsWith(container.checkpoint(), 'full')
     allowRemoval()
     await container.checkpoint()
@@ -342,7 +342,7 @@ test('the copy of an attempt that has failed never stands beside a later checkpo
   })
 })
 
-test('a checkpoint without a copy gets one when a full volume has room again, although nothing else happens', async () => {
+test('log on a full volume: an idle log restores a missing checkpoint copy once there is space', async () => {
   await simulate('room comes later', async (world) => {
     const { host, disk } = world.node('a')
     const store = new LogStore(1)

@@ -7,7 +7,7 @@ import { readWholeFile, withFile } from './files/files.ts'
 import { PAGE_BYTES } from './format/frame.ts'
 import { logName, parseNames } from './format/names.ts'
 
-test('a missing log file shuts the containers that had frames in it, and no others', async () => {
+test('missing log file: quarantines only the containers that had frames in it', async () => {
   await simulate(6, async (world) => {
     const node = world.node('a')
     const store = new LogStore(3)
@@ -30,7 +30,7 @@ test('a missing log file shuts the containers that had frames in it, and no othe
 })
 
 for (const end of ['closed', 'killed'] as const) {
-  test(`without its newest file a log that was ${end} is refused, and opens again when the file is back`, async () => {
+  test(`missing log file: a log that was ${end} is refused without its newest file, and opens once it is restored`, async () => {
     for (const filesBefore of [2, 4]) {
       await simulate(`${end} ${filesBefore}`, async (world) => {
         const node = world.node('a')
@@ -61,7 +61,7 @@ for (const end of ['closed', 'killed'] as const) {
   })
 }
 
-test('what is left of a torn write does not pass for the frames of the missing files after it', async () => {
+test('missing log file: the remains of a torn write do not pass for the frames of later missing files', async () => {
   for (let seed = 0; seed < 40; seed++)
     await simulate(seed, async (world) => {
       const node = world.node('a')
@@ -91,7 +91,7 @@ for (const [left, lengths] of [
   ['the frame', [15_000, 15_000]],
   ['the mark', [100]],
 ] as const)
-  test(`${left} of a torn write does not hide whose frames a missing file had, also if the start that cut it was killed`, async () => {
+  test(`missing log file: ${left} of a torn write does not hide the owners of the missing frames, even if recovery was killed`, async () => {
     for (let seed = 0; seed < 150; seed++)
       await simulate(seed, async (world) => {
         const node = world.node('a')
@@ -124,7 +124,7 @@ for (const [left, lengths] of [
       })
   })
 
-test('a log that was closed notices that its newest file is cut short, and loses nothing once the file is put back', async () => {
+test('missing log file: a cleanly closed log detects a truncated newest file, and loses nothing once it is restored', async () => {
   await simulate('cut short', async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -154,7 +154,7 @@ test('a log that was closed notices that its newest file is cut short, and loses
 })
 
 for (const left of ['zeros', 'nothing'] as const)
-  test(`a log whose newest file has ${left} in it is refused, and loses nothing once the file is put back`, async () => {
+  test(`missing log file: a log whose newest file has ${left} in it is refused, and loses nothing once it is restored`, async () => {
     await simulate(left, async (world) => {
       const node = world.node('a')
       const store = new LogStore(2)
@@ -179,7 +179,7 @@ for (const left of ['zeros', 'nothing'] as const)
     })
   })
 
-test('a log goes on without its newest file if a user has given that up', async () => {
+test('missing log file: the log opens without its newest file once the operator abandons it', async () => {
   for (let seed = 0; seed < 12; seed++)
     await simulate(`given up ${seed}`, async (world) => {
       const node = world.node('a')

@@ -43,7 +43,7 @@ async function flip(world: World, metadata: string): Promise<void> {
   throw new Error('The frame is gone')
 }
 
-test('a damaged container keeps its files, but the log does not grow without end, and once repaired it goes on', async () => {
+test("quarantine: keeps the container's files without unbounded log growth, and ends once they are repaired", async () => {
   for (let seed = 0; seed < 12; seed++)
     await simulate(`repaired ${seed}`, async (world) => {
       const store = logStore(3)
@@ -80,7 +80,7 @@ test('a damaged container keeps its files, but the log does not grow without end
     })
 })
 
-test('the last frames of a damaged container outlast many short runs', async () => {
+test("quarantine: the container's last frames survive many short runs", async () => {
   await simulate('short runs', async (world) => {
     const store = logStore(2)
     const [busy, damaged] = store.containers as [ModelContainer, ModelContainer]
@@ -105,7 +105,7 @@ test('the last frames of a damaged container outlast many short runs', async () 
   })
 })
 
-test('a container that fails while the log is open keeps no later files, and is back after a restart', async () => {
+test('quarantine: a container that fails at runtime pins no later files, and recovers on restart', async () => {
   for (let seed = 0; seed < 10; seed++)
     await simulate(`failed ${seed}`, async (world) => {
       const store = logStore(2)
@@ -132,7 +132,7 @@ test('a container that fails while the log is open keeps no later files, and is 
     })
 })
 
-test('a container that may have lost all its frames does not seem new later', async () => {
+test('quarantine: a container that may have lost all its frames is not later mistaken for a new one', async () => {
   await simulate('unknown', async (world) => {
     const node = world.node('a')
     const store = logStore(3)
@@ -151,7 +151,7 @@ test('a container that may have lost all its frames does not seem new later', as
   })
 })
 
-test('a container that has failed comes back, though a start begins in a later file for the others', async () => {
+test('quarantine: a failed container recovers although replay starts in a later file for the others', async () => {
   await simulate('later file', async (world) => {
     const store = new LogStore(2)
     const [busy, failed] = store.containers as [ModelContainer, ModelContainer]
@@ -176,7 +176,7 @@ test('a container that has failed comes back, though a start begins in a later f
   })
 })
 
-test('a container that is whole again stays shut while a full volume has no room for its checkpoint, and the others go on', async () => {
+test('quarantine: a repaired container stays quarantined until its checkpoint fits, while the others run', async () => {
   await simulate('no room', async (world) => {
     const node = world.node('a')
     const { disk } = node
@@ -184,7 +184,7 @@ test('a container that is whole again stays shut while a full volume has no room
     const [busy, large] = store.containers as [ModelContainer, ModelContainer]
     large.onCheckpointDue = () => undefined
     await store.open(node.host)
-    // Its checkpoint is larger than the 60 KiB below and two spare files of 128 KiB, which a start removes.
+    // Its checkpoint is larger than the 60 KiB below plus two spare files of 128 KiB, which recovery removes.
     for (let nth = 0; nth < 56; nth++)
       await putDurably(large, { lengths: Array.from({ length: 3000 }, () => 1) })
     await putDurably(busy)

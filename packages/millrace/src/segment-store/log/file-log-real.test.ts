@@ -6,7 +6,7 @@ import { test, type TestContext } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { LogStore, putDurably } from '../../testing/stores/log-store.ts'
 
-test('on a real disk a log is written, read, closed and opened again', async (t) => {
+test('log on a real disk: writes, reads, closes and reopens', async (t) => {
   const directory = join(await temporary(t), 'data', 'log')
   const host = nodeHost()
   const sizes = { directory, fileBytesFirst: 256 * 1024, fileBytesMax: 1024 * 1024 }
@@ -32,7 +32,7 @@ test('on a real disk a log is written, read, closed and opened again', async (t)
   await store.log.close()
 })
 
-test('on a real disk a log that was not closed opens with all that was acknowledged', async (t) => {
+test('log on a real disk: recovers everything acknowledged after an unclean shutdown', async (t) => {
   const directory = join(await temporary(t), 'log')
   const host = nodeHost()
   const store = new LogStore(2)

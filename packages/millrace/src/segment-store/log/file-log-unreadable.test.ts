@@ -9,7 +9,7 @@ import { logName } from './format/names.ts'
 const FIRST = `${LOG_DIRECTORY}/${logName(1)}`
 const PAGES = 8
 
-/** How the process ended that wrote the log. After traffic no mark says yet that the last frames were synced. */
+/** How the writing process ended. Right after traffic, no end marker records that the last frames were fsynced. */
 const ENDS = ['in traffic', 'idle', 'closed'] as const
 
 /** Three containers with acknowledged frames, all in the first file, and the node down. */
@@ -32,7 +32,7 @@ async function checkAll(store: LogStore): Promise<void> {
   for (const container of store.containers) await container.verify()
 }
 
-test('while the end of the log cannot be read, it does not open, and then nothing is lost', async () => {
+test('unreadable sectors: the log refuses to open while its end is unreadable, and loses nothing afterwards', async () => {
   for (const end of ENDS)
     await simulate(`passing ${end}`, async (world) => {
       const { node, store } = await written(world, end)
@@ -47,7 +47,7 @@ test('while the end of the log cannot be read, it does not open, and then nothin
     })
 })
 
-test('one bad sector anywhere in the newest file shuts one container at most, until it can be read again', async () => {
+test('unreadable sectors: one bad sector in the newest file quarantines at most one container, until it is readable', async () => {
   const shut = [false, false, false]
   for (const end of ENDS)
     for (let page = 0; page < PAGES; page++)
@@ -70,7 +70,7 @@ test('one bad sector anywhere in the newest file shuts one container at most, un
   deepStrictEqual(shut, [true, true, true])
 })
 
-test('a frame that is torn where it can be read is cut, although another page of it cannot', async () => {
+test('unreadable sectors: a visibly torn frame is discarded although another of its pages is unreadable', async () => {
   await simulate('torn and unreadable', async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -89,7 +89,7 @@ test('a frame that is torn where it can be read is cut, although another page of
   })
 })
 
-test('a log whose end can never be read again goes on without it if a user has given it up', async () => {
+test('unreadable sectors: the log opens without an unreadable end once the operator abandons it', async () => {
   await simulate('given up', async (world) => {
     const { node, store } = await written(world, 'idle')
     for (const page of [3, 4, 5, 6]) node.disk.losePage(FIRST, page * 4096)
@@ -109,7 +109,7 @@ test('a log whose end can never be read again goes on without it if a user has g
   })
 })
 
-test('a file that was given up once does not excuse what cannot be read later', async () => {
+test('unreadable sectors: an old .lost file does not cover a later unreadable end', async () => {
   await simulate('given up earlier', async (world) => {
     const { node, store } = await written(world, 'idle')
     for (const page of [3, 4, 5, 6]) node.disk.losePage(FIRST, page * 4096)
@@ -126,7 +126,7 @@ test('a file that was given up once does not excuse what cannot be read later', 
   })
 })
 
-test('frames that stay where they are, since one sector cannot be read, are synced before anything follows them', async () => {
+test('unreadable sectors: frames left in place are fsynced before anything follows them', async () => {
   for (let seed = 0; seed < 8; seed++)
     await simulate(`killed ${seed}`, async (world) => {
       const node = world.node('a')

@@ -10,7 +10,7 @@ import type { World } from '../../testing/sim/world.ts'
 import { openSegmentStore } from '../open-store.ts'
 import { LogError } from './durable-log.ts'
 
-test('frames that containers queue in the same turn share one write and one sync', async () => {
+test('log: frames queued in the same loop iteration share one write and one fsync', async () => {
   await simulate(1, async (world) => {
     const { host } = world.node('a')
     const store = new LogStore(4)
@@ -22,7 +22,7 @@ test('frames that containers queue in the same turn share one write and one sync
   })
 })
 
-test('frames that arrive while the slots are busy form the next batch', async () => {
+test('log: frames that arrive while the slots are busy form the next batch', async () => {
   await simulate(2, async (world) => {
     const { gate, host } = gated(world)
     const store = new LogStore(1)
@@ -42,7 +42,7 @@ test('frames that arrive while the slots are busy form the next batch', async ()
   })
 })
 
-test('frames become durable in log order, whichever slot finishes first', async () => {
+test('log: frames become durable in log order, whichever slot finishes first', async () => {
   await simulate(3, async (world) => {
     const { gate, host } = gated(world)
     const store = new LogStore(2)
@@ -68,7 +68,7 @@ test('frames become durable in log order, whichever slot finishes first', async 
   })
 })
 
-test('no container starves when another always has more', async () => {
+test('log: no container starves when another always has more', async () => {
   await simulate(4, async (world) => {
     const store = new LogStore(2)
     await store.open(world.node('a').host)
@@ -80,7 +80,7 @@ test('no container starves when another always has more', async () => {
   })
 })
 
-test('blocks can be read from the current file, from older ones, and after a restart', async () => {
+test('log: reads blocks from the current file, from older files, and after a restart', async () => {
   await simulate(5, async (world) => {
     const node = world.node('a')
     const store = new LogStore(2)
@@ -99,7 +99,7 @@ test('blocks can be read from the current file, from older ones, and after a res
   })
 })
 
-test('a log that is closed amid reads has no file open and writes nothing more', async () => {
+test('log: closing during reads leaves no file open and writes nothing more', async () => {
   for (let seed = 0; seed < 20; seed++)
     await simulate(`closed amid reads ${seed}`, async (world) => {
       const node = world.node('a')
@@ -124,7 +124,7 @@ test('a log that is closed amid reads has no file open and writes nothing more',
     })
 })
 
-test('a block that was never written, or whose file is no longer pinned, is not found', async () => {
+test('log: a block that was never written, or whose file is no longer pinned, is not found', async () => {
   await simulate(6, async (world) => {
     const store = new LogStore(2)
     await store.open(world.node('a').host)
@@ -140,7 +140,7 @@ test('a block that was never written, or whose file is no longer pinned, is not 
   })
 })
 
-test('the first failed sync ends the log: nothing later is acknowledged or tried again, and nothing acknowledged is lost', async () => {
+test('log: the first failed fsync stops the log, is not retried, and loses nothing acknowledged', async () => {
   for (let seed = 0; seed < 10; seed++) {
     await simulate(seed, async (world) => {
       const node = world.node('a')
@@ -180,7 +180,7 @@ test('the first failed sync ends the log: nothing later is acknowledged or tried
   }
 })
 
-test('closing writes the frames that were taken and fails the others', async () => {
+test('log: closing writes the frames that were taken and fails the others', async () => {
   await simulate(7, async (world) => {
     const { gate, host } = gated(world)
     const store = new LogStore(1)
@@ -205,7 +205,7 @@ test('closing writes the frames that were taken and fails the others', async () 
   })
 })
 
-test('a checkpoint bounds what a start reads, and an idle container needs no new one', async () => {
+test('log: a checkpoint bounds replay, and an idle container needs no new one', async () => {
   await simulate(8, async (world) => {
     const node = world.node('a')
     const store = new LogStore(3)
@@ -218,7 +218,7 @@ test('a checkpoint bounds what a start reads, and an idle container needs no new
     await putDurably(busy)
     await store.log.close()
     await store.open(node.host)
-    // There are few frames in the last file, and a start reads all of them.
+    // The last file has few frames, so recovery reads all of them.
     deepStrictEqual([busy.replayed, idle.replayed, behind.replayed], [4, 0, 1])
     deepStrictEqual([busy.through, idle.through, behind.through], [52, 1, 1])
     await behind.checkpoint()
@@ -234,7 +234,7 @@ test('a checkpoint bounds what a start reads, and an idle container needs no new
   })
 })
 
-test('checkpoints that are made together share an anchor, unless the volume has little room', async () => {
+test('log: concurrent checkpoints share a manifest write, unless space is short', async () => {
   for (const hasSpace of [true, false])
     await simulate(`shared anchor, ${hasSpace}`, async (world) => {
       const node = world.node('a')
@@ -253,7 +253,7 @@ test('checkpoints that are made together share an anchor, unless the volume has 
     })
 })
 
-test('checkpoints that would share an anchor leave the reserve alone if a quota has room for one after the other', async () => {
+test('log: checkpoints leave the reserve alone if a quota fits them one at a time', async () => {
   await simulate('shared anchor, quota', async (world) => {
     const node = world.node('a')
     node.disk.hasQuota = true
@@ -271,7 +271,7 @@ test('checkpoints that would share an anchor leave the reserve alone if a quota 
   })
 })
 
-test('checkpoints whose shared anchor finds no room do not count, end nothing, and are named when there is some', async () => {
+test('log: checkpoints whose shared manifest hits ENOSPC take effect once there is space', async () => {
   await simulate('shared anchor, no room', async (world) => {
     const node = world.node('a')
     const store = new LogStore(4)
@@ -296,7 +296,7 @@ test('checkpoints whose shared anchor finds no room do not count, end nothing, a
   })
 })
 
-test('a log that is closed does not make up for an anchor that found no room: the next process may have the files', async () => {
+test('log: a closed log does not retry a manifest write, since another process may own the files', async () => {
   await simulate('no anchor after the end', async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -314,7 +314,7 @@ test('a log that is closed does not make up for an anchor that found no room: th
   })
 })
 
-test('a log that has failed writes no anchor for checkpoints that were to come later', async () => {
+test('log: a failed log writes no manifest for queued checkpoints', async () => {
   await simulate('no round after a failure', async (world) => {
     const node = world.node('a')
     const store = new LogStore(2)
@@ -329,7 +329,7 @@ test('a log that has failed writes no anchor for checkpoints that were to come l
   })
 })
 
-test('beginning a checkpoint cancels the previous one, and the log asks for one with each new file', async () => {
+test('log: beginning a checkpoint cancels the previous one, and each new file requests one', async () => {
   await simulate(9, async (world) => {
     const store = new LogStore(2)
     await store.open(world.node('a').host)
@@ -349,7 +349,7 @@ test('beginning a checkpoint cancels the previous one, and the log asks for one 
   })
 })
 
-test('with large files and much room, checkpoints wait for 128 MiB of them or until three seconds after the last ones', async () => {
+test('log: with large files and ample space, checkpoints wait for 128 MiB or three seconds', async () => {
   const MIB = 1024 ** 2
   const lengths = Array.from({ length: 16 }, () => 64 * 1024)
   for (const hasSpace of [true, false])
@@ -386,7 +386,7 @@ test('with large files and much room, checkpoints wait for 128 MiB of them or un
     })
 })
 
-test('files that are no longer needed are reused, so their number is bounded', async () => {
+test('log: recycles obsolete files, so their number is bounded', async () => {
   await simulate(10, async (world) => {
     const node = world.node('a')
     const store = new LogStore(2)
@@ -409,7 +409,7 @@ test('files that are no longer needed are reused, so their number is bounded', a
   })
 })
 
-test('a frame may be larger than a log file, and may have thousands of blocks', async () => {
+test('log: a frame may be larger than a log file, and may have thousands of blocks', async () => {
   await simulate(11, async (world) => {
     const node = world.node('a')
     const store = new LogStore(2)
@@ -430,7 +430,7 @@ test('a frame may be larger than a log file, and may have thousands of blocks', 
   })
 })
 
-test('on a full volume what was accepted is written in place of the reserve, and frames without blocks even after that', async () => {
+test('log: a full volume writes accepted frames into the reserve, and frames without blocks even after that', async () => {
   await simulate(12, async (world) => {
     const node = world.node('a')
     const store = new LogStore(2)
@@ -464,7 +464,7 @@ test('on a full volume what was accepted is written in place of the reserve, and
   })
 })
 
-test('on a full volume small frames between large ones take little more room than they have bytes, and are safe if no file can be shortened', async () => {
+test('log: small frames between large ones waste little of a full volume, and are safe if truncation fails', async () => {
   for (let seed = 0; seed < 15; seed++)
     await simulate(`unused ends ${seed}`, async (world) => {
       const node = world.node('a')
@@ -499,7 +499,7 @@ test('on a full volume small frames between large ones take little more room tha
     })
 })
 
-test('the log goes on at full speed when the volume does not tell its free room', async () => {
+test('log: runs at full speed when the volume does not report its free space', async () => {
   await simulate('unknown room', async (world) => {
     const { disk, host } = world.node('a')
     disk.inject({ action: 'free-bytes', code: 'io' })
@@ -510,7 +510,7 @@ test('the log goes on at full speed when the volume does not tell its free room'
   })
 })
 
-test('the reserve is made whole again after a checkpoint has drawn on it while the next file grew', async () => {
+test('log: refills the reserve after a checkpoint borrowed from it while the next file grew', async () => {
   for (let seed = 0; seed < 5; seed++)
     await simulate(`growing ${seed}`, async (world) => {
       const { disk, host } = world.node('a')
@@ -541,7 +541,7 @@ test('the reserve is made whole again after a checkpoint has drawn on it while t
     })
 })
 
-test('the log goes on when the process cannot open any more files for a while', async () => {
+test('log: survives running out of file descriptors temporarily', async () => {
   for (let seed = 0; seed < 10; seed++)
     await simulate(`no more files ${seed}`, async (world) => {
       const { host, disk } = world.node('a')
@@ -575,7 +575,7 @@ test('the log goes on when the process cannot open any more files for a while', 
     })
 })
 
-test('a log opens on a full volume, and closes while frames wait for room', async () => {
+test('log: opens on a full volume, and closes while frames wait for space', async () => {
   await simulate(13, async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -597,7 +597,7 @@ test('a log opens on a full volume, and closes while frames wait for room', asyn
   })
 })
 
-test('a checkpoint is saved in place of the reserve, and may fail without one, but any other failure ends the log', async () => {
+test('log: a checkpoint borrows from the reserve and may fail with ENOSPC, but other failures stop the log', async () => {
   await simulate(14, async (world) => {
     const node = world.node('a')
     const store = new LogStore(1)
@@ -618,7 +618,7 @@ test('a checkpoint is saved in place of the reserve, and may fail without one, b
   })
 })
 
-test('an invalid frame ends the log, not the process, and fails the frames of its batch', async () => {
+test('log: an invalid frame stops the log, not the process, and fails its batch', async () => {
   await simulate(15, async (world) => {
     const store = new LogStore(2)
     await store.open(world.node('a').host)
@@ -633,7 +633,7 @@ test('an invalid frame ends the log, not the process, and fails the frames of it
   })
 })
 
-test('an idle log writes one mark and nothing more', async () => {
+test('log: an idle log writes one end marker and nothing more', async () => {
   await simulate(16, async (world) => {
     const store = new LogStore(1)
     await store.open(world.node('a').host)
@@ -651,7 +651,7 @@ function gated(world: World): { gate: GatedDisk; host: Host } {
   return { gate, host: { ...host, disk: gate.disk } }
 }
 
-/** Returns how often the action has been done to a new anchor from now on. */
+/** Returns a counter of how often the action is applied to a new manifest from now on. */
 function countAnchors({ disk }: ReturnType<World['node']>, action: 'rename' | 'write'): () => number {
   let count = 0
   const note = (path: string): boolean => {

@@ -68,14 +68,14 @@ export function runsOfMerge(source: Stored, at: number): MergedRun[] {
 
 /** Where the bytes between two offsets of a segment are stored, in order. */
 export function rangesOf(segment: Stored, from: number, to: number): ExtentRange[] {
-  const stretches: ExtentRange[] = []
+  const ranges: ExtentRange[] = []
   for (let offset = from; offset < to; ) {
     const at = locate(segment, offset)
     const length = Math.min(at.length, to - offset)
-    stretches.push({ extent: at.extent, from: at.offset, to: at.offset + length })
+    ranges.push({ extent: at.extent, from: at.offset, to: at.offset + length })
     offset += length
   }
-  return stretches
+  return ranges
 }
 
 /** The extent and offset that store the byte at `offset`, and how many contiguous bytes follow. */

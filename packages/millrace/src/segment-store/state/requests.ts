@@ -208,7 +208,8 @@ function acceptFor(
     case 'delete':
       // A client may have created a table under the name of a stream's segment. That must not block deleting the
       // stream.
-      if (request.type === 'table' && segment.table === undefined) return invalid(segment, 'The segment is not a table')
+      if (request.type === 'table' && segment.table === undefined)
+        return invalid(segment, 'The segment is not a table')
       if (request.mustBeEmpty && segment.table !== undefined && segment.table.size > 0)
         return refuse({ code: 'not-empty', segment: name })
       return { operation: { kind: 'delete', segment: id } }
@@ -254,7 +255,8 @@ function acceptRemove(segment: Segment, request: Request & { kind: 'table-remove
 /** The segment's table, if it may be changed. */
 function openTable(segment: Segment, expectedLength: number): Table | { readonly refused: Refusal } {
   const { name, table } = segment
-  if (table === undefined) return { refused: { code: 'invalid', segment: name, reason: 'The segment is not a table' } }
+  if (table === undefined)
+    return { refused: { code: 'invalid', segment: name, reason: 'The segment is not a table' } }
   if (expectedLength >= 0 && expectedLength !== table.length)
     return { refused: { code: 'table-offset', segment: name, length: table.length } }
   if (segment.sealed) return { refused: { code: 'sealed', segment: name } }

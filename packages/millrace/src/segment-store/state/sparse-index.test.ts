@@ -32,7 +32,7 @@ function filled(next: (last: Arrival) => { bytes: number; ms: number } | undefin
   }
 }
 
-test('a time is found to the second where events are recent, and to 1 % of their age before', () => {
+test('sparse index: finds recent times to the second, and older ones to 1% of their age', () => {
   const random = new SimRandom('marks')
   const { sparseIndex, arrivals } = filled(({ atMs }) =>
     atMs > 100 * DAY ? undefined : { bytes: 100, ms: random.pick([100, 5000, 600_000]) },
@@ -50,7 +50,7 @@ test('a time is found to the second where events are recent, and to 1 % of their
   strictEqual(sparseIndex.since(nowMs + 1), undefined)
 })
 
-test('an event is found by its number within 1 MiB in the newest GiB, and within 16 MiB before', () => {
+test('sparse index: an event is found by its number within 1 MiB in the newest GiB, and within 16 MiB before', () => {
   const random = new SimRandom('numbers')
   const { sparseIndex, arrivals, end } = filled(({ offset }) =>
     offset > 20 * GIB ? undefined : { bytes: random.integer(MIB / 2), ms: 10 },
@@ -66,14 +66,14 @@ test('an event is found by its number within 1 MiB in the newest GiB, and within
   }
 })
 
-test('the index of a large, old segment stays below 256 KiB', () => {
+test('sparse index: the index of a large, old segment stays below 256 KiB', () => {
   const { sparseIndex } = filled(({ offset }) =>
     offset > 1024 * GIB ? undefined : { bytes: 4 * MIB, ms: offset % 3 === 0 ? 3000 : 100 },
   )
   ok(sparseIndex.numbers.length * 8 <= 256 * 1024, `${sparseIndex.numbers.length * 8} bytes`)
 })
 
-test('what is truncated is forgotten, up to the stretch in which the segment begins now', () => {
+test('sparse index: drops truncated ranges, up to the one in which the segment now starts', () => {
   const { sparseIndex, arrivals, end } = filled(({ offset }) =>
     offset > 100_000 ? undefined : { bytes: 1000, ms: 2 * SECOND },
   )
@@ -85,7 +85,7 @@ test('what is truncated is forgotten, up to the stretch in which the segment beg
   strictEqual(sparseIndex.at(end)?.offset, arrivals.at(-1)!.offset)
 })
 
-test('times never decrease, also while the clock was set back', () => {
+test('sparse index: times never decrease, even if the clock is set back', () => {
   const sparseIndex = new SparseIndex()
   for (const [offset, ms] of [
     [0, 50_000],
@@ -98,7 +98,7 @@ test('times never decrease, also while the clock was set back', () => {
   strictEqual(sparseIndex.since(50_001)?.offset, 30)
 })
 
-test('with many segments each has a smaller part of the index, and knows less of what is old', () => {
+test('sparse index: with many segments, each has a smaller and coarser index', () => {
   const sparseIndex = new SparseIndex()
   let most = 0
   for (let number = 0; number < 100_000; number++) {

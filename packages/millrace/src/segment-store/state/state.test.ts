@@ -146,7 +146,7 @@ const CASES: readonly (readonly [request: (a: Segment) => Request, ...outcomes: 
   [() => take('a', 5), 'invalid', 'invalid', 'invalid', 'no-such-segment', 'no-such-key'],
 ]
 
-test('the state of a segment decides which requests it accepts', () => {
+test("state: a segment's state decides which requests it accepts", () => {
   for (const [index, [request, ...expected]] of CASES.entries()) {
     const outcomes = ['open', 'sealed', 'truncated', 'deleted', 'table'].map((condition) => {
       const store = new Store()
@@ -162,7 +162,7 @@ test('the state of a segment decides which requests it accepts', () => {
   }
 })
 
-test('a refused request changes nothing', () => {
+test('state: a refused request changes nothing', () => {
   const store = new Store()
   const a = store.create('a')
   store.append('a', 10)
@@ -173,7 +173,7 @@ test('a refused request changes nothing', () => {
   deepStrictEqual(a, before)
 })
 
-test('the bytes of merged segments are found in the extents that they were appended to, also after a second merge', () => {
+test('state: merged bytes are found in their original extents, also after a second merge', () => {
   const store = new Store()
   const [a, b, c] = ['a', 'b', 'c'].map((name) => store.create(name))
   store.append('a', 10)
@@ -202,7 +202,7 @@ test('the bytes of merged segments are found in the extents that they were appen
   ])
 })
 
-test('each byte is released once, when it is truncated or its segment is deleted, also after merges', () => {
+test('state: each byte is released once, when it is truncated or its segment is deleted, also after merges', () => {
   const store = new Store()
   const [a, b, c] = ['a', 'b', 'c'].map((name) => store.create(name).id)
   const released = (): unknown => store.effects.released.splice(0).flatMap(rangesOfRelease)
@@ -219,7 +219,7 @@ test('each byte is released once, when it is truncated or its segment is deleted
     { extent: b, from: 25, to: 30 },
     { extent: a, from: 30, to: 31 },
   ]
-  deepStrictEqual([...store.state.stretches()], held)
+  deepStrictEqual([...store.state.ranges()], held)
   store.submit(truncate('a', 22))
   deepStrictEqual(released(), [held[0], { extent: c, from: 0, to: 2 }])
   store.submit(truncate('a', 25))
@@ -227,10 +227,10 @@ test('each byte is released once, when it is truncated or its segment is deleted
   strictEqual(store.state.find('a')!.runs.length, 1)
   store.submit(remove('a'))
   deepStrictEqual(released(), held.slice(2))
-  deepStrictEqual([...store.state.stretches()], [])
+  deepStrictEqual([...store.state.ranges()], [])
 })
 
-test('a count of events that a client has set to a huge number wraps around as in Java', () => {
+test('state: a huge event count set by a client wraps around as in Java', () => {
   const store = new Store()
   const a = store.create('a')
   a.attributes.set(EVENT_COUNT, 2n ** 60n)
@@ -249,7 +249,7 @@ function withRuns(segment: Segment, runs: number): Segment {
   return segment
 }
 
-test('a segment of very many merges is given up in portions, each byte once', () => {
+test('state: a segment of very many merges is released in batches, each byte once', () => {
   const store = new Store()
   const { id } = withRuns(store.create('all'), 150_000)
   strictEqual(store.submit(truncate('all', 4501)), 'ok')
@@ -266,7 +266,7 @@ test('a segment of very many merges is given up in portions, each byte once', ()
   deepStrictEqual([ends.size, new Set(ends.values())], [150_001, new Set([2, 450_000])])
 })
 
-test('a start takes a merge of any number of parts, and appends between them are given up together', () => {
+test('state: replay accepts a merge of any number of runs, and releases appends between them together', () => {
   const store = new Store()
   const source = withRuns(store.create('all'), 150_000).id
   const target = store.create('target')
@@ -275,16 +275,13 @@ test('a start takes a merge of any number of parts, and appends between them are
     store.effects,
   )
   strictEqual(store.submit(truncate('target', 449_999)), 'ok')
-  const stretches = store.effects.released.flatMap(rangesOfRelease)
-  const ofSource = stretches.filter(({ extent }) => extent === source)
-  deepStrictEqual(
-    [stretches.length - ofSource.length, ofSource.length, target.runs.length],
-    [150_000, 300, 1],
-  )
+  const ranges = store.effects.released.flatMap(rangesOfRelease)
+  const ofSource = ranges.filter(({ extent }) => extent === source)
+  deepStrictEqual([ranges.length - ofSource.length, ofSource.length, target.runs.length], [150_000, 300, 1])
   strictEqual(store.submit(remove('target')), 'ok')
 })
 
-test('small truncations of a segment of very many merges seldom move the others', () => {
+test('state: small truncations of a segment of very many merges rarely shift its runs', () => {
   const store = new Store()
   const { runs } = withRuns(store.create('all'), 100_000)
   const lengths = new Set<number>()
@@ -293,14 +290,11 @@ test('small truncations of a segment of very many merges seldom move the others'
     lengths.add(runs.length)
   }
   deepStrictEqual([...lengths], [100_000, 99_900, 99_800])
-  const stretches = store.effects.released.flatMap(rangesOfRelease)
-  deepStrictEqual(
-    [stretches.length, store.state.stretches().next().value],
-    [500, { extent: 260, from: 0, to: 2 }],
-  )
+  const ranges = store.effects.released.flatMap(rangesOfRelease)
+  deepStrictEqual([ranges.length, store.state.ranges().next().value], [500, { extent: 260, from: 0, to: 2 }])
 })
 
-test('a segment of very many merges is not merged again, and that of a transaction never gets so many', () => {
+test('state: a segment of very many merges cannot be merged, and a transaction cannot reach that many', () => {
   const store = new Store()
   const transaction = 'scope/stream/0.#epoch.0#transaction.0123456789abcdef0123456789abcdef'
   store.create('target')
@@ -315,7 +309,7 @@ test('a segment of very many merges is not merged again, and that of a transacti
   deepStrictEqual([...outcomes, store.submit(merge('target', transaction))], ['ok', 'invalid', 'ok'])
 })
 
-test('a merge cannot give a segment more attributes than it may have', () => {
+test('state: a merge cannot exceed the attribute limit', () => {
   const store = new Store()
   store.create('target')
   store.create('source')
@@ -330,7 +324,7 @@ test('a merge cannot give a segment more attributes than it may have', () => {
   strictEqual(store.submit({ ...request, updates: updates.slice(1) }), 'ok')
 })
 
-test('a table with very many keys takes no further ones, but changes and removals', () => {
+test('state: a table at its key limit refuses new keys, but accepts updates and removals', () => {
   const store = new Store()
   const { table } = store.create('t', 'table')
   strictEqual(store.submit(put('t', LONG_MIN)), 'ok')
@@ -340,7 +334,7 @@ test('a table with very many keys takes no further ones, but changes and removal
   strictEqual(store.submit(put('t', LONG_MIN)), 'invalid')
 })
 
-test('a segment takes any number of writers, and remembers the newest ones', () => {
+test('state: a segment accepts any number of writers, and remembers the newest', () => {
   const store = new Store()
   const a = store.create('a')
   const idOf = (number: number): string => `${number}`.padStart(16)
@@ -358,7 +352,7 @@ function timeAt(nowMs: number): Pick<StoreTime, 'now' | 'ageOf'> {
   return { now: () => nowMs, ageOf: (ms) => nowMs - ms }
 }
 
-test('a writer is remembered for two weeks after its last append, and not for ever', () => {
+test('state: a writer is remembered for two weeks after its last append, then expires', () => {
   const day = 24 * 3_600_000
   const store = new Store()
   const a = store.create('a')
@@ -376,7 +370,7 @@ test('a writer is remembered for two weeks after its last append, and not for ev
   deepStrictEqual(known[30]!.includes(busy), true)
 })
 
-test('a writer is remembered for two weeks also if a generation has become full just after its append', () => {
+test('state: a writer is remembered for two weeks even if its generation fills right after its append', () => {
   const day = 24 * 3_600_000
   const store = new Store()
   const a = store.create('a')
@@ -394,7 +388,7 @@ test('a writer is remembered for two weeks also if a generation has become full 
   strictEqual(a.writers.size, 0)
 })
 
-test('writers of nothing but large events are writers like others: there may be many, and a deleted segment remembers them', () => {
+test('state: writers of only large events count as writers, also for a deleted segment', () => {
   const store = new Store()
   store.create('a')
   const idOf = (nth: number): string => String(nth).padStart(16, 'w')
@@ -408,7 +402,7 @@ test('writers of nothing but large events are writers like others: there may be 
   strictEqual(store.state.lastInDeleted('a', idOf(0)), 1)
 })
 
-test('a sealed segment that is deleted still tells its writers for two weeks which events it had', () => {
+test("state: a deleted sealed segment reports its writers' last events for two weeks", () => {
   const day = 24 * 3_600_000
   const store = new Store()
   store.state.forgetWriters(timeAt(20_000 * day))
@@ -433,7 +427,7 @@ test('a sealed segment that is deleted still tells its writers for two weeks whi
   strictEqual(store.state.lastInDeleted('b', WRITER), undefined)
 })
 
-test('whoever holds a segment that was deleted or merged holds none of its memory', () => {
+test('state: a reference to a deleted or merged segment retains none of its memory', () => {
   const store = new Store()
   for (const name of ['target', 'source', 'part']) store.create(name)
   store.append('part', 1)
@@ -463,7 +457,7 @@ test('whoever holds a segment that was deleted or merged holds none of its memor
   ])
 })
 
-test('of deleted segments a limited number of writers is remembered, however they are spread over segments', () => {
+test('state: the writers of deleted segments are bounded, however they are spread over segments', () => {
   for (const writersEach of [1, 200, 2 * DELETED_WRITERS_MAX]) {
     const { state, memory } = new Store()
     const writers = (): Writers =>
@@ -483,7 +477,7 @@ test('of deleted segments a limited number of writers is remembered, however the
   }
 })
 
-test('the last thousand deleted segments without writers are remembered, and take nothing from others', () => {
+test('state: the last thousand deleted segments without writers are remembered, and evict no others', () => {
   const { state, memory } = new Store()
   const { deletedWriters } = state
   deletedWriters.keep('s/written', new Writers(new Map([[WRITER, 7]])))
@@ -495,7 +489,7 @@ test('the last thousand deleted segments without writers are remembered, and tak
   deepStrictEqual([state.encodedBytes, memory.bytes], [0, 0])
 })
 
-test('writers are forgotten in time although the clock was once years ahead', () => {
+test('state: writers expire on time although the clock was once years ahead', () => {
   const day = 24 * 3_600_000
   const { state } = new Store()
   state.forgetWriters(timeAt(30_000 * day))
@@ -504,7 +498,7 @@ test('writers are forgotten in time although the clock was once years ahead', ()
   strictEqual(state.deletedWriters.byName.size, 0)
 })
 
-test('an operation that does not fit the state is an error', () => {
+test('state: an operation that does not fit the state is an error', () => {
   const store = new Store()
   const a = store.create('a')
   const outcome = accept(store.state, append(a), NOW)
@@ -513,7 +507,7 @@ test('an operation that does not fit the state is an error', () => {
   throws(() => store.state.apply(outcome.operation, store.effects), /Bytes for a at 0, where 1 is next/)
 })
 
-test('what the controller keeps for a scope in a table of all scopes is memory of that scope', () => {
+test("state: a scope's entries in a shared controller table are charged to that scope", () => {
   for (const [name, key] of [
     ['_system/_tables/stream-histories-7', '_system/_tables/shop/members.1/orders/page'],
     ['_system/_tables/deleted-streams', 'shop/orders'],
@@ -530,7 +524,7 @@ test('what the controller keeps for a scope in a table of all scopes is memory o
   }
 })
 
-test('the outcomes of all transactions are not memory of a scope that is named like their keys', () => {
+test('state: transaction outcomes are not charged to a scope that is named like their keys', () => {
   const store = new Store(100_000)
   const name = '_system/_tables/finished-transactions.7'
   store.create(name, 'table')
@@ -539,7 +533,7 @@ test('the outcomes of all transactions are not memory of a scope that is named l
   strictEqual(store.memory.shortage('ends/orders'), undefined)
 })
 
-test('a long name counts as memory, also while its segment is only remembered', () => {
+test('state: a long name is charged, also after its segment is deleted', () => {
   for (const isWritten of [true, false]) {
     const store = new Store()
     const name = 'shop/€'.padEnd(1000, 'x')
@@ -552,7 +546,7 @@ test('a long name counts as memory, also while its segment is only remembered', 
   }
 })
 
-test('a merge changes each attribute once, and many attributes count with their copy for a checkpoint', () => {
+test('state: a merge changes each attribute once, and many attributes are charged with their checkpoint copy', () => {
   const store = new Store()
   for (const name of ['a', 'b']) store.create(name)
   const updates = [LONG_MIN, 7].flatMap((value) =>
@@ -573,7 +567,7 @@ test('a merge changes each attribute once, and many attributes count with their 
   ok(store.memory.bytes > 250 * 1000)
 })
 
-test('known writers take no more memory by appending after a turn of their generations, and count the same after a start', () => {
+test('state: known writers are charged the same after a rotation and after a restart', () => {
   const store = new Store()
   const segment = store.create('a')
   const appendAll = (eventNumber: number): void => {
@@ -589,7 +583,7 @@ test('known writers take no more memory by appending after a turn of their gener
   strictEqual(new Writers(earlier, new Map(recent)).distinct, 100)
 })
 
-test('a commit takes no more memory than its transaction had, however many parts that has', () => {
+test('state: a commit takes no more memory than its transaction, however many runs that has', () => {
   const store = new Store()
   const name = `a#transaction.${'0'.repeat(32)}`
   for (const one of ['a', name]) store.create(one)
@@ -605,7 +599,7 @@ test('a commit takes no more memory than its transaction had, however many parts
   ok(store.memory.bytes <= bytes)
 })
 
-test("a segment that comes and goes among thousands leaves no deleted entries in V8's map of names", (t) => {
+test("state: creating and deleting a segment among thousands leaves no tombstones in V8's map", (t) => {
   const store = new Store()
   for (let nth = 0; nth < 2000; nth++) store.create(`a/${nth}`)
   const { mock } = t.mock.method(Map.prototype, 'delete')

@@ -98,7 +98,7 @@ export class ContainerState {
   }
 
   /** The live bytes of all segments, ascending within each extent. */
-  *stretches(): Generator<ExtentRange> {
+  *liveRanges(): Generator<ExtentRange> {
     for (const segment of this.#byId.values())
       if (segment.table === undefined) yield* rangesOf(segment, segment.startOffset, segment.length)
   }

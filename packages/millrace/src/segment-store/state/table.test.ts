@@ -7,7 +7,7 @@ import { Table } from './table.ts'
 
 const change = fc.record({ key: fc.constantFrom('a', 'b', 'c', 'd'), isPut: fc.boolean() })
 
-test('a listing has the entries from a version on in their order, whatever was changed before', () => {
+test('table: a listing returns the entries from a version on, in order, after any changes', () => {
   fc.assert(
     fc.property(
       fc.array(change, { maxLength: 60 }),
@@ -39,7 +39,7 @@ test('a listing has the entries from a version on in their order, whatever was c
   )
 })
 
-test('a listing drops old entries that it passes, and still has all others', () => {
+test('table: a listing drops the dead entries that it skips, and still returns all live ones', () => {
   const table = new Table()
   const keys = Array.from({ length: 5000 }, (_, nth) => Buffer.from(`${nth}`))
   for (const key of keys) table.put(key, Buffer.from('old'))
@@ -56,7 +56,7 @@ test('a listing drops old entries that it passes, and still has all others', () 
   deepStrictEqual([...table.from(length)].length, 4001)
 })
 
-test('listings of the changes of a busy key go through a large table only once they have passed as many entries', (t) => {
+test('table: listing the changes of a hot key takes amortised constant time in a large table', (t) => {
   const table = new Table()
   const hot = Buffer.from('hot')
   for (let key = 0; key < 20_000; key++) table.put(Buffer.from(`key ${key}`), hot)
@@ -74,7 +74,7 @@ test('listings of the changes of a busy key go through a large table only once t
   deepStrictEqual([rebuilds[10], rebuilds[29]], [0, 1])
 })
 
-test('a table takes no memory for long keys that it had', () => {
+test('table: retains no memory for removed long keys', () => {
   setFlagsFromString('--expose-gc')
   const collectGarbage = runInNewContext('gc') as () => void
   const usedHeap = (): number => {
@@ -93,7 +93,7 @@ test('a table takes no memory for long keys that it had', () => {
   strictEqual(tables.at(-1)?.size, 0)
 })
 
-test("a key of a large table that changes again and again leaves no deleted entries in V8's map, which each look at it would pass", (t) => {
+test("table: a hot key in a large table leaves no tombstones in V8's map to slow its lookups", (t) => {
   const table = new Table()
   const hot = Buffer.from('hot')
   for (let key = 0; key < 2000; key++) table.put(Buffer.from(`key ${key}`), hot)

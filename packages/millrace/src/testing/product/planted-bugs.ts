@@ -221,16 +221,16 @@ function beginCheckpointsLate(): () => void {
 }
 
 function freeAtOnce(): () => void {
-  const { apply, stretches } = ContainerState.prototype
+  const { apply, liveRanges } = ContainerState.prototype
   const { keepOnly } = Extents.prototype
   const extentsOf = new WeakMap<ContainerState, Extents>()
   let recovering: ContainerState
   const noteRecovery = (state: ContainerState): void => {
     recovering = state
   }
-  ContainerState.prototype.stretches = function (this: ContainerState) {
+  ContainerState.prototype.liveRanges = function (this: ContainerState) {
     noteRecovery(this)
-    return stretches.call(this)
+    return liveRanges.call(this)
   }
   Extents.prototype.keepOnly = function (this: Extents, needed) {
     extentsOf.set(recovering, this)
@@ -239,11 +239,11 @@ function freeAtOnce(): () => void {
   ContainerState.prototype.apply = function (this: ContainerState, operation, effects) {
     const { length } = effects.released
     apply.call(this, operation, effects)
-    for (const stretch of effects.released.slice(length).flatMap(rangesOfRelease))
-      extentsOf.get(this)?.release(stretch)
+    for (const range of effects.released.slice(length).flatMap(rangesOfRelease))
+      extentsOf.get(this)?.release(range)
   }
   return () => {
-    Object.assign(ContainerState.prototype, { apply, stretches })
+    Object.assign(ContainerState.prototype, { apply, liveRanges })
     Object.assign(Extents.prototype, { keepOnly })
   }
 }

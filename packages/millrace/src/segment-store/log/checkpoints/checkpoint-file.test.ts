@@ -9,7 +9,7 @@ const CHUNK = 64 * 1024
 const NAME = 'checkpoint-3-8'
 const STORE_ID = Buffer.from('0123456789abcdef')
 
-test('a checkpoint returns the state that was saved, whatever its length', async () => {
+test('checkpoint file: round-trips a state of any length', async () => {
   const random = new SimRandom('states')
   for (const length of [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 20 * CHUNK + 5]) {
     await simulate(length, async (world) => {
@@ -26,7 +26,7 @@ test('a checkpoint returns the state that was saved, whatever its length', async
   }
 })
 
-test('a checkpoint of which one file is damaged, unreadable or missing is restored from the other', async () => {
+test('checkpoint file: restores a corrupt, unreadable or missing file from its copy', async () => {
   for (const harm of ['flipped', 'unreadable', 'short', 'missing'] as const) {
     await simulate(harm, async (world) => {
       const { host, disk: simDisk } = world.node('a')
@@ -55,7 +55,7 @@ test('a checkpoint of which one file is damaged, unreadable or missing is restor
   }
 })
 
-test('on a full volume the intact copy of a damaged checkpoint takes its place', async () => {
+test('checkpoint file: on a full volume, renames the intact copy over the corrupt file', async () => {
   await simulate('full', async (world) => {
     const { host, disk } = world.node('a')
     const source = { disk: host.disk, directory: '', storeId: STORE_ID }
@@ -70,7 +70,7 @@ test('on a full volume the intact copy of a damaged checkpoint takes its place',
   })
 })
 
-test('damage is located to within a chunk, and a checkpoint under another name is refused', async () => {
+test('checkpoint file: locates corruption to a chunk, and rejects a checkpoint under another name', async () => {
   await simulate(1, async (world) => {
     const { disk } = world.node('a')
     const source = { disk: world.node('a').host.disk, directory: '', storeId: STORE_ID }
@@ -95,7 +95,7 @@ test('damage is located to within a chunk, and a checkpoint under another name i
   })
 })
 
-test('a file that cannot be renamed leaves nothing of the attempt', async () => {
+test('checkpoint file: a failed rename leaves no temporary file', async () => {
   await simulate(1, async (world) => {
     const { host, disk } = world.node('a')
     disk.inject({ action: 'rename', code: 'full', times: 1 })
@@ -106,7 +106,7 @@ test('a file that cannot be renamed leaves nothing of the attempt', async () => 
   })
 })
 
-test('a checkpoint that finds room for one of its files only leaves none', async () => {
+test('checkpoint file: leaves neither file if only one fits', async () => {
   await simulate(1, async (world) => {
     const { host, disk } = world.node('a')
     const target = { disk: host.disk, directory: '', storeId: STORE_ID }

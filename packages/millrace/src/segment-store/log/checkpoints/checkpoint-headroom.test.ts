@@ -21,13 +21,13 @@ function refused({ refusesEvents, refusesChanges }: CheckpointHeadroom): string 
   return refusesEvents ? 'events' : 'nothing'
 }
 
-test('as the margin shrinks, first events are refused, then small changes', async () => {
+test('checkpoint headroom: refuses first events, then small changes, as the margin shrinks', async () => {
   const cases = [
     { free: 0, saved: 0, next: 8, refused: 'nothing' },
     { free: 80, saved: 100, next: 100, refused: 'nothing' },
     { free: 60, saved: 100, next: 100, refused: 'events' },
     { free: 0, saved: 100, next: 120, refused: 'events' },
-    // What has grown takes its room twice: for this checkpoint, and beside it for the one after it.
+    // Growth needs space twice: in this checkpoint, and in the next one while both exist.
     { free: 0, saved: 100, next: 121, refused: 'changes' },
     { free: 0, saved: 0, next: 23, refused: 'changes' },
   ]
@@ -38,7 +38,7 @@ test('as the margin shrinks, first events are refused, then small changes', asyn
   }
 })
 
-test('a state that has grown counts before the volume has told what it has free, and room only afterwards', async () => {
+test('checkpoint headroom: state growth counts immediately, freed space only once the volume reports it', async () => {
   const volume = { free: 80, saved: 100, next: 100 }
   const headroom = roomOf(volume)
   await headroom.check()
@@ -48,7 +48,7 @@ test('a state that has grown counts before the volume has told what it has free,
   deepStrictEqual([await looking, refused(headroom)], [true, 'nothing'])
 })
 
-test('log files on a full volume leave the room for the next checkpoint, however many are made', async () => {
+test('checkpoint headroom: any number of log files on a full volume leave space for the next checkpoint', async () => {
   const volume = { free: 0, saved: 100, next: 120 }
   const headroom = roomOf(volume)
   for (let files = 0; files < 20; files++) {

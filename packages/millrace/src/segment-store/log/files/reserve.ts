@@ -187,7 +187,7 @@ export class Reserve {
       if (!isFull(error)) throw error
       // With delayed allocation, ENOSPC appears only at fsync. Discard everything added, through a new descriptor.
       this.#bytes = before
-      await withFile(disk, this.#path, 'write', (anew) => anew.truncate(before))
+      await withFile(disk, this.#path, 'write', (reopened) => reopened.truncate(before))
       throw error
     } finally {
       await file.close()
@@ -198,7 +198,8 @@ export class Reserve {
   async #fill(file: File, end: number): Promise<void> {
     const piece = (this.#piece ??= this.#random.bytes(PIECE_BYTES))
     while (this.#bytes < end) {
-      if (this.#borrowers > 0) throw new DiskError('full', this.#path, `Cannot refill ${this.#path} while a write needs its space`)
+      if (this.#borrowers > 0)
+        throw new DiskError('full', this.#path, `Cannot refill ${this.#path} while a write needs its space`)
       // Write the part for recovery page by page, so that a nearly full volume gets as much of it as possible.
       const from = this.#bytes % piece.length
       const most = this.#bytes < START_BYTES ? PAGE_BYTES : piece.length - from

@@ -12,7 +12,7 @@ interface Model {
   readonly entry: IndexEntry
 }
 
-test('the index in memory and the stored one find every byte of every block, and nothing else', () => {
+test('block index: both forms find every byte of every block, and nothing else', () => {
   for (let seed = 0; seed < 20; seed++) {
     const random = new SimRandom(`index ${seed}`)
     const { index, model } = randomIndex(random, 400)
@@ -32,7 +32,7 @@ test('the index in memory and the stored one find every byte of every block, and
   }
 })
 
-test('the rest of a block is found behind smaller ones that lie within it', () => {
+test('block index: finds the rest of a block after smaller blocks that it contains', () => {
   const index = new MemoryIndex()
   const key = { container: 1, extent: 2, offset: 0 }
   const outer = { offset: 1000, position: 4096, length: BLOCK_BYTES_MAX, crc: 0 }
@@ -45,7 +45,7 @@ test('the rest of a block is found behind smaller ones that lie within it', () =
   }
 })
 
-test('a stored index with a flipped bit is refused', () => {
+test('block index: rejects a stored index with a flipped bit', () => {
   const bytes = encode(randomIndex(new SimRandom('bits'), 8).index)
   for (let bit = 16 * 8; bit < bytes.length * 8; bit++) {
     const flipped = Buffer.from(bytes)
@@ -58,7 +58,7 @@ test('a stored index with a flipped bit is refused', () => {
   strictEqual(StoredIndex.parse(bytes, { ...OPTIONS, storeId: Buffer.alloc(16) }), undefined)
 })
 
-test('an index may have thousands of blocks, or none', () => {
+test('block index: holds thousands of blocks, or none', () => {
   const { index } = randomIndex(new SimRandom('large'), 20_000)
   const pauses = [...index.encode(OPTIONS)].filter(({ length }) => length === 0)
   strictEqual(pauses.length, 19)

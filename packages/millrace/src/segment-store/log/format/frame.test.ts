@@ -42,7 +42,7 @@ const EXPECTED = {
   fileBytes: FILE_BYTES,
 }
 
-test('a frame is read as it was written, numbers beyond 32 bits included', () => {
+test('frame: round-trips, including numbers beyond 32 bits', () => {
   const frame = frameOf([
     { extent: 2 ** 48 - 1, offset: 2 ** 45, bytes: Buffer.from('abc') },
     { extent: 1, offset: 0, bytes: Buffer.alloc(BLOCK_BYTES_MAX, 1) },
@@ -67,7 +67,7 @@ test('a frame is read as it was written, numbers beyond 32 bits included', () =>
   }
 })
 
-test('a flipped bit in a header, a table or the metadata is noticed', () => {
+test('frame: detects a flipped bit in the header, table or metadata', () => {
   const frame = frameOf([{ extent: 3, offset: 4, bytes: Buffer.from('x') }])
   const head = encodeHead(frame, PLACE, { storeId: STORE_ID, totalBytes: measureFrame(frame) })
   const whole = Buffer.concat([head, frame.metadata])
@@ -80,7 +80,7 @@ test('a flipped bit in a header, a table or the metadata is noticed', () => {
   }
 })
 
-test('a header counts only in its own store, file and position', () => {
+test('frame: a header is valid only in its own store, file and position', () => {
   const page = encodeMarker(PLACE, { storeId: STORE_ID, last: false })
   strictEqual(readHeader(page, EXPECTED)?.kind, 'mark')
   strictEqual(readHeader(page, { ...EXPECTED, fileNumber: 1 }), undefined)
@@ -90,7 +90,7 @@ test('a header counts only in its own store, file and position', () => {
   strictEqual(readHeader(encodeMarker(PLACE, { storeId: STORE_ID, last: true }), EXPECTED)?.kind, 'last-mark')
 })
 
-test('a frame that reaches beyond the end of its file is refused', () => {
+test('frame: rejects a frame that extends past the end of its file', () => {
   const frame = frameOf([{ extent: 3, offset: 4, bytes: Buffer.alloc(5000) }])
   const head = encodeHead(frame, PLACE, { storeId: STORE_ID, totalBytes: measureFrame(frame) })
   const end = PLACE.position + measureFrame(frame)
@@ -98,7 +98,7 @@ test('a frame that reaches beyond the end of its file is refused', () => {
   notStrictEqual(readHeader(head, { ...EXPECTED, fileBytes: end }), undefined)
 })
 
-test('random bytes are not taken for a frame, and never make the reader throw', () => {
+test('frame: random bytes are never accepted, and never make the reader throw', () => {
   const random = new SimRandom('frames')
   for (let nth = 0; nth < 500; nth++) {
     const bytes = random.bytes(HEADER_BYTES)
@@ -109,7 +109,7 @@ test('random bytes are not taken for a frame, and never make the reader throw', 
   }
 })
 
-test('the checksum of a block covers container, extent, offset and bytes', () => {
+test('frame: the checksum of a block covers container, extent, offset and bytes', () => {
   const random = new SimRandom('blocks')
   for (let nth = 0; nth < 200; nth++) {
     const container = random.integer(2 ** 32)
@@ -127,7 +127,7 @@ test('the checksum of a block covers container, extent, offset and bytes', () =>
   }
 })
 
-test('a frame beyond the limits fails an assertion', () => {
+test('frame: a frame beyond the limits fails an assertion', () => {
   const bytes = Buffer.from('x')
   const wrong: readonly Frame[] = [
     frameOf([{ extent: 0, offset: 0, bytes }]),

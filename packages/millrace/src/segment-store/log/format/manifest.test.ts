@@ -23,7 +23,7 @@ const ANCHOR: Manifest = {
   ],
 }
 
-test('an anchor is read as it was written, with containers and without', () => {
+test('manifest: round-trips with and without containers', () => {
   deepStrictEqual(decodeManifest(encodeManifest(ANCHOR, STORE_ID), STORE_ID), ANCHOR)
   const empty = { ...ANCHOR, entries: [] }
   deepStrictEqual(decodeManifest(encodeManifest(empty, STORE_ID), STORE_ID), empty)
@@ -31,7 +31,7 @@ test('an anchor is read as it was written, with containers and without', () => {
   strictEqual(oldestFile(empty), 12)
 })
 
-test('an anchor with a flipped bit, of another length or of another store is refused', () => {
+test("manifest: rejects a flipped bit, a wrong length and another store's id", () => {
   const bytes = encodeManifest(ANCHOR, STORE_ID)
   for (let bit = 0; bit < bytes.length * 8; bit++) {
     const flipped = Buffer.from(bytes)
