@@ -101,7 +101,7 @@ test('log: reads blocks from the current file, from older files, and after a res
 
 test('log: closing during reads leaves no file open and writes nothing more', async () => {
   for (let seed = 0; seed < 20; seed++)
-    await simulate(`closed amid reads ${seed}`, async (world) => {
+    await simulate(`closed during reads ${seed}`, async (world) => {
       const node = world.node('a')
       const store = new LogStore(1)
       await store.open(node.host)
@@ -287,7 +287,7 @@ test('log: checkpoints whose shared manifest hits ENOSPC take effect once there 
     evictIdle()
     const anchors = countAnchors(node, 'rename')
     await world.sleep(2000)
-    ok(anchors() > 0, 'Nobody has asked for it')
+    ok(anchors() > 0, 'The manifest write was not retried')
     await Promise.all(store.containers.map((container) => putDurably(container)))
     node.crash({ power: true })
     await store.open(node.restart())
