@@ -133,7 +133,7 @@ test("identity: a new store's directory may contain a users file, but no foreign
     }
     await put('users')
     await put('notes')
-    await rejects(open(host), { code: 'exists', message: /for example notes/ })
+    await rejects(open(host), { code: 'exists', message: /such as notes/ })
     await host.disk.remove(`${directory}/notes`)
     await open(host)
   }))

@@ -296,7 +296,7 @@ test('backup: keeps a lost index for a log file with a bad sector, and drops it 
       const { files } = (await readBackupManifest(host.disk, 'later'))!
       return [files.some((file) => file.name === `log/${name}`), told.at(-1)!]
     }
-    const problem = `data/log/${name} is missing or damaged`
+    const problem = `data/log/${name} is missing or corrupt`
     deepStrictEqual(await backUpAndTell(), [true, `${problem}. The backup keeps its copy`])
     await host.disk.remove(`later/${FILES_NAME}/${name}.1`)
     deepStrictEqual(await backUpAndTell(), [false, `${problem}, and so is its copy in the backup`])

@@ -219,7 +219,7 @@ test('state: each byte is released once, when it is truncated or its segment is 
     { extent: b, from: 25, to: 30 },
     { extent: a, from: 30, to: 31 },
   ]
-  deepStrictEqual([...store.state.ranges()], held)
+  deepStrictEqual([...store.state.liveRanges()], held)
   store.submit(truncate('a', 22))
   deepStrictEqual(released(), [held[0], { extent: c, from: 0, to: 2 }])
   store.submit(truncate('a', 25))
@@ -227,7 +227,7 @@ test('state: each byte is released once, when it is truncated or its segment is 
   strictEqual(store.state.find('a')!.runs.length, 1)
   store.submit(remove('a'))
   deepStrictEqual(released(), held.slice(2))
-  deepStrictEqual([...store.state.ranges()], [])
+  deepStrictEqual([...store.state.liveRanges()], [])
 })
 
 test('state: a huge event count set by a client wraps around as in Java', () => {
@@ -291,7 +291,7 @@ test('state: small truncations of a segment of very many merges rarely shift its
   }
   deepStrictEqual([...lengths], [100_000, 99_900, 99_800])
   const ranges = store.effects.released.flatMap(rangesOfRelease)
-  deepStrictEqual([ranges.length, store.state.ranges().next().value], [500, { extent: 260, from: 0, to: 2 }])
+  deepStrictEqual([ranges.length, store.state.liveRanges().next().value], [500, { extent: 260, from: 0, to: 2 }])
 })
 
 test('state: a segment of very many merges cannot be merged, and a transaction cannot reach that many', () => {
