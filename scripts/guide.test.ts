@@ -1,4 +1,7 @@
-/** Runs the programs of the guide. The blocks marked `ts` of a page are one program, and it prints the blocks marked `text`. */
+/**
+ * Runs the snippets of the README and the guide. The `ts` blocks of a page form one program, which must print the page's
+ * `text` blocks. Its `sh` blocks form one shell script. Each `ts no-run` block is only type-checked, on its own.
+ */
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { execFile, spawnSync } from 'node:child_process'
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -8,7 +11,7 @@ import { promisify } from 'node:util'
 import { deadLinks } from './links.ts'
 
 const ROOT = join(import.meta.dirname, '..')
-const PAGES = globSync('docs/guide/*.md', { cwd: ROOT }).toSorted()
+const PAGES = ['README.md', ...globSync('docs/guide/*.md', { cwd: ROOT }).toSorted()]
 
 // Inside the checkout, where `import 'millrace'` finds the package.
 mkdirSync(join(ROOT, 'dist'), { recursive: true })
@@ -22,22 +25,37 @@ function blocksOf(page: string, language: string): string[] {
   )
 }
 
+/** Writes a snippet to a module of its own, and returns the path. */
+function saveModule(page: string, suffix: string, source: string): string {
+  const file = join(directory, `${page.replaceAll('/', '-')}.${suffix}.ts`)
+  writeFileSync(file, source)
+  return file
+}
+
 const programs = PAGES.flatMap((page) => {
   const source = blocksOf(page, 'ts').join('\n')
-  if (source === '') return []
-  const file = join(directory, `${basename(page, '.md')}.ts`)
-  writeFileSync(file, source)
-  return [{ page, file }]
+  return source === '' ? [] : [{ page, file: saveModule(page, 'program', source) }]
 })
 
+const fragments = PAGES.flatMap((page) =>
+  blocksOf(page, 'ts no-run').map((source, index) => saveModule(page, String(index), `${source}export {}\n`)),
+)
+
+/** Masks the seed and the timeline of a `crashTest` failure, which shift with any change to the client or the server. */
+function masked(output: string): string {
+  return output
+    .replaceAll(/(?:^ *\d+\.\d ms {2}.*\n)+/gm, '<timeline>\n')
+    .replaceAll(/(?<=seed:? )\d+/g, '<seed>')
+}
+
 for (const { page, file } of programs)
-  test(`the program of ${page} prints what the page says`, async () => {
+  test(`docs: the program in ${page} prints the quoted output`, async () => {
     const cwd = mkdtempSync(join(directory, 'run-'))
-    const { stdout, stderr } = await promisify(execFile)(process.execPath, [file], { cwd, timeout: 60_000 })
-    deepStrictEqual([stdout, stderr], [blocksOf(page, 'text').join(''), ''])
+    const { stdout, stderr } = await promisify(execFile)(process.execPath, [file], { cwd, timeout: 300_000 })
+    deepStrictEqual([masked(stdout), stderr], [masked(blocksOf(page, 'text').join('')), ''])
   })
 
-/** Serves in the background, and ends the last server before. */
+/** Runs `serve` in the background, after stopping the previous server. */
 const SHELL = `set -euo pipefail
 npx() {
   [ "$1" = millrace ] && shift
@@ -54,7 +72,7 @@ trap stop EXIT
 for (const page of PAGES) {
   const commands = blocksOf(page, 'sh').join('')
   if (commands === '') continue
-  test(`the commands of ${page} do what the page says`, async () => {
+  test(`docs: the commands in ${page} succeed, except those marked as refused`, async () => {
     const cwd = mkdtempSync(join(directory, 'run-'))
     const port = 30_000 + (process.pid % 20_000)
     const env = {
@@ -66,24 +84,29 @@ for (const page of PAGES) {
       XDG_CONFIG_HOME: cwd,
     }
     const script =
-      SHELL + commands.replace(/^(.*\S) +# refused.*$/gm, 'if $1; then echo "allowed: $1"; exit 1; fi')
-    const shell = promisify(execFile)('bash', ['-c', script], { cwd, env, timeout: 60_000 })
+      SHELL +
+      commands
+        .replaceAll(':9090', `:${port}`)
+        .replaceAll('--http-port 10080', '--http-port 0')
+        .replace(/^(.*\S) +# refused.*$/gm, 'if $1; then echo "allowed: $1"; exit 1; fi')
+    const shell = promisify(execFile)('bash', ['-c', script], { cwd, env, timeout: 300_000 })
     const outcome = await shell.catch((error: { stdout: string; stderr: string }) => error)
     strictEqual(outcome instanceof Error ? `${outcome.stdout}${outcome.stderr}` : '', '')
   })
 }
 
-test('the programs of the guide compile', () => {
+test('docs: the TypeScript snippets compile', () => {
   const config = {
     extends: '../../tsconfig.json',
+    compilerOptions: { noUnusedLocals: false },
     include: [],
-    files: programs.map(({ file }) => basename(file)),
+    files: [...programs.map(({ file }) => file), ...fragments].map((file) => basename(file)),
   }
   writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify(config))
   const { stdout } = spawnSync('tsc', ['-p', directory], { cwd: ROOT, encoding: 'utf8' })
   strictEqual(stdout, '')
 })
 
-test('links between the documents lead somewhere', () => {
+test('docs: no link is dead', () => {
   deepStrictEqual(deadLinks(ROOT, ['*.md', 'docs/**/*.md', 'examples/**/*.md', 'bench/*.md']), [])
 })

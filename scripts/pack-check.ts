@@ -22,8 +22,13 @@ const NODES: Readonly<Record<string, readonly string[]>> = {
 /** The oldest version of TypeScript that must accept our types. The newest is that of this workspace. */
 const TYPESCRIPT_OLDEST = '5.9.3'
 
-/** The output of the first program of the README. */
-const PRINTED = ['ada 1 12.5', 'bob 2 3', 'ada 3 7'].join('\n')
+/** The README's first code block in the given language. */
+function readmeBlock(language: string): string {
+  const readme = readFileSync(join(ROOT, 'README.md'), 'utf8')
+  const block = new RegExp(`^\`\`\`${language}\\n([^]*?)^\`\`\``, 'm').exec(readme)?.[1]
+  if (block === undefined) throw new Error(`README.md has no ${language} block`)
+  return block
+}
 
 async function packCheck(): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), 'millrace-pack-'))
@@ -88,9 +93,7 @@ function install(directory: string, tarball: string): void {
 
 /** Compiles the program with the oldest and the newest TypeScript, without `skipLibCheck`, so that our declarations are checked, too. */
 function compileFirstProgram(directory: string): void {
-  const source = /```ts\n([\s\S]*?)```/.exec(readFileSync(join(ROOT, 'README.md'), 'utf8'))?.[1]
-  if (source === undefined) throw new Error('README.md has no program')
-  writeFileSync(join(directory, 'first.ts'), source)
+  writeFileSync(join(directory, 'first.ts'), readmeBlock('ts'))
   const options = ['--strict', '--target', 'es2022', '--module', 'nodenext', '--types', 'node']
   const compilers = [
     [TYPESCRIPT_OLDEST, join(directory, 'node_modules/typescript/bin/tsc')],
@@ -152,7 +155,11 @@ async function runOn(node: string, directory: string): Promise<void> {
   rmSync(join(directory, 'data'), { recursive: true, force: true })
   // The second run prints only the events that it wrote itself, since the group remembers its position.
   for (const time of ['first', 'second'])
-    expect(run(node, ['first.js'], { cwd: directory }).trim(), PRINTED, `${time} run of the README's program`)
+    expect(
+      run(node, ['first.js'], { cwd: directory }).trim(),
+      readmeBlock('text').trim(),
+      `${time} run of the README's program`,
+    )
   checkTestStore(node, directory)
   await checkCommands(node, directory)
   console.log(`ok   Node ${version}: imports, the README's program twice, a test store, serve, write, read`)

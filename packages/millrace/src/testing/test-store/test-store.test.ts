@@ -1,7 +1,5 @@
-import { deepStrictEqual, match, notStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { mock, test } from 'node:test'
 import { promisify } from 'node:util'
 import { isMillraceError } from '../../client/errors.ts'
@@ -179,7 +177,7 @@ test('testStore: works under fake timers', async () => {
   }
 })
 
-test('testStore: works if timers were replaced before the import', async () => {
+test('testStore: works if timers were replaced before it was imported', async () => {
   const program = `
     import { syncBuiltinESMExports } from 'node:module'
     import timers from 'node:timers'
@@ -206,15 +204,6 @@ test('testStore: works if timers were replaced before the import', async () => {
     if (values.join() !== 'first') throw new Error(values.join())
     process.reallyExit(42)`
   await rejects(runModule(program), { code: 42 })
-})
-
-test('the test in README.md passes', async () => {
-  const readme = readFileSync(join(import.meta.dirname, '../../../../../README.md'), 'utf8')
-  const programs = Array.from(readme.matchAll(/```ts\n([\s\S]*?)```/g), ([, program = '']) => program)
-  const program = programs.find((text) => text.includes('millrace/testing'))
-  const { stdout } = await runModule(program ?? '')
-  match(stdout, /pass 1\n/)
-  match(stdout, /fail 0\n/)
 })
 
 /** Runs a TypeScript module as if it were in this directory. */
