@@ -291,7 +291,10 @@ test('state: small truncations of a segment of very many merges rarely shift its
   }
   deepStrictEqual([...lengths], [100_000, 99_900, 99_800])
   const ranges = store.effects.released.flatMap(rangesOfRelease)
-  deepStrictEqual([ranges.length, store.state.liveRanges().next().value], [500, { extent: 260, from: 0, to: 2 }])
+  deepStrictEqual(
+    [ranges.length, store.state.liveRanges().next().value],
+    [500, { extent: 260, from: 0, to: 2 }],
+  )
 })
 
 test('state: a segment of very many merges cannot be merged, and a transaction cannot reach that many', () => {
@@ -504,7 +507,7 @@ test('state: an operation that does not fit the state is an error', () => {
   const outcome = accept(store.state, append(a), NOW)
   ok('operation' in outcome)
   store.state.apply(outcome.operation, store.effects)
-  throws(() => store.state.apply(outcome.operation, store.effects), /Bytes for a at 0, where 1 is next/)
+  throws(() => store.state.apply(outcome.operation, store.effects), /Append to a at offset 0, expected 1/)
 })
 
 test("state: a scope's entries in a shared controller table are charged to that scope", () => {
