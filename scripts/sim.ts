@@ -107,7 +107,7 @@ async function play(name: string, seed: string): Promise<Simulation<number> | un
   } catch (error) {
     const known = error instanceof SimulationError
     console.error(
-      known ? `\n${error.message}\nWhat happened last:` : `\nPlay it again: ${command} --seed ${seed}`,
+      known ? `\n${error.message}\nWhat happened last:` : `\nTo reproduce: ${command} --seed ${seed}`,
     )
     if (known) for (const line of error.recent.slice(-40)) console.error(`  ${line}`)
     console.error(known ? error.cause : error)

@@ -10,8 +10,8 @@
  *   through the `flock` command, which minimal images lack.
  *
  * The holder therefore takes two locks: an exclusive SQLite transaction on the empty file `lock`, and a flock on the
- * file `lock-holder`, which describes the holder for error messages. Copying the directory drops only the first. Without
- * `flock`, and on Windows, whose locks do not have the fcntl flaw, only the first is taken.
+ * file `lock-holder`, which describes the holder for error messages. Copying the directory drops only the first.
+ * Without `flock`, and on Windows, whose locks do not have the fcntl flaw, only the first is taken.
  *
  * `lock-holder` also contains the holder's process name, and is emptied on release. If the next holder finds a name
  * there, that process must have died (see processes.ts).

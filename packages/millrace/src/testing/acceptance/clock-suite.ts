@@ -40,7 +40,7 @@ export function clockSuite(name: string, run: HostRunner): void {
         deepStrictEqual(fired, names)
       }))
 
-    test('a delay of two months does not fire at once', () =>
+    test('a delay of two months does not fire immediately', () =>
       run(async ({ clock }) => {
         const fired: string[] = []
         const timer = clock.setTimer(60 * 24 * 3600 * 1000, () => fired.push('far'))
@@ -49,7 +49,7 @@ export function clockSuite(name: string, run: HostRunner): void {
         deepStrictEqual(fired, [])
       }))
 
-    test('deferred callbacks run in a later turn, in order, after the promises of this turn', () =>
+    test('deferred callbacks run in order in a later loop iteration, after pending microtasks', () =>
       run(async ({ clock }) => {
         const order: string[] = []
         const done = new Promise<void>((resolve) => {

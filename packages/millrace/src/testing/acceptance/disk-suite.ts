@@ -35,7 +35,7 @@ export function diskSuite(name: string, run: HostRunner): void {
         await file.close()
       }))
 
-    test('durable writes of every size arrive, wherever they begin and whatever their pieces', () =>
+    test('durable writes work for any size, offset and number of buffers', () =>
       run(async ({ disk, random }, { directory }) => {
         const file = await disk.open(`${directory}/a`, 'create')
         await file.truncate(10_000_000)
@@ -66,7 +66,7 @@ export function diskSuite(name: string, run: HostRunner): void {
         await file.close()
       }))
 
-    test('a file that is open several times has the same bytes everywhere', () =>
+    test('all handles of a file see the same bytes', () =>
       run(async ({ disk }, { directory }) => {
         const one = await disk.open(`${directory}/a`, 'create')
         const two = await disk.open(`${directory}/a`, 'write')

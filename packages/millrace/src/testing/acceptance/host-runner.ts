@@ -7,5 +7,5 @@ export interface Workspace {
   readonly hostName: string
 }
 
-/** Runs a scenario on a new host and settles with it. The suites run each of their tests through one. */
+/** Runs a scenario on a fresh host. The conformance suites run every test through one of these. */
 export type HostRunner = (scenario: (host: Host, workspace: Workspace) => Promise<void>) => Promise<void>

@@ -94,7 +94,7 @@ export function networkSuite(name: string, run: HostRunner): void {
         strictEqual((await farSide.received(written)).length, written)
       }))
 
-    test('sentBytes counts what has left of a write that is not done', () =>
+    test('sentBytes counts the progress of an unfinished write', () =>
       withPair(async ({ near, far }) => {
         const length = 16 * 1024 * 1024
         const done = deferred<void>()
@@ -147,7 +147,7 @@ export function networkSuite(name: string, run: HostRunner): void {
         await farSide.closed
       }))
 
-    test('the other side hears whether this one has ended the connection or let it break', () =>
+    test('the peer can tell a graceful close from a reset', () =>
       run(async (host, { hostName }) => {
         for (const breaks of [false, true]) {
           const accepted = deferred<Connection>()
@@ -155,11 +155,12 @@ export function networkSuite(name: string, run: HostRunner): void {
           const near = await host.network.connect(listener.address)
           const far = await accepted.promise
           const farSide = watch(far)
-          // With TLS, the first bytes follow the last ones of the handshake. A system tells of an error if it has to drop any.
+          // With TLS, the first bytes follow the end of the handshake. The kernel sends a reset if it discards unread
+          // data.
           far.write(bytes('hello'))
           await watch(near).received(5)
           near.destroy(new Error('enough'), { breaks })
-          // Socket files know no such difference.
+          // Unix sockets do not distinguish the two.
           strictEqual((await farSide.closed) !== undefined, breaks && !isSocketFile(listener.address))
           await listener.close()
         }
@@ -175,7 +176,7 @@ export function networkSuite(name: string, run: HostRunner): void {
         far.destroy()
       }))
 
-    test('a second listener on a port is refused with an error that names the port, one on a socket file replaces the first', () =>
+    test('a second listener on a port is refused with the port in the error, but replaces one on a socket file', () =>
       withPair(async ({ host, listener }) => {
         if (isSocketFile(listener.address)) {
           const accepted = deferred<Connection>()

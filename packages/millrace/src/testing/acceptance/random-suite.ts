@@ -5,7 +5,7 @@ import type { HostRunner } from './host-runner.ts'
 /** Tests that every `Random` must pass. */
 export function randomSuite(name: string, run: HostRunner): void {
   void describe(`${name}: random`, () => {
-    test('whole numbers are below their bound and evenly distributed', () =>
+    test('integers are below their bound and uniformly distributed', () =>
       run(async ({ random }) => {
         const counts = Array.from({ length: 7 }, () => 0)
         for (let i = 0; i < 7000; i++) {

@@ -23,7 +23,7 @@ for (const seed of [1, 2, 3]) {
   })
 }
 
-test('unsynced bytes and names may be missing on the real disk, synced ones are there', async (t) => {
+test('power disk: only fsynced bytes and names are guaranteed to be on the real disk', async (t) => {
   let names = 0
   let bytes = 0
   for (let seed = 0; seed < 20; seed++) {
@@ -54,7 +54,7 @@ test('unsynced bytes and names may be missing on the real disk, synced ones are 
   ok(bytes > 10 && bytes < 20, `${bytes} of 20 writes lost`)
 })
 
-test('with the planted bug, synced bytes are lost', async (t) => {
+test('power disk: loses fsynced bytes with the planted bug', async (t) => {
   const directory = await makeDirectory(t)
   const disk = powerDisk(nodeDisk, { seed: 1, syncDoesNothing: true })
   const log = await disk.open(`${directory}/log`, 'create')
@@ -67,7 +67,7 @@ test('with the planted bug, synced bytes are lost', async (t) => {
   strictEqual(await realText(`${directory}/log`), '')
 })
 
-test('when too many bytes are unsynced, the oldest writes go to the real file', async (t) => {
+test('power disk: spills the oldest writes when too many bytes are unsynced', async (t) => {
   const directory = await makeDirectory(t)
   const disk = powerDisk(nodeDisk, { seed: 5, unsyncedBytesMax: 10 })
   const log = await disk.open(`${directory}/log`, 'create')
@@ -78,7 +78,7 @@ test('when too many bytes are unsynced, the oldest writes go to the real file', 
   await log.close()
 })
 
-test('files can swap names', async (t) => {
+test('power disk: files can swap names', async (t) => {
   const directory = await makeDirectory(t)
   for (let seed = 0; seed < 10; seed++) {
     const disk = powerDisk(nodeDisk, { seed })
@@ -101,7 +101,7 @@ test('files can swap names', async (t) => {
   }
 })
 
-test('a killed process loses unsynced writes and keeps all synced ones', async (t) => {
+test('power disk: a killed process loses unsynced writes and keeps fsynced ones', async (t) => {
   const directory = await makeDirectory(t)
   const module = (name: string): string => JSON.stringify(new URL(name, import.meta.url).href)
   const program = `

@@ -1,7 +1,7 @@
 /**
- * The directory entries of a power disk. Calls see an in-memory view. The real directory catches up on fsync, or earlier
- * at random, as a kernel may commit its journal at any time. Until then a new file has a hidden name. Hidden files left
- * after a kill are lost creations, and are removed when the directory is first used.
+ * The directory entries of a power disk. Calls see an in-memory view. The real directory catches up on fsync, or
+ * earlier at random, as a kernel may commit its journal at any time. Until then a new file has a hidden name. Hidden
+ * files left after a kill are lost creations, and are removed when the directory is first used.
  */
 import { posix } from 'node:path'
 import { type Disk, DiskError } from '../../base/host.ts'

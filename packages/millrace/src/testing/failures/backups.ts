@@ -1,7 +1,7 @@
 /**
- * A store with little files is changed at random, while another process makes one backup of it after the other, in the same folder. Both are
- * killed or lose power at any moment, and at times the disk is full. After each attempt the folder must have the last complete backup: a store
- * with everything that was acknowledged before that began.
+ * Simulation: a store with small files is changed at random while another process backs it up repeatedly into the same
+ * directory. Both are killed or lose power at any moment, and at times the disk is full. After each attempt, the
+ * directory must hold the last complete backup, with everything acknowledged before that backup began.
  */
 import { deepStrictEqual, notDeepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import type { DiskError } from '../../base/host.ts'
@@ -38,7 +38,7 @@ export async function backups(world: World): Promise<number> {
 }
 
 class BackedUpStore {
-  /** Rejects when something fails that `run` does not wait for. */
+  /** Rejects when background work fails. */
   readonly failure: Promise<never>
   #fail!: (error: unknown) => void
   readonly #world: World
@@ -52,7 +52,7 @@ class BackedUpStore {
   #stop: () => void = () => undefined
   #changes = 0
   #complete = 0
-  /** What the containers may have in the last complete backup; empty if there is none. */
+  /** The possible container states in the last complete backup; empty if there is none. */
   #possible: (readonly ContainerModel[])[] = []
 
   constructor(world: World) {
@@ -160,7 +160,7 @@ class BackedUpStore {
     else deepStrictEqual([fate, (end as LogError).code], ['store dies', 'closed'], String(end))
   }
 
-  /** What another process gets of it: the connection ends with the store. */
+  /** Models access from another process, whose connection ends when the store does. */
   #overSocket(held: HeldFiles): HeldFiles {
     const { host } = this.#node
     const release = async (): Promise<void> => {
@@ -175,7 +175,7 @@ class BackedUpStore {
     this.#node.crash(options)
   }
 
-  /** Restores the last backup, which must have one of the states that it may have. */
+  /** Restores the last backup and checks that it is in one of the possible states. */
   async #check(): Promise<void> {
     const { host } = this.#copier
     try {

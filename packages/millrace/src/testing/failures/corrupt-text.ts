@@ -1,10 +1,10 @@
-/** Damages the log of a server where it holds a text. */
+/** Corrupts a server's log where it contains a given text. */
 import type { SimNode } from '../sim/world.ts'
 
 /** Flipping it again repairs the text. */
 export const BIT = 3
 
-/** Flips a bit of the text, or makes its page unreadable. Returns where it was. */
+/** Flips a bit of the text, or makes its page unreadable. Returns the file and position. */
 export async function corruptText(
   node: SimNode,
   text: string,

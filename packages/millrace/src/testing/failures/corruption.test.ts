@@ -5,11 +5,11 @@ import { corruption, STREAMS } from './corruption.ts'
 
 const SEEDS = 50
 
-test('after one place on the disk went bad each stream has all its events, or its readers hear of the corruption', async () => {
-  let damaged = 0
+test('simulation: after a bit flip or bad sector, each stream is intact or its readers get an error', async () => {
+  let corrupt = 0
   for (let seed = 0; seed < SEEDS; seed++) {
     const { value } = await simulate(seed, corruption, { command: 'npm run sim -- corruption' })
-    damaged += value.streamsCorrupt
+    corrupt += value.streamsCorrupt
   }
-  ok(damaged > 0 && damaged < (SEEDS * STREAMS) / 20, `${damaged} streams were damaged`)
+  ok(corrupt > 0 && corrupt < (SEEDS * STREAMS) / 20, `${corrupt} streams were corrupt`)
 })

@@ -1,7 +1,6 @@
 /**
- * One place on the disk of a server goes bad while it is down: a bit flips, or a sector cannot be read any more. After the next start
- * each stream either has all its events, or its readers hear of the corruption; those that may skip it read the rest. No call waits for
- * ever.
+ * Simulation: while a server is down, one bit flips on its disk or one sector becomes unreadable. After recovery, each
+ * stream is either intact or its readers get `data-loss`. Readers that skip corruption read the rest. No call may hang.
  */
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { isMillraceError } from '../../client/errors.ts'
@@ -13,7 +12,7 @@ import { connect, CrashingServer } from '../product/crashing-server.ts'
 export const STREAMS = 5
 const CALL_MS_MAX = 120_000
 
-/** Runs the scenario. Resolves with the number of events that could be read, and of streams that could not be read to their end. */
+/** Runs the scenario. Resolves with the number of readable events, and of streams not readable to their end. */
 export async function corruption(world: World): Promise<{ events: number; streamsCorrupt: number }> {
   const { random } = world
   const server = new CrashingServer(world)

@@ -7,13 +7,13 @@ function play(seed: string | number): Promise<Simulation<number>> {
   return simulate(seed, crashes, { command: 'npm run sim -- crashes' })
 }
 
-test('kills and power cuts do not lose, duplicate or reorder acknowledged events', async () => {
+test('simulation: kills and power cuts do not lose, duplicate or reorder acknowledged events', async () => {
   let written = 0
   for (let seed = 0; seed < 25; seed++) written += (await play(seed)).value
   ok(written > 5000, `${written} events in all`)
 })
 
-test('the same seed gives the same run of client and server', async () => {
+test('simulation: the crash scenario is deterministic', async () => {
   const first = await play('replay')
   const again = await play('replay')
   strictEqual(again.traceHash, first.traceHash)

@@ -1,6 +1,7 @@
 /**
- * Writers and a reader work while the server is killed, loses power and has failing syncs, over a network that breaks at times. At the
- * end the stream must have every acknowledged event once, in order per key, and nothing else; so must what the reader got.
+ * Simulation: writers and a reader run over an unreliable network while the server is killed, loses power and has
+ * failing fsyncs. The stream, and what the reader got, must contain exactly the acknowledged events, once and in order
+ * per key.
  */
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import type { Stream } from '../../client/stream.ts'

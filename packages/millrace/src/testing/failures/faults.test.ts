@@ -39,7 +39,7 @@ function inWorld(seeds: number, scenario: (world: World) => Promise<void>): () =
 }
 
 test(
-  'on a full disk writes fail and reads succeed; writes succeed again once there is room, without a restart',
+  'full disk: writes fail and reads succeed, and writes resume without a restart once space is freed',
   inWorld(10, async (world) => {
     const node = world.node('server')
     const { server, store } = await openOn(node)
@@ -74,7 +74,7 @@ test(
 )
 
 test(
-  'reading damaged or unreadable event bytes fails with the name of the file; other streams are not affected',
+  'corruption: a read of corrupt or unreadable events fails with the file name, and other streams are unaffected',
   inWorld(10, async (world) => {
     const node = world.node('server')
     const first = await openOn(node)
@@ -100,7 +100,7 @@ test(
 )
 
 test(
-  'a container with damaged operations stays closed and names the file; the others work',
+  'corruption: a container with corrupt operations is quarantined and names the file, while the others work',
   inWorld(10, async (world) => {
     const node = world.node('server')
     const first = await openOn(node, LARGE_FILES)
@@ -112,9 +112,9 @@ test(
     // The operation that created the segment contains its name.
     const { path } = await corruptText(node, 'shop/stream-7/0.#epoch.0')
     const { server, store } = await openOn(node, LARGE_FILES)
-    const shut = server.store.containers.filter(({ failure }) => failure !== undefined)
-    ok(shut.length >= 1 && shut.length < 4, `${shut.length} containers are shut`)
-    ok(shut[0]?.failure?.message.includes(path), shut[0]?.failure?.message)
+    const quarantined = server.store.containers.filter(({ failure }) => failure !== undefined)
+    ok(quarantined.length >= 1 && quarantined.length < 4, `${quarantined.length} containers are quarantined`)
+    ok(quarantined[0]?.failure?.message.includes(path), quarantined[0]?.failure?.message)
     let served = 0
     for (const segment of names.map((name) => `shop/${name}/0.#epoch.0`)) {
       const container = server.store.containerOf(segment)
@@ -127,7 +127,7 @@ test(
 )
 
 test(
-  'an event is there once even if its stream is scaled and truncated before its writer hears that it is written',
+  'writer: stores an event once even if its stream is scaled and truncated before the acknowledgement arrives',
   inWorld(10, async (world) => {
     const server = new CrashingServer(world)
     await server.start()

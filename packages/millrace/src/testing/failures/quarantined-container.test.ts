@@ -1,4 +1,4 @@
-/** Containers of a real server that are shut by damage, or by an error in the program, and are whole again after a restart. */
+/** Containers that are quarantined after corruption or an internal error, and recover after a restart. */
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/deferred.ts'
@@ -55,7 +55,7 @@ function ordersOf(host: Host, controller = connectLocalController(host, CONTROLL
   return store.stream<string>('shop/orders', { key: () => '', create: { scaling: { segments: 1 } } })
 }
 
-/** `before` may delay or fail each question about what follows a segment. */
+/** `before` may delay or fail each successor lookup. */
 function beforeSuccessors(host: Host, before: () => unknown): ControllerClient {
   const controller = connectLocalController(host, CONTROLLER)
   return {
@@ -67,17 +67,17 @@ function beforeSuccessors(host: Host, before: () => unknown): ControllerClient {
   }
 }
 
-/** As an error in the program does. */
-function shutOrders({ store }: Server, segment = '0.#epoch.0'): void {
-  store.containerOf(`shop/orders/${segment}`).fail(new LogError('damaged', 'an error in the program'))
+/** Quarantines the segment's container, as an internal error would. */
+function quarantineOrders({ store }: Server, segment = '0.#epoch.0'): void {
+  store.containerOf(`shop/orders/${segment}`).fail(new LogError('damaged', 'an internal error'))
 }
 
 interface Running {
   readonly world: World
   readonly server: Server
-  /** A program that has written the event `0`. */
+  /** The stream, in a client that has written the event `0`. */
   readonly running: Stream<string>
-  /** The same stream, in another program. */
+  /** The same stream, in another client. */
   readonly orders: Stream<string>
 }
 
@@ -91,20 +91,20 @@ async function besideRunningWriter(scenario: (parts: Running) => Promise<void>):
   })
 }
 
-test('a writer that missed a scale loses no event and keeps the order when a shut container is whole again', async () => {
+test('quarantine: a writer that missed a scale keeps all events in order after the container recovers', async () => {
   await simulate(1, async (world) => {
     const node = world.node('server')
     const server = await serve(node.host)
     const [late, orders] = [ordersOf(world.node('late').host), ordersOf(world.node('other').host)]
     await late.write('0')
-    // What these leave in the shut container is carried out before the segment is sealed.
+    // What these leave in the quarantined container is applied before the segment is sealed.
     const transactions = []
     for (let i = 0; i < 20; i++) {
       const transaction = await orders.transaction()
       await transaction.write('never committed')
       transactions.push(transaction)
     }
-    shutOrders(server)
+    quarantineOrders(server)
     for (const transaction of transactions) await transaction.abort()
     await orders.scale(2)
     await orders.write('1')
@@ -119,7 +119,7 @@ test('a writer that missed a scale loses no event and keeps the order when a shu
   })
 })
 
-test('a transaction in a scope whose twin tables are both damaged fails, and the same client writes to other scopes', async () => {
+test("quarantine: a transaction fails if both copies of its scope's table are corrupt, and other scopes stay writable", async () => {
   await simulate(1, async (world) => {
     const node = world.node('server')
     const first = await serve(node.host)
@@ -145,11 +145,11 @@ test('a transaction in a scope whose twin tables are both damaged fails, and the
   })
 })
 
-test('a running writer follows its stream away from a shut container', async () => {
+test('quarantine: a running writer follows its stream to a healthy container', async () => {
   await besideRunningWriter(async ({ world, server, running, orders }) => {
-    shutOrders(server)
+    quarantineOrders(server)
     await rejects(running.write('1'), { code: 'data-loss' })
-    // By then the writer has asked in vain where to go on.
+    // By then the writer's first successor lookup has failed.
     await world.sleep(100)
     await orders.scale(2)
     await rejects(running.write('2'), { code: 'data-loss' })
@@ -159,16 +159,16 @@ test('a running writer follows its stream away from a shut container', async () 
   })
 })
 
-test('running programs go on with the stream that was created in place of one in a shut container', async () => {
+test('quarantine: running clients continue with a stream recreated in a healthy container', async () => {
   await besideRunningWriter(async ({ world, server, running, orders }) => {
     const group = running.group('billing')
     const first = group.reader()
     const { value: event } = await first[Symbol.asyncIterator]().next()
     event?.ack()
     await first.close()
-    shutOrders(server)
+    quarantineOrders(server)
     await rejects(running.write('1'), { code: 'data-loss' })
-    // By then the writer has asked in vain where to go on.
+    // By then the writer's first successor lookup has failed.
     await world.sleep(100)
     await orders.delete()
     await orders.create()
@@ -181,9 +181,9 @@ test('running programs go on with the stream that was created in place of one in
   })
 })
 
-test('a running writer creates its stream again if that was deleted with a shut container', async () => {
+test('quarantine: a running writer recreates a stream that was deleted while its container was quarantined', async () => {
   await besideRunningWriter(async ({ world, server, running, orders }) => {
-    shutOrders(server)
+    quarantineOrders(server)
     await orders.delete()
     await rejects(running.write('1'), { code: 'data-loss' })
     await world.sleep(1000)
@@ -192,7 +192,7 @@ test('a running writer creates its stream again if that was deleted with a shut 
   })
 })
 
-const SHUT = 'shop/orders/1.#epoch.0'
+const QUARANTINED = 'shop/orders/1.#epoch.0'
 
 async function valuesOf(reader: AsyncIterable<{ readonly value: string }>): Promise<string[]> {
   const values: string[] = []
@@ -200,8 +200,8 @@ async function valuesOf(reader: AsyncIterable<{ readonly value: string }>): Prom
   return values.toSorted()
 }
 
-/** Writes `a1`, `a2`, `a3` to one segment and `c1` to the other, then damages the operation between `a2` and `a3`. */
-async function damageOrders(
+/** Writes `a1`, `a2`, `a3` to one segment and `c1` to the other, then corrupts the log between `a2` and `a3`. */
+async function corruptOrders(
   world: World,
   orders: Stream<string>,
 ): Promise<{ server: Server; repair: () => Promise<Server> }> {
@@ -213,7 +213,7 @@ async function damageOrders(
   await orders.write('a3')
   await first.close()
   node.crash()
-  const { path, position } = await corruptText(node, `${SHUT}#transaction`)
+  const { path, position } = await corruptText(node, `${QUARANTINED}#transaction`)
   const server = await serve(node.host)
   const repair = async (): Promise<Server> => {
     await server.close()
@@ -224,11 +224,11 @@ async function damageOrders(
   return { server, repair }
 }
 
-test('of a segment in a damaged container only what follows the damage cannot be read', async () => {
+test('quarantine: a segment stays readable up to the corruption', async () => {
   await simulate(1, async (world) => {
     const missed: Missed[] = []
     const orders = pairOf(world.node('client').host, missed)
-    const { server } = await damageOrders(world, orders)
+    const { server } = await corruptOrders(world, orders)
     strictEqual(server.store.containers.filter(({ failure }) => failure !== undefined).length, 1)
     await rejects(valuesOf(orders.read({ until: 'tail' })), { code: 'data-loss' })
     await rejects(valuesOf(orders.group('strict').reader({ until: 'tail' })), { code: 'data-loss' })
@@ -238,7 +238,7 @@ test('of a segment in a damaged container only what follows the damage cannot be
     deepStrictEqual(await valuesOf(group.reader({ until: 'tail', onDamage: 'skip' })), ['a1', 'a2', 'c1'])
     deepStrictEqual(
       missed.map(({ segment, from, to }) => ({ segment, from, to })),
-      Array.from({ length: 2 }, () => ({ segment: SHUT, from: 24, to: undefined })),
+      Array.from({ length: 2 }, () => ({ segment: QUARANTINED, from: 24, to: undefined })),
     )
     const pair = ['one', 'two'].map((id) =>
       valuesOf(orders.group('pair').reader({ id, until: 'tail', onDamage: 'skip' })),
@@ -251,11 +251,11 @@ test('of a segment in a damaged container only what follows the damage cannot be
   })
 })
 
-test('readers that may skip damage follow a stream that leaves a damaged container, and hear of the damage once', async () => {
+test('quarantine: readers that skip corruption follow the stream to a healthy container, and are notified once', async () => {
   await simulate(1, async (world) => {
     const missed: Missed[] = []
     const orders = pairOf(world.node('client').host, missed)
-    const { server } = await damageOrders(world, orders)
+    const { server } = await corruptOrders(world, orders)
     const reader = orders.group('billing').reader({ onDamage: 'skip' })
     const values: string[] = []
     const reading = (async () => {
@@ -276,10 +276,10 @@ test('readers that may skip damage follow a stream that leaves a damaged contain
   })
 })
 
-test('readers that have come to a damaged container go on when it is whole again', async () => {
+test('quarantine: readers that reached a corrupt container resume after its repair', async () => {
   await simulate(1, async (world) => {
     const orders = pairOf(world.node('client').host, [])
-    const { repair } = await damageOrders(world, orders)
+    const { repair } = await corruptOrders(world, orders)
     const values: string[][] = [[], []]
     const readers = [orders.group('billing').reader({ onDamage: 'skip' }), orders.read({ onDamage: 'skip' })]
     const reading = readers.map(async (reader, index) => {
@@ -296,11 +296,11 @@ test('readers that have come to a damaged container go on when it is whole again
   })
 })
 
-test('segments that are read by hand come upon the damage, and go on behind what was read when their container is whole again', async () => {
+test('quarantine: handed-out segments report the corruption, and resume after the last read once repaired', async () => {
   await simulate(1, async (world) => {
     const missed: Missed[] = []
     const orders = pairOf(world.node('client').host, missed)
-    const { repair } = await damageOrders(world, orders)
+    const { repair } = await corruptOrders(world, orders)
     const handOut = async (onDamage: 'throw' | 'skip'): Promise<string[]> => {
       const values: string[] = []
       for await (const segment of orders.group('nightly').segments({ until: 'tail' })) {
@@ -317,9 +317,9 @@ test('segments that are read by hand come upon the damage, and go on behind what
     await rejects(valuesOf(orders.read({ segments: list })), { code: 'data-loss' })
     await rejects(handOut('throw'), { code: 'data-loss' })
     deepStrictEqual(await valuesOf(orders.read({ segments: list, onDamage: 'skip' })), ['a1', 'a2', 'c1'])
-    // The other segment was acknowledged before the damage ended the last run.
+    // The other segment was acknowledged before the corruption ended the last run.
     deepStrictEqual(await handOut('skip'), ['a1', 'a2'])
-    ok(missed.length > 0 && missed.every(({ segment, from }) => segment === SHUT && from === 24))
+    ok(missed.length > 0 && missed.every(({ segment, from }) => segment === QUARANTINED && from === 24))
     const whole = await repair()
     await orders.write('a4')
     deepStrictEqual(await handOut('throw'), ['a3', 'a4'])
@@ -327,10 +327,10 @@ test('segments that are read by hand come upon the damage, and go on behind what
   })
 })
 
-test('a segment that is handed out while its container is shut is done up to the damage, also if it is whole and has grown since', async () => {
+test('quarantine: a segment handed out during quarantine is acknowledged only up to the corruption, even if it has since grown', async () => {
   await simulate(1, async (world) => {
     const orders = pairOf(world.node('client').host, [])
-    const { repair } = await damageOrders(world, orders)
+    const { repair } = await corruptOrders(world, orders)
     const nightly = orders.group('nightly')
     const handed: GroupSegment[] = []
     let whole: Server | undefined
@@ -345,10 +345,10 @@ test('a segment that is handed out while its container is shut is done up to the
   })
 })
 
-test('a segment that is handed out after its container is whole again is read as far as it is then done', async () => {
+test('quarantine: a segment handed out after the repair is read as far as it is acknowledged', async () => {
   await simulate(1, async (world) => {
     const orders = pairOf(world.node('client').host, [])
-    const { repair } = await damageOrders(world, orders)
+    const { repair } = await corruptOrders(world, orders)
     const nightly = orders.group('nightly')
     const seen: string[] = []
     let whole: Server | undefined
@@ -363,7 +363,7 @@ test('a segment that is handed out after its container is whole again is read as
   })
 })
 
-test('a reader that could not record what it has read says so when it is closed', async () => {
+test('quarantine: a reader that could not commit its position reports that on close', async () => {
   await simulate(1, async (world) => {
     const server = await serve(world.node('server').host)
     const orders = ordersOf(world.node('reader').host)
@@ -371,17 +371,15 @@ test('a reader that could not record what it has read says so when it is closed'
     const reader = orders.group('billing').reader()
     const { value: event } = await reader[Symbol.asyncIterator]().next()
     event?.ack()
-    server.store
-      .containerOf('shop/_RGbilling/0.#epoch.0')
-      .fail(new LogError('damaged', 'an error in the program'))
-    // The reader notices while its program is at work.
+    server.store.containerOf('shop/_RGbilling/0.#epoch.0').fail(new LogError('damaged', 'an internal error'))
+    // The reader notices while the application is processing an event.
     await world.sleep(10_000)
     await rejects(reader.close(), { code: 'data-loss' })
     await server.close()
   })
 })
 
-test('while a container is shut, the others do not copy what it keeps on the disk anyway', async () => {
+test('quarantine: compaction does not copy from files that a quarantined container pins anyway', async () => {
   await simulate('shut', async (world) => {
     const node = world.node('server')
     const options = {
@@ -423,7 +421,7 @@ test('while a container is shut, the others do not copy what it keeps on the dis
   })
 })
 
-test('a commit waits instead of copying a replaced segment whose container was shut after it was sealed', async () => {
+test('quarantine: a commit waits rather than copying a sealed, replaced segment of a quarantined container', async () => {
   await besideRunningWriter(async ({ server, orders }) => {
     await orders.scale(2)
     const transaction = await orders.transaction()
@@ -434,7 +432,7 @@ test('a commit waits instead of copying a replaced segment whose container was s
       const beside = server.store.containerOf(name).describe()
       return !beside.some((segment) => segment.name.startsWith(`${name}#transaction`))
     })
-    shutOrders(server, unused)
+    quarantineOrders(server, unused)
     await rejects(transaction.commit(), { code: 'unknown-outcome' })
     await orders.write('2')
     deepStrictEqual(await valuesOf(orders.read({ until: 'tail' })), ['0', '2'])
@@ -443,7 +441,7 @@ test('a commit waits instead of copying a replaced segment whose container was s
 
 for (const state of ['sealed', 'deleted'])
   for (const retention of [{ bytes: 100 * KB }, { ageMs: 10_000 }])
-    test(`retention of ${JSON.stringify(retention)} passes a segment that was ${state} before its container was shut`, async () => {
+    test(`quarantine: retention of ${JSON.stringify(retention)} passes a segment that was ${state} before the quarantine`, async () => {
       await besideRunningWriter(async ({ world, server, orders }) => {
         await orders.scale(2)
         await orders.write('1')
@@ -454,7 +452,7 @@ for (const state of ['sealed', 'deleted'])
         ])
         if (state === 'deleted')
           await orders.truncate(showStreamCut({ scope: 'shop', stream: 'orders', positions }) as StreamCut)
-        shutOrders(server, '1.#epoch.1')
+        quarantineOrders(server, '1.#epoch.1')
         await orders.update({ retention })
         const writer = ordersOf(world.node('writer').host)
         for (let second = 0; second < 100; second++) {
@@ -467,11 +465,11 @@ for (const state of ['sealed', 'deleted'])
       })
     })
 
-test('readers that stood in a damaged segment go on at the head once it is truncated away', async () => {
+test('quarantine: readers in a corrupt segment resume at the head once it is truncated', async () => {
   await simulate(1, async (world) => {
     const missed: Missed[] = []
     const orders = pairOf(world.node('client').host, missed)
-    const { server } = await damageOrders(world, orders)
+    const { server } = await corruptOrders(world, orders)
     const from = await orders.cut('head')
     for (const group of ['billing', 'jobs']) await orders.group(group).create()
     await orders.scale(4)
@@ -483,10 +481,10 @@ test('readers that stood in a damaged segment go on at the head once it is trunc
       orders.group('billing').reader({ until: 'tail' }),
     ]) {
       missed.length = 0
-      // What the damaged container still has is deleted when it is whole again.
+      // The corrupt container's leftovers are deleted once it is repaired.
       deepStrictEqual(await valuesOf(reader), ['a1', 'a2', 'a4'])
       deepStrictEqual(
-        missed.filter(({ segment }) => segment === SHUT).map(({ from: offset }) => offset),
+        missed.filter(({ segment }) => segment === QUARANTINED).map(({ from: offset }) => offset),
         [24],
       )
     }
@@ -503,7 +501,7 @@ test('readers that stood in a damaged segment go on at the head once it is trunc
   })
 })
 
-test('a group whose question about a damaged segment has failed reads what is written there after the repair', async () => {
+test('quarantine: a group whose lookup of a corrupt segment failed reads events written after the repair', async () => {
   await simulate(1, async (world) => {
     const { host } = world.node('client')
     let isRefused = false
@@ -511,7 +509,7 @@ test('a group whose question about a damaged segment has failed reads what is wr
       if (isRefused) throw new ControllerError('unauthenticated', 'The token has ended')
     })
     const orders = pairOf(host, [], controller)
-    const { repair } = await damageOrders(world, orders)
+    const { repair } = await corruptOrders(world, orders)
     const reader = orders.group('billing').reader({ onDamage: 'skip' })
     const reading = valuesOf(reader)
     for (isRefused of [false, true, false]) await world.sleep(1500)
@@ -524,10 +522,10 @@ test('a group whose question about a damaged segment has failed reads what is wr
   })
 })
 
-test('a reader that is busy while a damaged segment is repaired, written and left gets all of it', async () => {
+test('quarantine: a busy reader gets all of a segment that is repaired, written and sealed meanwhile', async () => {
   await simulate(1, async (world) => {
     const orders = pairOf(world.node('client').host, [])
-    const { repair } = await damageOrders(world, orders)
+    const { repair } = await corruptOrders(world, orders)
     const values: string[] = []
     for await (const { value } of orders.read({ onDamage: 'skip' })) {
       if (values.push(value) > 1) continue
@@ -541,7 +539,7 @@ test('a reader that is busy while a damaged segment is repaired, written and lef
   })
 })
 
-test('a writer that hears late that the stream has left a damaged segment does not double what that has stored since', async () => {
+test('quarantine: a writer that learns late of a scale away from a corrupt segment stores no duplicates', async () => {
   await simulate(1, async (world) => {
     const node = world.node('server')
     const server = await serve(node.host)
@@ -552,7 +550,7 @@ test('a writer that hears late that the stream has left a damaged segment does n
       ordersOf(world.node('other').host),
     ]
     await running.write('0')
-    shutOrders(server)
+    quarantineOrders(server)
     await rejects(running.write('1'), { code: 'data-loss' })
     node.crash()
     await serve(node.restart())
@@ -576,7 +574,7 @@ async function giveUpNewestFile({ disk }: Host): Promise<void> {
   await (await disk.open(`data/log/${newest}.lost`, 'create')).close()
 }
 
-test('readers pass the events that were in a log file which is given up', async () => {
+test('corruption: readers skip the events of a discarded log file', async () => {
   await simulate(1, async (world) => {
     const { host } = world.node('server')
     const first = await serve(host)
@@ -596,7 +594,7 @@ test('readers pass the events that were in a log file which is given up', async 
   })
 })
 
-test('two reads at once hear of the loss if a segment has only bytes of a log file which is given up', async () => {
+test('corruption: two concurrent reads both report the loss of a segment stored only in a discarded log file', async () => {
   await simulate(1, async (world) => {
     const { host } = world.node('server')
     const first = await serve(host)
@@ -626,7 +624,7 @@ test('two reads at once hear of the loss if a segment has only bytes of a log fi
   })
 })
 
-test('an error in the program fails the read that meets it, and nothing else', async (t) => {
+test('internal error: fails only the read that hits it', async (t) => {
   await simulate(1, async (world) => {
     const server = await serve(world.node('server').host)
     const orders = ordersOf(world.node('client').host)
@@ -642,12 +640,12 @@ test('an error in the program fails the read that meets it, and nothing else', a
   })
 })
 
-test('info() does not count what is truncated of a sealed segment whose container is shut', async () => {
+test('quarantine: info() excludes the truncated bytes of a sealed segment', async () => {
   await besideRunningWriter(async ({ server, orders }) => {
     const cut = await orders.cut('tail')
     await orders.write('1')
     await orders.scale(2)
-    shutOrders(server)
+    quarantineOrders(server)
     await orders.truncate(cut)
     strictEqual((await orders.info()).events, 1)
   })

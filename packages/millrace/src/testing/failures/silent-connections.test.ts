@@ -1,4 +1,4 @@
-/** Connections to the segment store that fall silent, because nothing arrives any more or because the server takes nothing for now. */
+/** Segment store connections that become unresponsive, through packet loss or through server backpressure. */
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
@@ -24,7 +24,7 @@ function ordersOf(host: Host, diagnostics: Diagnostic[]): Stream<string> {
   return store.stream<string>('shop/orders', { key: null })
 }
 
-test('a program whose connections were forgotten by a firewall soon has new ones, and its group does not take it for dead', async () => {
+test('connections: a client reconnects soon after a firewall drops its connections, and keeps its group membership', async () => {
   await simulate(1, async (world) => {
     await serve(world.node('server').host)
     const heard: Diagnostic[] = []
@@ -50,7 +50,7 @@ test('a program whose connections were forgotten by a firewall soon has new ones
   })
 })
 
-test('a writer with much under way soon goes on when its connection falls silent', async () => {
+test('connections: a writer with many appends in flight recovers soon from an unresponsive connection', async () => {
   await simulate(1, async (world) => {
     await serve(world.node('server').host)
     const orders = ordersOf(world.node('one').host, [])
@@ -62,7 +62,7 @@ test('a writer with much under way soon goes on when its connection falls silent
   })
 })
 
-test('a large event on a connection that was forgotten holds nothing up for longer than a small one', async () => {
+test('connections: a large event on a dropped connection stalls no longer than a small one', async () => {
   await simulate(1, async (world) => {
     await serve(world.node('server').host)
     const orders = ordersOf(world.node('one').host, [])
@@ -74,7 +74,7 @@ test('a large event on a connection that was forgotten holds nothing up for long
   })
 })
 
-test('connections stay while the server takes nothing from them, since its disk hangs', async () => {
+test('connections: stay open while a hung disk stops the server from reading them', async () => {
   await simulate(1, async (world) => {
     const { host } = world.node('server')
     const gate = new GatedDisk(host.disk)

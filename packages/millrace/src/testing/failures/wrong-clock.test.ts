@@ -13,14 +13,14 @@ import { wrongClock } from './wrong-clock.ts'
 const HOUR_MS = 3_600_000
 const DAY_MS = 24 * HOUR_MS
 
-test('with a clock that is often wrong no event is deleted too early, kept for ever or stored twice', async () => {
+test('wrong clock: no event is deleted early, kept forever or stored twice', async () => {
   let deleted = 0
   for (let seed = 0; seed < 10; seed++)
     deleted += (await simulate(`wrong clock ${seed}`, wrongClock, { limitMs: 200 * HOUR_MS })).value
   ok(deleted > 1000, `${deleted} events are deleted`)
 })
 
-test('a machine that starts in 1970 every two hours remembers writers for two weeks, but not for ever', async () => {
+test('wrong clock: a machine that boots in 1970 every two hours remembers writers for two weeks, but not forever', async () => {
   const forgottenOn = async (): Promise<number> =>
     (
       await simulate(
@@ -53,7 +53,7 @@ test('a machine that starts in 1970 every two hours remembers writers for two we
   deepStrictEqual([days >= 14, days <= 30], [true, true], `forgotten after ${days} days`)
 })
 
-test('a transaction stays open when the server starts again with a clock that is days ahead, or no longer is', async () => {
+test('wrong clock: a transaction stays open across a restart that steps the clock by days', async () => {
   for (const shiftsMs of [
     [0, 2 * DAY_MS],
     [2 * DAY_MS, -2 * DAY_MS],
@@ -80,7 +80,7 @@ test('a transaction stays open when the server starts again with a clock that is
 })
 
 for (const end of ['closed', 'closed on a full volume', 'killed'] as const)
-  test(`a quiet store that is ${end} after its clock has jumped a year ahead keeps young events`, async () => {
+  test(`wrong clock: an idle store that is ${end} after a one-year clock step keeps recent events`, async () => {
     await simulate(
       end,
       async (world) => {
@@ -120,7 +120,7 @@ for (const end of ['closed', 'closed on a full volume', 'killed'] as const)
     )
   })
 
-test('programs that only read, for a moment a day on a machine that is off meanwhile, let all streams forget in the end', async () => {
+test('wrong clock: stream history is eventually pruned on a machine that runs only briefly each day, for reads', async () => {
   const scenario = async (world: World): Promise<void> => {
     const node = world.node('server')
     const names = Array.from({ length: 20 }, (_, nth) => `shop/orders${nth}`)
@@ -146,7 +146,7 @@ test('programs that only read, for a moment a day on a machine that is off meanw
   await simulate('moments', scenario, { limitMs: 40 * DAY_MS })
 })
 
-test('outcomes of transactions are forgotten in time also after the clock has shown next year', async () => {
+test('wrong clock: transaction outcomes expire on time after the clock was a year ahead', async () => {
   const scenario = async (world: World): Promise<void> => {
     const node = world.node('server')
     const { store } = await embed({ host: node.host, data: 'data', containers: 1 }, undefined)

@@ -1,6 +1,7 @@
 /**
- * A store on a machine whose clock is often wrong: it starts in 1970 or ahead, jumps for a while, and is corrected some minutes later, or not
- * before the next crash. Writers send events again, whatever they have heard of them, and what is older than some hours is deleted.
+ * Simulation: a store on a machine whose clock is often wrong. It boots in 1970 or in the future, steps, and is
+ * corrected minutes later or not before the next crash. Writers resend events whether or not they were acknowledged,
+ * and retention deletes events older than a few hours.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
@@ -18,7 +19,7 @@ const DAY_MS = 24 * HOUR_MS
 const EVENT_BYTES = 10
 const SEGMENTS = ['shop/orders/0.#epoch.0', 'shop/orders/1.#epoch.0']
 const PAUSE_MS = 5 * MINUTE_MS
-/** A clock that is wrong for an hour without a break is believed. */
+/** The store trusts a clock that stays wrong for an hour, so corrections come sooner. */
 const CORRECTED_MS_MAX = 15 * MINUTE_MS
 
 interface Writer {
@@ -27,7 +28,7 @@ interface Writer {
   eventNumber: number
 }
 
-/** When an event was sent: by true time, and by the time for which the store had run until then. */
+/** When an event was sent, in true time and in the store's total uptime. */
 interface Sent {
   readonly atMs: number
   readonly ranMs: number
@@ -41,7 +42,7 @@ class Machine {
   readonly #sent = new Map(SEGMENTS.map((name): [string, Sent[]] => [name, []]))
   readonly #log = new MemoryLog()
   #store!: SegmentStore
-  /** The time of each life until its last operation. */
+  /** Total uptime, counting each boot up to its last operation. */
   #ranMs = 0
   /** When `#ranMs` was counted last. */
   #countedMs = 0
@@ -69,7 +70,7 @@ class Machine {
     this.#wrongMs = wrongMs
   }
 
-  /** A life of the machine, which a crash ends. */
+  /** Runs one boot of the machine, ending in a crash. */
   async live(forMs: number, { isCalm = false } = {}): Promise<void> {
     const { random } = this.#world
     if (!this.#node.running) this.#node.restart()
@@ -95,7 +96,7 @@ class Machine {
       this.#setClock(random.pick([-1, 1]) * random.exponential(1000 * HOUR_MS))
       correctedInMs = random.integer(CORRECTED_MS_MAX)
     }
-    // Days that pass for the clock alone, between two processes, look like a pause.
+    // A step of several days between two processes is indistinguishable from downtime.
     if (this.#wrongMs < 0 && this.#node.host.clock.now() > DAY_MS) this.#setClock(0)
     await this.#write()
     if (random.chance(0.2)) this.#log.checkpoint()
@@ -122,7 +123,7 @@ class Machine {
         data: [Buffer.alloc(EVENT_BYTES)],
         length: EVENT_BYTES,
       })
-    // Its answer was lost, so it sends the last event again.
+    // The acknowledgement was lost, so the writer resends its last event.
     if (writer.eventNumber > 0 && random.chance(0.5))
       strictEqual(send(writer.eventNumber), false, 'An event is stored twice')
     ok(send(++writer.eventNumber), 'An event is refused')

@@ -1,7 +1,4 @@
-/**
- * A controller over a fake store, with what clients need of streams. Unlike the real one it scales, waits and fails whenever a
- * test wants it to.
- */
+/** A fake controller over a fake store, for client tests. A test can make it scale, stall or fail at any point. */
 import type { Address } from '../../base/host.ts'
 import {
   type CutMap,
@@ -35,7 +32,7 @@ export class FakeController {
   readonly service: ControllerService
   readonly #store: FakeStore
   readonly #address: Address
-  /** By deleted stream: the segment number with which a new stream of that name begins. */
+  /** For each deleted stream, the first segment number of a new stream with the same name. */
   readonly #nextNumbers = new Map<string, number>()
 
   constructor(store: FakeStore, address: Address) {
@@ -97,8 +94,8 @@ export class FakeController {
   }
 
   /**
-   * Opens copies of the segments of an old epoch and then of the current ones, as a commit after a scale does. Returns the copies of
-   * the old ones, by the ids of the originals.
+   * Opens copies of the segments of an old epoch and then of the current ones, as a commit after a scale does. Returns
+   * the copies of the old ones, by the ids of the originals.
    */
   #roll(stream: FakeStream, epoch: number): ReadonlyMap<bigint, bigint> {
     const { current } = stream
@@ -261,8 +258,8 @@ export class FakeController {
   }
 
   /**
-   * As in Pravega: of the segments that share keys with a segment of the cut, those with lower ids are before the cut, those with
-   * higher ids after it.
+   * As in Pravega: of the segments that share keys with a segment of the cut, those with lower ids are before the cut,
+   * those with higher ids after it.
    */
   #between(stream: FakeStream, from: CutMap, to: CutMap): readonly bigint[] {
     const near = (range: FakeRange, cut: CutMap): readonly bigint[] =>

@@ -1,6 +1,6 @@
 /**
- * An in-memory segment store for tests of the controller. Its content outlives the controllers that connect to it. Each
- * connection can have a plan of faults, so that any call fails before or after it is carried out.
+ * An in-memory segment store for controller tests. Its contents outlive the controllers that connect to it. Each
+ * connection can have a fault plan that makes any call fail before or after it takes effect.
  */
 import {
   type SegmentCalls,
@@ -27,7 +27,7 @@ export interface FakeCall {
   readonly segment: string
 }
 
-/** The error of a call. With `carriedOut`, the call takes effect all the same. */
+/** An injected error. With `carriedOut`, the call takes effect anyway. */
 export interface Fault {
   readonly carriedOut: boolean
   readonly error: SegmentError
@@ -40,7 +40,7 @@ export class FakeSegments {
   readonly tables: Map<string, Map<string, TableEntry>> = new Map()
   /** Small, so that listings need several pages. */
   pageEntries = 3
-  /** Answers questions to the index of a segment; there is none, unless a test brings one. */
+  /** Answers queries to a segment's index. By default there is no index. */
   index: (segment: string, question: IndexQuery) => number | undefined = () => undefined
   readonly #attributesOf = new WeakMap<object, Map<string, Long>>()
   #version = 0
@@ -219,7 +219,7 @@ export function isChange({ name }: { readonly name: keyof SegmentCalls }): boole
   return !READS.has(name)
 }
 
-/** Simulates a crash at the n-th call that changes something: neither that call nor any later one is answered. */
+/** Simulates a crash at the n-th mutating call: neither that call nor any later one gets a response. */
 export function crashAt(n: number, carriedOut: boolean): FaultPlan {
   let changes = 0
   return (call) => {

@@ -1,6 +1,6 @@
 /**
- * A segment store in memory for tests of its clients. It speaks the real protocol, and a test may intercept each request to answer
- * it itself or to break the connection.
+ * An in-memory segment store for client tests. It speaks the real wire protocol. A test can intercept any request to
+ * answer it or to break the connection.
  */
 import type { Address, Connection, Network } from '../../base/host.ts'
 import { encodeSegmentRead } from '../../protocol/wire/bulk.ts'

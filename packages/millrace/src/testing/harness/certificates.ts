@@ -1,10 +1,10 @@
-/** Certificates for tests of TLS. Each process makes its own authority. */
+/** Certificates for TLS tests. Each process creates its own CA. */
 import type { Certificate } from '../../base/host.ts'
 import { makeAuthority, makeCertificate, type Validity } from '../../cli/commands/access/certificates.ts'
 
 const DAY_MS = 86_400_000
 
-/** From so many days ago to so many days from now. */
+/** A validity period, in days relative to now. */
 export function days(from: number, to: number): Validity {
   const nowMs = Date.now()
   return { fromMs: nowMs + from * DAY_MS, toMs: nowMs + to * DAY_MS }

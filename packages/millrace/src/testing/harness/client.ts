@@ -1,4 +1,4 @@
-/** A client of a fake store and a fake controller, in a world of its own. */
+/** Test harness: a real client of a fake segment store and a fake controller, in a simulated world. */
 import { isMillraceError, type ErrorCode } from '../../client/errors.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import type { Stream, StreamOptions } from '../../client/stream.ts'

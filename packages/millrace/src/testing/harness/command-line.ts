@@ -1,4 +1,4 @@
-/** Runs the command `millrace` in tests: inside the test process, or as a process of its own. */
+/** Test harness: runs the `millrace` command inside the test process or as a child process. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -22,12 +22,12 @@ export interface Outcome {
 
 export interface CommandOptions {
   readonly input?: string | Buffer | Readable | undefined
-  /** Called with each piece of output. If it returns an error, the output fails with it. */
+  /** Called with each chunk of stdout. Returning an error makes the write fail with it. */
   readonly onOutput?: ((text: string) => Error | undefined | void) | undefined
-  /** The same for the error output. */
+  /** The same for stderr. */
   readonly onNote?: ((text: string) => void) | undefined
   readonly stop?: AbortSignal | undefined
-  /** Whether input and output are a terminal. */
+  /** Whether stdin and stderr are TTYs. */
   readonly watched?: boolean | undefined
 }
 
@@ -97,7 +97,7 @@ export async function inDirectory<T>(use: (directory: string) => Promise<T>): Pr
 
 export const COMMAND: string = join(import.meta.dirname, '../../../bin/millrace.js')
 
-/** A command as a process of its own. */
+/** The command as a child process. */
 export class CommandProcess implements AsyncDisposable {
   readonly child: ChildProcess
   readonly #ended: Promise<unknown[]>
@@ -121,7 +121,7 @@ export class CommandProcess implements AsyncDisposable {
     return this.#stderr
   }
 
-  /** Resolves with the next line of output. Rejects with the error output if the process ends first. */
+  /** Resolves with the next line of stdout. Rejects with stderr if the process exits first. */
   async line(): Promise<string> {
     const lines = createInterface({ input: this.child.stdout! })
     const line = await Promise.race([once(lines, 'line'), this.#ended])
@@ -149,7 +149,7 @@ export interface ReadyLine {
   readonly readyMs: number
 }
 
-/** Starts a server as a process of its own. Resolves when it is ready. */
+/** Starts a server as a child process. Resolves when it is ready. */
 export async function serveProcess(
   data: string,
   args: readonly string[] = [],

@@ -1,4 +1,4 @@
-/** For tests: a controller on a fake segment store, and requests as clients send them. */
+/** Test harness: a controller on a fake segment store, and builders for its requests. */
 import { nodeHost } from '../../base/node/host.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { type Controller, createController, type ControllerOptions } from '../../controller/controller.ts'

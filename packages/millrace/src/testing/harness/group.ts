@@ -1,4 +1,4 @@
-/** A server and clients on simulated machines, each of which can crash by itself, for tests of reader groups. */
+/** Test harness for reader groups: a server and clients on simulated machines that can crash independently. */
 import type { Lag } from '../../client/group/lag.ts'
 import type { Host } from '../../base/host.ts'
 import type { Diagnostic } from '../../client/diagnostics.ts'
@@ -31,14 +31,14 @@ export interface GroupHarness {
   readonly world: World
   readonly server: { crash(): void; start(): Promise<void> }
   readonly diagnostics: readonly Diagnostic[]
-  /** The client of this name, which the first call starts: on a machine of its own, or on that of another one. */
+  /** The client with this name, started on the first call. `on` puts it on another client's machine. */
   client(name: string, options?: { on?: string }): { readonly node: SimNode; readonly store: Store }
   /** `shop/orders`, as the client of this name uses it. */
   ordersOf(client: string): Stream<Order>
   /** `ordersOf('one')` */
   readonly orders: Stream<Order>
   connectController(): ControllerClient
-  /** The present state of a group (`scope/group`), as a separate process sees it: on the machine of this client, or beside the server. */
+  /** Fetches the current state of a group (`scope/group`), from this client's machine or else from the server's. */
   stateOf(group: string, client?: string): Promise<GroupSynchronizer>
 }
 
@@ -47,7 +47,7 @@ interface HarnessOptions {
   readonly watchesReaders?: boolean
 }
 
-/** A test whose stream `shop/orders` is created with so many segments. */
+/** Builds a test function. The stream `shop/orders` is created with `segments` segments. */
 export function groupHarness(
   segments: number,
   scenario: (harness: GroupHarness) => Promise<void>,
@@ -166,14 +166,14 @@ export async function idsOf(events: AsyncIterable<Event<Order>>): Promise<number
 }
 
 export interface Running {
-  /** The ids that the program has read. Several programs may share the array. */
+  /** The ids read so far. Several readers may share the array. */
   readonly seen: number[]
   /** Settles when the reader's loop ends. */
   readonly over: Promise<void>
   stop(): Promise<void>
 }
 
-/** A program that reads in the background. */
+/** Consumes a reader in the background. */
 export function run(reader: Reader<Order>, seen: number[] = []): Running {
   const over = (async () => {
     for await (const { value } of reader) seen.push(value.id)
@@ -189,5 +189,5 @@ export function run(reader: Reader<Order>, seen: number[] = []): Running {
   }
 }
 
-/** What `lag()` tells of a group without readers that has read everything. */
+/** The `lag()` of a group that has read everything and has no readers. */
 export const NOTHING_LEFT: Lag = { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] }

@@ -1,4 +1,4 @@
-/** A company's login on this machine, with OpenID Connect. It signs whatever a test asks for, and makes its own tokens, so that they can be wrong. */
+/** An OIDC provider on loopback. It signs any claims and builds tokens by hand, so tests can make invalid ones. */
 import { generateKeyPairSync, type KeyObject, sign } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer, type Server } from 'node:http'
@@ -17,7 +17,7 @@ export function issuerKey(kid: string, bits = 2048): IssuerKey {
 export interface Signing {
   readonly key: IssuerKey
   readonly header?: object
-  /** Unless given, that of the key, for RS256. */
+  /** Default: an RS256 signature with `key`. */
   sign?(text: string): Buffer
 }
 
@@ -32,9 +32,9 @@ function signer({ privateKey }: IssuerKey): (text: string) => Buffer {
 }
 
 export class Issuer implements AsyncDisposable {
-  /** Those that it publishes. */
+  /** The keys that it publishes. */
   keys: readonly IssuerKey[] = [issuerKey('this-year')]
-  /** How often it was asked for its keys. */
+  /** Number of requests for the key set. */
   asked = 0
   url = ''
   readonly #server: Server
@@ -62,7 +62,7 @@ export class Issuer implements AsyncDisposable {
     return issuer
   }
 
-  /** Nobody reaches it until `resume`. */
+  /** Simulates an outage until `resume`. */
   async pause(): Promise<void> {
     this.#server.close()
     this.#server.closeAllConnections()

@@ -1,4 +1,4 @@
-/** A server with users, on a simulated machine of its own, and clients on others. */
+/** Test harness: a simulated server with access control enabled, and clients on other machines. */
 import type { Identity } from '../../access/identity.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import { withCredentials } from '../../client/wire/credentials.ts'
@@ -14,17 +14,17 @@ export const SEGMENT_STORE = { host: 'server', port: 12_345 }
 
 export interface SecuredServer {
   readonly server: Server
-  /** What was reported, as `who call outcome`. */
+  /** Audit events, as `who call outcome`. */
   readonly audit: readonly string[]
-  /** Gives a user other rights, or none with undefined, while the server runs. */
+  /** Replaces a user's access list at runtime. Undefined removes the user. */
   grant(user: string, access: string | undefined): void
-  /** Undefined: without credentials. */
+  /** With undefined, the client is anonymous. */
   controllerFor(user: string | undefined): ControllerClient
   connect(user: string | undefined): Store
   close(): Promise<void>
 }
 
-/** The users by name, with their access lists. Each has its name as the password. What proves who they are ends after `loginMs`. */
+/** `users` maps names to access lists. Each password equals the user name. Logins expire after `loginMs`. */
 export async function securedServer(
   world: World,
   users: Record<string, string>,
@@ -75,7 +75,7 @@ export async function securedServer(
   const server = await startServer({ host, data: 'data', containers: 2, listen, onEvent })
   const stores: Store[] = []
   const controllerFor = (user: string | undefined): ControllerClient => {
-    const controller = connectLocalController(world.node(user ?? 'stranger').host, CONTROLLER)
+    const controller = connectLocalController(world.node(user ?? 'anonymous').host, CONTROLLER)
     return user === undefined ? controller : withCredentials(controller, { user, password: user })
   }
   return {
@@ -85,7 +85,7 @@ export async function securedServer(
     controllerFor,
     connect(user) {
       const hasCredentials = user !== undefined
-      const client = world.node(user ?? 'stranger').host
+      const client = world.node(user ?? 'anonymous').host
       const store = createStore({ host: client, controller: controllerFor(user), hasCredentials })
       stores.push(store)
       return store

@@ -1,4 +1,4 @@
-/** For tests: transactions on the stream `shop/orders`, requested as clients do. */
+/** Test helpers that call the controller as a client would, for transactions on the stream `shop/orders`. */
 import { strictEqual } from 'node:assert/strict'
 import {
   PingTxnStatus,
@@ -35,7 +35,10 @@ export async function openOrders(
   return fixture
 }
 
-/** Opens a transaction. With more than its service, the controller also creates all segments that the transaction can have. */
+/**
+ * Opens a transaction. With more than its service, the controller also creates all segments that the transaction can
+ * have.
+ */
 export async function begin(
   { service, createTransactionSegment }: Service & Partial<ControllerFixture>,
   options: { leaseMs?: number; stream?: string } = {},
@@ -83,7 +86,9 @@ export async function stateOf({ service }: Service, transaction: OpenTransaction
   return nameOfCode(TxnState, (await service.checkTransactionState(request(transaction))).state)
 }
 
-/** Polls until the transaction is open or finished. Gives up after 100 polls, because the controller may have crashed. */
+/**
+ * Polls until the transaction is open or finished. Gives up after 100 polls, because the controller may have crashed.
+ */
 export async function ended(fixture: Service, transaction: OpenTransaction): Promise<string> {
   let state = ''
   for (let turn = 0; turn < 100; turn++) {

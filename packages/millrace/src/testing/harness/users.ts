@@ -1,7 +1,7 @@
-/** Lines for the file of users. */
+/** Builds entries of the users file, and credentials for them. */
 import { pbkdf2Sync, randomBytes, scryptSync } from 'node:crypto'
 
-/** Its hash costs almost nothing, so tests are fast. */
+/** Uses a cheap password hash to keep tests fast. */
 export function userLine(name: string, password: string, access = 'prn::*,READ'): string {
   const salt = randomBytes(16)
   const hash = scryptSync(password, salt, 32, { N: 2, r: 1, p: 1 })

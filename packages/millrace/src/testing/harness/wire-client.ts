@@ -5,7 +5,7 @@ import type { AnyMessage, CommandKind, Message } from '../../protocol/wire/comma
 import { FrameReader } from '../../protocol/wire/frame-reader.ts'
 import { deferred } from '../../base/deferred.ts'
 
-/** Writes bytes that are overwritten when they are sent, as the peer must not rely on them any more. */
+/** Sends bytes and overwrites them on release, to catch a peer that keeps using the buffer. */
 export function writeOnce(connection: Connection, bytes: Buffer): void {
   connection.write(bytes, () => bytes.fill(0xdd))
 }

@@ -1,7 +1,8 @@
 /**
- * Readers of a group that only decide and never read, for tests of their decisions. Each decision takes effect at once, as if no
- * other reader had written in the meantime. `Player` uses this client's rules. `JavaPlayer` imitates Java's
- * `ReaderGroupStateManager` and `EventStreamReaderImpl`, which release and complete segments only right after a checkpoint.
+ * Model readers that make group decisions but read no events. Each decision applies immediately, as if no other reader
+ * had written in the meantime. `Player` uses this client's rules. `JavaPlayer` imitates Java's
+ * `ReaderGroupStateManager` and `EventStreamReaderImpl`, which release and complete segments only right after a
+ * checkpoint.
  */
 import { ok } from 'node:assert/strict'
 import type { RunState } from '../../base/host.ts'
@@ -44,7 +45,7 @@ export function sharesOf(state: GroupState): number[] {
     .toSorted((one, other) => one - other)
 }
 
-/** What a process knows of runs (`Processes`). */
+/** A fake of the process liveness information in `Processes`. */
 export class KnownRuns {
   readonly states: Map<string, RunState> = new Map()
 
@@ -153,7 +154,7 @@ export class JavaPlayer {
       this.#write(state, { kind: 'add-reader', reader: this.reader })
       this.#joined = true
     }
-    // Java's reader throws an exception, and the program creates another one.
+    // Java's reader throws, and the application creates a new one.
     if (!state.isReaderOnline(this.reader)) return this.lose()
     if (this.#atCheckpoint !== undefined) this.#afterCheckpoint(state, nowMs, following)
     const checkpoint = state.checkpoints.pendingFor(this.reader)

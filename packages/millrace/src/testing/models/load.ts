@@ -1,4 +1,4 @@
-/** Model of a stream under load, for tests of scaling decisions. It runs in virtual time and carries out every decision. */
+/** A model of a stream under load, for tests of auto-scaling. It runs in virtual time and applies every decision. */
 import { assert } from '../../base/assert.ts'
 import { decide, type PlannedScale } from '../../controller/autoscale/decide.ts'
 import type { DescribedSegment } from '../../controller/autoscale/scalable-streams.ts'
@@ -75,7 +75,7 @@ export class LoadModel {
     }))
   }
 
-  /** Lets time pass under constant load, then takes a sample and carries out what is decided. */
+  /** Advances time under constant load, then takes a sample and applies the resulting decision. */
   step(ms: number, loadOf: LoadOf): ScaleEvent | undefined {
     this.nowMs += ms
     const step = timeStep(ms)
@@ -160,7 +160,7 @@ export function even(eventsPerSecond: number): LoadOf {
   return ({ low, high }) => eventsPerSecond * (high - low)
 }
 
-/** A single key gets the share `hot` of the events. The others are spread evenly. */
+/** One key gets the fraction `hot` of the events. The rest are spread evenly. */
 export function withHotKey(eventsPerSecond: number, key: number, hot: number): LoadOf {
   return (range) => {
     const hasKey = range.low <= key && key < range.high

@@ -1,6 +1,6 @@
 /**
- * A container that remembers what it gave to its log and what became durable. After every start it checks what it gets back:
- * each acknowledged frame once and in order, no frame that it never gave, and every byte.
+ * A model container that tracks what it submitted to the log and what became durable. After every recovery it checks
+ * that each acknowledged frame is returned once, in order and intact, and that no unknown frame appears.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { assert } from '../../base/assert.ts'
@@ -37,10 +37,10 @@ interface State {
   readonly extents: Map<number, Extent>
 }
 
-/** Lives on when the simulated process crashes. */
+/** Survives crashes of the simulated process. */
 export class ModelContainer implements FrameSource {
   readonly id: number
-  /** Number of the last operation that became durable, before any crash too. */
+  /** Number of the last operation that became durable, across crashes. */
   acknowledged = 0
   /** Called when an operation is durable. */
   onDurable: (number: number) => void = () => undefined
@@ -48,7 +48,7 @@ export class ModelContainer implements FrameSource {
   onCheckpointDue: () => void = () => undefined
   readonly failures: LogError[] = []
   damage: LogError | undefined
-  /** Operations that a start may return. Those that one start has lost must never come back. */
+  /** Operations that recovery may return. One that a recovery has dropped must never reappear. */
   #given: Operation[] = []
   #state: State = newState()
   #queue: Operation[] = []
@@ -84,7 +84,7 @@ export class ModelContainer implements FrameSource {
     return this.#state.extents.get(extent)!.file
   }
 
-  /** A start begins. */
+  /** Starts a recovery. */
   recovery(): ContainerRecovery {
     this.#state = newState()
     this.#queue = []
@@ -116,7 +116,7 @@ export class ModelContainer implements FrameSource {
     }
   }
 
-  /** The start is over. If the log refuses the container, that is damage. */
+  /** Finishes a recovery. If the log refuses the container, it is corrupt. */
   open(log: DurableLog): void {
     this.#blocks = log
     try {
@@ -302,7 +302,7 @@ function blocksOfExtent(container: number, extent: number, lengths: readonly num
   })
 }
 
-/** Different bytes for each offset, which can be computed again: a piece of one long random text. */
+/** Reproducible content that differs at each offset: a slice of one long random buffer. */
 function contentOf(of: { container: number; extent: number; offset: number; length: number }): Buffer {
   const { container, extent, offset, length } = of
   const start = hashText(`${container}/${extent}/${offset}`, 0) % BLOCK_BYTES_MAX

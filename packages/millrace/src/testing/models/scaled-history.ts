@@ -32,7 +32,7 @@ export function scaled(
   }
 }
 
-/** Splits or merges some neighbours. `draw` returns a random number below its argument. */
+/** Splits or merges some adjacent segments. `draw` returns a random integer below its argument. */
 export function drawScale(history: History, draw: (bound: number) => number): History {
   const open = currentSegments(history)
   const at = draw(open.length)

@@ -20,7 +20,7 @@ export class ScalingModel {
   readonly #segments = new Map<string, ModelSegment>()
   #open: ModelSegment[] = []
   #epoch = 0
-  /** A reader has died, so events that were not recorded may be read again. */
+  /** Set once a reader has died: uncommitted events may then be redelivered. */
   mayRepeat = false
 
   constructor(segments: number) {

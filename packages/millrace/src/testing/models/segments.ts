@@ -1,6 +1,6 @@
 /**
- * What the segments of a container should hold, and how requests change that. A state never changes: each request leads to a new one,
- * so a test can keep all that a crash may bring back.
+ * A reference model of a container's segments and of how requests change them. States are immutable, so a test can keep
+ * every state that recovery may return to.
  */
 import { ok, strictEqual } from 'node:assert/strict'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
@@ -12,11 +12,11 @@ import { SimRandom } from '../sim/sim-random.ts'
 import { WRITER_ID } from '../stores/segments.ts'
 
 export interface ModelSegment {
-  /** With those that were truncated, so that a position in here is an offset of the segment. */
+  /** Includes truncated bytes, so an index here equals the segment offset. */
   readonly bytes: Buffer
   readonly startOffset: number
   readonly sealed: boolean
-  /** With the last event number of the writer. */
+  /** Includes the writer's last event number. */
   readonly attributes: ReadonlyMap<string, Long>
   /** Set for a table segment. */
   readonly entries: ReadonlyMap<string, string> | undefined
@@ -30,12 +30,12 @@ export interface Change {
   readonly after: Segments | undefined
 }
 
-/** One container, through all crashes of its process. */
+/** The model of one container, across crashes. */
 export class ContainerModel {
-  /** What a crash may leave: the last state that is known to be durable, and those after it. */
+  /** States that recovery may return to: the last one known to be durable, and all later ones. */
   #possible: Segments[] = [new Map()]
 
-  /** What all accepted requests lead to. */
+  /** The state after all accepted requests. */
   get segments(): Segments {
     return this.#possible.at(-1)!
   }
@@ -58,19 +58,19 @@ export class ContainerModel {
     })
   }
 
-  /** What this model knows now, for a copy of the container that is made now. */
+  /** A snapshot of the model, for a backup of the container taken now. */
   copy(): ContainerModel {
     const copy = new ContainerModel()
     copy.#possible = [...this.#possible]
     return copy
   }
 
-  /** Whether the container is in one of the states that it may be in. */
+  /** Whether the container is in one of the possible states. */
   has(container: Container): boolean {
     return this.#possible.some((segments) => hasSegments(container, segments))
   }
 
-  /** Finds the state to which a start has restored the container. */
+  /** Determines which state the container has recovered to. */
   recover(container: Container): void {
     const state = this.#possible.findLast((segments) => hasSegments(container, segments))
     ok(state !== undefined, `Container ${container.id} has none of ${this.#possible.length} possible states`)
@@ -100,7 +100,9 @@ export interface ChangeOptions {
   readonly random: SimRandom
   readonly segments: Segments
   readonly container: Container
-  /** Larger than in all earlier changes; becomes the event number of an append, and the value of an attribute or a key. */
+  /**
+   * Larger than in all earlier changes; becomes the event number of an append, and the value of an attribute or a key.
+   */
   readonly number: number
   readonly eventBytesMax: number
 }
@@ -109,10 +111,10 @@ const TABLE = 'table'
 const NAMES = ['a', 'b', 'c', 'd', 'e', 'f', TABLE]
 const ATTRIBUTE = 'attribute'.padEnd(16)
 
-/** Events are pieces of it, so that every byte tells where it belongs. */
+/** Events are slices of this buffer, so misplaced bytes are detected. */
 const NOISE = new SimRandom('noise').bytes(200 * 1024)
 
-/** Any request that a client might make, except those that only read. */
+/** A random mutating request. */
 export function randomChange(options: ChangeOptions): Change {
   const { random, segments } = options
   const name = random.pick(NAMES)

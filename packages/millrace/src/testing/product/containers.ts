@@ -1,8 +1,10 @@
 /**
- * Many processes, one after the other, change the segments of one store at random, with little memory and small log files, while clients
- * hold on to what they have read. Each process is killed or loses power at any moment, also while it starts; at times the disk is full,
- * loses a sector, or has a damaged checkpoint that is repaired some starts later. Every start must restore a state in which no acknowledged change is missing, with every byte. A store at rest may
- * keep only what its segments need.
+ * Simulation: successive processes make random changes to one segment store, with little memory and small log files,
+ * while readers hold on to buffers. Each process is killed or loses power at any moment, including during recovery. At
+ * times the disk is full, loses a sector, or has a corrupt checkpoint that is repaired a few restarts later.
+ *
+ * Every recovery must restore all acknowledged changes, byte for byte. An idle store may keep only what its segments
+ * need.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import type { Container } from '../../segment-store/container/container.ts'
@@ -19,9 +21,9 @@ import { checkLiveBytes, EMPTY_FILES_MAX, type LiveBytes, liveBytes, totalsOf } 
 
 const KB = 1024
 const LOG = 'data/log'
-/** Every checkpoint has it. */
+/** An offset that lies within every checkpoint file. */
 const CHECKPOINT_BYTE = 66
-/** Requests that connections also take while the disk is full, since they may free room. */
+/** Requests that are accepted on a full disk, because they may free space. */
 const FREEING: readonly Change['request']['kind'][] = ['truncate', 'seal', 'delete', 'merge', 'table-remove']
 const NEEDING_ROOM: readonly DiskAction[] = [
   'write',
@@ -31,7 +33,7 @@ const NEEDING_ROOM: readonly DiskAction[] = [
   'remove',
   'sync-directory',
 ]
-/** A sector may lie in two large blocks, with small ones between them. Each of them can be read only as a whole. */
+/** A sector can overlap two large blocks with small ones between them, and a block is only readable as a whole. */
 const LOST_WITH_SECTOR_MAX = 3 * BLOCK_BYTES_MAX
 
 /** Runs the scenario. Resolves with the number of changes. */
@@ -41,12 +43,12 @@ export function containers(world: World): Promise<number> {
 
 /** Runs the scenario, with a planted bug if there is one. */
 export function playContainers(world: World, planted: Planted = {}): Promise<number> {
-  const lives = new Lives(world, planted)
-  return Promise.race([lives.run(), lives.failure])
+  const restarts = new Restarts(world, planted)
+  return Promise.race([restarts.run(), restarts.failure])
 }
 
-class Lives {
-  /** Rejects when something fails that `run` does not wait for. */
+class Restarts {
+  /** Rejects when background work fails. */
   readonly failure: Promise<never>
   #fail!: (error: unknown) => void
   readonly #world: World
@@ -58,12 +60,12 @@ class Lives {
   #store!: SegmentStore
   #changes = 0
   #sectorsLost = 0
-  /** The files of damaged checkpoints, by container. */
-  readonly #damaged = new Map<number, readonly string[]>()
-  #shut = new Set<Container>()
+  /** The files of corrupt checkpoints, by container. */
+  readonly #corrupt = new Map<number, readonly string[]>()
+  #quarantined = new Set<Container>()
   /** No file can be opened any more in this process, not even for a read. */
   #opensNothing = false
-  /** What the log files held when the last process ended; undefined if it was not at rest. */
+  /** Live bytes when the last process ended; undefined if it was not idle. */
   #heldAtRest: LiveBytes | undefined
 
   constructor(world: World, planted: Planted) {
@@ -109,14 +111,14 @@ class Lives {
       await (random.chance(0.25) ? this.#workRefused() : this.#work())
       if (random.chance(0.3)) await this.#rest()
       else if (random.chance(0.2)) await this.#close()
-      else if (random.chance(0.25)) await this.#closeWithoutRoom()
+      else if (random.chance(0.25)) await this.#closeOnFullDisk()
       else await this.#beginChanges()
-      if (random.chance(0.25)) await this.#damageCheckpoint()
+      if (random.chance(0.25)) await this.#corruptCheckpoint()
       else this.#crash()
-      for (const container of this.#damaged.keys()) if (random.chance(0.25)) this.#repair(container)
+      for (const container of this.#corrupt.keys()) if (random.chance(0.25)) this.#repair(container)
     }
-    for (const container of this.#damaged.keys()) this.#repair(container)
-    if (this.#shut.size > 0) this.#disk.capacityBytes = Number.POSITIVE_INFINITY
+    for (const container of this.#corrupt.keys()) this.#repair(container)
+    if (this.#quarantined.size > 0) this.#disk.capacityBytes = Number.POSITIVE_INFINITY
     await this.#start()
     await this.#rest()
     await this.#deleteAll()
@@ -130,7 +132,7 @@ class Lives {
 
   get #containers(): (readonly [Container, ContainerModel])[] {
     return this.#store.containers.flatMap((container, index) =>
-      this.#shut.has(container) ? [] : [[container, this.#models[index]!] as const],
+      this.#quarantined.has(container) ? [] : [[container, this.#models[index]!] as const],
     )
   }
 
@@ -145,14 +147,14 @@ class Lives {
     }
     this.#store = await this.#open()
     this.#compareCopies()
-    this.#shut = new Set()
+    this.#quarantined = new Set()
     for (const container of this.#store.containers) {
       const isDiskFull = container.failure?.message.includes('no disk space for its checkpoint') === true
-      // A start removes a checkpoint that no anchor has named yet.
-      if (container.failure === undefined || isDiskFull) this.#damaged.delete(container.id)
-      if (isDiskFull || this.#damaged.has(container.id)) this.#shut.add(container)
+      // Recovery removes a checkpoint that the manifest does not reference yet.
+      if (container.failure === undefined || isDiskFull) this.#corrupt.delete(container.id)
+      if (isDiskFull || this.#corrupt.has(container.id)) this.#quarantined.add(container)
     }
-    if (this.#heldAtRest !== undefined && this.#shut.size === 0)
+    if (this.#heldAtRest !== undefined && this.#quarantined.size === 0)
       checkLiveBytes(this.#heldAtRest, { containers: this.#store.containers, disk: this.#disk, path: LOG })
     this.#heldAtRest = undefined
     for (const [container, model] of this.#containers) {
@@ -162,7 +164,7 @@ class Lives {
     await this.#compareBytes()
   }
 
-  /** Whichever file of a checkpoint is damaged, the other has to tell the same. */
+  /** Checks that both copies of a checkpoint agree, since either may become corrupt. */
   #compareCopies(): void {
     const { tree } = this.#disk
     const { names } = tree.directory(LOG)
@@ -200,8 +202,8 @@ class Lives {
     deepStrictEqual(this.#node.held, [])
   }
 
-  /** Another program takes every byte, while writes are under way. */
-  async #closeWithoutRoom(): Promise<void> {
+  /** Another process fills the disk while writes are in flight. */
+  async #closeOnFullDisk(): Promise<void> {
     const others = this.#world.random.pick([[], ['truncate'], ['open']] as const)
     this.#opensNothing = others[0] === 'open'
     const ends = ['write' as const, ...others].map((action) => this.#disk.inject({ action, code: 'full' }))
@@ -213,21 +215,21 @@ class Lives {
     for (const end of ends) end()
   }
 
-  /** After a power cut, so that the files are those that the next start finds. */
-  async #damageCheckpoint(): Promise<void> {
+  /** Call after a power cut, so that it corrupts the files that recovery will find. */
+  async #corruptCheckpoint(): Promise<void> {
     this.#crash({ power: true })
     const container = this.#world.random.integer(this.#models.length)
     const all = await this.#node.host.disk.list(LOG)
     const names = all.filter((name) => name.startsWith(`checkpoint-${container}-`) && !name.endsWith('.new'))
     const numbers = new Set(names.map((name) => name.replace('.copy', '')))
-    if (numbers.size !== 1 || this.#damaged.has(container)) return
-    this.#damaged.set(container, names)
+    if (numbers.size !== 1 || this.#corrupt.has(container)) return
+    this.#corrupt.set(container, names)
     this.#flip(names)
   }
 
   #repair(container: number): void {
-    this.#flip(this.#damaged.get(container)!)
-    this.#damaged.delete(container)
+    this.#flip(this.#corrupt.get(container)!)
+    this.#corrupt.delete(container)
   }
 
   #flip(names: readonly string[]): void {
@@ -249,7 +251,7 @@ class Lives {
     }
   }
 
-  /** Other programs take and free room all the time, and some file systems need room for any call, even to remove a file. */
+  /** Free space comes and goes, and on some file systems any call can fail with ENOSPC, even an unlink. */
   async #workRefused(): Promise<void> {
     const { random } = this.#world
     const chance = random.pick([0.05, 0.3, 0.6])
@@ -261,7 +263,7 @@ class Lives {
     for (const end of ends) end()
   }
 
-  /** Leaves changes under way that a crash may undo. The bytes of deleted segments must still be there then. */
+  /** Leaves changes in flight that a crash may undo. The bytes of deleted segments must then still exist. */
   async #beginChanges(): Promise<void> {
     const { random } = this.#world
     this.#useContainer()
@@ -316,7 +318,9 @@ class Lives {
     result.release()
   }
 
-  /** Undefined if the bytes are deleted meanwhile, were lost with a sector, or the store is closed or can open no file. */
+  /**
+   * Undefined if the bytes were deleted meanwhile or lost with a sector, or the store is closed or out of descriptors.
+   */
   async #read(
     container: Container,
     { name, bytes, offset, bytesMax }: { name: string; bytes: Buffer; offset: number; bytesMax: number },
@@ -352,7 +356,7 @@ class Lives {
     ok(lost <= this.#sectorsLost * LOST_WITH_SECTOR_MAX, `${lost} bytes are lost`)
   }
 
-  /** Lets the store finish what it does. */
+  /** Waits until the store is idle. */
   async #rest(): Promise<void> {
     this.#disk.capacityBytes = Number.POSITIVE_INFINITY
     await this.#world.sleep(3000)
@@ -361,10 +365,10 @@ class Lives {
     if (this.#store.stats().inFlightBytes > 0) await this.#world.sleep(1000)
     const { inFlightBytes, pinnedBytes } = this.#store.stats()
     deepStrictEqual({ inFlightBytes, pinnedBytes }, { inFlightBytes: 0, pinnedBytes: 0 })
-    ok(this.#opensNothing || !this.#store.isDiskFull, 'The store has not noticed that there is room')
+    ok(this.#opensNothing || !this.#store.isDiskFull, 'The store has not noticed the free space')
     await this.#compareBytes()
-    if (this.#shut.size === 0 && this.#world.random.chance(0.05)) await this.#loseSector()
-    this.#heldAtRest = this.#shut.size === 0 ? this.#bytesHeld() : undefined
+    if (this.#quarantined.size === 0 && this.#world.random.chance(0.05)) await this.#loseSector()
+    this.#heldAtRest = this.#quarantined.size === 0 ? this.#bytesHeld() : undefined
   }
 
   async #deleteAll(): Promise<void> {
@@ -377,11 +381,11 @@ class Lives {
     ok(log.files <= EMPTY_FILES_MAX, `${log.files} log files are left`)
   }
 
-  /** Makes a sector unreadable that has events, and nothing that a start needs. */
+  /** Makes a sector unreadable that holds events but nothing that recovery needs. */
   async #loseSector(): Promise<void> {
     for (const container of this.#store.containers) container.checkpointDue()
     await this.#world.sleep(1000)
-    // After the checkpoints a start needs only the newest file.
+    // After the checkpoints, recovery needs only the newest file.
     const files = [...new Set(this.#bytesHeld().map(({ file }) => file))].toSorted((a, b) => a - b)
     if (files.length < 2) return
     const path = `${LOG}/${logName(this.#world.random.pick(files.slice(0, -1)))}`

@@ -1,4 +1,4 @@
-/** A server on a simulated machine of its own that can crash in many ways and starts again. */
+/** A server on its own simulated machine, with many ways to crash and restart it. */
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import type { Host } from '../../base/host.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
@@ -25,7 +25,7 @@ export interface Planted {
   readonly controller?: (controller: ControllerClient) => ControllerClient
 }
 
-/** Streams keep so little of their past that a few scales and truncations make them forget some. */
+/** A very short stream history, so that a few scales and truncations leave forgotten segments. */
 export const SHORT_HISTORY: Pick<ServerOptions, 'history'> = { history: { kept: 1, page: 2, pagesKept: 1 } }
 
 export class CrashingServer {
@@ -36,11 +36,11 @@ export class CrashingServer {
   #server: Server | undefined
   #failed: Promise<void> = Promise.resolve()
   #autoScalesBefore = 0
-  /** Resolves when the latest restart is done, so that there is only one at a time. */
+  /** Serializes restarts. */
   #restarted: Promise<void> = Promise.resolve()
-  /** Hardships of the disk that last, and may keep the server from starting. */
+  /** Active disk faults, which may prevent the server from starting. */
   #activeFaults = 0
-  /** Hardships of the disk so far. */
+  /** Total number of disk faults so far. */
   #faultsStarted = 0
 
   constructor(
@@ -87,12 +87,14 @@ export class CrashingServer {
     await this.#server?.close()
   }
 
-  /** Stops a server whose clients are all closed or dead, after a check that they have left nothing. */
+  /** Stops the server and runs the leak check. All clients must be closed or dead. */
   async stopAndCheckLeaks(): Promise<void> {
     await stopAndCheckLeaks(this.#world, this.#node, this.#server!)
   }
 
-  /** Makes the disk do harm while `body` runs. Afterwards a server that has failed is started again, as an operator does. */
+  /**
+   * Runs `body`, which injects a disk fault. Afterwards, restarts the server if it has failed, as an operator would.
+   */
   async withDiskFault(body: (disk: SimDisk) => Promise<void>): Promise<void> {
     this.#activeFaults++
     this.#faultsStarted++
@@ -105,11 +107,11 @@ export class CrashingServer {
     })
   }
 
-  /** Puts an empty folder in the place of the server's for a while. */
+  /** Temporarily replaces the data directory with an empty one. */
   replaceDirectory(forMs: number): Promise<void> {
     return this.#serialized(async () => {
       const { disk } = this.#node
-      // No check can help a call that is under way when the folder is replaced.
+      // No check can protect a call that is already in flight when the directory is replaced.
       while (disk.usesNames) await this.#world.sleep(0.1)
       disk.moveTree(DATA, 'elsewhere')
       disk.tree.makeDirectory(LOG)
@@ -117,7 +119,7 @@ export class CrashingServer {
       deepStrictEqual(
         [...disk.tree.directory(LOG).names.keys()],
         [],
-        'The server wrote to a folder that is not its own',
+        'The server wrote to the replacement directory',
       )
       this.#node.crash()
       disk.removeTree(DATA)
@@ -126,10 +128,10 @@ export class CrashingServer {
     })
   }
 
-  /** An error in the program ends one container. The server is started again after a while. */
+  /** Quarantines one container through an internal error, and restarts the server after `forMs`. */
   async quarantineContainer(forMs: number): Promise<void> {
     const container = this.#world.random.pick(this.#server!.store.containers)
-    // Not `fail`, which would leave out what the container tells its log.
+    // Calling `fail` directly would skip the container's notification of its log.
     container.submit({
       get kind(): never {
         throw new Error('A simulated error')
@@ -143,7 +145,7 @@ export class CrashingServer {
     })
   }
 
-  /** Ends the server in a random way and starts it again. By chance it also crashes while it starts. */
+  /** Stops the server in a random way and restarts it. It may crash again during recovery. */
   crash(): Promise<void> {
     return this.#serialized(() => this.#crash())
   }
@@ -193,7 +195,7 @@ export class CrashingServer {
     return server
   }
 
-  /** Waits for concurrent writes, at most 300 ms: a crash finds more bugs there than in a quiet moment. */
+  /** Waits up to 300 ms for concurrent writes: a crash finds more bugs then than on an idle disk. */
   async #untilWriting(): Promise<void> {
     const { random } = this.#world
     let forget = (): void => undefined
@@ -205,7 +207,7 @@ export class CrashingServer {
     if (random.chance(0.5)) await this.#world.sleep(random.ratio())
   }
 
-  /** Makes a sync fail under load. The server must notice and acknowledge nothing afterwards. */
+  /** Fails an fsync under load. The server must notice and acknowledge nothing afterwards. */
   async #failSync(): Promise<void> {
     const end = this.#node.disk.inject({
       action: 'sync',
@@ -235,7 +237,7 @@ export function connect(machine: Host, planted: Planted = {}): Store {
   return createStore({ host, controller: planted.controller?.(controller) ?? controller })
 }
 
-/** Has each call to the controller wait for `before`, and its answer for `after`. */
+/** Delays each controller request until `before` resolves, and its response until `after` does. */
 export function aroundCalls({
   before,
   after,

@@ -7,7 +7,7 @@ import { connect, CrashingServer } from './crashing-server.ts'
 import { repeat } from './repetition.ts'
 
 // `npm run heap` compares 10 with 100 repetitions, and the memory.
-test('a workload that deletes what it has made leaves the same files, however often it runs', async () => {
+test('leak check: a workload that cleans up leaves the same files however often it runs', async () => {
   await simulate(1, async (world) => {
     const afterFew = await filesAfter(world, 2)
     deepStrictEqual(await filesAfter(world, 15), afterFew)
@@ -15,8 +15,8 @@ test('a workload that deletes what it has made leaves the same files, however of
 })
 
 /**
- * Runs the workload so many times. Resolves with the names of all files but the log's, without the numbers of checkpoints. How many
- * files the log keeps for reuse depends on the moment.
+ * Runs the workload `times` times. Resolves with the file names, without checkpoint numbers. Log files are left out,
+ * because the number kept for reuse depends on timing.
  */
 async function filesAfter(world: World, times: number): Promise<string[]> {
   const server = new CrashingServer(world)

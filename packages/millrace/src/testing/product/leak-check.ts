@@ -1,6 +1,6 @@
 /**
- * The leak check that ends every whole-system simulation. Once all clients are idle, the server and the clients must have
- * released every resource, and the disk must hold only what the state needs. A failure names what is left.
+ * The leak check that ends every whole-system simulation. Once all clients are idle, the server and the clients must
+ * have released every resource, and the disk must hold only what the state needs. A failure names what is left.
  */
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import type { Store, StoreStats } from '../../client/store.ts'

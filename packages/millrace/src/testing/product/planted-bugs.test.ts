@@ -34,7 +34,7 @@ const SEEDS: Readonly<Record<BugName, number>> = {
 const SEEDS_MAX = 2000
 
 for (const [name, bug] of Object.entries<PlantedBug>(PLANTED_BUGS))
-  test(`the simulation detects a planted bug: ${name}`, async () => {
+  test(`simulation: detects the planted bug '${name}'`, async () => {
     const first = SEEDS[name as BugName]
     for (let seed = first; seed < first + SEEDS_MAX; seed++) if (await isFoundBy(seed, bug)) return
     ok(false, `${SEEDS_MAX} seeds did not detect it`)

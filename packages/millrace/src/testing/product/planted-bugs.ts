@@ -1,6 +1,6 @@
 /**
- * Mutation tests for the simulator: plausible bugs that it must detect, or else a clean run would prove nothing. Each is
- * planted through the host or the controller if possible, and otherwise by temporarily patching a method.
+ * Mutation tests for the simulator: plausible bugs that it must detect, or else a clean run would prove nothing. Each
+ * is planted through the host or the controller if possible, and otherwise by temporarily patching a method.
  */
 import { crc32 } from 'node:zlib'
 import { writeSafeInt64 } from '../../base/bytes.ts'

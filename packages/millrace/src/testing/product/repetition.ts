@@ -1,10 +1,10 @@
-/** A workload that uses most of the product, and deletes everything that it has made. */
+/** A workload that uses most features and then deletes everything it created. */
 import { deepStrictEqual } from 'node:assert/strict'
 import type { Store } from '../../client/store.ts'
 
 const EVENTS = 200
 
-/** Always uses the same names, as a program does that begins anew every day. */
+/** Reuses the same names in every repetition, like a daily batch job. */
 export async function repeat(store: Store, times: number): Promise<void> {
   for (let done = 0; done < times; done++) await useAll(store)
 }
@@ -30,7 +30,7 @@ async function useAll(store: Store): Promise<void> {
     [...numbers, EVENTS],
   )
   await group.delete()
-  // A reader that waits for more events when the program leaves it.
+  // Abandons a reader that is waiting for more events.
   for await (const { value } of orders.read()) if (value === 0) break
   await orders.truncate(await orders.cut('tail'))
   await orders.delete()

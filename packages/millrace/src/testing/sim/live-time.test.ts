@@ -11,7 +11,7 @@ function live(): { time: LiveTime; world: World; clock: Clock; heard: string[] }
   return { time, world, clock: world.node('a').host.clock, heard: [] }
 }
 
-test('events that are due run by themselves, while time stands still', async () => {
+test('LiveTime: runs due events while time stands still', async () => {
   const { world, clock, heard } = live()
   const done = new Promise<void>((resolve) => {
     clock.defer(() => {
@@ -27,7 +27,7 @@ test('events that are due run by themselves, while time stands still', async () 
   strictEqual(world.nowMs, 0)
 })
 
-test('time skips over a short pause by itself, and over nothing longer', async () => {
+test('LiveTime: skips short pauses but not long ones', async () => {
   const { time, world, clock, heard } = live()
   clock.setTimer(30, () => heard.push('weak'), { weak: true })
   clock.setTimer(5000, () => heard.push('long'))
@@ -40,7 +40,7 @@ test('time skips over a short pause by itself, and over nothing longer', async (
   deepStrictEqual(heard, ['weak', 'long'])
 })
 
-test('work that a timer starts is done before later timers fire', async () => {
+test('LiveTime: finishes work started by a timer before later timers fire', async () => {
   const { time, clock, heard } = live()
   clock.setTimer(20, () => heard.push('late'), { weak: true })
   clock.setTimer(10, () => clock.defer(() => void Promise.resolve().then(() => heard.push('early'))), {
@@ -50,7 +50,7 @@ test('work that a timer starts is done before later timers fire', async () => {
   deepStrictEqual(heard, ['early', 'late'])
 })
 
-test('concurrent advances add up', async () => {
+test('LiveTime: concurrent advances add up', async () => {
   const { time, world } = live()
   const ends: number[] = []
   await Promise.all([
@@ -60,7 +60,7 @@ test('concurrent advances add up', async () => {
   deepStrictEqual(ends, [100, 150])
 })
 
-test('time does not skip to a timer that was cancelled or whose process has ended', async () => {
+test('LiveTime: does not skip to a cancelled timer or one of a dead process', async () => {
   const { world, clock } = live()
   clock.setTimer(10, () => undefined).cancel()
   clock.setTimer(20, () => undefined)

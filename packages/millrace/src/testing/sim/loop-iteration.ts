@@ -1,6 +1,6 @@
 /**
- * A `setImmediate` that fake timers cannot stop. Test libraries replace setTimeout and setImmediate, both as globals and
- * in their modules, before or after this module loads. They do not replace `MessageChannel`.
+ * A `setImmediate` that fake timers cannot stop. Test libraries replace setTimeout and setImmediate, both as globals
+ * and in their modules, before or after this module loads. They do not replace `MessageChannel`.
  */
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
 

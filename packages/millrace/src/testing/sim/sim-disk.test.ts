@@ -7,7 +7,7 @@ import type { SimNode, World } from './world.ts'
 
 const PAGE = 4096
 
-test('synced bytes survive every power cut; each other page is kept, lost or torn', async () => {
+test('SimDisk: fsynced bytes survive a power cut; other pages are kept, lost or torn', async () => {
   const seen = new Set<string>()
   for (let seed = 0; seed < 60; seed++) {
     await onNode(seed, async ({ node, disk }) => {
@@ -27,7 +27,7 @@ test('synced bytes survive every power cut; each other page is kept, lost or tor
   deepStrictEqual([...seen].toSorted(compareText), ['kept', 'lost', 'torn'])
 })
 
-test('later writes may survive where earlier ones are lost', async () => {
+test('SimDisk: later writes can survive when earlier ones are lost', async () => {
   let reordered = 0
   for (let seed = 0; seed < 60; seed++) {
     await onNode(seed, async ({ node, disk }) => {
@@ -42,7 +42,7 @@ test('later writes may survive where earlier ones are lost', async () => {
   ok(reordered > 2, `${reordered} of 60`)
 })
 
-test('the writes of a killed process stay in the page cache, where a power cut may still lose them', async () => {
+test("SimDisk: a killed process's writes stay in the page cache, and a power cut can still lose them", async () => {
   let lost = 0
   for (let seed = 0; seed < 30; seed++) {
     await onNode(seed, async ({ node, disk }) => {
@@ -58,7 +58,7 @@ test('the writes of a killed process stay in the page cache, where a power cut m
   ok(lost > 5, `${lost} of 30`)
 })
 
-test('a write that was under way when the process died is complete, partial or missing', async () => {
+test('SimDisk: a write in flight at a kill is complete, partial or missing', async () => {
   const lengths = new Set<number>()
   for (let seed = 0; seed < 60; seed++) {
     await onNode(seed, async ({ node, disk }) => {
@@ -71,7 +71,7 @@ test('a write that was under way when the process died is complete, partial or m
   ok(lengths.has(0) && lengths.size > 3, [...lengths].join())
 })
 
-test('a call that a dead process still makes leaves nothing under way', async () => {
+test('SimDisk: a call from a dead process leaves nothing in flight', async () => {
   await onNode(1, async ({ world, node, disk }) => {
     node.crash()
     void disk.open('a', 'create')
@@ -80,7 +80,7 @@ test('a call that a dead process still makes leaves nothing under way', async ()
   })
 })
 
-test('a durable write syncs only its own range', async () => {
+test('SimDisk: a durable write syncs only its own range', async () => {
   let lost = 0
   for (let seed = 0; seed < 30; seed++) {
     await onNode(seed, async ({ node, disk }) => {
@@ -95,7 +95,7 @@ test('a durable write syncs only its own range', async () => {
   ok(lost > 5, `${lost} of 30`)
 })
 
-test('a sync covers writes made before it began, not those made while it ran', async () => {
+test('SimDisk: an fsync covers earlier writes, not concurrent ones', async () => {
   let lost = 0
   for (let seed = 0; seed < 40; seed++) {
     await onNode(seed, async ({ world, node, disk }) => {
@@ -114,7 +114,7 @@ test('a sync covers writes made before it began, not those made while it ran', a
   ok(lost > 5, `${lost} of 40`)
 })
 
-test('after a failed sync the next one succeeds and reads show the new bytes, yet the platter has lost them', async () => {
+test('SimDisk: after a failed fsync the next one succeeds and reads show the data, but it is not durable', async () => {
   await onNode(1, async ({ node, disk }) => {
     const file = await create(disk, 'log')
     await file.writeDurable([Buffer.from([1])], 0)
@@ -135,7 +135,7 @@ test('after a failed sync the next one succeeds and reads show the new bytes, ye
   })
 })
 
-test('until its directory is synced, a power cut may keep or undo a creation or a rename', async () => {
+test('SimDisk: a power cut may undo a create or rename until the directory is fsynced', async () => {
   const seen = new Set<string>()
   for (let seed = 0; seed < 80; seed++) {
     await onNode(seed, async ({ node, disk }) => {
@@ -155,7 +155,7 @@ test('until its directory is synced, a power cut may keep or undo a creation or 
   ok(seen.has('manifest=1') && seen.has('manifest=2') && seen.has('manifest,other=2'), [...seen].join(' '))
 })
 
-test('file names survive a power cut once their directory is synced', async () => {
+test('SimDisk: directory entries survive a power cut once fsynced', async () => {
   for (let seed = 0; seed < 20; seed++) {
     await onNode(seed, async ({ node, disk }) => {
       await disk.makeDirectory('deep/down')
@@ -169,7 +169,7 @@ test('file names survive a power cut once their directory is synced', async () =
   }
 })
 
-test('a file that was truncated and grew again has zeros in between, also after a power cut', async () => {
+test('SimDisk: a truncated and re-extended range reads as zeros, even after a power cut', async () => {
   for (let seed = 0; seed < 20; seed++) {
     await onNode(seed, async ({ node, disk }) => {
       const file = await create(disk, 'log')
@@ -184,7 +184,7 @@ test('a file that was truncated and grew again has zeros in between, also after 
   }
 })
 
-test('a full disk takes the bytes that fit and rejects the write; later writes succeed once there is room', async () => {
+test('SimDisk: a full disk stores what fits and rejects the write, then recovers when space is freed', async () => {
   await onNode(1, async ({ node, disk }) => {
     node.disk.capacityBytes = 1000
     const file = await create(disk, 'log')
@@ -197,7 +197,7 @@ test('a full disk takes the bytes that fit and rejects the write; later writes s
   })
 })
 
-test('an injected fault hits matching calls only, as often as requested', async () => {
+test('SimDisk: an injected fault hits only matching calls, as often as requested', async () => {
   await onNode(1, async ({ node, disk }) => {
     const file = await create(disk, 'log')
     const stop = node.disk.inject({ action: 'read', path: (path) => path === 'log', times: 2 })
@@ -211,7 +211,7 @@ test('an injected fault hits matching calls only, as often as requested', async 
   })
 })
 
-test('reads see damage in clean pages, not in dirty ones', async () => {
+test('SimDisk: reads see corruption in clean pages, not in dirty ones', async () => {
   await onNode(1, async ({ node, disk }) => {
     const file = await create(disk, 'log')
     await file.writeDurable([Buffer.alloc(2 * PAGE)], 0)

@@ -108,8 +108,8 @@ export class SimNetwork {
   }
 
   /**
-   * Updates which connections are unresponsive. If one stays so, the kernel at its accepting end drops it: after seconds
-   * if keep-alive probes fail, but only after about 15 minutes if it is retransmitting data.
+   * Updates which connections are unresponsive. If one stays so, the kernel at its accepting end drops it: after
+   * seconds if keep-alive probes fail, but only after about 15 minutes if it is retransmitting data.
    */
   probe(): void {
     for (const link of this.#links) {
@@ -176,7 +176,9 @@ export class SimNetwork {
     }
   }
 
-  /** Silently drops all further data on a node's open connections to this address, like a firewall that lost its state. */
+  /**
+   * Silently drops all further data on a node's open connections to this address, like a firewall that lost its state.
+   */
   forgetConnections(from: string, to: Address): void {
     for (const link of this.#links) {
       const [{ process, connection }] = link.ends

@@ -6,7 +6,7 @@ import { SimRandom } from './sim-random.ts'
 import { simulate, SimulationError } from './simulate.ts'
 import type { World } from './world.ts'
 
-test('the same seed gives the same run, another seed a different one', async () => {
+test('simulator: the seed determines the run', async () => {
   const first = await simulate(7, chatter)
   const again = await simulate(7, chatter)
   const other = await simulate(8, chatter)
@@ -15,7 +15,7 @@ test('the same seed gives the same run, another seed a different one', async () 
   ok(first.events > 100)
 })
 
-test('a difference in the scenario changes the hash', async () => {
+test('simulator: a change to the scenario changes the trace hash', async () => {
   const hashes = new Set<string>()
   for (const extra of [0, 1]) {
     const { traceHash } = await simulate(7, async (world) => {
@@ -28,7 +28,7 @@ test('a difference in the scenario changes the hash', async () => {
   strictEqual(hashes.size, 2)
 })
 
-test('a failure names its seed, the command that runs it again and the last events', async () => {
+test('simulator: a failure names its seed, the command to reproduce it and the last events', async () => {
   const failing = simulate('0xbeef', async (world) => {
     await world.sleep(1500)
     throw new Error('Event 7 is lost')
@@ -42,7 +42,7 @@ test('a failure names its seed, the command that runs it again and the last even
   })
 })
 
-test('a failure in a callback fails the simulation', async () => {
+test('simulator: an error in a callback fails the simulation', async () => {
   const failing = simulate(1, async (world) => {
     world.node('a').host.clock.setTimer(5, () => {
       throw new Error('broken callback')
@@ -52,7 +52,7 @@ test('a failure in a callback fails the simulation', async () => {
   await rejects(failing, /Seed 1 .*broken callback/)
 })
 
-test('a scenario that waits with no event left, or beyond its time limit, fails as a deadlock', async () => {
+test('simulator: reports a deadlock when no event is left or the time limit is exceeded', async () => {
   const hasDeadlock = (error: unknown): boolean =>
     error instanceof SimulationError && error.cause instanceof DeadlockError
   await rejects(
@@ -72,7 +72,7 @@ test('a scenario that waits with no event left, or beyond its time limit, fails 
   await rejects(endless, hasDeadlock)
 })
 
-test('a simulated day passes at once', async () => {
+test('simulator: a simulated day takes no real time', async () => {
   const { value, simulatedMs } = await simulate(
     1,
     async (world) => {
@@ -87,7 +87,7 @@ test('a simulated day passes at once', async () => {
   strictEqual(simulatedMs, 24 * 3600 * 1000)
 })
 
-test('after a crash no timer, disk call or connection of the process calls back', async () => {
+test('simulator: no timer, disk call or connection calls back after a crash', async () => {
   await simulate(3, async (world) => {
     const node = world.node('a')
     const { host } = node
@@ -107,7 +107,7 @@ test('after a crash no timer, disk call or connection of the process calls back'
   })
 })
 
-test('timers that come due while a process is paused fire when it resumes', async () => {
+test('simulator: timers that become due during a pause fire on resume', async () => {
   await simulate(3, async (world) => {
     const node = world.node('a')
     const fired: number[] = []
@@ -121,7 +121,7 @@ test('timers that come due while a process is paused fire when it resumes', asyn
   })
 })
 
-test('a timer that came due during a pause does not fire if it is cancelled first', async () => {
+test('simulator: a timer that became due during a pause can still be cancelled', async () => {
   await simulate(3, async (world) => {
     const node = world.node('a')
     const fired: string[] = []
@@ -139,7 +139,7 @@ test('a timer that came due during a pause does not fire if it is cancelled firs
   })
 })
 
-test('bytes sent during a network partition arrive when it heals', async () => {
+test('simulator: bytes sent during a partition arrive when it heals', async () => {
   await simulate(5, async (world) => {
     const heard: string[] = []
     await listen(world.node('b').host, 'b', heard)
@@ -163,7 +163,7 @@ test('bytes sent during a network partition arrive when it heals', async () => {
   })
 })
 
-test('a chunk is overwritten as soon as its reader has had it, and what was sent is not', async () => {
+test("simulator: overwrites a received chunk after its callback, but not the sender's buffer", async () => {
   await simulate(5, async (world) => {
     const kept: Buffer[] = []
     const data = (chunk: Buffer): void => {
@@ -182,7 +182,7 @@ test('a chunk is overwritten as soon as its reader has had it, and what was sent
   })
 })
 
-test('a jump of the wall clock does not change monotonic time', async () => {
+test('simulator: a wall-clock step does not change monotonic time', async () => {
   await simulate(5, async (world) => {
     const node = world.node('a')
     const { clock } = node.host
@@ -194,7 +194,7 @@ test('a jump of the wall clock does not change monotonic time', async () => {
   })
 })
 
-test('a fork of a random generator does not depend on what its parent has drawn', () => {
+test("simulator: a forked generator does not depend on its parent's draws", () => {
   const one = new SimRandom('seed')
   const two = new SimRandom('seed')
   for (let i = 0; i < 10; i++) one.word()

@@ -1,4 +1,4 @@
-/** A store with its server inside the process, as `open` makes it, but on a host that the test chooses. */
+/** An embedded store like the one `open` returns, on a host that the test chooses. */
 import type { Host } from '../../base/host.ts'
 import type { Report } from '../../client/diagnostics.ts'
 import { createStore, type Store } from '../../client/store.ts'

@@ -1,6 +1,6 @@
 /**
- * Stores that are kept in the repository, since every later version must be able to open them. `npm run fixture` makes a new one
- * when a format gets a new version; the old ones stay.
+ * Stores checked into the repository, which every later version must be able to open. `npm run fixture` adds one when a
+ * format version changes; old ones are kept.
  */
 import type { Host } from '../../base/host.ts'
 import type { Container } from '../../segment-store/container/container.ts'

@@ -10,7 +10,7 @@ export const LOG_STORE_ID: Buffer = Buffer.from('0123456789abcdef')
 /** A log of small files, with model containers that check it. */
 export class LogStore {
   readonly containers: readonly ModelContainer[]
-  /** Damage that the log has repaired. */
+  /** Corruption that the log has repaired. */
   readonly damage: LogError[] = []
   #log: DurableLog | undefined
 
@@ -26,7 +26,7 @@ export class LogStore {
     return this.containers[id]!
   }
 
-  /** Opens the log, and all containers that are not damaged. */
+  /** Opens the log and every container that is not corrupt. */
   async open(host: Pick<Host, keyof Host>, options?: Partial<FileLogOptions>): Promise<void> {
     const recoveries = this.containers.map((container) => container.recovery())
     this.#log = await openFileLog({

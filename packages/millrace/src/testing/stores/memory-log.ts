@@ -1,6 +1,6 @@
 /**
- * A log in memory for tests that decide when frames become durable. Like a log on a disk it gives back the frames since the last
- * checkpoint, and reads blocks only from files that the container has pinned.
+ * An in-memory log that lets a test decide when frames become durable. Like the file log, it replays the frames since
+ * the last checkpoint, and reads blocks only from files that the container has pinned.
  */
 import {
   type DiskSpace,
@@ -26,7 +26,7 @@ interface Kept {
 export class MemoryLog implements DurableLog {
   full = false
   failure: LogError | undefined
-  /** Whether frames become durable at the end of the turn in which they were queued. */
+  /** Whether frames become durable at the end of the loop iteration in which they were queued. */
   automatic = true
   readonly frames: Kept[] = []
   /** Number of the file for the next frames. */
@@ -154,7 +154,7 @@ export class MemoryLog implements DurableLog {
     for (const source of this.#sources.values()) source.checkpointDue()
   }
 
-  /** Restores a container, as a start does. Returns the files that it pins. */
+  /** Recovers a container. Returns the files that it pins. */
   recover(container: number, recovery: ContainerRecovery): number[] {
     try {
       this.#filesRecovered = this.#recover(container, recovery)

@@ -3,8 +3,9 @@ import { memoryNetwork } from '../../base/memory-network.ts'
 import { nodeHost } from '../../base/node/host.ts'
 
 /**
- * Node's event loop and a network in memory. Work takes no time here, so a server handles as much in each turn of the loop on any machine. And weak
- * timers never come due, so no test is slow enough to get the keep-alive for a connection that has waited a second.
+ * A host with Node's event loop and an in-memory network, independent of machine speed. Work takes no time on its
+ * clock, so a server handles the same amount per loop iteration everywhere. Weak timers never fire, so a slow test does
+ * not receive keep-alives.
  */
 export function timelessHost(): Host {
   const real = nodeHost()

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
 import { absence } from './absence.ts'
 
-test('readers whose segments the stream has forgotten get no event twice, and miss only what was truncated away', async () => {
+test('simulation: readers of forgotten segments get no duplicates and miss only truncated events', async () => {
   let written = 0
   for (let seed = 0; seed < 16; seed++)
     written += (await simulate(seed, absence, { command: 'npm run sim -- absence' })).value

@@ -1,6 +1,7 @@
 /**
- * Readers come now and then for a few events, while their stream scales and is truncated, also amid merges, or is deleted and created again. It keeps so little of its past that it often has forgotten
- * where they were. They get no event twice or out of order, and miss only what was truncated away.
+ * Simulation: readers return occasionally for a few events, while their stream scales, is truncated (also during
+ * merges), or is deleted and recreated. Its history is so short that their segments are often forgotten. They must get
+ * no duplicates or reordering, and miss only truncated events.
  */
 import type { StreamCut } from '../../client/read/cuts.ts'
 import { closeAndCheckLeaks } from '../product/leak-check.ts'

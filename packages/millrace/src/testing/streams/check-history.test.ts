@@ -45,8 +45,8 @@ function deliver(
   session: string,
   to: 'deliveries' | 'directReads' = 'deliveries',
 ): void {
-  const place = history.log.find((one) => one.id === id)!
-  history[to].push({ ...place, at: history.now(), session })
+  const position = history.log.find((one) => one.id === id)!
+  history[to].push({ ...position, at: history.now(), session })
 }
 
 function finds(history: History, problem: RegExp): void {
@@ -55,7 +55,7 @@ function finds(history: History, problem: RegExp): void {
   match(lines.join('\n'), problem)
 }
 
-test('a correct history has no problems', () => {
+test('history check: accepts a correct history', () => {
   const { history, sent } = written(3)
   const { transaction, events } = begun(history, [SEGMENT, OTHER])
   commit(history, transaction)
@@ -71,19 +71,19 @@ test('a correct history has no problems', () => {
   deepStrictEqual(checkHistory(history), [])
 })
 
-test('an acknowledged event that is not in the log is lost', () => {
+test('history check: reports an acknowledged event missing from the log', () => {
   const { history } = written(3)
   history.log.splice(1, 1)
   finds(history, /^lost: event 1 of key ada/)
 })
 
-test('an event that is in the log twice is a duplicate', () => {
+test('history check: reports a duplicate event', () => {
   const { history, sent } = written(3)
   put(history, sent[0]!)
   finds(history, /duplicate: event 0/)
 })
 
-test('an event that was never sent, or was sent with another key, is found', () => {
+test('history check: reports an event that was never sent, or sent with another key', () => {
   const { history } = written(1)
   history.log.push({ id: 7, key: 'ada', segment: SEGMENT, offset: 100 })
   finds(history, /never sent: event 7/)
@@ -92,7 +92,7 @@ test('an event that was never sent, or was sent with another key, is found', () 
   finds(other, /never sent: event 0 of key bob/)
 })
 
-test('events of a key must be in the order in which a process sent them', () => {
+test('history check: reports events of one key and process out of order', () => {
   const history = new History()
   const sent = [history.send('ada', 'writer'), history.send('ada', 'writer')]
   history.acknowledge(sent)
@@ -100,7 +100,7 @@ test('events of a key must be in the order in which a process sent them', () => 
   finds(history, /reordered: event 0 .* after event 1/)
 })
 
-test('an event may not precede one that was acknowledged before it was sent, even by another process', () => {
+test('history check: reports an event stored before one that was acknowledged before it was sent', () => {
   const history = new History()
   const first = history.send('ada', 'one')
   history.acknowledge([first])
@@ -110,7 +110,7 @@ test('an event may not precede one that was acknowledged before it was sent, eve
   finds(history, /reordered: event 1 .* is before what had been written when it was sent/)
 })
 
-test('a transaction must precede events that were sent after its commit', () => {
+test('history check: reports a transaction stored after events sent after its commit', () => {
   const history = new History()
   const transaction = history.begin('txn')
   const inside = history.send('ada', 'writer', transaction)
@@ -121,7 +121,7 @@ test('a transaction must precede events that were sent after its commit', () => 
   finds(history, /reordered: event 1/)
 })
 
-test('all events of a committed transaction must be in the log, and none of an aborted one', () => {
+test('history check: reports a partial committed transaction, or events of an aborted one', () => {
   const history = new History()
   const { transaction, events } = begun(history, [SEGMENT, OTHER])
   commit(history, transaction)
@@ -132,7 +132,7 @@ test('all events of a committed transaction must be in the log, and none of an a
   finds(history, /aborted but read: event 0/)
 })
 
-test('every transaction must end, and as its program was told', () => {
+test('history check: reports a transaction that never ends, or ends differently than reported', () => {
   const history = new History()
   const { transaction } = begun(history, [])
   commit(history, transaction)
@@ -147,7 +147,7 @@ test('every transaction must end, and as its program was told', () => {
   finds(other, /unfinished: transaction txn-0 is committing/)
 })
 
-test('other events between those of a transaction in one segment are found', () => {
+test("history check: reports foreign events inside a transaction's range of a segment", () => {
   const { history } = written(1)
   const { transaction, events } = begun(history, [SEGMENT, SEGMENT])
   commit(history, transaction)
@@ -157,7 +157,7 @@ test('other events between those of a transaction in one segment are found', () 
   finds(history, /torn: transaction txn-0/)
 })
 
-test('all readers must find an event at the same offset', () => {
+test("history check: reports readers that disagree on an event's offset", () => {
   const { history, sent } = written(2)
   history.directReads.push({ ...history.log[1]!, offset: 500, at: history.now(), session: 'outsider' })
   finds(history, /offsets disagree: event 1 is at/)
@@ -166,7 +166,7 @@ test('all readers must find an event at the same offset', () => {
   finds(other, /offsets disagree: events 1 and 0 are both at/)
 })
 
-test('an event that was read must be in the log, and may not be read before it could be there', () => {
+test('history check: reports a read of an event that is not in the log, or not yet', () => {
   const { history, sent } = written(2)
   deliver(history, sent[1]!, 'outsider', 'directReads')
   history.log.pop()
@@ -179,7 +179,7 @@ test('an event that was read must be in the log, and may not be read before it c
   finds(other, /read too early: event 0/)
 })
 
-test('a reader outside of a group must read in order and nothing twice', () => {
+test('history check: reports a direct reader that reads out of order or twice', () => {
   const { history, sent } = written(2)
   for (const event of sent.toReversed()) deliver(history, event, 'outsider', 'directReads')
   finds(history, /read out of order: event 0 of key ada after 1 by outsider/)
@@ -188,7 +188,7 @@ test('a reader outside of a group must read in order and nothing twice', () => {
   finds(other.history, /read twice: event 0/)
 })
 
-test('a group must get every event, and twice only what a lost reader had', () => {
+test('history check: reports a group that misses an event, or redelivers one without a lost reader', () => {
   const { history, sent } = written(2)
   history.grouped = true
   deliver(history, sent[0]!, 'one')
@@ -206,7 +206,7 @@ test('a group must get every event, and twice only what a lost reader had', () =
   finds(recovered.history, /two owners/)
 })
 
-test('after a reset a group must get every event after the new position again, once', () => {
+test('history check: requires exactly one redelivery of each event after a reset', () => {
   const { history, sent } = written(3)
   history.grouped = true
   for (const event of sent) deliver(history, event, 'one')
@@ -223,14 +223,14 @@ test('after a reset a group must get every event after the new position again, o
   finds(twice.history, /two owners: event 0 .* was given to two and to three/)
 })
 
-test('a group must get the events of a key in order', () => {
+test("history check: reports a group that delivers a key's events out of order", () => {
   const { history, sent } = written(2)
   history.grouped = true
   for (const event of sent.toReversed()) deliver(history, event, 'one')
   finds(history, /read out of order/)
 })
 
-test('the last job to end leaves nothing unread before its end, and reads nothing after it', () => {
+test('history check: requires the last bounded reader to stop exactly at its end', () => {
   const { history, sent } = written(2)
   history.grouped = true
   deliver(history, sent[0]!, 'job')
@@ -248,7 +248,7 @@ test('the last job to end leaves nothing unread before its end, and reads nothin
   finds(history, /^read beyond the end: event 2 [^\n]*$/)
 })
 
-test('events before a checkpoint must have been read when it was complete', () => {
+test('history check: reports unread events before a completed checkpoint', () => {
   const { history, sent } = written(2)
   history.grouped = true
   deliver(history, sent[0]!, 'one')
@@ -257,14 +257,14 @@ test('events before a checkpoint must have been read when it was complete', () =
   finds(history, /cut disagrees: event 1/)
 })
 
-test('an event sent after the stream was sealed is found', () => {
+test('history check: reports an event sent after the seal', () => {
   const { history } = written(1)
   history.sealedAt = history.now()
   write(history)
   finds(history, /written after the end: event 1/)
 })
 
-test('the segments of every epoch must cover all keys, and no epoch may be missing', () => {
+test('history check: reports a missing epoch, or one that does not cover all keys', () => {
   const { history } = written(1)
   const topology = (epoch: number, borders: readonly number[]): TopologySeen => ({
     epoch,

@@ -1,6 +1,6 @@
 /**
- * Checks the history of a simulation: no event may be lost, duplicated, invented or out of order, and a transaction is there as a
- * whole or not at all. The tests show for each rule that it can fail.
+ * The correctness checker for simulation histories: no event may be lost, duplicated, invented or reordered, and
+ * transactions are atomic. The tests show that each rule can fail.
  */
 import type { Delivery, Facts, EventPosition, Job, Sent, TopologySeen, Txn } from './history.ts'
 
@@ -29,7 +29,7 @@ class Problems {
   }
 }
 
-/** Returns the index of each event in the log. Every event there was sent, is there once, and was sent before the stream was sealed. */
+/** Checks that each event in the log was sent, before the seal, and appears once. Returns each event's index. */
 function checkLog(facts: Facts, problems: Problems): ReadonlyMap<number, number> {
   const positions = new Map<number, number>()
   for (const [position, { id, key, segment, offset }] of facts.log.entries()) {
@@ -46,7 +46,7 @@ function checkLog(facts: Facts, problems: Problems): ReadonlyMap<number, number>
   return positions
 }
 
-/** A transaction is in the log completely or not at all, and its final status agrees with what its program was told. */
+/** A transaction is atomic, and its final status agrees with what the application was told. */
 function checkTransactions(facts: Facts, positions: ReadonlyMap<number, number>, problems: Problems): void {
   const events = new Map<Txn, Sent[]>()
   for (const sent of facts.sent) {
@@ -87,7 +87,7 @@ function checkPieces({ log, sent }: Facts, problems: Problems): void {
   }
 }
 
-/** Events of a key are in the order in which a process sent them, and an event that was durable before another was sent precedes it. */
+/** Events of a key keep each process's send order, and an event durable before another was sent precedes it. */
 function checkOrder({ log, sent }: Facts, problems: Problems): void {
   for (const places of groupBy(log, ({ key }) => key).values()) {
     const lastOf = new Map<string, Sent>()
@@ -123,18 +123,18 @@ function endOf({ transaction, acknowledgedAt }: Sent): number {
 
 /** Every reader finds an event at the same position, and not before it could be in the log. */
 function checkPositions(facts: Facts, positions: ReadonlyMap<number, number>, problems: Problems): void {
-  const atPlace = new Map<string, number>()
+  const atPosition = new Map<string, number>()
   const ofEvent = new Map<number, string>()
   const see = ({ id, segment, offset }: EventPosition): void => {
-    const place = `${segment}:${offset}`
-    if ((atPlace.get(place) ?? id) !== id)
-      problems.add('offsets disagree', `events ${id} and ${atPlace.get(place)} are both at ${place}`)
-    if ((ofEvent.get(id) ?? place) !== place)
-      problems.add('offsets disagree', `event ${id} is at ${place} and at ${ofEvent.get(id)}`)
-    atPlace.set(place, id)
-    ofEvent.set(id, place)
+    const position = `${segment}:${offset}`
+    if ((atPosition.get(position) ?? id) !== id)
+      problems.add('offsets disagree', `events ${id} and ${atPosition.get(position)} are both at ${position}`)
+    if ((ofEvent.get(id) ?? position) !== position)
+      problems.add('offsets disagree', `event ${id} is at ${position} and at ${ofEvent.get(id)}`)
+    atPosition.set(position, id)
+    ofEvent.set(id, position)
   }
-  for (const place of facts.log) see(place)
+  for (const position of facts.log) see(position)
   for (const read of [...facts.deliveries, ...facts.directReads]) {
     see(read)
     const sent = facts.sent[read.id]
@@ -157,8 +157,8 @@ function checkPositions(facts: Facts, positions: ReadonlyMap<number, number>, pr
 }
 
 /**
- * The group gets every event, in order for each key. It gets an event again only if the reader that had it was lost, and must get it
- * again after a reset to an earlier position.
+ * The group delivers every event, in order per key. It may redeliver an event only if its reader was lost, and must
+ * redeliver it after a reset to an earlier position.
  */
 function checkGroup(facts: Facts, positions: ReadonlyMap<number, number>, problems: Problems): void {
   const last = new Map<number, Delivery>()
@@ -199,7 +199,7 @@ function checkGroup(facts: Facts, positions: ReadonlyMap<number, number>, proble
         )
 }
 
-/** A job gets nothing after its end. When the last running job has ended, the group has everything before that. */
+/** A job reads nothing past its end. When the last running job ends, the group has read everything before that. */
 function checkJob(job: Job, facts: Facts, first: ReadonlyMap<number, Delivery>, problems: Problems): void {
   const { session, askedAt, cutAt, endedAt, alone } = job
   for (const { id } of facts.deliveries.filter((delivery) => delivery.session === session))

@@ -1,4 +1,4 @@
-/** A writer of the scenario in elastic.ts. Its processes are killed and replaced, and commit what earlier ones left open. */
+/** The writer of the `elastic` scenario. Its processes are killed, and successors commit what they left open. */
 import type { Host } from '../../base/host.ts'
 import { sleep } from '../../base/waiting.ts'
 import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
@@ -16,14 +16,14 @@ export interface Order {
 }
 
 /** A client process, which may be killed at any time. */
-export interface Program {
+export interface ClientProcess {
   readonly name: string
   readonly store: Store
   readonly host: Host
   readonly orders: Stream<Order>
   /** Resolves when the process is killed. */
   readonly killed: Promise<void>
-  /** The code of a killed process still runs in this one, and must ignore the events that it gets. */
+  /** A killed process's code keeps running in the test process, and must ignore the events it gets. */
   readonly alive: () => boolean
 }
 
@@ -62,51 +62,51 @@ export class ElasticWriter {
   }
 
   /** Writes for some seconds, or until the end of the scenario. */
-  async write(program: Program): Promise<void> {
+  async write(client: ClientProcess): Promise<void> {
     const { random } = this.#world
-    await this.#adopt(program)
+    await this.#adopt(client)
     const { slowness, untilMs: untilMsMax } = this.#plan
     const untilMs = Math.min(this.#world.nowMs + random.exponential(3000) * slowness, untilMsMax)
     const transactions: Promise<void>[] = []
     while (this.#world.nowMs < untilMs) {
       if (random.chance(this.#plan.transactions)) {
-        const transaction = this.#transact(program)
+        const transaction = this.#transact(client)
         // An error is thrown where the promise is awaited, below.
         transaction.catch(() => undefined)
         transactions.push(transaction)
-      } else if (random.chance(0.3)) await this.#burst(program)
-      else await this.#writePlainly(program)
+      } else if (random.chance(0.3)) await this.#burst(client)
+      else await this.#writePlainly(client)
       if (transactions.length > 3) await Promise.all(transactions.splice(0))
-      await sleep(program.host.clock, random.integer(60) * slowness)
+      await sleep(client.host.clock, random.integer(60) * slowness)
     }
     await Promise.all(transactions)
   }
 
-  async #writePlainly(program: Program): Promise<void> {
-    const { sent, values } = this.#prepare(program)
-    await program.orders.writeAll(values)
+  async #writePlainly(client: ClientProcess): Promise<void> {
+    const { sent, values } = this.#prepare(client)
+    await client.orders.writeAll(values)
     this.#history.acknowledge(sent)
   }
 
-  /** Writes several times at once, so that several appends of a writer are under way. */
-  async #burst(program: Program): Promise<void> {
+  /** Issues several writes concurrently, so that one writer has several appends in flight. */
+  async #burst(client: ClientProcess): Promise<void> {
     const writes: Promise<void>[] = []
     for (let count = this.#world.random.between(2, 6); count > 0; count--) {
-      const write = this.#writePlainly(program)
+      const write = this.#writePlainly(client)
       // An error is thrown where the promise is awaited, below.
       write.catch(() => undefined)
       writes.push(write)
-      await sleep(program.host.clock, this.#world.random.ratio())
+      await sleep(client.host.clock, this.#world.random.ratio())
     }
     await Promise.all(writes)
   }
 
-  #prepare(program: Program, transaction?: Txn): { sent: Sent[]; values: Order[] } {
+  #prepare(client: ClientProcess, transaction?: Txn): { sent: Sent[]; values: Order[] } {
     const { random } = this.#world
     const sent: Sent[] = []
     for (let count = random.between(1, 4); count > 0; count--)
       sent.push(
-        this.#history.send(`${this.#name}/${random.integer(this.#plan.keys)}`, program.name, transaction),
+        this.#history.send(`${this.#name}/${random.integer(this.#plan.keys)}`, client.name, transaction),
       )
     const values = sent.map(({ id, key }) => ({ id, key, note: 'x'.repeat(this.#drawNoteBytes()) }))
     return { sent, values }
@@ -119,16 +119,16 @@ export class ElasticWriter {
     return LARGE_BYTES
   }
 
-  async #transact(program: Program): Promise<void> {
+  async #transact(client: ClientProcess): Promise<void> {
     const { random } = this.#world
-    const transaction = await program.orders.transaction({ leaseMs: LEASE_MS })
+    const transaction = await client.orders.transaction({ leaseMs: LEASE_MS })
     const known = this.#history.begin(transaction.id)
     this.#left.push(known)
     for (let rounds = random.integer(3); rounds >= 0; rounds--) {
-      const { sent, values } = this.#prepare(program, known)
+      const { sent, values } = this.#prepare(client, known)
       await transaction.writeAll(values)
       this.#history.acknowledge(sent)
-      await sleep(program.host.clock, random.integer(150))
+      await sleep(client.host.clock, random.integer(150))
     }
     const fate = random.integer(10)
     if (fate < 6) await this.#commit(transaction, known)
@@ -148,11 +148,11 @@ export class ElasticWriter {
   }
 
   /** Commits transactions that an earlier process of this name left open. */
-  async #adopt(program: Program): Promise<void> {
+  async #adopt(client: ClientProcess): Promise<void> {
     for (const known of this.#left.splice(0)) {
       if (this.#world.random.chance(0.3)) continue
       try {
-        await this.#commit(await program.orders.openTransaction(known.id, { leaseMs: LEASE_MS }), known)
+        await this.#commit(await client.orders.openTransaction(known.id, { leaseMs: LEASE_MS }), known)
       } catch (error) {
         // The lease had run out.
         if (!isMillraceError(error) || error.code !== 'txn-aborted') throw error

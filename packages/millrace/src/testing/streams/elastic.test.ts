@@ -7,7 +7,7 @@ import type { History } from './history.ts'
 const COMMAND = { command: 'npm run sim -- elastic' }
 const SEEDS = 15
 
-test('scaling together with crashes does not lose, duplicate or reorder events, or split transactions', async () => {
+test('simulation: scaling with crashes does not lose, duplicate or reorder events, or split transactions', async () => {
   const histories: History[] = []
   for (let seed = 0; seed < SEEDS; seed++)
     histories.push((await simulate(seed, (world) => playElastic(world), COMMAND)).value)
@@ -32,7 +32,7 @@ test('scaling together with crashes does not lose, duplicate or reorder events, 
   for (const [what, times] of Object.entries(seen)) ok(times >= SEEDS / 5, `${what}: ${times}`)
 })
 
-test('the same seed gives the same run', async () => {
+test('simulation: the elastic scenario is deterministic', async () => {
   const play = (seed: string): ReturnType<typeof simulate<History>> =>
     simulate(seed, (world) => playElastic(world), COMMAND)
   const first = await play('replay')

@@ -1,8 +1,9 @@
 /**
- * One stream in a simulated world where all of this happens at once: programs write, with and without transactions, and are killed; a
- * group reads, and is reset at times, as does a reader outside of it; the stream scales, by hand and by its load, and is truncated; the
- * server is killed, loses power and has failing syncs; the network breaks. `checkHistory` checks the result. Once the faults are over,
- * all work must finish within `PATIENCE_MS`.
+ * Simulation: everything at once, on one stream. Writers, with and without transactions, are killed. A group and a
+ * direct reader consume it, and the group is sometimes reset. The stream scales manually and automatically, and is
+ * truncated. The server is killed, loses power and has failing fsyncs, and the network breaks.
+ *
+ * `checkHistory` checks safety. For liveness, all work must finish within `LIVENESS_MS` once the faults stop.
  */
 import { rejects } from 'node:assert/strict'
 import { pause, sleep } from '../../base/waiting.ts'
@@ -15,16 +16,16 @@ import type { SimNode, World } from '../sim/world.ts'
 import { closeAndCheckLeaks } from '../product/leak-check.ts'
 import { checkHistory } from './check-history.ts'
 import { connect, CrashingServer, type Planted } from '../product/crashing-server.ts'
-import { codeOf, ElasticWriter, type Order, type Program, type WriterPlan } from './elastic-writer.ts'
+import { codeOf, ElasticWriter, type Order, type ClientProcess, type WriterPlan } from './elastic-writer.ts'
 import { EXPECTED_ERRORS, type FaultKind, FAULTS, LONG_FAULTS } from './faults.ts'
 import { type EventPosition, History, type Job } from './history.ts'
 
 const ALL_FAULTS = Object.keys(FAULTS) as FaultKind[]
 const SEGMENTS_MAX = 6
-/** Borders between segments are multiples of 1 / PARTS. */
+/** Segment boundaries are multiples of 1 / PARTS. */
 const PARTS = 64
 /** The time that each remaining task may take once the faults are over. */
-const PATIENCE_MS = 180_000
+const LIVENESS_MS = 180_000
 
 /** Runs the scenario and checks its history. Resolves with the number of events. */
 export async function elastic(world: World): Promise<number> {
@@ -45,7 +46,7 @@ interface Plan extends WriterPlan {
   readonly segments: number
   readonly writers: number
   readonly readers: number
-  /** Probability that a reader of the group reads to an end, as jobs do. */
+  /** Probability that a group reader is a job: one that stops at a given end. */
   readonly jobs: number
   readonly outsider: boolean
   /** The target rate per segment; undefined for a stream without auto-scaling. */
@@ -62,7 +63,7 @@ interface Plan extends WriterPlan {
 }
 
 function draw({ random }: World): Plan {
-  // Long enough for every time-out, and no more events.
+  // A slow run outlasts every timeout without writing more events.
   const slowness = random.chance(0.08) ? 30 : 1
   return {
     slowness,
@@ -94,16 +95,16 @@ class Play {
   readonly #planted: Planted
   readonly #plan: Plan
   readonly #server: CrashingServer
-  readonly #admin: Program
+  readonly #admin: ClientProcess
   /** Kills the process on a node, by the name of the node. */
   readonly #mortal = new Map<string, () => void>()
   readonly #failed: Promise<never>
   #fail: (error: unknown) => void = () => undefined
   /** Readers of the group that are running. */
   readonly #sessions = new Set<string>()
-  /** When a reader of the group was lost last that would have gone on for ever. */
+  /** When an unbounded group reader was last lost. */
   #lostAtMs = 0
-  #lives = 0
+  #starts = 0
 
   constructor(world: World, planted: Planted) {
     this.#failed = new Promise((_, reject) => {
@@ -120,7 +121,7 @@ class Play {
     conditions.slowReaders = world.random.chance(0.2)
     const syncMs = world.random.pick([0.3, 0.3, 3])
     world.node('server').disk.delays = { readMs: 0.1, writeMs: 0.05, syncMs }
-    // A merge copies small transactions and links large ones. All are small here, so a low limit makes some of them "large".
+    // A merge copies small transactions and links large ones. All are small here, so a low limit exercises both paths.
     const mergeCopyBytesMax = world.random.pick([undefined, 300])
     this.#server = new CrashingServer(world, planted, { mergeCopyBytesMax })
     this.#admin = this.#begin('admin')
@@ -159,7 +160,7 @@ class Play {
     await this.#within('the faults', faults, plan.untilMs)
     Object.assign(this.#world.network.conditions, { breakChance: 0, refuseChance: 0, slowReaders: false })
     await this.#within('what the writers have begun', writing)
-    await this.#within('a scale or truncation under way', changing)
+    await this.#within('a scale or truncation in flight', changing)
     await this.#within('the readers to leave', reading)
     await this.#within('the transactions to end', this.#settleTransactions())
     if (this.#world.random.chance(0.5)) await this.#within('the stream to be sealed', this.#seal())
@@ -195,8 +196,8 @@ class Play {
   }
 
   async #within<T>(what: string, promise: Promise<T>, besidesMs = 0): Promise<T> {
-    const late = this.#world.sleep(PATIENCE_MS + besidesMs).then(() => {
-      throw new Error(`stuck: ${what} takes more than ${PATIENCE_MS / 1000} s without any fault`)
+    const late = this.#world.sleep(LIVENESS_MS + besidesMs).then(() => {
+      throw new Error(`stuck: ${what} takes more than ${LIVENESS_MS / 1000} s without any fault`)
     })
     late.catch(() => undefined)
     return Promise.race([promise, late, this.#failed])
@@ -209,13 +210,13 @@ class Play {
     return done
   }
 
-  #begin(name: string): Program {
+  #begin(name: string): ClientProcess {
     const node = this.#world.node(name)
     const host = node.running ? node.host : node.restart()
     const store = connect(host, this.#planted)
     const orders = store.stream<Order>('shop/orders', { key: ({ key }) => key, create: false })
     return {
-      name: `${name}/${++this.#lives}`,
+      name: `${name}/${++this.#starts}`,
       store,
       host,
       orders,
@@ -269,7 +270,7 @@ class Play {
     if (!isMillraceError(error) || !this.#expectedErrors.includes(error.code)) throw error
   }
 
-  /** Makes a call again while a fault keeps it from succeeding. */
+  /** Retries a call while it fails with an expected error. */
   async #persist<T>(call: () => Promise<T>): Promise<T> {
     for (;;) {
       try {
@@ -282,24 +283,24 @@ class Play {
   }
 
   /** Runs a process on the node of this name. Resolves with whether it was killed or ended by a fault. */
-  async #live(name: string, body: (program: Program) => Promise<void>): Promise<boolean> {
-    const program = this.#begin(name)
+  async #live(name: string, body: (client: ClientProcess) => Promise<void>): Promise<boolean> {
+    const client = this.#begin(name)
     let failed = false
-    const running = body(program).catch((error: unknown) => {
+    const running = body(client).catch((error: unknown) => {
       this.#rethrowUnlessExpected(error)
       failed = true
     })
-    const killed = await Promise.race([running.then(() => false), program.killed.then(() => true)])
+    const killed = await Promise.race([running.then(() => false), client.killed.then(() => true)])
     if (killed) return true
     this.#mortal.delete(name)
-    await program.store.close()
+    await client.store.close()
     return failed
   }
 
   async #write(name: string): Promise<void> {
     const writer = new ElasticWriter({ world: this.#world, history: this.history, plan: this.#plan, name })
     while (!this.#over) {
-      await this.#live(name, (program) => writer.write(program))
+      await this.#live(name, (client) => writer.write(client))
       await this.#world.sleep(this.#world.random.exponential(200))
     }
   }
@@ -310,17 +311,18 @@ class Play {
     while (!this.#over) {
       let session = ''
       let isJob = false
-      const killed = await this.#live(name, async (program) => {
+      const killed = await this.#live(name, async (client) => {
         const begunAtMs = this.#world.nowMs
-        session = program.name
+        session = client.name
         this.#sessions.add(session)
         isJob = random.chance(jobs)
-        const end = isJob ? await this.#drawEnd(program) : undefined
-        const reader = program.orders.group('billing').reader({ id: name, until: end?.until })
+        const end = isJob ? await this.#drawEnd(client) : undefined
+        const reader = client.orders.group('billing').reader({ id: name, until: end?.until })
         let leaving = false
-        const reading = this.#deliver(reader, program).then(() => {
-          if (end === undefined || leaving || !program.alive()) return
-          // A job leaves to others what they are reading. Of one that has just been lost, it does not know yet.
+        const reading = this.#deliver(reader, client).then(() => {
+          if (end === undefined || leaving || !client.alive()) return
+          // A job leaves other readers' segments to them, including those of a reader whose loss it has not noticed
+          // yet.
           const alone = this.#sessions.size === 1 && this.#lostAtMs < begunAtMs
           this.history.jobs.push({ ...end, session, endedAt: this.history.now(), alone })
         })
@@ -328,7 +330,7 @@ class Play {
         const onOver = (): void => over.abort()
         reading.then(onOver, onOver)
         const stayMs = Math.min(random.exponential(4000) * slowness, untilMs - this.#world.nowMs)
-        await pause(program.host.clock, stayMs, over.signal)
+        await pause(client.host.clock, stayMs, over.signal)
         leaving = true
         const code = await codeOf(
           reader.close().then(() => reading),
@@ -344,14 +346,14 @@ class Play {
   }
 
   /** Chooses where a job ends. */
-  async #drawEnd({ orders }: Program): Promise<JobEnd> {
+  async #drawEnd({ orders }: ClientProcess): Promise<JobEnd> {
     const askedAt = this.history.now()
     if (this.#world.random.chance(0.5)) return { until: 'tail', askedAt, cutAt: Number.POSITIVE_INFINITY }
     const until = await orders.cut('tail')
     return { until, askedAt, cutAt: this.history.now() }
   }
 
-  async #deliver(events: AsyncIterable<Event<Order>>, { name, host, alive }: Program): Promise<void> {
+  async #deliver(events: AsyncIterable<Event<Order>>, { name, host, alive }: ClientProcess): Promise<void> {
     const { random } = this.#world
     for await (const event of events) {
       if (!alive()) return
@@ -396,8 +398,8 @@ class Play {
     const all = topology.segments
     const first = random.integer(all.length)
     const seal = all.slice(first, first + random.between(1, 3))
-    const room = SEGMENTS_MAX - all.length + seal.length
-    const into = cutUp(this.#world, seal, random.between(1, Math.max(Math.min(3, room), 1)))
+    const capacity = SEGMENTS_MAX - all.length + seal.length
+    const into = cutUp(this.#world, seal, random.between(1, Math.max(Math.min(3, capacity), 1)))
     const scaling = this.#admin.orders.scale({ seal: seal.map(({ id }) => id), into })
     const again = random.chance(0.1) ? this.#admin.orders.scale(random.between(1, SEGMENTS_MAX)) : undefined
     await codeOf(scaling, ['segment-not-open', ...this.#expectedErrors])

@@ -1,4 +1,4 @@
-/** What servers and clients meet on real machines besides crashes. Each fault lasts a while, and ends without help. */
+/** Faults other than crashes that occur on real machines. Each lasts for a while and then clears by itself. */
 import type { ErrorCode } from '../../client/errors.ts'
 import { uuidOfLongs } from '../../protocol/uuid.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
@@ -24,19 +24,19 @@ export type FaultKind =
 interface FaultContext {
   readonly world: World
   readonly server: CrashingServer
-  /** Segments that a hostile client asks for. */
+  /** The segment that a hostile client requests. */
   readonly segment: string
   readonly forMs: number
-  /** Called with the name of a client whose group may soon take it for dead. */
+  /** Called with the name of a client that its group may soon consider dead. */
   readonly onSilent: (client: string) => void
 }
 
-/** Readers stop without an answer for 4 s, and others take over after 7 s. */
+/** A reader stops after 4 s without a response, and others take over after 7 s. */
 const SILENT_MS = 5000
 
 /** Requests that a hostile client sends at once. */
 const REQUESTS = 2000
-/** Calls that can find no room on the volume. */
+/** Calls that can fail with ENOSPC. */
 const TAKES_SPACE: readonly DiskAction[] = [
   'open',
   'write',
@@ -50,7 +50,7 @@ const TAKES_SPACE: readonly DiskAction[] = [
 const TAKES_DESCRIPTOR: readonly DiskAction[] = ['open', 'list', 'sync-directory']
 
 export const FAULTS: Readonly<Record<FaultKind, (context: FaultContext) => Promise<void>>> = {
-  /** The volume fills up, and gets room again. */
+  /** The volume fills up, then has free space again. */
   fullVolume: ({ world, server, forMs }) =>
     server.withDiskFault(async (disk) => {
       disk.copyOnWrite = world.random.chance(0.3)
@@ -60,7 +60,7 @@ export const FAULTS: Readonly<Record<FaultKind, (context: FaultContext) => Promi
       disk.copyOnWrite = false
     }),
 
-  /** Other programs take and free the last room, so any call may fail and the next one succeed. */
+  /** Other processes take and release the last free space, so any call may fail and the next succeed. */
   scarceSpace: ({ world, server, forMs }) =>
     server.withDiskFault(async (disk) => {
       const action = world.random.pick(TAKES_SPACE)
@@ -69,7 +69,7 @@ export const FAULTS: Readonly<Record<FaultKind, (context: FaultContext) => Promi
       end()
     }),
 
-  /** The server may open no more files, and accepts no connections. */
+  /** The server runs out of file descriptors, so it can neither open files nor accept connections. */
   manyOpenFiles: ({ world, server, forMs }) =>
     server.withDiskFault(async (disk) => {
       const { conditions } = world.network
@@ -81,7 +81,7 @@ export const FAULTS: Readonly<Record<FaultKind, (context: FaultContext) => Promi
       conditions.refuseChance = refuseChance
     }),
 
-  /** The directory of the log cannot be synced. */
+  /** An fsync of the log directory fails. */
   unsyncedDirectory: ({ world, server, forMs }) =>
     server.withDiskFault(async (disk) => {
       const end = disk.inject({ action: 'sync-directory', times: 1 })
@@ -89,12 +89,12 @@ export const FAULTS: Readonly<Record<FaultKind, (context: FaultContext) => Promi
       end()
     }),
 
-  /** Somebody puts an empty folder in the context of the server's, and later puts that back. */
+  /** An operator replaces the data directory with an empty one, and later restores it. */
   replacedDirectory: ({ server, forMs }) => server.replaceDirectory(forMs),
 
   quarantineContainer: ({ server, forMs }) => server.quarantineContainer(forMs),
 
-  /** A machine sleeps: its monotonic clock stands still. */
+  /** A machine is suspended, which stops its monotonic clock. */
   sleepingMachine: async (context) => {
     const node = context.world.random.pick(context.world.nodes)
     node.pause({ asleep: true })
@@ -102,7 +102,7 @@ export const FAULTS: Readonly<Record<FaultKind, (context: FaultContext) => Promi
     node.resume()
   },
 
-  /** One machine hears nothing from the server, or the server nothing from it, and no connection closes. */
+  /** A one-way partition between a client and the server. No connection closes. */
   silentNetwork: async (context) => {
     const { world } = context
     const client = world.random.pick(world.nodes.filter(({ name }) => name !== 'server')).name
@@ -114,7 +114,7 @@ export const FAULTS: Readonly<Record<FaultKind, (context: FaultContext) => Promi
     if (world.random.chance(0.3)) network.breakConnections(client)
   },
 
-  /** A program computes for seconds again and again, and lets nothing else run meanwhile. */
+  /** A process repeatedly blocks its event loop for seconds. */
   busyProcess: async ({ world, forMs }) => {
     const node = world.random.pick(world.nodes)
     const stretchMs = Math.min(forMs / 5, 10_000)
@@ -131,7 +131,7 @@ export const FAULTS: Readonly<Record<FaultKind, (context: FaultContext) => Promi
       const client = await WireClient.connect(attacker.host.network, SEGMENT_STORE)
       harm(client, segment)
     } catch {
-      // The server is down or turned it away.
+      // The server is down or refused the connection.
     }
     await world.sleep(forMs)
     attacker.crash()
@@ -139,16 +139,16 @@ export const FAULTS: Readonly<Record<FaultKind, (context: FaultContext) => Promi
   },
 }
 
-/** Only these differ when they last for minutes. */
+/** The faults that behave differently when they last for minutes. */
 export const LONG_FAULTS: readonly FaultKind[] = ['sleepingMachine', 'silentNetwork', 'busyProcess']
 
-/** What clients may be told because of a fault, besides what they are always told. */
+/** Additional error codes that clients may get during each fault. */
 export const EXPECTED_ERRORS: Readonly<Partial<Record<FaultKind, readonly ErrorCode[]>>> = {
   fullVolume: ['disk-full'],
   scarceSpace: ['disk-full'],
   manyOpenFiles: ['disk-full'],
   quarantineContainer: ['data-loss'],
-  // A program that is silent for longer than the lease of its transaction loses it.
+  // A client that is unresponsive for longer than its transaction's lease loses the transaction.
   sleepingMachine: ['txn-aborted'],
   silentNetwork: ['txn-aborted'],
   busyProcess: ['txn-aborted'],

@@ -10,12 +10,12 @@ import type { World } from '../sim/world.ts'
 import { forgetting } from './forgetting.ts'
 import { keyOf, Received } from './numbers.ts'
 
-test('whoever begins at an old place while the stream forgets gets no event twice, and misses only what was truncated away', async () => {
+test('simulation: a reader starting at an old position while history is pruned gets no duplicates and misses only truncated events', async () => {
   for (let seed = 28; seed < 40; seed++)
     await simulate(seed, forgetting, { command: 'npm run sim -- forgetting' })
 })
 
-test('a group that begins at a forgotten segment and at the end of a known one does not read that again', async () => {
+test('group: does not reread a finished segment when it also starts at a forgotten one', async () => {
   await simulate(1, async (world) => {
     const server = new CrashingServer(world, {}, SHORT_HISTORY)
     await server.start()
@@ -38,7 +38,7 @@ test('a group that begins at a forgotten segment and at the end of a known one d
   })
 })
 
-test('a checkpoint is behind a finished segment although the group leaves a forgotten one before it is complete', async () => {
+test('group: a checkpoint stays after a finished segment if the group leaves a forgotten one before it completes', async () => {
   await simulate(1, async (world) => {
     const server = new CrashingServer(world, {}, SHORT_HISTORY)
     await server.start()
@@ -72,7 +72,7 @@ test('a checkpoint is behind a finished segment although the group leaves a forg
   })
 })
 
-test('a group takes checkpoints although the first epoch cannot be read', async () => {
+test('group: takes checkpoints when the first epoch cannot be read', async () => {
   await simulate(1, async (world) => {
     const server = new CrashingServer(world)
     await server.start()

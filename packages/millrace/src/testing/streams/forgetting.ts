@@ -1,6 +1,7 @@
 /**
- * Programs begin at old places of a stream, in all ways that there are. Each has got some of the controller's answers when the stream forgets much of its
- * past. They get no event twice or out of order, and miss only what was truncated away.
+ * Simulation: readers start at old positions, through every API that allows it. The stream prunes much of its history
+ * while each is partway through its controller lookups. They must get no duplicates or reordering, and miss only
+ * truncated events.
  */
 import { ok } from 'node:assert/strict'
 import { deferred } from '../../base/deferred.ts'
@@ -41,7 +42,7 @@ export async function forgetting(world: World): Promise<number> {
   const orders = stores[0]!.stream<number>(NAME, { key: keyOf })
   const written = await writeAndScale(world, orders, ROUNDS)
   const forgotten = deferred<void>()
-  /** Reads a little, and returns how the program goes on. */
+  /** Reads a few events. Returns a function that reads the rest. */
   const begin = async (name: string): Promise<() => Promise<Received>> => {
     let answersLeft = Infinity
     const after = (): Promise<void> | undefined => (--answersLeft === 0 ? forgotten.promise : undefined)
@@ -67,7 +68,7 @@ export async function forgetting(world: World): Promise<number> {
     await gone.take(reader, count)
     await orders.truncate(reader.cut())
   }
-  // A stream forgets with the truncation after the one that has passed its segments.
+  // Truncated segments are forgotten only at the following truncation.
   await truncate(random.between(40, 140))
   const forget = async (): Promise<void> => {
     await world.sleep(2000)

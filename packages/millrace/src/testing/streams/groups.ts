@@ -1,8 +1,10 @@
 /**
- * Readers of one group join, leave, are busy, pause and are killed, while the stream scales, the server crashes, and the network breaks at times.
- * A killed reader comes back under its old id or a new one; in the second case its segments wait until the others take them over.
- * The group must get every event, those of a key in order. If every reader could close, no event comes twice; a killed reader repeats at
- * most what it had not recorded.
+ * Simulation: the readers of one group join, leave, block, pause and are killed, while the stream scales, the server
+ * crashes and the network breaks. A killed reader returns under its old id or a new one. With a new id, its segments
+ * wait until the others take them over.
+ *
+ * The group must deliver every event, in order per key. If every reader closed cleanly, there are no duplicates. After
+ * a kill, only uncommitted events are redelivered.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { sleep } from '../../base/waiting.ts'
@@ -41,9 +43,9 @@ interface Play {
   readonly dies: boolean
   /** Whether readers are paused. */
   readonly pauses: boolean
-  /** For how long programs compute for an event, on average, without letting anything else in their process run. */
+  /** Mean time for which processing an event blocks the event loop. */
   readonly computeMs: number
-  /** How long they have computed each time. */
+  /** The duration of each such block. */
   readonly computedMs: number[]
   readonly scales: boolean
   /** Whether the server crashes. */
@@ -179,7 +181,7 @@ async function consume(play: Play, name: string): Promise<void> {
   }
 }
 
-/** After a pause of this length other readers may have taken over: the last sign of life may be older than the pause. */
+/** After a pause this long, other readers may have taken over: the last heartbeat can predate the pause. */
 const DEAD_MS = 4000
 
 async function pause({ world, crashing, lossesMs }: Play, node: SimNode): Promise<void> {
@@ -213,10 +215,10 @@ async function read(
 ): Promise<void> {
   const clock = process?.node.host.clock
   for await (const event of reader) {
-    // The code of a killed process still runs in this one, and must ignore what it gets.
+    // A killed process's code keeps running in the test process, and must ignore what it gets.
     if (process?.killed === true) return
     deliveries.push({ name: nameOf(event.value), atMs: world.nowMs })
-    // Acknowledged at once, since the reader may be closed at any time.
+    // Acknowledge immediately, since the reader may be closed at any time.
     event.ack()
     if (computeMs > 0 && process !== undefined) {
       const forMs = world.random.exponential(computeMs)
@@ -236,7 +238,7 @@ async function drain(play: Play, orders: Stream<Order>): Promise<void> {
 /** Readers record their positions every 5 s. After a power cut of the server it takes them up to 5 s to notice it. */
 const UNRECORDED_MS_MAX = 6000
 const UNRECORDED_MS_MAX_CRASHING = 30_000
-/** A timer and two answers of the server: each waits while the program computes. */
+/** A commit takes a timer and two server responses, each of which a blocked event loop delays. */
 const RECORDING_STEPS = 3
 
 function check({ crashing, deliveries, lossesMs, computedMs }: Play, written: readonly Order[]): void {

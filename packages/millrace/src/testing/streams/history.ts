@@ -1,6 +1,6 @@
 /**
- * Everything that the programs of a simulation did and read, recorded for `checkHistory`. All times (`...At`, `at`) are counts, since
- * several things can happen at the same simulated time.
+ * The history of a simulation: everything that its clients wrote and read, recorded for `checkHistory`. All times
+ * (`at`, `...At`) are logical, because several things can happen at the same simulated time.
  */
 import type { FaultKind } from './faults.ts'
 import type { TransactionStatus } from '../../client/transaction/calls.ts'
@@ -47,7 +47,7 @@ export interface Loss {
   readonly session: string
 }
 
-/** A reader of the group that came to the end of what it was asked to read. */
+/** A bounded group reader that reached its end. */
 export interface Job {
   readonly session: string
   /** When it was started: what was durable then lies before its end. */

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
 import { lateAnswers } from './late-answers.ts'
 
-test('readers who hear late what has become of their stream get no event twice, and miss only what is gone', async () => {
+test('simulation: readers with delayed controller responses get no duplicates and miss only deleted events', async () => {
   let written = 0
   for (let seed = 0; seed < 16; seed++)
     written += (await simulate(seed, lateAnswers, { command: 'npm run sim -- late' })).value

@@ -1,7 +1,8 @@
 /**
- * The readers of a group come and go while their stream scales, is truncated, or deleted and created again. Single calls to the controller, or their
- * answers, come seconds late, so each reader knows of another moment. Nobody gets an event twice or out of order, or misses one that is not gone: nor
- * does a reader that begins at a checkpoint of the group.
+ * Simulation: the readers of a group join and leave while their stream scales, is truncated, or is deleted and
+ * recreated. Some controller requests and responses are delayed by seconds, so each reader has a different view of the
+ * stream. No reader may get duplicates or reordering, or miss an event that still exists, even if it starts at a group
+ * checkpoint.
  */
 import { ok } from 'node:assert/strict'
 import { isMillraceError } from '../../client/errors.ts'
@@ -26,11 +27,11 @@ const END_MS_MAX = 600_000
 interface Story {
   readonly world: World
   readonly byGroup: Received
-  /** So many events are acknowledged. */
+  /** Number of acknowledged events. */
   written: number
   /** Events that were truncated away or deleted, or are about to be. */
   readonly gone: Set<number>
-  /** The last stream of the name is sealed. */
+  /** Set when the final incarnation of the stream is sealed. */
   isOver: boolean
 }
 
@@ -141,7 +142,7 @@ function delaySome(world: World): Planted {
   return aroundCalls({ before: delay, after: delay })
 }
 
-/** A program that is busy with an event keeps its reader in that segment. */
+/** Simulates slow processing, which keeps the reader in its current segment. */
 async function* pauseAtTimes<T>(world: World, events: AsyncIterable<T>): AsyncGenerator<T> {
   for await (const event of events) {
     yield event

@@ -1,6 +1,6 @@
 /**
- * Calls to the controller over a connection that falls silent. The client gives it up after 10 s, as gRPC does, and sends the call
- * again on a new one. The request or its answer was only late: what the client gave up still arrives.
+ * Controller calls over an unresponsive connection. The client abandons it after 10 s, as gRPC does, and retries on a
+ * new one. The original request or response was only delayed, and still arrives.
  */
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
@@ -22,8 +22,8 @@ const PATIENCE_MS = 10_000
 const LATE_MS_MAX = 60_000
 
 /**
- * `delayOf` returns how late a request arrives; undefined if the connection is sound. The network can deliver it `by` another connection than
- * the program's, which ends with the program.
+ * `delayOf` returns the delay of a request, or undefined if the connection is healthy. `by` delivers the request over
+ * another connection, so that it can arrive after its client has exited.
  */
 function silentAtTimes(
   world: World,
@@ -58,7 +58,7 @@ function openOrders(world: World, name: string, planted?: Planted): Stream<strin
   return store.stream<string>('shop/orders', { key: null, create: false })
 }
 
-test('a request that arrives after its repetition undoes no later change', async () => {
+test('late calls: a request that arrives after its retry does not undo a later change', async () => {
   for (let seed = 0; seed < 5; seed++)
     await simulate(seed, async (world) => {
       const { random } = world
@@ -86,7 +86,7 @@ test('a request that arrives after its repetition undoes no later change', async
     })
 })
 
-test('a deletion that is repeated since its answer was lost spares the stream that another program has created since', async () => {
+test('late calls: a retried deletion spares a stream that another client has since created', async () => {
   for (const restarts of [false, true])
     await simulate('new stream', async (world) => {
       const server = new CrashingServer(world)
@@ -108,7 +108,7 @@ test('a deletion that is repeated since its answer was lost spares the stream th
     })
 })
 
-test('a call that is repeated since its answer was lost knows of its success, also after a restart and the next change', async () => {
+test('late calls: a retry after a lost response reports success, even after a restart and a later change', async () => {
   const halves = [
     { low: 0, high: 0.5 },
     { low: 0.5, high: 1 },
@@ -135,7 +135,7 @@ test('a call that is repeated since its answer was lost knows of its success, al
     })
 })
 
-test('a sealed stream refuses a truncation that would delete something', async () => {
+test('truncation: a sealed stream refuses one that would delete events', async () => {
   await simulate('sealed', async (world) => {
     await new CrashingServer(world).start()
     const orders = openOrders(world, 'a')
@@ -152,7 +152,7 @@ test('a sealed stream refuses a truncation that would delete something', async (
   })
 })
 
-test('what a program that has ended had sent to a stream spares the one that another program has created since', async () => {
+test('late calls: requests of an exited client spare a stream that another client has since created', async () => {
   const calls: readonly ((orders: Stream<string>) => Promise<void>)[] = [
     (orders) => orders.delete(),
     (orders) => orders.seal(),
@@ -188,7 +188,7 @@ test('what a program that has ended had sent to a stream spares the one that ano
     })
 })
 
-test('a transaction outlasts a connection that falls silent, however short its lease', async () => {
+test('late calls: a transaction survives an unresponsive connection, however short its lease', async () => {
   await simulate('short lease', async (world) => {
     await new CrashingServer(world).start()
     let silentUntilMs = 0
@@ -204,7 +204,7 @@ test('a transaction outlasts a connection that falls silent, however short its l
   })
 })
 
-test('late calls do no harm to streams that scale, are truncated and take transactions, while the server crashes', async () => {
+test('simulation: late calls do not harm streams under scaling, truncation, transactions and crashes', async () => {
   for (let seed = 0; seed < 8; seed++)
     await simulate(seed, (world) => playElastic(world, silentByChance(world, 0.05)))
 })

@@ -12,7 +12,7 @@ const SEGMENTS_MAX = 5
 /** The events are numbered in the order in which they are written. */
 export const keyOf = (number: number): string => String(number % KEYS)
 
-/** What a reader, or the readers of a group, have got. */
+/** The events that a reader, or the readers of a group, have received. */
 export class Received {
   readonly #name: string
   readonly #numbers = new Set<number>()
@@ -74,7 +74,7 @@ export async function writeAndScale(world: World, orders: Stream<number>, rounds
   return written
 }
 
-/** Mostly the last keys, so that the segments of others outlast many epochs. */
+/** Mostly scales the last key range, so that other segments outlast many epochs. */
 export async function scaleSome({ random }: World, orders: Stream<number>): Promise<void> {
   for (let left = random.between(1, 4); left > 0; left--) {
     const { segments } = (await orders.info()).topology

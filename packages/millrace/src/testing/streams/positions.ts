@@ -1,6 +1,7 @@
 /**
- * A group reads the segments of a stream in any order and leaves checkpoints, many of them amid a merge. A program reads from each, or from the head
- * after a truncation there, while it hears late where some segments are. Wherever it stops, its cut leads to exactly the events that it has not had.
+ * Simulation: a group reads a stream's segments in random order and takes checkpoints, many of them during a merge. A
+ * reader starts at each checkpoint, or at the head after a truncation there, while some of its controller responses are
+ * delayed. Wherever it stops, its cut must resume at exactly the unread events.
  */
 import { strictEqual } from 'node:assert/strict'
 import type { GroupSegment } from '../../client/group/handout.ts'
@@ -26,7 +27,7 @@ export async function positions(world: World): Promise<number> {
   const done = new Received('The group')
   for (let step = 0; done.numbers.size < written; step++) {
     await finishOne(world, orders, done)
-    // A new one, which does not know yet where the segments are.
+    // A new client, with no cached segment locations.
     stores.push(connect(world.node(`program-${step}`).host, aroundCalls({ after })))
     const checkpoint = (await group.checkpoint()).cuts[NAME]!
     const from = random.chance(0.5) ? checkpoint : await orders.truncate(checkpoint).then(() => 'head')

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
 import { retention } from './retention.ts'
 
-test('retention deletes what is beyond its limits and nothing else, whatever happens to the stream, its server and the clock', async () => {
+test('simulation: retention deletes only what exceeds its limits, under scaling, crashes and clock steps', async () => {
   let sent = 0
   for (let seed = 0; seed < 4; seed++)
     sent += (await simulate(seed, retention, { command: 'npm run sim -- retention' })).value

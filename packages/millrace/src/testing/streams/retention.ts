@@ -1,7 +1,7 @@
 /**
- * A stream with a retention policy is written to, with and without transactions, while it scales, its server crashes, the clock jumps and
- * a subscriber falls behind or begins again. Nothing may be deleted that the policy keeps, the stream has to come within its limits, and a
- * reader that keeps up misses nothing.
+ * Simulation: a stream with a retention policy is written to, with and without transactions, while it scales, its
+ * server crashes, the clock steps, and a subscriber lags or is reset. Nothing that the policy retains may be deleted,
+ * the stream must converge to its limits, and a reader that keeps up must miss nothing.
  */
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import type { Diagnostic } from '../../client/diagnostics.ts'
@@ -18,7 +18,7 @@ import { connect, CONTROLLER, CrashingServer } from '../product/crashing-server.
 const NAME = 'shop/orders'
 const EVENT_BYTES = 500
 const DAY_MS = 86_400_000
-/** After the last fault a stream is within its limits by then: 10 s, and a server that has failed tries again after a while. */
+/** Time for a stream to get within its limits after the last fault: 10 s, plus the server's retry delay. */
 const CALM_MS = 30_000
 
 interface Order {
@@ -123,7 +123,7 @@ async function disturb(play: Play): Promise<void> {
   }
 }
 
-/** A group whose program says now and then what need no longer be kept for it. */
+/** A subscriber that periodically releases the events it no longer needs. */
 async function release({ world, orders, untilMs }: Play): Promise<void> {
   const group = orders.group('slow', { keeps: 'unreleased' })
   // The first reader creates the group.
@@ -135,7 +135,7 @@ async function release({ world, orders, untilMs }: Play): Promise<void> {
   }
 }
 
-/** A group that reads slowly and begins again at times, while what it has read before is still being reported. */
+/** A slow subscriber that is sometimes reset while its earlier position is still being reported. */
 async function readAgain({ world, orders, retention: policy, untilMs }: Play): Promise<void> {
   const { random } = world
   const { host } = world.node('reader')
@@ -161,7 +161,7 @@ async function readAgain({ world, orders, retention: policy, untilMs }: Play): P
     await world.sleep(random.exponential(300))
     await group.reset('head')
   }
-  // What was acknowledged during a reset is in vain, and the reader says so.
+  // Acknowledgements made during a reset are discarded, and `close` reports that.
   await reader.close().catch((error: unknown) => {
     ok(isMillraceError(error) && error.code === 'unavailable', String(error))
   })

@@ -11,8 +11,8 @@ import type { SimNode, World } from '../sim/world.ts'
 /** The simulated clock of a {@link TestStore}. */
 export interface TestClock {
   /**
-   * Advances simulated time without waiting in real time. Leases expire, auto-scaling and retention run, and the readers
-   * of a group see each other's changes. Resolves when all work that became due has finished.
+   * Advances simulated time without waiting in real time. Leases expire, auto-scaling and retention run, and the
+   * readers of a group see each other's changes. Resolves when all work that became due has finished.
    *
    * @param ms Milliseconds; finite and not negative.
    * @throws `MillraceError` with code `invalid-argument` for any other value.

@@ -5,17 +5,17 @@ import type { World } from '../sim/world.ts'
 import { bursts } from './bursts.ts'
 import { fitsOnDisk, MB, openOn, streamOf } from './filling.ts'
 
-/** In each of them a group once could not read on, since half a copy of a file had used up the reserve. */
+/** Regression seeds: a half-copied file used up the reserve, and a group could not keep reading. */
 const SEEDS = [70, 102, 110, 122, 5035, 5078]
 
-test('whatever is asked of a full volume at once, a group reads on, a stream can be deleted, and every answer is true', async () => {
+test('full disk: under any burst of requests, groups keep reading, a stream can be deleted, and every response is accurate', async () => {
   for (const seed of SEEDS)
     await simulate(seed, (world) =>
       bursts(world, { volumeBytes: world.random.between(16, 40) * MB, eventBytes: 50_000 }),
     )
 })
 
-test('streams with many tags that are created at once leave room to delete something, also on a volume that was not full, or that another program has filled', async () => {
+test('full disk: creating many heavily tagged streams at once leaves space for a deletion, however the volume filled up', async () => {
   const tags = Object.fromEntries(Array.from({ length: 100 }, (_, nth) => [`${nth}`, 't'.repeat(200)]))
   const play = async (world: World, capacityBytes: number, takenBytes: number): Promise<void> => {
     const node = world.node('server')

@@ -1,6 +1,7 @@
 /**
- * Programs ask a server for many things at once while its volume is full, or nearly so, and the process is killed or loses power among them. Whatever was
- * asked for, a group reads on, a stream can be deleted, and with the room of that stream every call ends. What a call has reported is true.
+ * Simulation: clients send bursts of concurrent requests to a server whose volume is full or nearly full, and the
+ * server is killed or loses power in between. A group must keep reading, a stream must be deletable, and the space it
+ * frees must let every call finish. Every reported outcome must be accurate.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
@@ -13,7 +14,7 @@ const STREAMS = 6
 
 interface Sizes {
   readonly volumeBytes: number
-  /** Of those that fill it. With the size varies how much of each file they leave unused. */
+  /** Size of the events that fill the volume. It determines how much of each file stays unused. */
   readonly eventBytes: number
 }
 
@@ -44,7 +45,7 @@ export async function bursts(
   for (let nth = 0; nth < STREAMS; nth++)
     await keyed(store, `shared${nth}`).create({ scaling: { segments: segmentsLeast } })
 
-  /** Whether each must be there in the end. Of the others nobody was told. */
+  /** Whether each event must exist at the end. The outcome of the others was never reported. */
   const events = new Map<string, boolean>()
   const streams = new Map<string, boolean>()
   const note = async (told: Map<string, boolean>, name: string, call: Promise<unknown>): Promise<void> => {
@@ -118,7 +119,7 @@ export async function bursts(
       continue
     }
     node.crash({ power: random.chance(0.5) })
-    // What a power cut brings back has its room on a real volume.
+    // On a real volume, files that a power cut restores still own their space.
     node.disk.capacityBytes = Math.max(node.disk.capacityBytes, node.disk.usedBytes)
     ;({ server, store } = await openOn(node, node.restart()))
     open = []

@@ -35,12 +35,12 @@ export async function fill(stream: Stream<string>, eventBytes: number): Promise<
   return written
 }
 
-/** Also fills what is left for small events, and what is free only once checkpoints and compaction have removed files. */
+/** Also fills the space left for small events, and space that checkpoints and compaction free later. */
 export async function fillCompletely(world: World, stream: Stream<string>): Promise<void> {
   while ((await fill(stream, 50_000)) + (await fill(stream, 10)) > 0) await world.sleep(5000)
 }
 
-/** A single refusal may pass: while a file is emptied, its copy comes first. */
+/** Repeats `ask` until it is refused twice. One refusal can be transient, while compaction holds an extra copy. */
 export async function untilRefused(world: World, ask: () => Promise<boolean>): Promise<void> {
   do {
     while (await ask());

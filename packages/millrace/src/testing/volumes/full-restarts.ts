@@ -1,13 +1,14 @@
 /**
- * Somebody fills the volume of a busy store to the last byte, or nearly so, and its process is killed or loses power, again and again. Every start
- * must succeed, without any help: streams that cannot be read cannot be deleted either.
+ * Simulation: another process fills the volume of a busy store, completely or nearly, and the store is repeatedly
+ * killed or loses power. Every restart must succeed unaided, because a store that does not start cannot delete streams
+ * either.
  */
 import { openSegmentStore } from '../../segment-store/open-store.ts'
 import type { World } from '../sim/world.ts'
 import { appendTo } from '../stores/segments.ts'
 
 const KB = 1024
-const LIVES = 6
+const RESTARTS = 6
 const STEPS = 150
 const NAME = 'events'
 
@@ -26,7 +27,7 @@ export async function fullRestarts(world: World): Promise<number> {
   disk.copyOnWrite = random.chance(0.5)
   const eventBytes = random.pick([100, 5000, 50_000])
   let events = 0
-  for (let life = 0; life < LIVES; life++) {
+  for (let restart = 0; restart < RESTARTS; restart++) {
     const fullAt = random.integer(STEPS)
     for (let step = 0; step < STEPS; step++) {
       if (step === fullAt)
@@ -37,7 +38,7 @@ export async function fullRestarts(world: World): Promise<number> {
     }
     if (random.chance(0.3)) await world.sleep(random.integer(3000))
     node.crash({ power: random.chance(0.5) })
-    // What a power cut brings back has its room on a real volume: until it is durably gone, nobody else gets that.
+    // On a real volume, files that a power cut restores still own their space: it is freed only by a durable unlink.
     disk.capacityBytes = Math.max(disk.capacityBytes, disk.usedBytes)
     store = await openSegmentStore({ host: node.restart(), ...options })
     if (!random.chance(0.4)) continue

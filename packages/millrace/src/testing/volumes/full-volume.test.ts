@@ -26,7 +26,7 @@ import {
   untilRefused,
 } from './filling.ts'
 
-test('on a full disk streams can be truncated, sealed and deleted, and groups read on', async () => {
+test('full disk: streams can be truncated, sealed and deleted, and groups keep reading', async () => {
   await simulate('full disk', async (world) => {
     const node = world.node('server')
     const { server, store } = await openOn(node)
@@ -51,7 +51,7 @@ test('on a full disk streams can be truncated, sealed and deleted, and groups re
   })
 })
 
-test('on a full disk a group reads on for longer than the reserve has room for what it stores', async () => {
+test('full disk: a group keeps reading after its state updates have exceeded the size of the reserve', async () => {
   await simulate('long read', async (world) => {
     const node = world.node('server')
     const { server, store } = await openOn(node)
@@ -76,7 +76,7 @@ test('on a full disk a group reads on for longer than the reserve has room for w
   })
 })
 
-test('a full volume gets room again when streams cross their limits', async () => {
+test('full disk: retention frees space when streams exceed their limits', async () => {
   for (const retention of [{ bytes: 300_000 }, { ageMs: 30_000 }])
     await simulate(`retention ${JSON.stringify(retention)}`, async (world) => {
       const node = world.node('server')
@@ -99,7 +99,7 @@ test('a full volume gets room again when streams cross their limits', async () =
     })
 })
 
-test('a reader of a group outlasts a time in which the store can write nothing at all', async () => {
+test('full disk: a group reader survives a period in which nothing can be written', async () => {
   await simulate('no writes', async (world) => {
     const node = world.node('server')
     const { server, store } = await openOn(node)
@@ -124,7 +124,7 @@ test('a reader of a group outlasts a time in which the store can write nothing a
   })
 })
 
-test('whatever a client stores on a full disk, large or small, streams can still be truncated', async () => {
+test('full disk: streams can be truncated whatever a client tries to store', async () => {
   for (const bytes of [4 * MB, 5000])
     await simulate(`greedy client ${bytes}`, async (world) => {
       const node = world.node('server')
@@ -168,7 +168,7 @@ test('whatever a client stores on a full disk, large or small, streams can still
     })
 })
 
-test('clients that repeat a truncation as fast as they can leave a full disk room to delete', async () => {
+test('full disk: a flood of repeated truncations leaves space for a deletion', async () => {
   await simulate(
     'flood',
     async (world) => {
@@ -203,7 +203,7 @@ test('clients that repeat a truncation as fast as they can leave a full disk roo
   )
 })
 
-test('whatever clients ask the controller for on a full disk, groups read on and streams can be deleted', async () => {
+test('full disk: groups keep reading and streams can be deleted whatever clients ask of the controller', async () => {
   const AT_ONCE = 100
   const cut = (length: number): Map<bigint, number> =>
     new Map(Array.from({ length }, (_, n) => [BigInt(n), n]))
@@ -261,7 +261,7 @@ test('whatever clients ask the controller for on a full disk, groups read on and
     })
 })
 
-test('on a full disk that takes no more groups, one that holds back retention can still release its events', async () => {
+test('full disk: a group that holds back retention can release events when new groups are refused', async () => {
   await simulate('release', async (world) => {
     const node = world.node('server')
     const { server, store } = await openOn(node)
@@ -287,7 +287,7 @@ test('on a full disk that takes no more groups, one that holds back retention ca
   })
 })
 
-test('a reset that is recorded on a full disk, but too large to be carried out, is not called refused', async () => {
+test('full disk: a reset that is recorded but too large to apply is not reported as refused', async () => {
   await simulate('wide reset', async (world) => {
     const node = world.node('server')
     const { server, store } = await openOn(node)
@@ -309,7 +309,7 @@ test('a reset that is recorded on a full disk, but too large to be carried out, 
   })
 })
 
-test('wide streams that are created at once on a volume that is nearly full leave room to truncate', async () => {
+test('full disk: concurrently created wide streams leave space for a truncation', async () => {
   await simulate(
     'nearly full',
     async (world) => {
@@ -342,7 +342,7 @@ test('wide streams that are created at once on a volume that is nearly full leav
   )
 })
 
-test('on a full disk a commit across a scale goes through, unless it needs so many segments that groups could not read on', async () => {
+test('full disk: a commit across a scale succeeds unless its segments would take the space that groups need', async () => {
   for (const [segments, status] of [
     [10, 'committed'],
     [1000, 'committing'],
@@ -371,7 +371,7 @@ test('on a full disk a commit across a scale goes through, unless it needs so ma
     })
 })
 
-test('on a full disk, a hundred streams with large records can be deleted at once, and thousands of transactions are not taken at once', async () => {
+test('full disk: accepts a hundred concurrent deletions of large streams, but not thousands of transactions', async () => {
   await simulate(
     'at once',
     async (world) => {
@@ -402,7 +402,7 @@ test('on a full disk, a hundred streams with large records can be deleted at onc
   )
 })
 
-test('an event larger than the files of the log is stored while these are sparse', async () => {
+test('sparse log: stores an event larger than a log file', async () => {
   await simulate('sparse', async (world) => {
     const { server, store } = await openOn(world.node('server'))
     const stream = streamOf(store, 'orders')
@@ -413,7 +413,7 @@ test('an event larger than the files of the log is stored while these are sparse
   })
 })
 
-test('an event that has no room is refused at once, and its stream can still be truncated', async () => {
+test('full disk: an event that does not fit is refused immediately, and its stream can still be truncated', async () => {
   await simulate('large events', async (world) => {
     const node = world.node('server')
     const { server, store } = await openOn(node)
@@ -430,7 +430,7 @@ test('an event that has no room is refused at once, and its stream can still be 
   })
 })
 
-test('a stream that scales while the disk fills up can be read, truncated and scaled on, also after a restart', async () => {
+test('full disk: a stream that was scaling can still be read, truncated and scaled, even after a restart', async () => {
   for (let seed = 0; seed < 8; seed++)
     await simulate(`scale ${seed}`, async (world) => {
       const { random } = world
@@ -465,7 +465,7 @@ test('a stream that scales while the disk fills up can be read, truncated and sc
     })
 })
 
-test('no event is refused that is stored, while the disk fills up', async () => {
+test('full disk: a refused event is never stored', async () => {
   for (let seed = 0; seed < 10; seed++)
     await simulate(`refused ${seed}`, async (world) => {
       const node = world.node('server')
@@ -493,7 +493,7 @@ test('no event is refused that is stored, while the disk fills up', async () => 
     })
 })
 
-test('a server closes although its full volume does not even let it shorten the reserve', async () => {
+test('full disk: a server closes even if it cannot shrink the reserve', async () => {
   for (const action of ['truncate', 'open'] as const)
     await simulate(action, async (world) => {
       const node = world.node('server')
@@ -510,7 +510,7 @@ test('a server closes although its full volume does not even let it shorten the 
     })
 })
 
-test('many values of which only some find room are counted, and nobody is told to write all of them again', async () => {
+test('full disk: a partly stored batch reports its count, and does not advise rewriting everything', async () => {
   await simulate('partly', async (world) => {
     const node = world.node('server')
     const { server, store } = await openOn(node)
@@ -528,7 +528,7 @@ test('many values of which only some find room are counted, and nobody is told t
   })
 })
 
-test('a transaction that lacks an event for want of room cannot be committed, also by two calls at once', async () => {
+test('full disk: a transaction with a refused event cannot be committed, even by two concurrent calls', async () => {
   await simulate('two commits', async (world) => {
     const node = world.node('server')
     const { server, store } = await openOn(node)
@@ -547,7 +547,7 @@ test('a transaction that lacks an event for want of room cannot be committed, al
   })
 })
 
-test('a full disk with thousands of segments does not fill up further by itself, and can be truncated', async () => {
+test('full disk: thousands of idle segments use no further space, and can be truncated', async () => {
   await simulate('many segments', async (world) => {
     const node = world.node('server')
     // With the usual log files.
@@ -569,7 +569,7 @@ test('a full disk with thousands of segments does not fill up further by itself,
   })
 })
 
-test('a full disk takes no new streams, and keeps nothing of them', async () => {
+test('full disk: refuses new streams and leaves nothing of them behind', async () => {
   await simulate('new streams', async (world) => {
     const node = world.node('server')
     const { server, store } = await openOn(node)
@@ -587,11 +587,11 @@ test('a full disk takes no new streams, and keeps nothing of them', async () => 
   })
 })
 
-test('a volume is filled and truncated 50 times, with restarts, and needs no help', async () => {
+test('full disk: survives 50 cycles of filling and truncating, with restarts', async () => {
   await simulate('volume', (world) => liveOnSmallVolume(world, 50), { limitMs: 1e7 })
 })
 
-test('so is a volume that writes every block to a new place', async () => {
+test('full disk: survives the same cycles on a copy-on-write volume', async () => {
   const onNewPlaces = (world: World): Promise<void> => {
     world.node('server').disk.copyOnWrite = true
     return liveOnSmallVolume(world, 10)
@@ -610,7 +610,7 @@ async function liveOnSmallVolume(world: World, rounds: number): Promise<void> {
     let written = 0
     for (let refused = 0; refused < 2; ) {
       const event = `${round} ${written}`
-      // So each file of the log has something that stays.
+      // Leaves some live bytes in every log file.
       if (written % 4 === 0 && (await tryWrite(streamOf(store, 'quiet'), event))) quietEvents.push(event)
       if (await tryWrite(streamOf(store, 'busy'), event.padEnd(150_000))) {
         written++
@@ -649,13 +649,13 @@ async function end(
   node.restart()
 }
 
-test('a server closes although nothing can be written, with calls under way', async () => {
+test('full disk: a server closes with calls in flight when nothing can be written', async () => {
   await simulate('closing', async (world) => {
     const node = world.node('server')
     const { server, store, close } = await embeddedStore(node.host)
     const orders = store.stream<string>('shop/orders', { key: null, create: { scaling: { segments: 2 } } })
     for (let n = 0; n < 20; n++) await orders.write('x'.repeat(50_000))
-    // Every write needs new room, as where a file system never writes in place.
+    // Every write needs free space, as on a copy-on-write file system.
     node.disk.copyOnWrite = true
     node.disk.capacityBytes = 0
     const calls = [orders.scale(4), orders.seal(), orders.update({ retention: { bytes: 1 } })].map((call) =>

@@ -38,7 +38,7 @@ async function failureOf(repeated: (number: number) => Promise<unknown>): Promis
     }
 }
 
-test('whoever fills the memory for tables leaves some to others, keeps what there is, and can free it', async () => {
+test('state memory: a scope that fills its limit leaves some for others, keeps its data, and can free it', async () => {
   await simulate('memory full', async (world) => {
     const node = world.node('server')
     let server = await serve(node)
@@ -80,7 +80,7 @@ test('whoever fills the memory for tables leaves some to others, keeps what ther
   })
 })
 
-test('a scope that is deleted with all its content leaves no tables, although the controller does not know them', async () => {
+test('state memory: a recursive scope deletion removes tables unknown to the controller', async () => {
   await simulate('unknown tables', async (world) => {
     const server = await serve(world.node('server'))
     const { host } = world.node('client')
@@ -99,7 +99,7 @@ test('a scope that is deleted with all its content leaves no tables, although th
   })
 })
 
-test('the tables of a scope are deleted in portions, however many it has', async () => {
+test('state memory: the tables of a scope are deleted in batches', async () => {
   await simulate('many tables', async (world) => {
     const server = await startServer({ host: world.node('server').host, data: 'data', containers: 1 })
     const [container] = server.store.containers
@@ -114,7 +114,7 @@ test('the tables of a scope are deleted in portions, however many it has', async
   })
 })
 
-test('merges that set attributes or pass on parts are refused when memory is short, and those of large events are not', async () => {
+test('state memory: when low, refuses merges that set attributes or pass on parts, but not those of large events', async () => {
   await simulate('attributes', async (world) => {
     const server = await serve(world.node('server'))
     const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
@@ -162,7 +162,7 @@ test('merges that set attributes or pass on parts are refused when memory is sho
   })
 })
 
-test('a scope without memory takes none for writers that were set up in advance, nor for a policy', async () => {
+test('state memory: a full scope allocates nothing for writers set up earlier, or for a policy', async () => {
   await simulate('in advance', async (world) => {
     const server = await serve(world.node('server'))
     const { host } = world.node('client')
@@ -197,7 +197,7 @@ test('a scope without memory takes none for writers that were set up in advance,
   })
 })
 
-test('the server is one writer to a group, however often it removes a dead reader', async () => {
+test('state memory: the server uses one writer id per group, however many dead readers it removes', async () => {
   await simulate('dead readers', async (world) => {
     const server = await serve(world.node('server'))
     await connect(world.node('writer').host).stream('greedy/orders', { key: null }).write('first')
@@ -215,7 +215,7 @@ test('the server is one writer to a group, however often it removes a dead reade
   })
 })
 
-test('an attribute does not become a writer when memory is short', async () => {
+test('state memory: when low, an attribute does not become a writer', async () => {
   await simulate('attribute as a writer', async (world) => {
     const server = await serve(world.node('server'))
     const { host } = world.node('client')
@@ -244,7 +244,7 @@ test('an attribute does not become a writer when memory is short', async () => {
   })
 })
 
-test('groups that are created together cannot take more than their scope may have', async () => {
+test("state memory: concurrently created groups cannot exceed their scope's limit", async () => {
   await simulate('groups', async (world) => {
     const server = await serve(world.node('server'))
     const { host } = world.node('client')
@@ -267,7 +267,7 @@ test('groups that are created together cannot take more than their scope may hav
   })
 })
 
-test('what the controller knows of a scope counts as its memory, and has the same limit', async () => {
+test("state memory: controller metadata counts towards its scope's limit", async () => {
   await simulate('records', async (world) => {
     const server = await serve(world.node('server'))
     const { host } = world.node('client')
@@ -308,7 +308,7 @@ test('what the controller knows of a scope counts as its memory, and has the sam
   })
 })
 
-test('groups that retention waits for cannot fill the memory by reporting wide cuts, and go on reporting what they have', async () => {
+test('state memory: subscribers cannot fill it with wide cuts, and can keep reporting their positions', async () => {
   await simulate('wide cuts', async (world) => {
     const server = await serve(world.node('server'))
     const store = connect(world.node('client').host)
@@ -325,7 +325,7 @@ test('groups that retention waits for cannot fill the memory by reporting wide c
   })
 })
 
-test('groups that subscribe to the streams of another scope take the memory of their own, also after a restart', async () => {
+test('state memory: a cross-scope subscriber is charged to its own scope, even after a restart', async () => {
   await simulate('foreign subscribers', async (world) => {
     const node = world.node('server')
     let server = await serve(node)
@@ -368,7 +368,7 @@ test('groups that subscribe to the streams of another scope take the memory of t
   })
 })
 
-test('streams that are created or changed at the same time take no more memory than one after the other', async () => {
+test('state memory: concurrent stream changes use no more than sequential ones', async () => {
   await simulate('wide streams', async (world) => {
     const server = await serve(world.node('server'))
     const { host } = world.node('client')
@@ -400,7 +400,7 @@ test('streams that are created or changed at the same time take no more memory t
   })
 })
 
-test('while a wide stream is created, there is memory for the streams of others', async () => {
+test('state memory: creating a wide stream leaves memory for other streams', async () => {
   await simulate('a wide stream', async (world) => {
     const server = await serve(world.node('server'))
     const store = connect(world.node('client').host)
@@ -414,7 +414,7 @@ test('while a wide stream is created, there is memory for the streams of others'
   })
 })
 
-test('commits that copy the segments of their stream wait while there is no memory, and keep nobody from deleting it', async () => {
+test('state memory: commits that copy segments wait for memory, without blocking deletion of the stream', async () => {
   await simulate('rolls', async (world) => {
     const server = await serve(world.node('server'))
     const { host } = world.node('client')
@@ -445,7 +445,7 @@ test('commits that copy the segments of their stream wait while there is no memo
   })
 })
 
-test('open transactions take memory of their scope, and give it back', async () => {
+test('state memory: open transactions are charged to their scope until they end', async () => {
   await simulate('transactions', async (world) => {
     const server = await serve(world.node('server'), 300_000)
     const store = connect(world.node('client').host)
@@ -467,7 +467,7 @@ test('open transactions take memory of their scope, and give it back', async () 
   })
 })
 
-test('a program that opens a writer for each request takes no more memory than with one', async () => {
+test('state memory: opening a writer per request uses no more than a single writer', async () => {
   await simulate('many writers', async (world) => {
     const server = await serve(world.node('server'))
     const orders = connect(world.node('client').host).stream<number>('shop/orders', { key: null })
@@ -486,7 +486,7 @@ test('a program that opens a writer for each request takes no more memory than w
 })
 
 for (const fillsAt of [0, 3000])
-  test(`a reader of a group goes on when the memory is full after ${fillsAt} events, ${fillsAt > 0 ? 'and shortens' : 'before it first shortens'} its log`, async () => {
+  test(`state memory: a group reader continues when it is full after ${fillsAt} events, ${fillsAt > 0 ? 'and compacts' : 'before it first compacts'} its log`, async () => {
     await simulate('reading on', async (world) => {
       const server = await serve(world.node('server'))
       const { host } = world.node('client')

@@ -1,7 +1,7 @@
 /**
- * A stream and another one fill a small volume, and then the other one is truncated by a little again and again, as retention does. Each file
- * keeps most of its bytes for long, so there is hardly any room to move them. Once everything is deleted, the store must take events again by
- * itself.
+ * Simulation: two streams fill a small volume, then one is truncated in small steps, as retention does. Each file stays
+ * mostly live, so compaction has almost no space to work in. Once everything is deleted, the store must accept writes
+ * again unaided.
  */
 import { strictEqual } from 'node:assert/strict'
 import { openSegmentStore } from '../../segment-store/open-store.ts'
@@ -12,7 +12,7 @@ const KB = 1024
 const FILE_BYTES_FIRST = 256 * KB
 const TRUNCATIONS = 400
 const STEP_MS = 5
-/** So many refusals in a row show that the volume is full. */
+/** Number of consecutive refusals after which the volume counts as full. */
 const REFUSALS = 100
 
 /** Resolves with the number of events. */

@@ -1,6 +1,7 @@
 /**
- * A small volume that streams, tables and reader groups fill again and again, while some of them are truncated and deleted, and the process
- * is killed or loses power. Once everything is deleted, the store must take events again by itself, and its log must be small.
+ * Simulation: streams, tables and reader groups repeatedly fill a small volume, while some are truncated or deleted and
+ * the process is killed or loses power. Once everything is deleted, the store must accept writes again and its log must
+ * be small.
  */
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
@@ -13,10 +14,10 @@ import type { World } from '../sim/world.ts'
 import { appendTo } from '../stores/segments.ts'
 
 const KB = 1024
-/** What each request takes in the log besides. */
+/** Log overhead per request. */
 const OPERATION_BYTES = 100
 
-/** What a volume has room for besides its events and tables, in log files: the current one, the next one, and the reserve. */
+/** Space needed besides events and tables, in log files: the current one, the next one, and the reserve. */
 const FILES_LEAST = 6
 
 /** Resolves with the number of requests. */
@@ -43,7 +44,7 @@ export async function smallVolume(world: World): Promise<number> {
   const batchBytes = Math.min(node.disk.capacityBytes / random.pick([30, 100]), 100 * habits.eventBytesMax)
   let number = 0
   let store = await openSegmentStore({ host: node.host, ...options })
-  for (let lives = random.between(1, 3); lives > 0; lives--) {
+  for (let runs = random.between(1, 3); runs > 0; runs--) {
     for (let steps = random.between(10, 150); steps > 0; steps--) {
       for (let bytes = 0; bytes < batchBytes; bytes += OPERATION_BYTES) bytes += use(++number)
       if (random.chance(0.05)) free()
@@ -107,7 +108,7 @@ export async function smallVolume(world: World): Promise<number> {
     else container.submit({ kind: 'truncate', name, offset: length })
   }
 
-  /** As connections decide it. */
+  /** Mirrors the full-disk check of a server connection. */
   function mayTake(name: string, bytes: number): boolean {
     const diskSpace = store.diskSpace(bytes)
     return diskSpace !== 'wait' && !isFullFor(diskSpace, weightIn(name, bytes))
