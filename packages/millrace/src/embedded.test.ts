@@ -11,7 +11,7 @@ import { simulate } from './testing/sim/simulate.ts'
 import type { SimNode, World } from './testing/sim/world.ts'
 
 const unavailable = (error: unknown): boolean =>
-  isMillraceError(error) && error.code === 'unavailable' && /has to be opened again/.test(error.message)
+  isMillraceError(error) && error.code === 'unavailable' && /must be reopened/.test(error.message)
 
 test('after a failed sync every call rejects with advice to open the store again, and that works', async () => {
   await simulate(1, async (world) => {

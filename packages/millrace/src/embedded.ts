@@ -1,6 +1,6 @@
 /**
- * A store in a folder, for the programs that use it. One process holds the folder and runs the server. The others join it: they
- * reach the server through socket files in the folder, and when it ends, the first one that needs the store takes its place.
+ * Shares a data directory between processes. One process owns the directory and runs the server. The others join it
+ * through Unix sockets in the directory. When the owner exits, the first process that needs the store takes over.
  */
 import { type ErrorCode, MillraceError } from './client/errors.ts'
 import type { Report } from './client/diagnostics.ts'
@@ -24,27 +24,27 @@ import { orAborted, sleep } from './base/waiting.ts'
 import type { ControllerClient } from './protocol/controller/service.ts'
 import { LogError, type LogErrorCode } from './segment-store/log/durable-log.ts'
 
-/** Time for a server that has asked for the folder to take it. */
+/** How long a server that requested a hand-over gets to lock the directory. */
 const LEAVE_MS = 1000
 
 export interface EmbedOptions extends Omit<ServerOptions, 'onEvent'> {
-  /** Whether a folder that another process holds is joined. Without it, `embed` rejects `locked`. */
+  /** Whether to join a process that owns the directory. Otherwise `embed` rejects with `locked`. */
   readonly join?: boolean | undefined
 }
 
 export interface Embedded {
   readonly store: Store
-  /** Undefined while another process holds the folder. */
+  /** Undefined while another process owns the directory. */
   readonly server: Server | undefined
-  /** Creates a client of the controller, wherever that is. */
+  /** Creates a controller client that follows the directory's owner. */
   connectController(): ControllerClient
-  /** Gives the folder up if this process holds it, and does not take it again before `during` has returned. */
+  /** Releases the directory if this process owns it, and does not reacquire it until `during` has returned. */
   stepBack(during: () => void): Promise<void>
 }
 
 /**
- * Rejects with a `MillraceError` if the folder can be neither held nor joined. Closing the store closes the server too. If the server's disk
- * fails, every call of this process rejects with `unavailable`, since the server will not answer again.
+ * Rejects with a `MillraceError` if the directory can be neither locked nor joined. Closing the store also closes the
+ * server. After a disk failure, every call in this process rejects with `unavailable`.
  */
 export async function embed(options: EmbedOptions, report: Report | undefined): Promise<Embedded> {
   const directory = new SharedDirectory(options, report)
@@ -70,15 +70,15 @@ export async function embed(options: EmbedOptions, report: Report | undefined): 
 }
 
 class SharedDirectory {
-  /** Its names that end in `.millrace` lead to the process that holds the folder. */
+  /** Routes host names that end in `.millrace` to the directory's owner. */
   readonly host: Host
   readonly gate: Gate = new Gate()
   readonly #options: EmbedOptions
   readonly #report: Report | undefined
   #server: Server | undefined
-  #holding: Promise<void> | undefined
+  #starting: Promise<void> | undefined
   #leaving: Promise<void> | undefined
-  /** Until then this process does not take the folder that another one has asked it for. */
+  /** After a hand-over, this process does not reacquire the directory before this time. */
   #waitsUntilMs = 0
   #stepsBack = 0
   #hasJoined = false
@@ -99,7 +99,7 @@ class SharedDirectory {
     return this.#server
   }
 
-  /** Joins the process that holds the folder; holds it if there is none. */
+  /** Joins the directory's owner, or becomes the owner if there is none. */
   async enter(): Promise<void> {
     const { clock } = this.#options.host
     const startMs = clock.monotonicMs()
@@ -116,12 +116,12 @@ class SharedDirectory {
     }
   }
 
-  /** Rejects `locked` if another process holds the folder. */
+  /** Rejects with `locked` if another process owns the directory. */
   hold(): Promise<void> {
-    this.#holding ??= this.#start().finally(() => {
-      this.#holding = undefined
+    this.#starting ??= this.#start().finally(() => {
+      this.#starting = undefined
     })
-    return this.#holding
+    return this.#starting
   }
 
   async stepBack(during: () => void): Promise<void> {
@@ -149,9 +149,9 @@ class SharedDirectory {
 
   async close(): Promise<void> {
     this.#closed = true
-    await this.#holding?.catch(() => undefined)
+    await this.#starting?.catch(() => undefined)
     await this.#leaving
-    // Calls have told of that failure, and advised to close the store and open it again.
+    // Calls have already reported the failure, and advised reopening the store.
     const hasFailed = this.#server?.store.failure !== undefined
     await this.#server?.close().catch((error: unknown) => {
       if (!hasFailed) throw asPublicError(error)
@@ -168,9 +168,9 @@ class SharedDirectory {
         if (event.kind === 'container-shut' || event.kind === 'repaired')
           this.#report?.({ kind: 'store-damaged', repaired: event.kind === 'repaired', error: event.error })
         if (event.kind !== 'store-failed') return
-        const message = `The store in ${data} has failed and has to be opened again: ${event.error.message}`
+        const message = `The store in ${data} has failed and must be reopened: ${event.error.message}`
         this.gate.shut(new MillraceError('unavailable', message, { cause: event.error }))
-        // For the processes that have joined, this is like the end of this one: one of them opens the store again.
+        // To joined processes this looks like the owner's exit, so one of them reopens the store.
         void this.#server?.close().catch(() => undefined)
       },
     }).catch((error: unknown) => {
@@ -179,7 +179,7 @@ class SharedDirectory {
     this.#server = server
   }
 
-  /** Gives the folder to a server that needs it. This process goes on as one that has joined. */
+  /** Hands the directory over to a server, and continues as a joined process. */
   #leave(): Promise<void> {
     // Two servers may ask at the same time.
     this.#leaving = Promise.all([this.#leaving, this.#leaveServer()]).then(() => undefined)
@@ -187,16 +187,16 @@ class SharedDirectory {
   }
 
   async #leaveServer(): Promise<void> {
-    await this.#holding?.catch(() => undefined)
+    await this.#starting?.catch(() => undefined)
     const server = this.#server
     this.#hasJoined = true
-    // Its connections break, and are made again to whoever holds the folder then.
+    // Connections break, and reconnect to the next owner.
     this.#server = undefined
     this.#waitsUntilMs = this.#options.host.clock.monotonicMs() + LEAVE_MS
     await server?.close().catch(() => undefined)
   }
 
-  /** Connects to the server, wherever it is. */
+  /** Connects to the current owner's server, taking over if there is none. */
   async #reach(address: Address, signal: AbortSignal | undefined): Promise<Connection> {
     const { clock } = this.#options.host
     for (;;) {
@@ -208,7 +208,7 @@ class SharedDirectory {
       } catch (error) {
         if (!(error instanceof NetworkError)) throw error
       }
-      // The store may have been closed meanwhile, and nobody would close its server.
+      // Do not take over after a close: nothing would stop the new server.
       if (this.#closed) continue
       const mayTake = this.#stepsBack === 0 && clock.monotonicMs() >= this.#waitsUntilMs
       if (mayTake && (await this.#takeOver(signal))) continue
@@ -217,8 +217,8 @@ class SharedDirectory {
   }
 
   /**
-   * Resolves with false if another process holds the folder. If there is no room, or too many files are open, the next call tries again. After any
-   * other failure all calls of this program reject.
+   * Resolves with false if another process owns the directory. After a full disk or too many open files, the next call
+   * retries. Any other failure makes all further calls reject.
    */
   async #takeOver(signal: AbortSignal | undefined): Promise<boolean> {
     try {
@@ -238,7 +238,7 @@ class SharedDirectory {
     const { controller, segmentStore } = socketFiles(data)
     const file = address.host === CONTROLLER_ADDRESS.host ? controller : segmentStore
     const connection = await host.network.connect(file, { signal })
-    // A holder that dies in its first moments leaves no store that could be missed.
+    // An owner that dies while starting may not have created the store, so its absence later is not an error.
     if (!this.#hasJoined) this.#hasJoined = await hasStore(host.disk, data)
     return connection
   }
@@ -252,7 +252,7 @@ async function hasStore(disk: Disk, data: string): Promise<boolean> {
 function cannotJoin(error: Error, refusal: Error): MillraceError {
   return new MillraceError(
     'locked',
-    `${error.message} It cannot be joined: ${refusal.message}. On another machine, or where the file system has no sockets, ` +
+    `${error.message} Cannot join that process: ${refusal.message}. To share a store across machines, or on a file system without Unix sockets, ` +
       'run `millrace serve` and use `connect`.',
     { cause: error },
   )

@@ -1,4 +1,4 @@
-/** The public API of the package: `open` a store in a folder, or `connect` to a server. */
+/** The public API: `open` a store in a directory, or `connect` to a server. */
 export type { ClientTls, ServerTls } from './base/host.ts'
 export { connect, type ConnectOptions } from './client/connect.ts'
 export type { StreamCut } from './client/read/cuts.ts'

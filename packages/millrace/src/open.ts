@@ -1,4 +1,4 @@
-/** Opens a store in a folder, inside the program that uses it. */
+/** Opens a store in a directory, embedded in the calling process. */
 import { join as joined, resolve } from 'node:path'
 import type { ServerTls } from './base/host.ts'
 import { halfOfHeap } from './base/node/heap.ts'
@@ -11,38 +11,48 @@ import { checkOptions } from './client/options.ts'
 import type { ServerOptions } from './server/server.ts'
 import { mayHaveUsers, lacksUsers } from './server/users.ts'
 
+/** Options of {@link open}. */
 export interface OpenOptions {
   /**
-   * Memory for the cache, for appends that are being written, and for replies. 64 MiB by default. It counts while this process holds the
-   * folder.
+   * Memory budget in bytes for the cache, in-flight appends and responses. The default is 64 MiB. It applies only while
+   * this process owns the directory, and does not cover stream metadata, which can take up to half of the JavaScript
+   * heap.
    */
   readonly memoryBytesMax?: number | undefined
-  /** With `false`, a folder that another process holds is not joined: `open` rejects `locked`. */
+  /**
+   * Whether to share the store if another process owns the directory. With `false`, `open` rejects with `locked`
+   * instead. The default is `true`, or `false` if `listen` is set.
+   */
   readonly join?: boolean | undefined
   /**
-   * Opens ports for Pravega's clients and other programs. Without it the store has no ports. Only the process that holds the folder can have
-   * them, so `open` rejects `locked` if another one does.
+   * Also serves the store over TCP, for `connect` and Pravega's clients. By default no ports are opened. Only the
+   * directory's owner can listen, so `open` rejects with `locked` if another process owns it.
    */
   readonly listen?: ListenOptions | undefined
 }
 
+/** The network listeners of an embedded store. See {@link OpenOptions.listen}. */
 export interface ListenOptions {
-  /** 127.0.0.1 by default. */
+  /** The address to bind. The default is `127.0.0.1`. */
   readonly host?: string | undefined
-  /** 9090 by default; 0 chooses a free port. */
+  /** The port that clients connect to. The default is 9090; 0 picks a free port. */
   readonly controllerPort?: number | undefined
-  /** 12345 by default; 0 chooses a free port. */
+  /** The port for event data, which clients learn from the controller. The default is 12345; 0 picks a free port. */
   readonly segmentStorePort?: number | undefined
-  /** Encrypts both ports, which are at `tls://` then. It is called for each connection, so the certificate can be replaced. */
+  /**
+   * Enables TLS on both ports, so clients use `tls://`. It is called for each connection, which lets you rotate
+   * certificates.
+   */
   readonly tls?: (() => ServerTls) | undefined
   /**
-   * Lets whoever reaches the ports do everything. Otherwise they ask who calls as soon as the store has users, which `millrace user add` makes. A new
-   * store that other machines can reach must have one.
+   * Disables authentication: every client that reaches the ports has full access. By default, authentication is
+   * required once the store has a user (`millrace user add`), and a new store needs one before it can listen on a
+   * non-loopback address.
    */
   readonly insecure?: boolean | undefined
 }
 
-/** The same as in the manifest of the package, which npm only warns about. */
+/** Matches `engines` in package.json, which npm only warns about. */
 const NODE_OLDEST = [22, 15] as const
 
 function checkNode(): void {
@@ -57,32 +67,48 @@ function checkNode(): void {
 const MEMORY_BYTES = 64 * 1024 * 1024
 
 /**
- * Opens the store in a folder, and creates the folder if it is missing. If another process of this user has it open, this one joins it, and takes
- * over when that one ends. Calls that are under way then go on.
+ * Opens the store in a directory, creating it if needed.
  *
- * If a part of the files is damaged, the store opens, publishes `store-damaged` as a diagnostic, and the streams with data there reject
- * `data-loss`. Rejects `locked` if another process holds the folder and cannot be joined,
- * `data-loss` if they are so damaged that nothing can be read, `unsupported` if a later version has written them, and `unavailable` or `disk-full` if the disk refuses an operation.
+ * Several processes of the same OS user can open one directory. One owns it and the others connect to that one. If the
+ * owner exits, another process takes over and calls in flight continue.
+ *
+ * A partly corrupt store still opens. It publishes a `store-damaged` diagnostic, and the affected streams reject with
+ * `data-loss`.
+ *
+ * @param path The data directory, absolute or relative to the working directory.
+ * @throws `locked` if another process owns the directory and cannot be joined.
+ * @throws `data-loss` if the store is too corrupt to open.
+ * @throws `unsupported` if a newer version wrote the store, or Node is older than 22.15.
+ * @throws `disk-full` or `unavailable` if the directory or a port cannot be used.
+ * @throws `invalid-argument` for an invalid path or option.
+ * @example
+ * ```ts
+ * await using store = await open('./data')
+ * const orders = store.stream<Order>('orders', { key: (order) => order.customer })
+ * await orders.write({ customer: 'ada', total: 42 })
+ * ```
  */
 export async function open(path: string, options: OpenOptions = {}): Promise<Store> {
   const { store } = await openDirectory(path, options)
   return store
 }
 
-/** The same, for the command line. */
+/** Like `open`, but also exposes the embedded server, for the CLI. */
 export async function openDirectory(path: string, options: OpenOptions = {}): Promise<Embedded> {
   checkNode()
-  // An empty path is most likely a variable that is not set.
-  if (typeof path !== 'string' || path === '') throw invalidArgument('`open` takes the path of a folder')
+  // An empty path is most likely an unset variable.
+  if (typeof path !== 'string' || path === '') throw invalidArgument('open() expects the path of a directory')
   if (/^[a-z]+:\/\//i.test(path))
-    throw invalidArgument(`'${path}' is no folder. For a server use \`connect\``)
+    throw invalidArgument(`'${path}' is a URL, not a directory. To reach a server, use connect()`)
   checkOptions('open()', options, { memoryBytesMax: true, join: true, listen: true })
   const { listen, memoryBytesMax = MEMORY_BYTES, join = listen === undefined } = options
   if (typeof memoryBytesMax !== 'number' || !(memoryBytesMax > 0))
-    throw invalidArgument(`memoryBytesMax is a number of bytes, not '${String(memoryBytesMax)}'`)
+    throw invalidArgument(
+      `memoryBytesMax must be a positive number of bytes, not '${String(memoryBytesMax)}'`,
+    )
   if (join && listen !== undefined)
     throw invalidArgument(
-      'Only the process that holds the folder can listen: leave out `join: true` or `listen`',
+      '`listen` cannot be combined with `join: true`: only the process that owns the directory can listen',
     )
   const data = resolve(path)
   const ports = listen === undefined ? {} : { listen: await portsOf(listen, data) }
@@ -92,7 +118,7 @@ export async function openDirectory(path: string, options: OpenOptions = {}): Pr
       data,
       memoryBytes: memoryBytesMax,
       stateBytesMax: halfOfHeap(),
-      holder: 'a program that opened it',
+      holder: 'an application that opened it',
       join,
       ...ports,
     },
@@ -107,7 +133,7 @@ async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable
   if (tls !== undefined) await checkTls(tls())
   if (!insecure && lacksUsers({ host, data, users }))
     throw invalidArgument(
-      `Whoever reaches ${host} could do everything with ${data}: \`millrace user add NAME --data ${data}\` makes a user, and \`insecure: true\` allows it`,
+      `Refusing to listen on ${host} without authentication. Create a user with \`millrace user add NAME --data ${data}\`, or set \`listen.insecure\` to give every client full access`,
     )
   return {
     controller: { host, port: listen.controllerPort ?? 9090 },
@@ -136,5 +162,5 @@ const LISTEN_OPTIONS = {
 async function checkTls({ clientCa, ...certificate }: ServerTls): Promise<void> {
   const { problemOf } = await import('./base/node/tls.ts')
   const problem = problemOf({ ...certificate, ca: clientCa })
-  if (problem !== undefined) throw invalidArgument(`The ports cannot speak TLS: ${problem}`)
+  if (problem !== undefined) throw invalidArgument(`Invalid \`listen.tls\`: ${problem}`)
 }

@@ -96,7 +96,7 @@ test('connecting says at once why the two sides do not trust each other', async 
     connect(uri, { tls: named }),
     failsWith('untrusted', /is for IP Address:127\.0\.0\.1, DNS:localhost, not for example\.org$/),
   )
-  await rejects(connect(uri.replace('tls', 'tcp')), failsWith('untrusted', /speaks TLS: write tls:\/\//))
+  await rejects(connect(uri.replace('tls', 'tcp')), failsWith('untrusted', /requires TLS: use tls:\/\//))
   await rejects(
     connect(uri, { tls: { ca: 'ca.pem' } }),
     failsWith('invalid-argument', /`ca` has no certificate/),

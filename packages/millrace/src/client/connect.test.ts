@@ -62,10 +62,7 @@ test('a client writes and reads over gRPC and TCP', async () => {
 })
 
 test('connecting fails at once without a controller or with an invalid address', async () => {
-  await rejects(
-    connect('tcp://127.0.0.1:1'),
-    failsWith('unavailable', /No controller answers at tcp:\/\/127/),
-  )
+  await rejects(connect('tcp://127.0.0.1:1'), failsWith('unavailable', /Cannot connect to tcp:\/\/127/))
   await rejects(connect('localhost:9090'), failsWith('invalid-argument', /write tcp:\/\/host:port/))
   const reason = new Error('no time')
   await rejects(connect(uri, { signal: AbortSignal.abort(reason) }), reason)

@@ -14,10 +14,13 @@ import type { Wait } from './wire/segment-calls.ts'
 import { createStore, type Store } from './store.ts'
 import { checkOptions } from './options.ts'
 
+/** Options of {@link connect}. The `signal` cancels only the connection attempt. */
 export interface ConnectOptions extends Wait {
-  /** For `tls://`. Without `ca` the certificate of the server must be from an authority that Node trusts. */
+  /**
+   * TLS settings for a `tls://` address. Without `ca`, the server's certificate must come from a CA that Node trusts.
+   */
   readonly tls?: ClientTls | undefined
-  /** Who calls, for servers with users. */
+  /** Credentials for a server that requires authentication. */
   readonly credentials?: CredentialsSource | undefined
 }
 
@@ -27,9 +30,21 @@ const FAILURES: ReadonlySet<ControllerErrorCode> = new Set<ControllerErrorCode>(
 ])
 
 /**
- * Connects to the store of a server. `uri` is the address of its controller, `tcp://host:port`, or `tls://host:port` for encrypted connections;
- * several `host:port` are separated by commas. Rejects `unavailable` if no controller answers now, and `untrusted` if one does, but without TLS
- * or with a certificate that this program does not accept. Later calls wait until a controller answers.
+ * Connects to a Millrace or Pravega server.
+ *
+ * This call fails if no controller responds. Once connected, calls on the store retry through outages until they
+ * succeed or their `signal` aborts.
+ *
+ * @param uri The controller's address: `tcp://host:port`, or `tls://host:port` for TLS. Separate several controllers
+ *   with commas (`tcp://a:9090,b:9090`), and put IPv6 addresses in brackets.
+ * @throws `unavailable` if no controller responds.
+ * @throws `unauthorized` if authentication fails.
+ * @throws `untrusted` if the server's certificate is not trusted, or only one side uses TLS.
+ * @throws `invalid-argument` for a malformed address or invalid options.
+ * @example
+ * ```ts
+ * await using store = await connect('tls://millrace.example.com:9090', { credentials: { token } })
+ * ```
  */
 export async function connect(uri: string, options: ConnectOptions = {}): Promise<Store> {
   checkOptions('connect()', options, { signal: true, tls: true, credentials: true })
@@ -41,7 +56,8 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
   try {
     await orAborted(controller.getControllerServerList({}, { signal }), signal)
   } catch (error) {
-    // Any other error is an answer too. Pravega's standalone server, for example, cannot list its controllers.
+    // Any other error still proves that a controller is there. Pravega's standalone server, for example, cannot list
+    // its controllers.
     const isAnswer = error instanceof ControllerError && !FAILURES.has(error.code)
     if (!isAnswer) {
       await controller.close()
@@ -49,16 +65,20 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
       if (!(error instanceof ControllerError)) throw error
       if (error.code !== 'unavailable')
         throw new MillraceError('unauthorized', error.message, { cause: error })
-      throw new MillraceError('unavailable', `No controller answers at ${uri}`, { cause: error })
+      throw new MillraceError(
+        'unavailable',
+        `Cannot connect to ${uri}. Check the address and that the server is running`,
+        { cause: error },
+      )
     }
   }
   const host = parseControllerUri(uri).isSecure ? secure(nodeHost(), tls) : nodeHost()
-  // A certificate may say who calls as well.
+  // A client certificate also authenticates.
   const hasCredentials = (credentials ?? tls?.cert) !== undefined
   return createStore({ host, controller, hasCredentials, report: nodeReport })
 }
 
-/** The same host, but all of its connections are encrypted. */
+/** Wraps a host so that all outgoing connections use TLS. */
 function secure(host: Host, tls: ClientTls = {}): Host {
   const { listen, connect: connectTo } = host.network
   return {

@@ -1,43 +1,75 @@
-/** An event for monitoring, published on the diagnostics channel `millrace`. */
+/**
+ * A monitoring event, published on the `millrace` channel of `node:diagnostics_channel`. Switch on `kind`.
+ *
+ * @example
+ * ```ts
+ * diagnosticsChannel.subscribe('millrace', (message) => console.warn(message as Diagnostic))
+ * ```
+ */
 export type Diagnostic =
-  /** A connection to a segment store broke. The client connects again and repeats what is safe to repeat. */
-  | { readonly kind: 'connection-lost'; readonly address: string; readonly reason: string }
-  /**
-   * Events were truncated away before a reader reached them or, if there is an `error`, are damaged. `to` is undefined if the length of
-   * the segment is not known, because it was deleted, or damage has cut it off: the reader has missed whatever came after `from`.
-   */
   | {
+      /** A connection to a segment store was lost. The client reconnects, and retries what is safe to retry. */
+      readonly kind: 'connection-lost'
+      /** The segment store, as `host:port`. */
+      readonly address: string
+      /** A description of the failure. */
+      readonly reason: string
+    }
+  | {
+      /** A reader skipped events that were truncated before it reached them or, if `error` is set, are corrupt. */
       readonly kind: 'events-missed'
+      /** The stream, as `scope/stream`. */
       readonly stream: string
+      /** The segment's full name, such as `shop/orders/0.#epoch.0`. */
       readonly segment: string
+      /** The byte offset at which the gap starts. */
       readonly from: number
+      /**
+       * The byte offset at which the gap ends. Undefined if the segment was deleted or cut off by corruption: the reader
+       * missed whatever followed `from`, which may be nothing.
+       */
       readonly to: number | undefined
+      /** The corruption error, if that is the cause. */
       readonly error?: unknown
     }
-  /** A reader skipped an event that it could not decode. */
   | {
+      /** A reader with `onDecodeError: 'skip'` skipped an event. */
       readonly kind: 'event-skipped'
+      /** The stream, as `scope/stream`. */
       readonly stream: string
+      /** The `pointer` of the skipped event. */
       readonly pointer: string
+      /** The `decode` error. */
       readonly error: unknown
     }
-  /**
-   * A reader has learned how many segments its group shares: at its start, and when the number changes. Each segment has one
-   * reader, so any readers beyond this number are idle.
-   */
   | {
+      /** A group's segment count, published when reading starts and whenever the count changes. */
       readonly kind: 'segments-changed'
-      /** `scope/group` */
+      /** The group, as `scope/group`. */
       readonly group: string
+      /** The number of readable segments. Each has one reader, so readers beyond this number are idle. */
       readonly segments: number
+      /** The number of readers in the group. */
       readonly readers: number
     }
-  /**
-   * An embedded store has found damage in its files. If it is `repaired`, nothing is lost. Otherwise streams with data there reject
-   * `data-loss`.
-   */
-  | { readonly kind: 'store-damaged'; readonly repaired: boolean; readonly error: unknown }
-  /** A reader of a group is gone, or has sent no heartbeat for 7 s. The others continue from its recorded positions. */
-  | { readonly kind: 'reader-silent'; readonly group: string; readonly reader: string }
+  | {
+      /** An embedded store found corruption in its files. */
+      readonly kind: 'store-damaged'
+      /** If true, nothing was lost. Otherwise the affected streams reject with `data-loss`. */
+      readonly repaired: boolean
+      /** What was found, and where. */
+      readonly error: unknown
+    }
+  | {
+      /**
+       * This process removed a reader that had exited or missed its heartbeats, normally for 7 s. Other readers continue
+       * from its saved positions.
+       */
+      readonly kind: 'reader-silent'
+      /** The group, as `scope/group`. */
+      readonly group: string
+      /** The `id` of the removed reader. */
+      readonly reader: string
+    }
 
 export type Report = (diagnostic: Diagnostic) => void

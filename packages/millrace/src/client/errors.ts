@@ -1,7 +1,4 @@
-/**
- * `MillraceError`, the only kind of error that programs get from this package. Its `code` says what happened. Every code has a
- * section in docs/errors.md, which a test checks.
- */
+/** `MillraceError` and its constructors. Every code has a section in docs/errors.md, which a test checks. */
 import { NetworkError, TlsError } from '../base/host.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { EVENT_BYTES_MAX } from './write/event-queue.ts'
@@ -9,7 +6,7 @@ import { parseCodedMessage } from '../protocol/wire/coded-message.ts'
 import { SegmentError } from './wire/segment-calls.ts'
 import { IncompatibleStoreError } from './wire/store-connection.ts'
 
-/** Each code, and whether the same call may succeed later without any other change. */
+/** For each code, whether an unchanged retry can succeed. */
 const RETRYABLE = {
   'invalid-argument': false,
   'invalid-value': false,
@@ -40,50 +37,75 @@ const RETRYABLE = {
   internal: false,
 } as const
 
+/** The stable `code` of a {@link MillraceError}. `docs/errors.md` in this package gives a cause and a fix for each. */
 export type ErrorCode = keyof typeof RETRYABLE
 
 export const ERROR_CODES: readonly ErrorCode[] = Object.keys(RETRYABLE) as ErrorCode[]
 
-/** A problem that a schema found in a value. */
+/** One reason why a schema rejected a value. */
 export interface ValueIssue {
+  /** The schema's description of the problem. */
   readonly message: string
-  /** Leads to the part of the value that has the problem; empty for the value as a whole. */
+  /**
+   * Property names and array indexes that lead to the invalid field, such as `['items', 0]`. Empty for the whole value.
+   */
   readonly path: readonly (string | number)[]
 }
 
+/** Optional fields of a new {@link MillraceError}, which documents them. */
 export interface ErrorDetails {
-  /** Not `retryable`, whatever its code. */
+  /** Forces `retryable` to false. */
   readonly isFinal?: boolean
-  /** `scope/stream` */
   readonly stream?: string | undefined
-  /** `scope/group` */
   readonly group?: string | undefined
-  /** The id of a segment, as `stream.segments()` and `info()` show it. */
   readonly segment?: string | undefined
-  /** The same as `transaction.id`. */
   readonly transaction?: string | undefined
-  /** The same as `event.pointer`. */
   readonly pointer?: string | undefined
   readonly issues?: readonly ValueIssue[] | undefined
-  /** The limit that was exceeded. */
   readonly bytesMax?: number | undefined
-  /** How many values of a `writeAll` were stored, although it failed. */
   readonly written?: number | undefined
   readonly cause?: unknown
 }
 
+/**
+ * The error type of this package. Branch on `code`; messages can change between versions. A call that is cancelled
+ * through an `AbortSignal` rejects with the signal's reason instead.
+ *
+ * @example
+ * ```ts
+ * try {
+ *   await orders.write(order)
+ * } catch (error) {
+ *   if (!isMillraceError(error) || !error.retryable) throw error
+ *   // Back off, then write again.
+ * }
+ * ```
+ */
 export class MillraceError extends Error {
   override readonly name = 'MillraceError'
+  /** What went wrong. See `docs/errors.md` in this package. */
   readonly code: ErrorCode
+  /**
+   * Whether an unchanged retry can succeed. True for `unavailable`, `disk-full`, `memory-full`, `locked` and
+   * `txn-limit`, except after a partial `writeAll` or in a transaction with a failed write.
+   */
   readonly retryable: boolean
   // `declare` creates no fields, so a printed error shows only the details that it has.
+  /** The stream involved, as `scope/stream`. */
   declare readonly stream?: string
+  /** The reader group involved, as `scope/group`. */
   declare readonly group?: string
+  /** The id of the segment involved, in the form that `stream.segments()` and `stream.info()` return. */
   declare readonly segment?: string
+  /** The `id` of the transaction involved. */
   declare readonly transaction?: string
+  /** For `decode`: the `pointer` of the event that could not be decoded. */
   declare readonly pointer?: string
+  /** For `invalid-value` and `decode`: every problem that the schema reported. */
   declare readonly issues?: readonly ValueIssue[]
+  /** For `event-too-large`: the size limit, in bytes. */
   declare readonly bytesMax?: number
+  /** For a `writeAll` that failed partway: the number of values that were stored. */
   declare readonly written?: number
 
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
@@ -101,7 +123,9 @@ export class MillraceError extends Error {
   }
 }
 
-/** Also true for an error from another copy of this package, where `instanceof` fails. */
+/**
+ * Tests for a {@link MillraceError}. Unlike `instanceof`, it also recognizes errors from another copy of this package.
+ */
 export function isMillraceError(error: unknown): error is MillraceError {
   return error instanceof MillraceError || (error instanceof Error && error.name === 'MillraceError')
 }
@@ -111,17 +135,17 @@ export function invalidArgument(problem: string, cause?: unknown): MillraceError
 }
 
 export function partlyWritten(failure: MillraceError, stream: string, written: number): MillraceError {
-  const problem = `${written} of the values were written to ${stream}, and the same call would write them again; a transaction writes all or none. The others failed: ${failure.message}`
+  const problem = `writeAll() stored ${written} of its values in ${stream}, so retrying it would duplicate them. The rest failed: ${failure.message}`
   const { code, issues, bytesMax } = failure
   return new MillraceError(code, problem, { stream, written, issues, bytesMax, cause: failure })
 }
 
 export function invalidValue(stream: string, issues: readonly ValueIssue[], cause?: unknown): MillraceError {
-  const problem = `The schema of ${stream} rejects this value: ${showIssues(issues)}`
+  const problem = `Invalid value for ${stream}: ${showIssues(issues)}`
   return new MillraceError('invalid-value', problem, { stream, issues, cause })
 }
 
-/** A message shows this many issues; the field `issues` has them all. */
+/** How many issues a message lists. The `issues` field has all of them. */
 const ISSUES_SHOWN = 3
 
 function showIssues(issues: readonly ValueIssue[]): string {
@@ -133,12 +157,12 @@ function showIssues(issues: readonly ValueIssue[]): string {
 }
 
 export function encodeFailed(stream: string, problem: string, cause?: unknown): MillraceError {
-  return new MillraceError('encode', `A value for ${stream} cannot be encoded: ${problem}`, { stream, cause })
+  return new MillraceError('encode', `Cannot encode a value for ${stream}: ${problem}`, { stream, cause })
 }
 
 export function decodeFailed(stream: string, pointer: string, cause: unknown): MillraceError {
   const problem = cause instanceof Error ? cause.message : String(cause)
-  return new MillraceError('decode', `The event at ${pointer} cannot be decoded: ${problem}`, {
+  return new MillraceError('decode', `Cannot decode the event at ${pointer}: ${problem}`, {
     stream,
     pointer,
     issues: cause instanceof MillraceError ? cause.issues : undefined,
@@ -149,32 +173,35 @@ export function decodeFailed(stream: string, pointer: string, cause: unknown): M
 export function eventTooLarge(stream: string, bytes: number): MillraceError {
   return new MillraceError(
     'event-too-large',
-    `An event for ${stream} has ${bytes} bytes; the limit is ${EVENT_BYTES_MAX}`,
+    `Event too large for ${stream}: ${bytes} bytes, and the limit is ${EVENT_BYTES_MAX}`,
     { stream, bytesMax: EVENT_BYTES_MAX },
   )
 }
 
 export function streamNotFound(stream: string): MillraceError {
-  return new MillraceError('stream-not-found', `There is no stream ${stream}`, { stream })
+  return new MillraceError('stream-not-found', `Stream ${stream} does not exist`, { stream })
 }
 
 export function streamReplaced(stream: string): MillraceError {
-  const problem = `The stream ${stream} that this reader or its cut belongs to was deleted. Another one has its name now: read that from the head`
+  const problem = `Stream ${stream} was deleted and recreated, so this reader or cut is no longer valid. Read the new stream from its head`
   return new MillraceError('stream-not-found', problem, { stream })
 }
 
 export function streamSealed(stream: string): MillraceError {
-  return new MillraceError('stream-sealed', `${stream} is sealed and takes no more events`, { stream })
+  return new MillraceError('stream-sealed', `Stream ${stream} is sealed and accepts no more events`, {
+    stream,
+  })
 }
 
 export function segmentNotOpen(stream: string, segment: string): MillraceError {
-  const problem = `${stream} has no open segment ${segment} now`
+  const problem = `Segment ${segment} of ${stream} is not open. stream.info() lists the open segments`
   return new MillraceError('segment-not-open', problem, { stream, segment })
 }
 
-/** `startOffset` is where the segment begins now; undefined if it is gone. */
+/** `startOffset` is the segment's current start, or undefined if the segment was deleted. */
 export function segmentNotRetained(stream: string, segment: string, startOffset?: number): MillraceError {
-  const what = startOffset === undefined ? 'was truncated away' : `was truncated up to offset ${startOffset}`
+  const what =
+    startOffset === undefined ? 'was deleted by a truncation' : `was truncated up to offset ${startOffset}`
   const problem = `Segment ${segment} of ${stream} ${what}. stream.segments() lists what is left`
   return new MillraceError('not-retained', problem, { stream, segment })
 }
@@ -185,28 +212,28 @@ export interface TransactionName {
 }
 
 export function txnAborted({ stream, transaction }: TransactionName): MillraceError {
-  const problem = `The transaction ${transaction} of ${stream} was aborted`
+  const problem = `Transaction ${transaction} of ${stream} was aborted`
   return new MillraceError('txn-aborted', problem, { stream, transaction })
 }
 
-/** What a transaction says from then on if one of its writes has failed. Trying again does not help. */
+/** The error that a transaction keeps returning after one of its writes failed. It is never retryable. */
 export function txnLacksEvents(cause: unknown): Error {
   if (!isMillraceError(cause) || !cause.retryable) return cause as Error
   const { code, message, stream } = cause
   return new MillraceError(
     code,
-    `An earlier write of the transaction has failed, so abort it and begin another: ${message}`,
+    `An earlier write in this transaction failed, so abort it and start a new one: ${message}`,
     { stream, cause, isFinal: true },
   )
 }
 
 export function txnCommitted({ stream, transaction }: TransactionName): MillraceError {
-  const problem = `The transaction ${transaction} of ${stream} was committed, or its commit has been asked for`
+  const problem = `Transaction ${transaction} of ${stream} is committed, or a commit was requested`
   return new MillraceError('txn-committed', problem, { stream, transaction })
 }
 
 export function txnNotFound({ stream, transaction }: TransactionName): MillraceError {
-  const problem = `${stream} knows no transaction ${transaction}`
+  const problem = `Transaction ${transaction} of ${stream} does not exist, or ended more than 24 hours ago`
   return new MillraceError('txn-not-found', problem, { stream, transaction })
 }
 
@@ -215,64 +242,67 @@ export function txnLimit(stream: string, cause: ControllerError): MillraceError 
 }
 
 export function txnOutcomeUnknown({ stream, transaction }: TransactionName, cause?: unknown): MillraceError {
-  const problem = `It is not known whether the transaction ${transaction} of ${stream} was committed`
+  const problem = `Transaction ${transaction} of ${stream} may or may not have been committed`
   const isForgotten = isMillraceError(cause) && ['txn-not-found', 'stream-not-found'].includes(cause.code)
-  const why = isForgotten ? ': the store no longer knows it, as after its stream was deleted' : ''
+  const why = isForgotten ? ': the server no longer knows it, probably because the stream was deleted' : ''
   return new MillraceError('unknown-outcome', problem + why, { stream, transaction, cause })
 }
 
 export function eventsOutcomeUnknown(stream: string, segment: string): MillraceError {
-  const problem = `It is not known whether the events were stored: the connection broke, and ${segment} has been deleted since`
+  const problem = `The events may or may not have been stored: the connection was lost, and ${segment} has since been deleted`
   return new MillraceError('unknown-outcome', problem, { stream })
 }
 
-/** For events that may be stored although the writer has failed. An error that invites a retry, or has no code, would lead to doubles. */
+/**
+ * The error for events that may be stored although their writer failed. It must not invite a retry, which could write
+ * duplicates.
+ */
 export function afterLostResponse(error: unknown, stream: string): unknown {
   const cause = asMillraceError(error, stream)
-  // A store that has failed says so, and that leaves open what it has stored.
+  // `unavailable` from a failed store is already documented as leaving the outcome open.
   if (isMillraceError(cause) && (!cause.retryable || cause.code === 'unavailable')) return cause
   const why = cause instanceof Error ? cause.message : String(cause)
-  const problem = `It is not known whether the events were stored: the connection broke, and the writer could not ask again (${why})`
+  const problem = `The events may or may not have been stored: the connection was lost, and the writer could not reconnect (${why})`
   return new MillraceError('unknown-outcome', problem, { stream, cause })
 }
 
 export function resetPending(group: string, cause: unknown): MillraceError {
-  const problem = `The reset of the reader group ${group} is recorded, but the store has no room to carry it out. It takes effect once there is some`
+  const problem = `The reset of reader group ${group} is recorded, but the disk is full. It takes effect once there is free space`
   return new MillraceError('unknown-outcome', problem, { group, cause })
 }
 
 export function groupNotFound(group: string, cause?: unknown): MillraceError {
-  return new MillraceError('group-not-found', `There is no reader group ${group}`, { group, cause })
+  return new MillraceError('group-not-found', `Reader group ${group} does not exist`, { group, cause })
 }
 
 export function groupMismatch(group: string, stream: string, streams: readonly string[]): MillraceError {
-  const problem = `The reader group ${group} reads ${streams.join(', ')}, not ${stream}${streams.includes(stream) ? ' alone' : ''}`
+  const problem = `Reader group ${group} reads ${streams.join(', ')}, not ${stream}${streams.includes(stream) ? ' alone' : ''}`
   return new MillraceError('group-mismatch', problem, { group, stream })
 }
 
 export function groupTooLarge(group: string, bytes: number, bytesMax: number): MillraceError {
-  const problem = `The state of the reader group ${group} takes ${bytes} bytes, at most ${bytesMax} are possible. It names each segment several times: use fewer, or shorter names of scope and stream`
+  const problem = `The state of reader group ${group} is too large: ${bytes} bytes, and the limit is ${bytesMax}. Use fewer segments, or shorter scope and stream names`
   return new MillraceError('event-too-large', problem, { group, bytesMax })
 }
 
 export function groupRetentionMismatch(group: string, keeps: string): MillraceError {
-  const problem = `The reader group ${group} was not created with { keeps: '${keeps}' }, and that cannot be changed. Leave it out, or make a new group from a checkpoint of this one`
+  const problem = `Reader group ${group} was not created with { keeps: '${keeps}' }, which cannot be changed. Omit the option, or create a new group from a checkpoint of this one`
   return new MillraceError('group-mismatch', problem, { group })
 }
 
 export function groupWasReset(group: string): MillraceError {
-  const problem = `The reader group ${group} was reset meanwhile, so nothing was released: it may read those events again`
+  const problem = `Nothing was released: reader group ${group} was reset during the call, and may read those events again`
   return new MillraceError('group-mismatch', problem, { group })
 }
 
-/** The group can be read, but nothing waits for it. */
+/** The group is still readable, but no longer holds back retention. */
 export function groupOfDeletedStream(group: string, stream: string): MillraceError {
-  const problem = `${stream} was deleted and created again, and keeps nothing for the reader group ${group} until that is reset`
+  const problem = `Stream ${stream} was deleted and recreated. Reset reader group ${group} to make the stream retain events for it again`
   return new MillraceError('group-mismatch', problem, { group, stream })
 }
 
 export function readerReplaced(group: string, reader: string): MillraceError {
-  const problem = `Another reader has joined the group ${group} with the id ${reader} and replaces this one`
+  const problem = `This reader was replaced: another reader joined group ${group} with the same id, ${reader}`
   return new MillraceError('reader-replaced', problem, { group })
 }
 
@@ -284,7 +314,7 @@ export function storeClosed(cause?: unknown): MillraceError {
   return new MillraceError('closed', 'The store was closed', { cause })
 }
 
-/** Turns errors of the layers below into a `MillraceError`. Returns anything else, such as a signal's reason, unchanged. */
+/** Converts lower-layer errors to `MillraceError`. Anything else, such as an abort reason, is returned unchanged. */
 export function asMillraceError(error: unknown, stream: string): unknown {
   if (error instanceof SegmentError) return fromSegmentError(error, stream)
   if (error instanceof ControllerError) return fromControllerError(error, stream)

@@ -7,15 +7,18 @@ test(
   withClient(async ({ store, orders }) => {
     const key = null
     const calls: (readonly [() => unknown, RegExp])[] = [
-      [() => store.stream('a/b', { key, craete: false } as never), /stream\(\) has no option 'craete'/],
+      [() => store.stream('a/b', { key, craete: false } as never), /Unknown option 'craete' for stream\(\)/],
       [() => store.stream('a/b', { key, create: { segments: 8 } } as never), /no option 'segments'.*scaling/],
       [() => store.stream('a/b', {} as never), /`key`/],
-      [() => store.stream('a/b', undefined as never), /object of options: key,/],
-      [() => store.stream('a/b', { key, create: true } as never), /policy of a stream takes an object/],
-      [() => store.streams({ scopes: 'a' } as never), /streams\(\) has no option 'scopes'/],
-      [() => orders.read({ untill: 'tail' } as never), /read\(\) has no option 'untill'/],
-      [() => orders.group('g', { id: 'one' } as never), /group\(\) has no option 'id'/],
-      [() => orders.group('g').reader({ from: 'head' } as never), /reader\(\) has no option 'from'/],
+      [
+        () => store.stream('a/b', undefined as never),
+        /Expected an object for stream\(\). Valid options: key,/,
+      ],
+      [() => store.stream('a/b', { key, create: true } as never), /Expected an object for a stream policy/],
+      [() => store.streams({ scopes: 'a' } as never), /Unknown option 'scopes' for streams\(\)/],
+      [() => orders.read({ untill: 'tail' } as never), /Unknown option 'untill' for read\(\)/],
+      [() => orders.group('g', { id: 'one' } as never), /Unknown option 'id' for group\(\)/],
+      [() => orders.group('g').reader({ from: 'head' } as never), /Unknown option 'from' for reader\(\)/],
     ]
     for (const [call, message] of calls) throws(call, failsWith('invalid-argument', message))
     store.stream('a/b', { key, create: undefined, schema: undefined })
@@ -34,15 +37,15 @@ test(
         [Symbol.asyncIterator]()
         .next()
     const calls: (readonly [() => Promise<unknown>, RegExp])[] = [
-      [() => logs.write(1, { keys: 'a' } as never), /write\(\) has no option 'keys'/],
-      [() => logs.writeAll([1], { key: 'a' } as never), /writeAll\(\) has no option 'key'/],
-      [() => logs.writeAll(1 as never), /writeAll\(\) takes a list of values/],
-      [async () => writer.push(1, { keys: 'a' } as never), /push\(\) has no option 'keys'/],
+      [() => logs.write(1, { keys: 'a' } as never), /Unknown option 'keys' for write\(\)/],
+      [() => logs.writeAll([1], { key: 'a' } as never), /Unknown option 'key' for writeAll\(\)/],
+      [() => logs.writeAll(1 as never), /writeAll\(\) expects an array/],
+      [async () => writer.push(1, { keys: 'a' } as never), /Unknown option 'keys' for push\(\)/],
       [() => read({ onDecodeError: 'ignore' }), /onDecodeError is 'throw' or 'skip', not 'ignore'/],
       [() => read({ onDamage: 'ignore' }), /onDamage is 'throw' or 'skip', not 'ignore'/],
-      [() => logs.scale('4' as never), /takes a number of segments/],
-      [() => logs.scale(undefined as never), /takes a number of segments/],
-      [() => logs.transactionStatus('x'), /is a UUID, not 'x'$/],
+      [() => logs.scale('4' as never), /expects a number of segments/],
+      [() => logs.scale(undefined as never), /expects a number of segments/],
+      [() => logs.transactionStatus('x'), /'x': expected a UUID$/],
     ]
     for (const [call, message] of calls) await rejects(call, failsWith('invalid-argument', message))
   }),

@@ -1,18 +1,20 @@
-/** Refuses options that do not exist. TypeScript does so, too, but not in a program in JavaScript, or for an object that came from elsewhere. */
+/** Rejects unknown options at run time, for JavaScript callers and for objects that TypeScript does not check. */
 import { invalidArgument } from './errors.ts'
 import type { Wait } from './wire/segment-calls.ts'
 
-/** `known` has every option of the type, so that a new one cannot be forgotten here. */
+/** The type of `known` requires every option of `T`, so a new option cannot be forgotten. */
 export function checkOptions<T extends object>(
   what: string,
   options: T,
   known: { readonly [Name in keyof Required<T>]: true },
 ): void {
   if (typeof options !== 'object' || options === null)
-    throw invalidArgument(`${what} takes an object of options: ${Object.keys(known).join(', ')}`)
+    throw invalidArgument(`Expected an object for ${what}. Valid options: ${Object.keys(known).join(', ')}`)
   for (const [name, value] of Object.entries(options))
     if (value !== undefined && !Object.hasOwn(known, name))
-      throw invalidArgument(`${what} has no option '${name}'. It has ${Object.keys(known).join(', ')}`)
+      throw invalidArgument(
+        `Unknown option '${name}' for ${what}. Valid options: ${Object.keys(known).join(', ')}`,
+      )
 }
 
 export function checkWriteAll(values: Iterable<unknown>, options: Wait): void {
@@ -20,6 +22,6 @@ export function checkWriteAll(values: Iterable<unknown>, options: Wait): void {
   const given: unknown = values
   if (typeof given !== 'object' || given === null || !(Symbol.iterator in given))
     throw invalidArgument(
-      "writeAll() takes a list of values, not a single one or an async iterable. For these there is write(); a stream's writer also has push(), which is faster",
+      'writeAll() expects an array or another synchronous iterable. For a single value or an async iterable, use write() or writer().push()',
     )
 }

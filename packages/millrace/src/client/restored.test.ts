@@ -33,7 +33,7 @@ test('after a store was restored from an older copy, readers miss no new events 
     for (const { segment, data } of copy) segment.data = data
     segments.breakConnections()
 
-    const isRefused = failsWith('invalid-argument', /after the end of shop\/orders/)
+    const isRefused = failsWith('invalid-argument', /past the end of shop\/orders/)
     await rejects(idsOf(orders.read({ from: cut })), isRefused)
     await rejects(idsOf(orders.read({ until: cut })), isRefused)
     await rejects(idsOf(orders.group('other', { from: cut }).reader()), isRefused)

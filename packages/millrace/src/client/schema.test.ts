@@ -136,10 +136,10 @@ test(
     const values = store.stream<unknown>('lab/values', { key: null, codec })
     await values.write(1)
     const reader = values.read({ until: 'tail', onDecodeError: 'skip' })
-    await rejects(collect(reader), failsWith('invalid-argument', /not a promise/))
+    await rejects(collect(reader), failsWith('invalid-argument', /returned a promise/))
     const schema = schemaOf<unknown>((value) => ({ value }))
     const checked = store.stream<unknown>('lab/values', { key: null, codec, schema })
-    await rejects(checked.write(1), failsWith('encode', /the codec cannot decode .*not a promise$/))
+    await rejects(checked.write(1), failsWith('encode', /the codec cannot decode .*returned a promise/))
   }),
 )
 
@@ -176,7 +176,7 @@ test(
         ok(
           failsWith(
             'decode',
-            /^The event at lab\/readings\/0\.#epoch\.0:34-22 cannot be decoded: .*celsius: no number$/,
+            /^Cannot decode the event at lab\/readings\/0\.#epoch\.0:34-22: .*celsius: no number$/,
           )(error),
         )
         deepStrictEqual(issuesOf(error), [{ message: 'no number', path: ['celsius'] }])
@@ -224,13 +224,13 @@ test(
       throws(() => named(none), failsWith('invalid-argument', /schema of lab\/odd is not a Standard Schema/))
 
     const late = named(schemaOf(async () => Promise.reject(new Error('Not reported'))))
-    await rejects(late.write('x'), failsWith('invalid-argument', /must return a result, not a promise/))
+    await rejects(late.write('x'), failsWith('invalid-argument', /returned a promise/))
     await rejects(named(schemaOf(() => undefined as never)).write('x'), failsWith('invalid-argument'))
     await store.stream('lab/odd', { key: null }).write('x')
     // The schema would fail for every event, so `skip` does not apply.
     await rejects(
       collect(late.read({ until: 'tail', onDecodeError: 'skip' })),
-      failsWith('invalid-argument', /must return a result, not a promise/),
+      failsWith('invalid-argument', /returned a promise/),
     )
 
     const throwing = named(

@@ -1,25 +1,39 @@
-/** Checks values with Standard Schemas, which many libraries implement: https://standardschema.dev, version 1. */
+/** Validates values with a Standard Schema (version 1): https://standardschema.dev. */
 import { invalidArgument, invalidValue, isMillraceError, type ValueIssue } from './errors.ts'
 
-/** A schema of Zod, Valibot, ArkType or another library. It must be synchronous. */
+/**
+ * A schema from Zod, Valibot, ArkType or any other library that implements Standard Schema. Millrace supports only
+ * synchronous validation.
+ *
+ * @see https://standardschema.dev
+ */
 export interface StandardSchemaV1<Input = unknown, Output = Input> {
+  /** The properties that the specification defines. */
   readonly '~standard': StandardSchemaProps<Input, Output>
 }
 
+/** The `~standard` property of a {@link StandardSchemaV1}. */
 export interface StandardSchemaProps<Input = unknown, Output = Input> {
+  /** The version of the specification. */
   readonly version: 1
+  /** The name of the schema library. */
   readonly vendor: string
+  /** Validates a value. If it returns a promise, Millrace fails with `invalid-argument`. */
   readonly validate: (value: unknown) => StandardSchemaResult<Output> | Promise<StandardSchemaResult<Output>>
   /** Exists only for type inference. */
   readonly types?: { readonly input: Input; readonly output: Output } | undefined
 }
 
+/** The result of a validation: the output `value` on success, or `issues` on failure. */
 export type StandardSchemaResult<Output> =
   | { readonly value: Output; readonly issues?: undefined }
   | { readonly issues: readonly StandardSchemaIssue[] }
 
+/** One validation failure, as a schema library reports it. */
 export interface StandardSchemaIssue {
+  /** The description of the problem. */
   readonly message: string
+  /** The keys that lead to the invalid field, if there is one. */
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined
 }
 
@@ -50,7 +64,9 @@ function validate<T>(
   if (typeof result !== 'object' || 'then' in result) {
     // The promise is not used, so its rejection must not count as unhandled.
     Promise.resolve(result).catch(() => undefined)
-    throw invalidArgument(`The schema of ${stream} must return a result, not a promise`)
+    throw invalidArgument(
+      `The schema of ${stream} returned a promise. Only synchronous schemas are supported`,
+    )
   }
   return result
 }
@@ -65,7 +81,7 @@ function showStep(step: PropertyKey | { readonly key: PropertyKey }): string | n
   return typeof key === 'symbol' ? String(key) : key
 }
 
-/** Lets JavaScript programs fail when they open the stream, not at the first event. */
+/** Makes a JavaScript caller fail in `store.stream()` instead of at the first event. */
 function checkedSchema<T>(
   stream: string,
   schema: StandardSchemaV1<unknown, T>,
@@ -76,7 +92,7 @@ function checkedSchema<T>(
   throw invalidArgument(`The schema of ${stream} is not a Standard Schema: it has no '~standard.validate'`)
 }
 
-/** Whether decoding failed because of the schema itself, so that it would fail for every event. */
+/** Whether the schema or codec itself is at fault, so that every event would fail to decode. */
 export function isUnusableSchema(error: unknown): boolean {
   return isMillraceError(error) && error.code === 'invalid-argument'
 }

@@ -1,4 +1,4 @@
-/** What all streams, readers, writers and transactions of one store share. */
+/** State shared by all streams, readers, writers and transactions of one store. */
 import type { Host } from '../base/host.ts'
 import type { KeyedQueue } from '../base/queues.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
@@ -12,28 +12,29 @@ import { StorePool } from './wire/store-pool.ts'
 import type { Tokens } from './wire/tokens.ts'
 import type { SinkPool } from './write/sink-pool.ts'
 
-/** An object to close after use. Closing it again has no effect. */
+/** A resource to release with `close()` or `await using`. */
 export interface Closeable extends AsyncDisposable {
+  /** Releases the resource. Calling it again has no further effect. */
   close(): Promise<void>
 }
 
 export interface StoreContext {
   readonly host: Host
-  /** Retries every call that is safe to repeat. */
+  /** Retries every call that is safe to retry. */
   readonly controller: ControllerService
-  /** Makes every call once, for callers that do their own retries. */
+  /** Never retries, for callers that do so themselves. */
   readonly controllerOnce: ControllerService
   readonly segments: SegmentCalls
   readonly locations: Locations
-  /** What segment stores are shown. Absent if the program has no credentials. */
+  /** Delegation tokens for segment stores. Undefined without credentials. */
   readonly tokens: Tokens | undefined
   /** All open pools, also those of readers. They are closed with the store. */
   readonly pools: Set<StorePool>
   /** Connections for calls and other short requests. */
   readonly callPool: StorePool
   /**
-   * Connections to the states of reader groups. While such a connection is open, the server takes the readers of this process for alive. So
-   * it is given up sooner than others when nothing arrives any more.
+   * Connections for reader group state. The server treats an open connection as proof that this process's readers are
+   * alive, so these have a shorter keep-alive timeout.
    */
   readonly groupPool: StorePool
   /** Connections for appends. */
@@ -45,15 +46,15 @@ export interface StoreContext {
   readonly closing: AbortSignal
   /** For `stream.write` and `stream.writeAll`. */
   readonly sharedSinks: SinkPool
-  /** Runs changes of the policy of one stream one after the other. */
+  /** Serializes policy updates per stream. */
   readonly updates: KeyedQueue
-  /** The program's writers, readers and transactions. They are closed with the store. */
+  /** The application's open writers, readers and transactions. They are closed with the store. */
   readonly open: Set<Closeable>
   /** All open sinks. They are closed with the store. */
   readonly sinks: Set<EventSink>
 }
 
-/** Makes a pool that is closed with the store, if not before. */
+/** Creates a pool that closes with the store at the latest. */
 export function openPool(
   { host, report, pools, tokens }: Pick<StoreContext, 'host' | 'report' | 'pools' | 'tokens'>,
   { keepAliveMs }: { keepAliveMs?: number } = {},

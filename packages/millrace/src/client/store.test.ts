@@ -276,7 +276,7 @@ test(
     await orders.truncate(cutAt(0, 0))
     await rejects(
       orders.truncate(cutAt(0, Infinity)),
-      failsWith('invalid-argument', /partly before its head/),
+      failsWith('invalid-argument', /partly before the head/),
     )
     strictEqual(await orders.cut('head'), cutAt(Infinity, 0))
   }),

@@ -1,4 +1,4 @@
-/** The object that `open` and `connect` return. It reaches its streams through a controller and segment stores. */
+/** The `Store` that `open` and `connect` return. */
 import type { Host } from '../base/host.ts'
 import { KeyedQueue } from '../base/queues.ts'
 import { sleep } from '../base/waiting.ts'
@@ -29,47 +29,76 @@ import type { StreamInfo } from './metadata/info.ts'
 import type { FormOf, Json } from './values.ts'
 import { SinkPool } from './write/sink-pool.ts'
 
+/** A handle to a Millrace store, returned by `open` and `connect`. Create one per process and share it. */
 export interface Store extends Closeable {
   /**
-   * `name` is `scope/stream`, or just the name of a stream in the scope `default`. The first write creates a missing
-   * stream, unless the options forbid that. Values that JSON would not give back as they are, such as a `Date`, need a schema or codec.
+   * Returns a handle to a stream. This does no I/O: by default the first write creates the stream.
+   *
+   * Values are stored as JSON. A type that does not survive a JSON round trip, such as `Date`, needs a `schema` or
+   * `codec`.
+   *
+   * @param name `scope/stream`, or just `stream` for the scope `default`. Names consist of ASCII letters, digits, `.`
+   *   and `-`: up to 255 characters for the scope and 250 for the stream.
+   * @throws `invalid-argument` for an invalid name or option.
+   * @throws `closed` if the store is closed.
+   * @example
+   * ```ts
+   * const orders = store.stream<Order>('shop/orders', { key: (order) => order.customer })
+   * await orders.write({ customer: 'ada', total: 42 })
+   * ```
    */
   stream<T = Json>(name: string, options: StreamOptions<T> & FormOf<NoInfer<T>>): Stream<T>
   /**
-   * Lists the streams of one scope or of all, without internal streams, and without those that damage keeps from being described: their
-   * `info()` rejects `data-loss`.
+   * Lists streams, across all scopes by default. Internal streams are omitted, and so are streams whose metadata is too
+   * corrupt to describe (their `info()` rejects with `data-loss`).
+   *
+   * @throws `unauthorized` without permission to list or describe them.
    */
   streams(options?: ListOptions): AsyncIterable<StreamInfo>
+  /** Returns a snapshot of this client's resource usage. It does no I/O. */
   stats(): StoreStats
+  /**
+   * Waits up to 5 s for pending writes, closes all readers and writers, and disconnects. Writes that are still pending
+   * then reject with `closed`. An embedded store also releases its directory. Calling it again has no further effect.
+   */
+  close(): Promise<void>
 }
 
+/** Filters for {@link Store.streams}. */
 export interface ListOptions extends Wait {
+  /** Lists only this scope. A scope that does not exist has no streams. */
   readonly scope?: string | undefined
+  /** Lists only streams with this tag, written as `name=value`, or as `name` for an empty value. */
   readonly tag?: string | undefined
 }
 
+/** The result of {@link Store.stats}. */
 export interface StoreStats {
   /** Open connections to segment stores. */
   readonly connections: number
-  /** Calls to segment stores that are not answered yet. */
+  /** Requests to segment stores that await a response, not counting reads and appends of events. */
   readonly calls: number
-  /** Size of all events that are not durable yet, headers included. */
+  /** Bytes of events that are written but not yet durable, including an 8-byte header each. */
   readonly pendingBytes: number
-  /** Memory of the buffers that hold these events, or are still being sent. */
+  /** Bytes allocated for the buffers that hold pending events or are still being sent. */
   readonly writeBufferBytes: number
-  /** Number of readers, writers and transactions that have not been closed or ended. */
+  /** Readers, writers and transactions that are still open. */
   readonly open: number
-  /** Only for a store that runs in this process. */
+  /** Storage engine metrics. Undefined unless this process owns the data directory. */
   readonly engine?: EngineStats | undefined
 }
 
+/** Metrics of the storage engine that runs in this process. */
 export interface EngineStats {
+  /** Number of log fsyncs since this process started the engine. */
   readonly syncs: number
-  /** Waiting to be written to the log. */
+  /** Bytes waiting to be written to the log. */
   readonly queuedBytes: number
+  /** Bytes in the block cache. */
   readonly memoryBytes: number
+  /** Capacity of the block cache, in bytes. */
   readonly memoryBytesMax: number
-  /** The longest delay of the event loop since the last call. */
+  /** The longest event-loop delay since the previous `stats()` call, in milliseconds. */
   readonly loopDelayMsMax: number
 }
 
@@ -77,7 +106,7 @@ export interface StoreParts {
   readonly host: Host
   /** Closed with the store. */
   readonly controller: ControllerClient
-  /** Whether the controller is told who calls: then it may give out tokens for the segment stores. */
+  /** Whether the client authenticates, and so needs delegation tokens for segment stores. */
   readonly hasCredentials?: boolean | undefined
   readonly report?: Report | undefined
   readonly engineStats?: (() => EngineStats | undefined) | undefined
@@ -85,16 +114,16 @@ export interface StoreParts {
   readonly onClose?: (() => Promise<void>) | undefined
 }
 
-/** Readers must have a new connection before others take them for dead (`SILENT_MS` in heartbeats.ts). */
+/** Short enough that readers reconnect before their peers declare them dead (`SILENT_MS` in heartbeats.ts). */
 const GROUP_KEEP_ALIVE_MS = 1000
 
 const DEFAULT_SCOPE = 'default'
 
-/** A store that closes waits at most this long for pending writes. */
+/** How long `close` waits for pending writes. */
 const CLOSE_MS_MAX = 5000
 const CLOSE_STEP_MS = 5
 
-/** Makes no connection before the first call needs it. */
+/** Connects lazily, on the first call. */
 export function createStore(parts: StoreParts): Store {
   return new StoreHandle(parts)
 }
@@ -186,14 +215,14 @@ class StoreHandle implements Store {
     await this.#finishWrites()
     this.#closing.abort(storeClosed())
     for (const sink of sinks) sink.close()
-    // A writer that has lost events reports that when the program closes it, not here.
+    // A writer reports failed events from its own `close`, not from the store's.
     await Promise.allSettled([...open].map((closeable) => closeable.close()))
     for (const pool of pools) pool.close()
     await this.#parts.controller.close()
     await this.#parts.onClose?.()
   }
 
-  /** Lets pending writes succeed if the program closes the store without awaiting them. */
+  /** Gives writes that the application did not await a chance to finish. */
   async #finishWrites(): Promise<void> {
     const { clock } = this.#parts.host
     const startMs = clock.monotonicMs()
@@ -202,10 +231,9 @@ class StoreHandle implements Store {
   }
 }
 
-/** Throws `invalid-argument` if a program cannot use this name for a stream. */
+/** Throws `invalid-argument` unless the name is valid for a user stream. */
 function parseStreamName(name: string): StreamName {
-  if (typeof name !== 'string')
-    throw invalidArgument(`The name of a stream must be a string, not ${typeof name}`)
+  if (typeof name !== 'string') throw invalidArgument(`A stream name must be a string, not ${typeof name}`)
   const { scope, name: stream } = name.includes('/') ? split(name) : { scope: DEFAULT_SCOPE, name }
   const problem = userNameProblem('scope', scope) ?? userNameProblem('stream', stream)
   if (problem !== undefined) throw invalidArgument(problem)
@@ -216,6 +244,6 @@ function split(name: string): ScopedName {
   try {
     return parseScopedName(name)
   } catch (error) {
-    throw invalidArgument(`A stream's name has the form scope/stream, not '${name.slice(0, 600)}'`, error)
+    throw invalidArgument(`Invalid stream name '${name.slice(0, 600)}': expected scope/stream`, error)
   }
 }

@@ -1,4 +1,4 @@
-/** The object that `store.stream` returns. It makes no call before the program uses it. */
+/** The `Stream` handle that `store.stream` returns. It does no I/O until it is used. */
 import { orAborted } from '../base/waiting.ts'
 import {
   CreateStreamStatus,
@@ -70,101 +70,200 @@ import { type Codec, type Json, valueForm } from './values.ts'
 import { EventWriter, type Writer } from './write/writer.ts'
 import { checkOptions, checkWriteAll } from './options.ts'
 
+/** Options of `store.stream()`. */
 export interface StreamOptions<T> {
   /**
-   * Returns the key of a value. Events of one key stay in order. With `null`, only events that are written with the option `key`
-   * have an order.
+   * Extracts the routing key from a value. Events with the same key are read in the order in which they were written.
+   * Pass `null` if values have no key: then only events written with the `key` option are ordered.
    */
   readonly key: ((value: T) => string) | null
   /**
-   * Any synchronous Standard Schema (Zod, Valibot, ArkType). It checks values before they are written and after they were read.
-   * Its output is what is written, and what reading returns.
+   * A synchronous Standard Schema (Zod, Valibot, ArkType) that validates values on write and on read. The schema's
+   * output is what gets stored and returned, so the schema must accept its own output unchanged.
+   *
+   * @see https://standardschema.dev
    */
   readonly schema?: StandardSchemaV1<unknown, T> | undefined
-  /** Replaces JSON as the format of events. */
+  /** Encodes events in a format other than JSON. */
   readonly codec?: Codec<T> | undefined
   /**
-   * How to create the stream if it is missing when it is first written, read, scaled or updated. With `false` it must exist. By default the first write creates it, and
-   * reading a missing stream fails: its name may be a mistake.
+   * What to do if the stream does not exist.
+   * - Omitted: the first write or transaction creates it with the default policy. Reads fail with `stream-not-found`,
+   *   which catches misspelled names.
+   * - A policy, even `{}`: writing, reading, scaling or updating creates it with that policy. An existing stream is
+   *   left as it is.
+   * - `false`: it is never created implicitly.
    */
   readonly create?: false | StreamPolicy | undefined
 }
 
+/**
+ * A durable, append-only sequence of events, ordered per key.
+ *
+ * Calls have no timeout. They retry through outages until they succeed or their `signal` aborts. Besides the codes
+ * listed on each method, calls can reject with `stream-not-found`, `invalid-argument`, `unauthorized`, `disk-full`,
+ * `memory-full`, `data-loss`, `unavailable` and `closed`.
+ */
 export interface Stream<T = Json> {
+  /** The full name, `scope/stream`. */
   readonly name: string
-  /** Resolves when the event is durable. If the signal aborts, the event may still become durable. */
+  /**
+   * Appends one event, and resolves once it is durable (fsynced). Concurrent writes are batched, and the client's own
+   * retries never store an event twice. If the signal aborts, the event may still be stored.
+   *
+   * @throws `invalid-value` if the schema rejects the value.
+   * @throws `encode` if the value cannot be encoded.
+   * @throws `event-too-large` if the encoded value exceeds 8 MiB.
+   * @throws `stream-sealed` if the stream is sealed.
+   * @throws `unknown-outcome` if a connection broke and the client could not find out whether the event was stored.
+   * @example
+   * ```ts
+   * await orders.write({ customer: 'ada', total: 42 })
+   * ```
+   */
   write(value: T, options?: Wait & WriteOptions): Promise<void>
   /**
-   * Resolves when all events are durable. If it rejects, some of them may be: all before an invalid value, or those for which the disk still had
-   * room. Such an error is never `retryable`. Use a transaction to write all or none.
+   * Appends many events, and resolves once all are durable.
    *
-   * An array or a set is taken during the call, as if by a `write` for each value. The values of other iterables are taken as there is room: until
-   * the call has ended, what they come from must not change, and later writes may come between them.
+   * This is not atomic; use a transaction to write all or none. After a partial write the error is not `retryable`, and
+   * its `written` field has the number of stored values if that is known.
+   *
+   * An array or `Set` is consumed during the call, as if by one `write` per value. Any other iterable is consumed
+   * lazily, under backpressure: do not modify its source until the call settles, and expect later writes to interleave.
+   *
+   * @throws The same codes as {@link Stream.write}.
    */
   writeAll(values: Iterable<T>, options?: Wait): Promise<void>
   /**
-   * With more than `bytesMax` bytes that are not durable yet, `push` asks the program to wait. Each writer has an order of its own: `flush` it before
-   * you write the same key in another way.
+   * Creates a writer for high throughput, which avoids a promise per event.
+   *
+   * Each writer has its own ordering. `flush` it before you write the same key through another writer or `write`.
+   *
+   * @param options `bytesMax` is the number of bytes not yet durable above which `push` applies backpressure. The
+   *   default is 16 MiB.
+   * @example
+   * ```ts
+   * await using writer = orders.writer()
+   * for (const order of backlog) await writer.push(order)
+   * await writer.flush()
+   * ```
    */
   writer(options?: { bytesMax?: number | undefined }): Writer<T>
-  /** Reads without a group, so the position is not recorded. */
+  /**
+   * Reads the stream without a reader group, so no position is saved. By default it starts at the head and then waits
+   * for new events until the stream is sealed. I/O errors surface in the loop.
+   *
+   * @throws `decode` if an event cannot be decoded, unless `onDecodeError` is `'skip'`.
+   * @throws `data-loss` if stored data is corrupt, unless `onDamage` is `'skip'`.
+   * @throws `not-retained` if one of the requested `segments` was truncated.
+   * @example
+   * ```ts
+   * for await (const { value } of orders.read({ until: 'tail' })) console.log(value)
+   * ```
+   */
   read(options?: ReadOptions): StreamReader<T>
   /**
-   * Lists what there is to read between two places, segment by segment, each after its predecessors. `read({ segments })` reads the entries:
-   * give each to a worker of your own.
+   * Lists the segment ranges between two positions, predecessors first, for parallel batch reads. Give each entry to a
+   * worker, which reads it with `read({ segments: [entry] })`.
    */
   segments(options?: SegmentsOptions): Promise<readonly SegmentInfo[]>
-  /** Readers of a group share the stream, and the group records their positions. Pravega's clients can join it. */
+  /**
+   * Returns a handle to a reader group. Its readers share the stream's events, and the group saves their progress. This
+   * does no I/O: the first reader creates the group. Pravega's clients can join the same group.
+   *
+   * @param name Unique within the stream's scope. Up to 250 ASCII letters, digits, `.` and `-`.
+   * @example
+   * ```ts
+   * for await (const { value } of orders.group('billing').reader()) await bill(value)
+   * ```
+   */
   group(name: string, options?: GroupOptions): Group<T>
-  /** The events of a transaction become readable all together when it is committed, or never. */
+  /**
+   * Begins a transaction. Its events become readable when it commits, or never.
+   *
+   * @throws `stream-sealed` if the stream is sealed.
+   * @throws `txn-limit` if the stream has too many unfinished transactions.
+   * @example
+   * ```ts
+   * await using transaction = await orders.transaction()
+   * await transaction.writeAll([first, second])
+   * await transaction.commit()
+   * ```
+   */
   transaction(options?: TransactionOptions): Promise<Transaction<T>>
-  /** Opens a transaction that another process began, or this one before a restart. It may have been committed already. */
+  /**
+   * Resumes a transaction by its `id`, for example in another process or after a restart. A committed transaction can
+   * be opened too, so it is safe to repeat a `commit`.
+   *
+   * @throws `txn-aborted` if it was aborted.
+   * @throws `txn-not-found` if it never existed, or ended more than 24 hours ago.
+   */
   openTransaction(id: string, options?: TransactionOptions): Promise<Transaction<T>>
-  /** May be `unknown` from 24 hours after the end of the transaction. */
+  /** Returns the status of a transaction. It may be `'unknown'` once the transaction has been over for 24 hours. */
   transactionStatus(id: string, options?: Wait): Promise<TransactionStatus>
-  /** The cut of a word or a time. Pravega's own servers do not know when events have arrived (`unsupported`). */
+  /**
+   * Resolves a position, such as `'tail'` or a time, to a stream cut that you can store.
+   *
+   * @throws `unsupported` for a time on a Pravega server, which does not record arrival times.
+   */
   cut(at: Position, options?: Wait): Promise<StreamCut>
   /**
-   * Splits and merges segments while the stream is written and read. Events of one key stay in order. A number asks for that many
-   * equal segments, and changes as few as possible. Resolves with the new topology.
+   * Splits and merges segments while the stream stays in use, preserving per-key order. Resolves with the new topology.
    *
-   * A writer in Java that has missed two changes, for example in an outage, may wait for ever if both cut new segments across the
-   * borders of old ones, as from 2 to 3 and then to 5 (`StreamSegments.verifyReplacementRange`). It can follow any number of
-   * splits of single segments and merges of whole ones, which is all that auto-scaling does.
+   * A Java writer that misses two scales, for example during an outage, can hang if both create segments that straddle
+   * old boundaries, as in 2 to 3 to 5 (`StreamSegments.verifyReplacementRange`). Splitting single segments and merging
+   * whole ones is safe, and that is all that auto-scaling does.
+   *
+   * @throws `invalid-argument` if the ranges do not match, or fewer segments than the policy's minimum would remain.
+   * @throws `segment-not-open` if a segment to seal is no longer open.
+   * @throws `stream-sealed` if the stream is sealed.
+   * @throws `unavailable` if concurrent scales keep winning.
    */
   scale(to: ScaleTo, options?: Wait): Promise<Topology>
   /**
-   * Yields the current topology, then the new one after each change, except for changes that the stream has forgotten before the program
-   * asked for them. Ends when the stream is deleted.
+   * Yields the current topology, then each new one, polling once a second. Epochs that the stream has already discarded
+   * are skipped. The iteration ends when the stream is deleted.
    */
   watch(options?: Wait): AsyncIterable<Topology>
   /**
-   * Resolves with false if the stream exists already. If the server was restarted meanwhile, this call itself may have created it: the
-   * controller does not tell which. A `policy` takes the place of the option `create` as a whole.
+   * Creates the stream, and its scope if needed. Resolves with `true` if it was created and `false` if it existed.
+   * After a server restart during the call, `false` can also mean that this call created it.
+   *
+   * @param policy Replaces the handle's `create` option entirely. Defaults to that option.
    */
   create(policy?: StreamPolicy): Promise<boolean>
   /**
-   * Changes only what the policy mentions. If that is another number of segments, the stream is scaled. Updates through one store
-   * run one after the other. If updates of two stores overlap, one may undo the other's change of tags, and with Pravega's own server any
-   * change: its protocol can only replace the whole policy.
+   * Changes the fields that `policy` contains, and leaves the others alone. A new fixed number of segments scales the
+   * stream.
+   *
+   * Updates through one store are serialized. Overlapping updates from different clients can undo each other's tags. On
+   * a Pravega server they can undo any field, because its protocol only replaces the whole policy.
+   *
+   * @throws `stream-sealed` if the stream is sealed.
    */
   update(policy: StreamPolicy): Promise<void>
+  /** Returns the stream's size, head, tail, policy and segments. */
   info(options?: Wait): Promise<StreamInfo>
-  /** Deletes all events before the place. Has no effect if they are gone already. Rejects `invalid-argument` if the head has passed it for only some keys. */
+  /**
+   * Permanently deletes all events before a position. Does nothing if they are already gone.
+   *
+   * @throws `invalid-argument` if the head has passed the position for some keys but not for others.
+   * @throws `stream-sealed` if the stream is sealed.
+   */
   truncate(before: Position): Promise<void>
-  /** Ends the stream: it takes no more events, and those in it can still be read. */
+  /** Makes the stream read-only for good, and aborts its open transactions. Readers finish after the last event. */
   seal(): Promise<void>
-  /** Seals the stream, then deletes it. */
+  /** Seals the stream, then permanently deletes it with all its events. */
   delete(): Promise<void>
 }
 
 const BYTES_MAX = 16 * 1024 * 1024
-/** After this many, another program that changes the same part of the policy has the last word. */
+/** After this many attempts, a competing update of the same field wins. */
 const UPDATE_TRIES_MAX = 5
 
 /**
- * All handles of a stream write through one sink, or their events would lose their order. If the stream is missing, the first write that may create it
- * says how. When that is settled, the next write takes its place.
+ * The creation policy for each shared sink. All handles of a stream write through one sink, to keep their events in
+ * order. If the stream is missing, the first pending write that is allowed to create it supplies the policy.
  */
 const creations = new WeakMap<EventSink, { create: false | StreamPolicy; completion: Completion }>()
 
@@ -183,7 +282,7 @@ export class StreamHandle<T> implements Stream<T> {
     checkOptions('stream()', options, { key: true, schema: true, codec: true, create: true })
     if (typeof options.key !== 'function' && options.key !== null)
       throw invalidArgument(
-        'The option `key` of a stream is a function that returns the key of a value, or null',
+        'The `key` option must be a function that returns the routing key of a value, or null',
       )
     if (options.create !== undefined && options.create !== false) checkPolicy(options.create)
     this.#context = context
@@ -204,8 +303,8 @@ export class StreamHandle<T> implements Stream<T> {
       if (options.key === undefined) checkOptions('write()', options, { key: true, signal: true })
       options.signal?.throwIfAborted()
       const completion = new Completion()
-      const turn = this.#pusher.pushInOrder(this.#sharedSink(completion), value, options, completion)
-      if (turn !== undefined) await turn
+      const queued = this.#pusher.pushInOrder(this.#sharedSink(completion), value, options, completion)
+      if (queued !== undefined) await queued
       await orAborted(completion.done(), options.signal)
     })
   }
@@ -222,11 +321,11 @@ export class StreamHandle<T> implements Stream<T> {
         else await this.#pushOneByOne(values, { signal }, completion)
         await orAborted(completion.done(), signal)
       } catch (error) {
-        // Only then it is known what was written.
+        // The number of stored events is known only once all of them have settled.
         const written = await orAborted(completion.stored(), signal)
         const failure = asMillraceError(completion.error ?? error, this.name)
         if (written === 0 || !isMillraceError(failure)) throw failure
-        // After other failures, more may have been written than is known.
+        // After other failures, more events may be stored than were acknowledged.
         const isExact = failure.retryable || completion.error === undefined
         throw isExact ? partlyWritten(failure, this.name, written) : failure
       }
@@ -238,8 +337,8 @@ export class StreamHandle<T> implements Stream<T> {
     for (const value of values) {
       // The pool may have closed the sink while it was idle.
       if (sink.closed) sink = this.#sharedSink(completion)
-      const turn = this.#pusher.pushInOrder(sink, value, { signal, waitsForDiskSpace: true }, completion)
-      if (turn !== undefined) await turn
+      const queued = this.#pusher.pushInOrder(sink, value, { signal, waitsForCapacity: true }, completion)
+      if (queued !== undefined) await queued
       if (completion.error !== undefined) break
     }
   }
@@ -249,7 +348,7 @@ export class StreamHandle<T> implements Stream<T> {
     checkOptions('writer()', options, { bytesMax: true })
     const { bytesMax = BYTES_MAX } = options
     if (!Number.isSafeInteger(bytesMax) || bytesMax < 1)
-      throw invalidArgument(`bytesMax must be a whole number from 1 on, not ${bytesMax}`)
+      throw invalidArgument(`bytesMax must be a positive integer, not ${bytesMax}`)
     const { open, sharedSinks } = this.#context
     const source = sharedSinks.takeSource()
     const sink = this.#newSink(bytesMax, source)
@@ -290,7 +389,7 @@ export class StreamHandle<T> implements Stream<T> {
       if (position !== undefined) return showCut(this.#metadata.info, position)
       if (from !== 'tail') return from
       throw invalidArgument(
-        `This reader has not found the tail of ${this.name} yet. To know where it begins, give it from: await stream.cut('tail')`,
+        `This reader has not resolved the tail of ${this.name} yet. To know its start position, pass from: await stream.cut('tail')`,
       )
     })
   }
@@ -300,7 +399,7 @@ export class StreamHandle<T> implements Stream<T> {
       checkOptions('segments()', options, { from: true, until: true, parts: true, signal: true })
       const { parts, signal } = options
       if (parts !== undefined && (!Number.isInteger(parts) || parts < 1 || parts > PARTS_MAX))
-        throw invalidArgument(`parts must be a whole number from 1 to ${PARTS_MAX}, not ${parts}`)
+        throw invalidArgument(`parts must be an integer from 1 to ${PARTS_MAX}, not ${parts}`)
       const from = await this.#orCreateIfAsked(() => this.#cutOf(options.from ?? 'head', { signal }), {
         signal,
       })
@@ -323,7 +422,7 @@ export class StreamHandle<T> implements Stream<T> {
     checkOptions('group()', options, { from: true, keeps: true })
     const { from = 'head', keeps } = options
     if (keeps !== undefined && keeps !== 'unread' && keeps !== 'unreleased')
-      throw invalidArgument(`A group keeps 'unread' or 'unreleased' events, not '${String(keeps)}'`)
+      throw invalidArgument(`keeps must be 'unread' or 'unreleased', not '${String(keeps)}'`)
     const identity = {
       context: this.#context,
       metadata: this.#metadata,
@@ -403,12 +502,10 @@ export class StreamHandle<T> implements Stream<T> {
   async #truncateAt(cut: Cut): Promise<void> {
     const { status } = await this.#context.controller.truncateStream({ streamInfo: this.#metadata.info, cut })
     const { FAILURE, STREAM_SEALED } = UpdateStreamStatus
-    // The answer to an earlier attempt may have been lost, or another program have truncated further.
+    // A retry after a lost response also fails, as does a call after another client has truncated further.
     if ((status === FAILURE || status === STREAM_SEALED) && (await isTruncatedTo(this.#metadata, cut))) return
     if (status !== FAILURE) return this.#check(status, UpdateStreamStatus)
-    throw invalidArgument(
-      `${this.name} cannot be truncated there: the cut lies partly before its head or is not valid`,
-    )
+    throw invalidArgument(`Cannot truncate ${this.name}: the cut is invalid, or partly before the head`)
   }
 
   seal(): Promise<void> {
@@ -424,13 +521,13 @@ export class StreamHandle<T> implements Stream<T> {
       const { controller } = this.#context
       const { info } = this.#metadata
       const meant = await this.#metadata.presentStream()
-      // The stream was there a moment ago. If it is not found now, the answer to an earlier attempt was lost, or another program has
-      // deleted it, too.
+      // The stream existed a moment ago. "Not found" now means a lost response or a concurrent delete, so it is
+      // success.
       const sealed = await controller.sealStream(info, meant)
       if (sealed.status === UpdateStreamStatus.STREAM_NOT_FOUND) return
       this.#check(sealed.status, UpdateStreamStatus)
       const { status } = await controller.deleteStream(info, meant)
-      // Pravega's controller may find a new stream, which is open.
+      // Pravega's controller may find a recreated stream, which is not sealed.
       const { STREAM_NOT_FOUND, STREAM_NOT_SEALED } = DeleteStreamStatus
       if (status !== STREAM_NOT_FOUND && status !== STREAM_NOT_SEALED) this.#check(status, DeleteStreamStatus)
     })
@@ -442,13 +539,13 @@ export class StreamHandle<T> implements Stream<T> {
     return { context: this.#context, form: this.#form, calls }
   }
 
-  /** The controller replaces the whole policy, which has no version. So this looks whether another program has undone the change. */
+  /** The controller replaces the whole, unversioned policy, so verify that no concurrent update undid the change. */
   async #update(policy: StreamPolicy): Promise<void> {
-    const marks = {
+    const flags = {
       ...(policy.scaling === undefined && { [KEEPS_SCALING]: 'true' }),
       ...(policy.retention === undefined && { [KEEPS_RETENTION]: 'true' }),
     }
-    const meant = { metadata: { ...(await this.#metadata.presentStream()).metadata, ...marks } }
+    const meant = { metadata: { ...(await this.#metadata.presentStream()).metadata, ...flags } }
     let present = await this.#presentConfig(policy)
     for (let tries = 0; tries < UPDATE_TRIES_MAX; tries++) {
       const config = configOf(policy, this.#metadata.info, present)
@@ -460,8 +557,8 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   /**
-   * What an update with this policy starts from. If it does not mention scaling, it states the present number of segments: with the number
-   * from the stream's creation, Pravega's controllers would undo `scale`.
+   * The base configuration for an update. If the update leaves scaling alone, it carries the current segment count:
+   * given the original count, Pravega's controller would undo `scale`.
    */
   async #presentConfig({ scaling }: StreamPolicy): Promise<StreamConfig> {
     const [config, { length }] = await Promise.all([
@@ -528,7 +625,7 @@ export class StreamHandle<T> implements Stream<T> {
   #readParts(options: ReadOptions, segments: NonNullable<ReadOptions['segments']>): StreamReader<T> {
     if (options.from !== undefined || options.until !== undefined)
       throw invalidArgument(
-        'read() takes either `segments` or positions. Give `from` and `until` to stream.segments(), which lists what is between them',
+        'read() cannot combine `segments` with `from` or `until`. Pass the positions to stream.segments() instead',
       )
     const asked = parseParts(segments)
     const open = async (signal: AbortSignal): Promise<EventSource> => {
@@ -538,17 +635,17 @@ export class StreamHandle<T> implements Stream<T> {
       return new SplitsSource(this.#connections(), metadata, { splits, skipCorrupt, onGap: this.#onGap })
     }
     return new StreamEventReader({ context: this.#context, form: this.#form, options, open }, () => {
-      throw invalidArgument('Only a reader of the whole stream has a cut, not one of single segments')
+      throw invalidArgument('cut() is not available on a reader of `segments`')
     })
   }
 
-  /** With connections of their own, so that nothing else waits for the events. */
+  /** A dedicated pool, so that bulk reads do not delay other calls. */
   #connections(): ConnectionParts {
     const { host, locations } = this.#context
     return { host, locations, pool: openPool(this.#context) }
   }
 
-  /** A truncation finds out by itself whether a cut lies beyond the end. */
+  /** Truncation passes `mayBeBeyond`, because the controller checks for itself whether the cut is past the end. */
   async #cutOf(
     position: Position,
     options: CutOptions,
@@ -568,7 +665,7 @@ export class StreamHandle<T> implements Stream<T> {
     return cut
   }
 
-  /** Before a change, and not around it: a stream that somebody deletes while it changes must not come back. */
+  /** Runs before a change instead of wrapping it, so that a concurrent delete is not undone. */
   async #createIfAsked(wait: Wait): Promise<void> {
     if (this.#isAskedToCreate) await this.#orCreate(() => this.#metadata.config(wait), wait)
   }
@@ -577,7 +674,7 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#isAskedToCreate ? this.#orCreate(call, wait) : call()
   }
 
-  /** If the call finds no stream, creates it and calls again, unless the options forbid that. */
+  /** If the stream is missing, creates it and retries the call, unless the options forbid that. */
   async #orCreate<R>(call: () => Promise<R>, wait: Wait, sink?: EventSink): Promise<R> {
     try {
       return await call()
@@ -594,7 +691,7 @@ export class StreamHandle<T> implements Stream<T> {
     const config = configOf(policy, this.#metadata.info)
     const { controller } = this.#context
     let { status } = await controller.createStream(config)
-    // Not before: whoever may make streams in a scope need not be allowed to make scopes.
+    // Create the scope only on demand: permission to create streams does not imply permission to create scopes.
     if (status === CreateStreamStatus.SCOPE_NOT_FOUND) {
       await controller.createScope({ scope: config.streamInfo.scope })
       status = (await controller.createStream(config)).status
@@ -604,7 +701,7 @@ export class StreamHandle<T> implements Stream<T> {
     throw new MillraceError('internal', `The controller failed to create ${this.name}`, { stream: this.name })
   }
 
-  /** Every error that leaves is one that programs know. */
+  /** Converts lower-layer errors to `MillraceError`. */
   async #call<R>(call: () => Promise<R>): Promise<R> {
     try {
       return await call()

@@ -1,4 +1,4 @@
-/** Turns a program's values into the bytes of events, and back. */
+/** Encodes values as event bytes, and decodes them. */
 import { encodeFailed, eventTooLarge, invalidArgument, type MillraceError } from './errors.ts'
 import { EVENT_BYTES_MAX } from './write/event-queue.ts'
 import { checkBy, type StandardSchemaV1 } from './schema.ts'
@@ -17,28 +17,43 @@ export type JsonOf<T> = 0 extends 1 & T
         ? { [K in keyof T]: JsonOf<T[K]> }
         : { [K in keyof T]: JsonOf<Exclude<T[K], undefined>> | Extract<T[K], undefined> }
 
-/** What the options of a stream must have if JSON would not give its values back. */
+/** Requires a schema or codec in a stream's options if `T` does not survive a JSON round trip. */
 export type FormOf<T> = [T] extends [JsonOf<T>]
   ? unknown
   :
       | { readonly schema: StandardSchemaV1<unknown, T> }
       | { readonly codec: Codec<T> }
-      | { readonly 'JSON would not give these values back: the stream needs a schema or a codec': never }
+      | {
+          readonly 'These values do not survive a JSON round trip: the stream needs a schema or a codec': never
+        }
 
-/** Encodes values in another format than JSON. If a function throws, that becomes an `encode` or `decode` error. */
+/**
+ * Converts values to and from bytes, for formats other than JSON. Both functions must be synchronous.
+ *
+ * @example
+ * ```ts
+ * const text: Codec<string> = {
+ *   encode: (value) => Buffer.from(value),
+ *   decode: (bytes) => new TextDecoder().decode(bytes),
+ * }
+ * ```
+ */
 export interface Codec<T> {
+  /**
+   * Returns at most 8 MiB. The bytes are copied, so the buffer can be reused. An exception becomes an `encode` error.
+   */
   encode(value: T): Uint8Array
-  /** The bytes never change, so the value may refer to them. */
+  /** The bytes are never modified, so the value can keep a view of them. An exception becomes a `decode` error. */
   decode(bytes: Uint8Array): T
 }
 
-/** Text becomes UTF-8 only when it is copied into the write queue, which saves a copy. */
+/** A string is converted to UTF-8 directly into the write queue, which saves a copy. */
 export type Encoded = string | Uint8Array
 
 export interface ValueForm<T> {
   /** Returns the value to write: the schema's output, if there is a schema. Throws `invalid-value`. */
   check(value: T): T
-  /** Throws `encode` or `event-too-large`, and `invalid-argument` if the schema would not give the value back. */
+  /** Throws `encode`, `event-too-large`, or `invalid-argument` if the value does not round-trip through the schema. */
   encode(value: T): Encoded
   /** Decodes the value between two positions of a batch. Throws any error of JSON, codec or schema. */
   decode(data: Buffer, start: number, end: number): T
@@ -50,8 +65,8 @@ export interface FormOptions<T> {
 }
 
 /**
- * Uses JSON unless there is a codec. A schema checks values before they are encoded and after they are decoded. Each value is read back
- * before it is written: a schema may refuse or change its own output, and that of some values only.
+ * Uses JSON unless there is a codec. A schema validates before encoding and after decoding. With a schema, every value
+ * is decoded again before it is written, because a schema can reject or change its own output for some values.
  */
 export function valueForm<T>(stream: string, { codec, schema }: FormOptions<T>): ValueForm<T> {
   const form = codec === undefined ? jsonForm<T>(stream) : codecForm(stream, codec)
@@ -60,13 +75,13 @@ export function valueForm<T>(stream: string, { codec, schema }: FormOptions<T>):
   const decode = (data: Buffer, start: number, end: number): T => check(form.decode(data, start, end))
   const encode = (output: T): Encoded => {
     const given = form.encode(output)
-    // Copies, since a codec may use its buffer again, or decrypt in place.
+    // Copy, because a codec may reuse its buffer or decrypt in place.
     const encoded = typeof given === 'string' ? given : Buffer.from(given)
     const bytes = Buffer.from(encoded)
     const decoded = readBack(stream, form, bytes)
     try {
       const read = check(decoded)
-      // A codec that encrypts never gives the same bytes twice, so that they tell nothing.
+      // An encrypting codec never produces the same bytes twice, so a difference proves nothing there.
       if (!isSame(encoded, form.encode(read)) && isSame(encoded, form.encode(output)))
         throw new Error('reading would change the value again')
     } catch (error) {
@@ -98,8 +113,8 @@ function isSame(one: Encoded, other: Encoded): boolean {
 function unstableSchema(stream: string, cause: unknown, { isJson }: { isJson: boolean }): MillraceError {
   return invalidArgument(
     `The schema of ${stream} does not accept its own output, which is what the stream stores: ${reasonOf(cause)}. ` +
-      'Give the stream a schema that leaves values as they are, and transform them before writing or after reading' +
-      (isJson ? '. JSON turns a Date into text, so its schema has to take that, too' : ''),
+      'Use a schema without transforms, and transform values before writing or after reading' +
+      (isJson ? '. JSON stores a Date as a string, so the schema must accept that too' : ''),
     cause,
   )
 }
@@ -117,7 +132,7 @@ function jsonForm<T>(stream: string): ValueForm<T> {
       if (text === undefined) throw encodeFailed(stream, `JSON cannot represent ${typeof value}`)
       if (text === '{}' && value instanceof Promise)
         throw encodeFailed(stream, 'it is a promise. Await it first')
-      // A character takes at most three bytes, so only a long text has to be measured.
+      // A UTF-16 unit takes at most three bytes, so only long strings need measuring.
       if (text.length * 3 > EVENT_BYTES_MAX) checkLength(stream, Buffer.byteLength(text))
       return text
     },
@@ -142,9 +157,11 @@ function codecForm<T>(stream: string, codec: Codec<T>): ValueForm<T> {
     decode(data, start, end) {
       const value = codec.decode(data.subarray(start, end))
       if (!(value instanceof Promise)) return value
-      // Nobody else will hear of its rejection.
+      // Prevent an unhandled rejection.
       value.catch(() => undefined)
-      throw invalidArgument(`The codec of ${stream} must return a value, not a promise`)
+      throw invalidArgument(
+        `The codec of ${stream} returned a promise. Only synchronous codecs are supported`,
+      )
     },
   }
 }

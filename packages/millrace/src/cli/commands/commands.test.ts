@@ -187,7 +187,10 @@ test(
     for (const input of ['x\n', quiet]) {
       const { status, stderr } = await run(['write', 'demo/sealed'], { input })
       strictEqual(status, 1)
-      match(stderr, /^demo\/sealed is sealed and takes no more events\nDurable: at least 0 events\n$/)
+      match(
+        stderr,
+        /^Stream demo\/sealed is sealed and accepts no more events\nDurable: at least 0 events\n$/,
+      )
     }
     match((await run(['stream', 'describe', 'demo/sealed'])).stdout, /state +sealed\n/)
   }),
@@ -216,7 +219,7 @@ test(
     strictEqual((await run(['stream', 'update', 'shop/orders'])).status, 2)
     const below = await run(['stream', 'scale', 'shop/orders', '1'])
     strictEqual(below.status, 2)
-    match(below.stderr, /asks for at least 2 segments/)
+    match(below.stderr, /requires at least 2 segments/)
   }),
 )
 
@@ -391,10 +394,10 @@ test(
   'the status for a missing stream, scope or group is 4',
   withServer(async (run) => {
     const missing: readonly (readonly [args: string[], message: RegExp])[] = [
-      [['read', 'demo/none'], /There is no stream demo\/none/],
-      [['stream', 'describe', 'demo/none'], /There is no stream demo\/none/],
-      [['stream', 'seal', 'demo/none'], /There is no stream demo\/none/],
-      [['stream', 'delete', 'demo/none', '--yes'], /There is no stream demo\/none/],
+      [['read', 'demo/none'], /Stream demo\/none does not exist/],
+      [['stream', 'describe', 'demo/none'], /Stream demo\/none does not exist/],
+      [['stream', 'seal', 'demo/none'], /Stream demo\/none does not exist/],
+      [['stream', 'delete', 'demo/none', '--yes'], /Stream demo\/none does not exist/],
       [['stream', 'list', 'none'], /There is no scope none/],
       [['stream', 'list', 'none', '--long'], /There is no scope none/],
       [['scope', 'describe', 'none'], /There is no scope none/],

@@ -331,7 +331,7 @@ test(
     }
     const store = createStore({ host, controller: forgetful })
     const billing = store.stream<Order>('shop/orders', { key: null }).group('billing')
-    await rejects(billing.release('tail'), { code: 'group-mismatch', message: /deleted and created again/ })
+    await rejects(billing.release('tail'), { code: 'group-mismatch', message: /deleted and recreated/ })
     await store.close()
   }),
 )
@@ -674,7 +674,7 @@ test(
     for (const until of [undefined, 'tail'])
       await rejects(idsOf(orders.read({ from, until })), {
         code: 'stream-not-found',
-        message: /has its name now/,
+        message: /deleted and recreated/,
       })
   }),
 )

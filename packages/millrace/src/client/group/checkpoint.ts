@@ -1,4 +1,4 @@
-/** Checkpoints: positions in a stream with all events that a group has acknowledged before them, and all others after them. */
+/** Reader group checkpoints: cuts that separate the events a group has acknowledged from all others. */
 import { mapInParallel } from '../../base/queues.ts'
 import { orAborted, pause } from '../../base/waiting.ts'
 import { GroupRetention, UpdateSubscriberStatus } from '../../protocol/controller/messages.ts'
@@ -30,15 +30,20 @@ import { removalOf } from './reader/heartbeats.ts'
 import { shownReader } from './reader/reader-id.ts'
 import type { GroupSynchronizer, Proposal } from './state/synchronizer.ts'
 
+/**
+ * A consistent snapshot of a reader group's position. It is plain JSON: store it, and pass it to `group.reset()` or
+ * `group.release()`.
+ */
 export interface Checkpoint {
+  /** The name given to `group.checkpoint()`, or a random UUID. */
   readonly name: string
-  /** A cut for each stream, by its name. */
+  /** The cut of the group's stream, keyed by `scope/stream`. */
   readonly cuts: Readonly<Record<string, StreamCut>>
 }
 
 /** How often to check whether readers of other processes have reported, as in Java. */
 const POLL_MS = 500
-/** A character takes up to three bytes, and a text of the protocol has at most 64 KiB. */
+/** Protocol strings hold at most 64 KiB, and a character takes up to three bytes. */
 const NAME_LENGTH_MAX = 20_000
 
 /** Waits while the group has as many unfinished checkpoints as its configuration allows. */
@@ -54,24 +59,24 @@ export async function takeCheckpoint(
     await start(identity, group, { checkpoint, signal, first: isFirstTry })
     while (!group.state.checkpoints.isComplete(checkpoint)) await waitForChange(identity, group, signal)
     const reported = await group.update((state) => finish(state, checkpoint))
-    // A reset or a later checkpoint has made the group forget this one before it could be read here. Take it again.
+    // A reset or a later checkpoint cleared this one before it could be read. Take it again.
     if (reported === undefined) continue
     const cut = await cutOf(identity, reported, { signal })
     const { stream, info } = identity.metadata
     if (cut !== undefined) return { name: shownName, cuts: { [stream]: showCut(info, cut) } }
-    // The group has this one as complete, so the next try needs another name there.
+    // The group has this name as complete, so the retry needs a new internal name.
     checkpoint = newName()
   }
 }
 
 function checkedName(name: unknown): string {
   if (typeof name !== 'string' || name.length > NAME_LENGTH_MAX)
-    throw invalidArgument(`The name of a checkpoint is a text of at most ${NAME_LENGTH_MAX} characters`)
+    throw invalidArgument(`A checkpoint name must be a string of at most ${NAME_LENGTH_MAX} characters`)
   if (isSilentCheckpoint(name) || name === '') throw invalidArgument(`A checkpoint cannot be named '${name}'`)
   return name
 }
 
-/** Undefined if the group has left a forgotten segment of the checkpoint since, so that nobody knows its keys any more. */
+/** Undefined if the group has since left a forgotten segment of the checkpoint, whose key range is then unknown. */
 function cutOf(identity: GroupIdentity, reported: Reported, wait: Wait): Promise<Cut | undefined> {
   const { context, metadata } = identity
   const { positions, endSegments, config } = reported
@@ -104,7 +109,7 @@ async function start(
       return { updates: [{ kind: 'create-checkpoint', checkpoint }], result: 'started' as const }
     })
     if (outcome === 'known' && first)
-      throw invalidArgument(`The group ${identity.name} has a checkpoint named '${checkpoint}' already`)
+      throw invalidArgument(`Reader group ${identity.name} already has a checkpoint named '${checkpoint}'`)
     if (outcome !== 'wait') return
     await waitForChange(identity, group, signal)
   }
@@ -123,7 +128,7 @@ function finish(state: GroupState, checkpoint: string): Proposal<Reported | unde
 }
 
 interface Reported extends Progress {
-  /** The keys of these segments and of those that wait for them. None if the group has gone on to other segments since. */
+  /** Key ranges of these segments and their waiting successors. Undefined if the group has moved on since. */
   readonly ranges: ReadonlyMap<bigint, KeyRange | undefined> | undefined
   readonly config: GroupConfig
 }
@@ -155,8 +160,8 @@ export async function removeDead({ context, name }: GroupIdentity, group: GroupS
 }
 
 /**
- * Waits until the state may have changed, and fetches it. Every wait here is for readers that have to report for some checkpoint, so
- * those that have died must not be waited for.
+ * Waits until the state may have changed, then fetches it. It also removes dead readers, which would otherwise block
+ * the checkpoint forever.
  */
 async function waitForChange(
   identity: GroupIdentity,
@@ -177,9 +182,9 @@ async function waitForChange(
 }
 
 /**
- * Turns reported positions into a cut that covers all keys. In the middle of a merge, a group forgets segments that were read to
- * their ends while the merged segment still waits for others, and so it does with the last segments of a sealed stream. The cut names
- * them, with their ends as positions.
+ * Turns reported positions into a cut that covers all keys. A group drops finished segments mid-merge, while the merged
+ * segment still waits for others, and also the final segments of a sealed stream. The cut lists them at their end
+ * offsets.
  */
 async function completeCut(
   identity: GroupIdentity,
@@ -189,7 +194,7 @@ async function completeCut(
   const { metadata } = identity
   const cut = new Map([...positions].map(([segment, offset]) => [segmentIdOfName(segment), offset]))
   const ended = [...cut].flatMap(([id, offset]) => (offset < 0 ? [id] : []))
-  // One call tells that most cuts lack nothing. Otherwise all segments from there on have to be asked for.
+  // Most cuts are complete, which one call confirms. Otherwise every later segment must be looked up.
   const isComplete = await metadata.coversAllKeys(cut, wait)
   let missing: Iterable<bigint> = []
   if (!isComplete) missing = await omittedPredecessors(metadata, cut, wait)
@@ -198,12 +203,13 @@ async function completeCut(
   const last = isComplete || endSegments.size > 0 ? [] : await finishedLast(metadata, [...cut.keys()], wait)
   const finished = [...ended, ...missing, ...last]
   for (const id of finished) cut.set(id, (await endOf(identity, metadata.nameOf(id), wait)) ?? -1)
-  // Of a segment that was truncated away the length is not known any more. Behind one with a length, it would seem to wait (pravega.md 82).
+  // A truncated segment's length is unknown, so it gets -1. After a segment with a real offset, -1 would mean "waiting"
+  // (pravega.md 82), so use it for all.
   if (finished.some((id) => cut.get(id) === -1)) for (const id of finished) cut.set(id, -1)
   return cut
 }
 
-/** The last segments of a sealed stream that none of the unread ones leads to. None if it is not known where one of these leads. */
+/** The final segments of a sealed stream that no unread segment leads to. Empty if any successor is unknown. */
 async function finishedLast(
   metadata: StreamMetadata,
   unread: readonly bigint[],
@@ -239,7 +245,7 @@ async function endOf({ context }: GroupIdentity, segment: string, wait: Wait): P
   return (await unlessMissing(knownState(context.segments, segment, wait)))?.writeOffset
 }
 
-/** The retention of the stream need no longer keep events before this cut for the group. */
+/** Tells retention that the group no longer needs the events before this cut. */
 export async function releaseEvents(
   identity: GroupIdentity,
   { state }: GroupSynchronizer,
@@ -247,22 +253,22 @@ export async function releaseEvents(
 ): Promise<void> {
   if (state.config.retention !== GroupRetention.MANUAL)
     throw invalidArgument(
-      `${identity.name} keeps nothing until it is released. Only groups that were created with { keeps: 'unreleased' } do`,
+      `Cannot release events: reader group ${identity.name} was not created with { keeps: 'unreleased' }`,
     )
   const status = await publishCut(identity, state.config, cut)
   const { SUCCESS, STREAM_CUT_NOT_VALID, SUBSCRIBER_NOT_FOUND, GENERATION_MISMATCH } = UpdateSubscriberStatus
   if (status === SUBSCRIBER_NOT_FOUND) {
     if ((await configOf(identity))?.groupId !== state.config.groupId) throw groupNotFound(identity.name)
-    // Pravega's server, and earlier versions of ours, forget the groups of a stream with it.
+    // Pravega's server, and older Millrace versions, drop a stream's subscribers when it is deleted.
     throw groupOfDeletedStream(identity.name, identity.metadata.stream)
   }
   if (status === UpdateSubscriberStatus.STREAM_NOT_FOUND) throw streamNotFound(identity.metadata.stream)
   if (status === GENERATION_MISMATCH) throw groupWasReset(identity.name)
-  // What is before an earlier release is released already.
+  // An invalid cut here is one before an earlier release, so its events are already released.
   if (status !== SUCCESS && status !== STREAM_CUT_NOT_VALID) throw failed(identity.name, 'release events of')
 }
 
-/** `config` is that of the state which had these positions: if the group has begun again since, the controller refuses them. */
+/** `config` is from the state that had these positions. If the group was reset since, the controller rejects them. */
 async function publishCut(
   { context, metadata, name }: GroupIdentity,
   config: GroupConfig,
@@ -294,17 +300,20 @@ export async function publishLastCheckpoint(
   )
 }
 
-/** The last reader has left: what the group has read by now need not be kept until somebody takes a checkpoint. */
+/** Publishes the group's position after its last reader leaves, so that retention need not wait for a checkpoint. */
 export async function publishRest(identity: GroupIdentity, { state }: GroupSynchronizer): Promise<void> {
   const { config } = state
   const positions = state.positions().get(identity.metadata.stream)
   if (config.retention !== GroupRetention.AUTOMATIC || state.readers.length > 0) return
   if (positions === undefined || positions.size === 0) return
-  // The reader has left all the same. If this fails, the next one does it.
+  // Best effort: the reader has left anyway, and the next one publishes again.
   await publishReported(identity, reportedIn(state, positions)).catch(() => undefined)
 }
 
-/** Where the keys of a forgotten segment are not known, all count as unread. That only keeps more, which will not do for a checkpoint. */
+/**
+ * If a forgotten segment's key range is unknown, all keys count as unread. That is safe for retention, which only keeps
+ * more, but would be wrong for a checkpoint.
+ */
 async function publishReported(identity: GroupIdentity, reported: Reported): Promise<number> {
   const cut = await identity.metadata.ofOneHistory(
     (first) => completeCut(identity, { ...reported, first }, {}),

@@ -197,7 +197,7 @@ test(
   groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
     const billing = orders.group('billing')
-    const notFound = failsWith('group-not-found', /There is no reader group shop\/billing/)
+    const notFound = failsWith('group-not-found', /Reader group shop\/billing does not exist/)
     await rejects(billing.lag(), notFound)
     await rejects(billing.checkpoint(), notFound)
     await rejects(billing.reset('head'), notFound)
@@ -463,7 +463,7 @@ test(
     const events = reader[Symbol.asyncIterator]() as AsyncIterator<Event<Order>>
     for (let count = 0; count < 5; count++) await events.next()
     server.crash()
-    await rejects(reader.close(), failsWith('unavailable', /shop\/billing could not be told/))
+    await rejects(reader.close(), failsWith('unavailable', /Timed out saving .* shop\/billing/))
     await world.sleep(100)
     await server.start()
     // The reader keeps trying in the background, and leaves once the server is back.

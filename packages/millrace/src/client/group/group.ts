@@ -1,4 +1,4 @@
-/** A reader group, as programs use it: its readers share the events of a stream, and it remembers what they have read. */
+/** The public `Group` handle. */
 import { elapsedClock } from '../../base/elapsed-clock.ts'
 import { orAborted } from '../../base/waiting.ts'
 import { DeleteReaderGroupStatus, DeleteStreamStatus } from '../../protocol/controller/messages.ts'
@@ -38,51 +38,104 @@ import { isReplaced, progressOf } from './state/progress.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
 
+/** Options of `stream.group()`. They take effect when the group is created. */
 export interface GroupOptions {
   /**
-   * Where a new group starts; the head by default. An existing group continues where it stopped. The `tail` is looked up when the group is
-   * made: to get all that is written from now on, `await group.create()` first.
+   * Where a new group starts. The default is `'head'`. An existing group continues from its saved position. `'tail'` is
+   * resolved at creation; to get every event written from now on, `await group.create()` first.
    */
   readonly from?: Position | undefined
   /**
-   * Whether the retention of the stream waits for a new group: with `unread` it keeps what the group had not read at its last checkpoint, which
-   * is taken every 30 s, and with `unreleased` what the program has not released. Neither keeps more than the maximum of the policy. This
-   * cannot be changed for an existing group (`group-mismatch`).
+   * Makes the stream's retention wait for this group, up to the policy's `ageMsMax` or `bytesMax`. By default retention
+   * ignores the group.
+   * - `'unread'` keeps events after the group's last checkpoint. Readers take one every 30 s.
+   * - `'unreleased'` keeps events until you call `group.release()`.
+   *
+   * It cannot be changed later: a different value for an existing group fails with `group-mismatch`.
    */
   readonly keeps?: Kept | undefined
 }
 
+/** Options of `group.reader()`. */
 export interface GroupReadOptions extends Omit<ReadOptions, 'from' | 'segments'> {
   /**
-   * Identifies the reader within the group; random by default. A new reader replaces one with the same id, so that a program that
-   * is started again continues at once, even on another machine. If the old one still lives, both may deliver events for some seconds.
+   * The reader's name within the group: up to 250 ASCII letters, digits, `.` and `-`. The default is a random UUID.
+   *
+   * A new reader replaces one with the same id, so a restarted process resumes immediately, even on another machine. If
+   * the old reader is still alive, both may deliver events for a few seconds before it fails with `reader-replaced`.
    */
   readonly id?: string | undefined
 }
 
+/** Options of `group.segments()`. They mean the same as in {@link GroupReadOptions}. */
 export type GroupSegmentsOptions = Pick<GroupReadOptions, 'id' | 'until' | 'signal'>
 
+/**
+ * A reader group, like a Kafka consumer group. Each segment is assigned to one reader at a time, segments are
+ * rebalanced as readers come and go, and progress is saved in the store.
+ *
+ * `reader()`, `segments()` and `create()` create a missing group. The other methods reject with `group-not-found`. All
+ * reject with `group-mismatch` if the name belongs to a group of another stream, and can fail with the general codes
+ * listed on `Stream`.
+ */
 export interface Group<T> {
-  /** All readers of the group share the events. An event that one of them has acknowledged is delivered to no other. */
+  /**
+   * Creates a reader, which joins the group when its loop starts. Delivery is at-least-once and in order per key. I/O
+   * errors surface in the loop.
+   *
+   * @throws `reader-replaced` if another reader joins with the same `id`.
+   * @throws `group-not-found` if the group is deleted.
+   * @throws `decode` or `data-loss`, unless `onDecodeError` or `onDamage` is `'skip'`.
+   * @example
+   * ```ts
+   * for await (const { value } of orders.group('billing').reader()) await bill(value)
+   * ```
+   */
   reader(options?: GroupReadOptions): GroupReader<T>
   /**
-   * Hands out whole segments, for a program that decides itself who reads them. The group remembers which of them are acknowledged, and hands
-   * out the others again when the program has ended. An iteration shares the segments with the readers of the group.
+   * Yields whole segments instead of events, for applications that distribute the reading themselves. The loop is a
+   * member of the group and shares segments with its other readers. Segments that are not acknowledged when the loop or
+   * process ends are handed out again.
+   *
+   * @example
+   * ```ts
+   * for await (const segment of group.segments({ until: 'tail' })) {
+   *   for await (const { value } of orders.read({ segments: [segment] })) await bill(value)
+   *   await segment.ack()
+   * }
+   * ```
    */
   segments(options?: GroupSegmentsOptions): AsyncIterable<GroupSegment>
-  /** Creates the group unless it exists, which otherwise its first reader does. Only then does it have its place, and retention waits for it. */
+  /**
+   * Creates the group if it does not exist, without reading. That fixes its start position and activates `keeps`.
+   * Otherwise the first reader creates it.
+   */
   create(options?: Wait): Promise<void>
   /**
-   * A position in the stream with all acknowledged events before it and all others after it. Waits for all readers to report.
-   * A name can be used once, also if the call is given up.
+   * Takes a consistent snapshot: all acknowledged events are before the checkpoint, and all others after it. It waits
+   * for every live reader to report.
+   *
+   * @param options `name` defaults to a random UUID. Use a name only once, even if the call was aborted.
+   * @throws `invalid-argument` if the group already has a checkpoint with this name.
    */
   checkpoint(options?: Wait & { name?: string | undefined }): Promise<Checkpoint>
-  /** Moves the group to another position, from which all its readers continue. */
+  /**
+   * Moves the group to a checkpoint or position, forwards or backwards. Running readers continue from there.
+   *
+   * @throws `invalid-argument` if the position does not belong to this stream.
+   * @throws `unknown-outcome` if the disk filled up midway. The reset completes once there is free space.
+   */
   reset(to: Checkpoint | Position): Promise<void>
+  /** Returns how far the group is behind the tail, and its current readers. */
   lag(options?: Wait): Promise<Lag>
-  /** For a group that keeps `unreleased` events: those before this place may be deleted, as the policy of the stream says. */
+  /**
+   * For a group with `keeps: 'unreleased'`: allows retention to delete the events before this position.
+   *
+   * @throws `invalid-argument` for any other group.
+   * @throws `group-mismatch` if the group was reset during the call.
+   */
   release(before: Checkpoint | Position): Promise<void>
-  /** Deletes the group and what it remembers. Its readers fail with `group-not-found`. Rejects `group-mismatch` if it does not read this stream. */
+  /** Deletes the group and its saved position, but no events. Its readers fail with `group-not-found`. */
   delete(): Promise<void>
 }
 
@@ -93,14 +146,14 @@ export interface GroupParts<T> {
   readonly from: Position
   readonly keeps: Kept | undefined
   cutOf(position: Position, options: CutOptions, purpose?: { deletes: boolean }): Promise<Cut>
-  /** Makes a call. If the stream does not exist, creates it and makes the call again. */
+  /** Runs a call. If the stream is missing and the options allow it, creates the stream and retries. */
   orCreate<R>(call: () => Promise<R>): Promise<R>
 }
 
-/** How long a process that has begun a reset may take before readers finish it, and how often they try. */
+/** How long readers wait for an interrupted reset before they finish it themselves, and how often they retry. */
 const RESET_MS = 1000
 const RESET_RETRY_MS = 10_000
-/** How often they look for one that has arrived after they had given it up. */
+/** How often readers poll for a reset that reached the controller after they had cleared its flag. */
 const LATE_RESET_MS = 30_000
 
 export class GroupHandle<T> implements Group<T> {
@@ -158,7 +211,7 @@ export class GroupHandle<T> implements Group<T> {
   reset(to: Checkpoint | Position): Promise<void> {
     return this.#call(undefined, async () => {
       const cut = await this.#cutOf(to)
-      // Not `#caughtUp`: what the controller has stored may be of no use, and is to be replaced.
+      // Not `#caughtUp`: the configuration stored at the controller may be unusable, and this reset replaces it.
       await resetGroup(this.#identity, await this.#access.open({ create: false }), cut)
     })
   }
@@ -182,14 +235,17 @@ export class GroupHandle<T> implements Group<T> {
     return this.#call(undefined, () => this.#delete())
   }
 
-  /** Finishes a reset that the controller has stored. Programs that end within a second would leave it to a later one, which would read their events again. */
+  /**
+   * Opens the group, and finishes any reset that the controller has stored. A short-lived process would otherwise leave
+   * the reset to a later one, which would redeliver the events it had read.
+   */
   async #caughtUp(options: { create: boolean }): Promise<GroupSynchronizer> {
     const open = async (): Promise<GroupSynchronizer> => {
       const group = await this.#access.open(options)
       await catchUp(this.#identity, group)
       return group
     }
-    // To finish what a killed program has begun takes the stream, which may have been deleted since.
+    // Finishing a killed process's work needs the stream, which may have been deleted since.
     return options.create ? this.#parts.orCreate(open) : open()
   }
 
@@ -207,7 +263,8 @@ export class GroupHandle<T> implements Group<T> {
     const { metadata } = this.#identity
     const { until, whole } = options
     const group = await orAborted(this.#caughtUp({ create: true }), signal)
-    // The last reader could not if it was killed, or ended with its store. If all run only briefly, no checkpoint does.
+    // The previous reader could not publish if it was killed or closed with its store, and short-lived readers never
+    // reach a checkpoint.
     void publishRest(this.#identity, group)
     while (!(await orAborted(this.#restartIfDone(group, signal), signal)));
     const breaks = whole?.breaks ?? new Map<bigint, number>()
@@ -233,7 +290,7 @@ export class GroupHandle<T> implements Group<T> {
     })
   }
 
-  /** What a reader does for the whole group after each of its rounds. */
+  /** Group housekeeping that a reader runs after each round. */
   #maintenanceOf(group: GroupSynchronizer): (round: { readonly reported: boolean }) => Promise<void> {
     const { clock } = this.#identity.context.host
     let finishResetMs: number | undefined
@@ -277,8 +334,8 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   /**
-   * Starts the group over if the stream that it has finished was deleted, and there is another one. False if the group has changed
-   * meanwhile: then it may have read this one as well.
+   * Restarts a group that finished its stream if the stream has since been recreated. Resolves with false if the group
+   * changed meanwhile, because it may then have read the new stream too.
    */
   async #restartIfDone(group: GroupSynchronizer, signal: AbortSignal): Promise<boolean> {
     const { metadata } = this.#identity
@@ -319,14 +376,14 @@ export class GroupHandle<T> implements Group<T> {
     const { scope, name: readerGroup } = parseScopedName(name)
     const request = { scope, readerGroup, readerGroupId: showUuid(config.groupId), generation: 0n }
     const { status } = await context.controller.deleteReaderGroup(request)
-    // If it is not found now, an earlier attempt has deleted it, whose answer was lost, or another program has.
+    // "Not found" now means a lost response or a concurrent delete, so it is success.
     const { SUCCESS, RG_NOT_FOUND } = DeleteReaderGroupStatus
     if (status !== SUCCESS && status !== RG_NOT_FOUND) throw failed(name, 'delete')
   }
 
   /**
-   * The controller does not know groups of clients before Pravega 0.9 (pravega.md 68): they consist of their stream only. Returns the
-   * configuration of a group that another program has created meanwhile, which remains to be deleted.
+   * Deletes a group of a client before Pravega 0.9, which exists only as its state stream (pravega.md 68). Returns the
+   * configuration of a concurrently created group, which the caller must still delete.
    */
   async #deleteUnregistered(): Promise<GroupConfig | undefined> {
     const { context, name } = this.#identity
@@ -338,17 +395,17 @@ export class GroupHandle<T> implements Group<T> {
     })
     const inState = await this.#access.configInState()
     if (inState !== undefined) this.#checkReadsStream(inState)
-    // If this program ended after the seal, nobody could use a group that has just been created.
+    // Do not seal the state of a group that was just created: a crash after the seal would leave it unusable.
     const created = await configOf(this.#identity)
     if (created !== undefined) return created
     await controller.sealStream(info, meant)
     const { status } = await controller.deleteStream(info, meant)
     if (status !== DeleteStreamStatus.SUCCESS) throw groupNotFound(name)
-    // Without its state, one that was created even later is useless.
+    // A group created even later has now lost its state, and must be deleted too.
     return configOf(this.#identity)
   }
 
-  /** Names of groups belong to the scope, so another stream may have one of this name. */
+  /** Group names are per scope, so the name may belong to a group of another stream. */
   #checkReadsStream({ startingStreamCuts }: GroupConfig): void {
     const { metadata, name } = this.#identity
     if (!startingStreamCuts.has(metadata.stream))
@@ -367,7 +424,7 @@ export class GroupHandle<T> implements Group<T> {
 
 /** Returns `scope/group`. Throws `invalid-argument` if no group can have this name. */
 export function checkedGroupName(scope: string, group: string): string {
-  if (typeof group !== 'string') throw invalidArgument(`The name of a group is a string, not ${typeof group}`)
+  if (typeof group !== 'string') throw invalidArgument(`A group name must be a string, not ${typeof group}`)
   const problem = userNameProblem('reader group', group)
   if (problem !== undefined) throw invalidArgument(problem)
   return scopedName(scope, group)

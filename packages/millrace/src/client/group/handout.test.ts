@@ -193,10 +193,7 @@ test(
     const open = group.segments()[Symbol.asyncIterator]()
     const { value: segment } = await open.next()
     deepStrictEqual({ ...segment }, { id: '0.#epoch.0', from: 0, until: undefined })
-    await rejects(
-      segment!.ack(),
-      failsWith('invalid-argument', /0\.#epoch\.0 of shop\/orders still takes events/),
-    )
+    await rejects(segment!.ack(), failsWith('invalid-argument', /0\.#epoch\.0 of shop\/orders is still open/))
     await open.return!()
     await rejects(segment!.ack(), failsWith('unavailable'))
     for await (const again of group.segments({ until: 'tail' })) {

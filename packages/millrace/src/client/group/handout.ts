@@ -1,4 +1,4 @@
-/** Hands out the segments of a group one by one, to a program that has workers of its own read them. */
+/** Hands out a group's segments to an application that reads them with its own workers. */
 import { assert } from '../../base/assert.ts'
 import { anyOf, orAborted } from '../../base/waiting.ts'
 import { showSegmentId } from '../../protocol/names.ts'
@@ -12,15 +12,23 @@ import { Assignment } from './reader/assignment.ts'
 import { ackedTooLate, type GroupSource } from './reader/source.ts'
 import { WholeSegments } from './reader/whole-segments.ts'
 
-/** A segment to read with `stream.read({ segments: [segment] })`. It is plain JSON, apart from `ack`. */
+/**
+ * A segment assigned by `group.segments()`. Read it with `stream.read({ segments: [segment] })`, then call `ack()`. Its
+ * other fields serialize as JSON, so you can send it to a worker.
+ */
 export interface GroupSegment extends SegmentPart {
+  /** The segment id, such as `0.#epoch.0`. */
   readonly id: string
+  /** The byte offset of the first unacknowledged event. */
   readonly from: number
-  /** Undefined if the segment still takes events: whoever reads it then waits for them until it is sealed. */
+  /** The end offset in bytes. Undefined for an open segment, whose reader waits for new events until it is sealed. */
   readonly until: number | undefined
   /**
-   * Says that all events of the segment are processed. Resolves when the group has recorded it. Segments that took over keys from this one are
-   * handed out once all segments before them are acknowledged. Rejects `unavailable` if the group has given the segment to others since.
+   * Marks the whole range as processed, and resolves once the group has saved that. A successor segment is handed out
+   * only after all its predecessors are acknowledged.
+   *
+   * @throws `unavailable` if the segment was reassigned in the meantime.
+   * @throws `invalid-argument` if `until` is undefined and the segment is still open.
    */
   ack(options?: Wait): Promise<void>
 }
@@ -30,7 +38,7 @@ export interface HandoutParts {
   open(whole: WholeSegments, signal: AbortSignal): Promise<GroupSource>
 }
 
-/** Each iteration is a reader of the group, which lives as long as the iteration. */
+/** Each iterator is a member of the group for as long as it runs. */
 export function handOut(parts: HandoutParts, { signal }: Wait): AsyncIterable<GroupSegment> {
   return {
     [Symbol.asyncIterator]() {
@@ -100,7 +108,7 @@ export class HandedSegment implements GroupSegment {
     this.from = offset
   }
 
-  /** Resolves with false if there is nothing to read, or if others have the segment by now. */
+  /** Resolves with false if there is nothing to read, or the segment was reassigned. */
   async begin(wait: Wait): Promise<boolean> {
     const { whole } = this.#parts
     const state = await this.#state(wait)
@@ -114,7 +122,8 @@ export class HandedSegment implements GroupSegment {
       this.from = startOffset
     }
     const end = whole.endOf(this.#assignment)
-    // The end of a damaged segment is behind the damage. If it is whole by now, an event may begin there, which is not recorded.
+    // The end of a corrupt segment is one byte past the break. After a repair that offset may be inside an event, so
+    // use the break itself.
     if (end !== undefined) this.until = isCorrupt ? end : whole.doneAt(this.#assignment)
     else if (sealed) this.until = writeOffset
     if (this.from < (this.until ?? Number.POSITIVE_INFINITY)) return !this.#assignment.lost
@@ -133,14 +142,14 @@ export class HandedSegment implements GroupSegment {
       await orAborted(source.commit(signal), signal).catch((error: unknown) => {
         failure = error
       })
-      // Or the failure was that of another segment.
+      // If this segment's offset was saved, the failure concerned another segment.
       if (this.#assignment.recorded < this.#end) throw failure ?? ackedTooLate(identity.name)
     } catch (error) {
       throw asMillraceError(error, identity.metadata.stream)
     }
   }
 
-  /** Tells the reader of the group that the segment is read. Resolves with its end, or with undefined if others have the segment by now. */
+  /** Marks the segment as read. Resolves with its end offset, or with undefined if it was reassigned. */
   async #finish(wait: Wait): Promise<number | undefined> {
     const { whole } = this.#parts
     const assignment = this.#assignment
@@ -150,7 +159,7 @@ export class HandedSegment implements GroupSegment {
     const end = whole.endOf(assignment)
     if (end === undefined && state !== undefined && !assignment.lost) await this.#checkEnded(state, wait)
     if (assignment.lost) return undefined
-    // A damaged container may be whole again later: then the group goes on where it broke off.
+    // If a corrupt container is repaired later, the group resumes at the break.
     const done = Math.min(whole.doneAt(assignment), state?.writeOffset ?? assignment.position)
     assignment.ack(done)
     const kind = end === undefined || state === undefined ? 'ended' : done < end ? 'quarantined' : 'limit'
@@ -162,7 +171,7 @@ export class HandedSegment implements GroupSegment {
     const { metadata } = this.#parts.identity
     if (sealed || (isCorrupt && (await metadata.isLeft(this.#assignment.id, wait)))) return
     throw invalidArgument(
-      `Segment ${this.id} of ${metadata.stream} still takes events. Acknowledge it when it was read to its end, or ask for segments until the tail`,
+      `Segment ${this.id} of ${metadata.stream} is still open. Acknowledge it once it is sealed and fully read, or pass { until: 'tail' } to segments()`,
     )
   }
 

@@ -1,4 +1,4 @@
-/** How much of its stream a group has still to read. */
+/** Computes a reader group's lag. */
 import { dateOf } from '../../base/date.ts'
 import { greatestOf } from '../../base/extremes.ts'
 import { mapInParallel } from '../../base/queues.ts'
@@ -14,27 +14,28 @@ import type { StoreContext } from '../store-context.ts'
 import { isReplaced, type Progress, progressOf } from './state/progress.ts'
 import { shownReader } from './reader/reader-id.ts'
 
+/** How far a reader group is behind the tail. It is based on saved positions, which trail the readers by up to 5 s. */
 export interface Lag {
-  /** From the readers' recorded positions to the end of the stream, including the headers of events. */
+  /** Unread bytes, including an 8-byte header per event. */
   readonly bytes: number
-  /** Estimated from their bytes if the group stands amid events that were written together. */
+  /** Unread events. It is an estimate if a saved position is inside a write batch. */
   readonly events: number
-  /** How long ago the first unread event arrived; 0 if there is none. NaN if the server does not know, as Pravega's own. */
+  /** The age of the oldest unread event, in milliseconds. It is 0 if there is none, and `NaN` on a Pravega server. */
   readonly ms: number
-  /** Unread segments in damaged parts of the store, as in `StreamInfo`. */
+  /** Ids of unread segments in corrupt containers; normally empty. Only their readable part is counted. */
   readonly damaged: readonly string[]
-  /** The group's present readers. Those that are known to be dead are removed first. */
+  /** The group's current readers. Readers known to be dead are removed first. */
   readonly readers: readonly {
+    /** The reader's `id`. */
     readonly id: string
     /**
-     * When the reader last told the group of itself, by its own clock. A reader that is alone does so every 30 s, and a Java reader only while
-     * its program reads.
+     * The reader's last heartbeat, by its own clock. A lone reader sends one every 30 s, and a Java reader only while
+     * its application is reading.
      */
     readonly lastSeen: Date
   }[]
 }
 
-/** What is needed to find it out. */
 export interface LagParts {
   readonly context: Pick<StoreContext, 'host' | 'segments'>
   /** The stream that the group reads, or one of them. */
@@ -83,7 +84,7 @@ export async function unreadOf(
   }
 }
 
-/** The segments that the group reads after those in which it stands. */
+/** The segments that the group will read after its current ones. */
 async function laterSegments(
   metadata: StreamMetadata,
   { positions, endSegments }: { positions: Offsets; endSegments: Offsets },
@@ -99,13 +100,16 @@ async function laterSegments(
     const present = await metadata.between(await metadata.head(wait), new Map(), wait)
     return [...after].filter((id) => present.has(id))
   } catch (error) {
-    // The stream was deleted, and may have been created again since it was asked first.
+    // The stream was deleted, and possibly recreated, between the calls.
     if (isMillraceError(error) && MAY_MEAN_GONE.includes(error.code)) return []
     throw error
   }
 }
 
-/** Readers report the time as their distance to the tail (`heartbeat` in decisions.ts). Java's do not before they have read something. */
+/**
+ * Readers report wall time as their distance to the tail (`heartbeat` in decisions.ts). Java readers do so only after
+ * their first read.
+ */
 function lastSeenOf({ distanceToTail }: GroupState, reader: string, nowMs: number): Date {
   const seenMs = Number(distanceToTail.get(reader))
   return dateOf(seenMs > ASSUMED_LAG_MS && seenMs < nowMs ? seenMs : nowMs)

@@ -88,7 +88,7 @@ test('a cut that the stream never had is refused before it can harm a group', as
   for (const [shown, position] of Object.entries(wrong))
     await rejects(group.reset(position as never), {
       code: 'invalid-argument',
-      message: `A position in a stream is 'head', 'tail', a stream cut, a Date or { agoMs }, not ${shown}`,
+      message: `Invalid position ${shown}. Expected 'head', 'tail', a stream cut, a Date or { agoMs }`,
     })
   for (const cut of [partlyKnown, await later!.cut('tail')]) {
     await rejects(group.reset(cut), { code: 'invalid-argument' })

@@ -1,10 +1,10 @@
 /**
- * Resets: the group starts again from another position. This takes two steps. The controller stores a new generation of the
- * group's configuration, then the group's state is replaced, which removes all readers; they join again.
+ * Resets a group to another position, in two steps. First the controller stores a new generation of the group's
+ * configuration. Then the group's state is replaced, which removes all readers, and they rejoin.
  *
- * The process may die between the steps. So it first sets a flag in the state, and readers that see the flag for some time finish
- * the reset from the controller's configuration. If the controller knows of none, the process died before the first step, and they take
- * the flag away. The first step may still arrive after that, so they also ask the controller when they begin, and now and then.
+ * The process can die between the steps, so it first sets a flag in the state. Readers that see the flag for a while
+ * finish the reset from the controller's configuration. If that is unchanged, they clear the flag. The first step can
+ * still arrive late, so readers also check the controller at startup and periodically.
  */
 import { Backoff } from '../../base/waiting.ts'
 import { CreateReaderGroupResponse, UpdateReaderGroupResponse } from '../../protocol/controller/messages.ts'
@@ -27,7 +27,7 @@ export async function resetGroup(
   const backoff = new Backoff(context.host)
   const startingStreamCuts = startingAt(metadata.stream, to)
   await checkStart({ ...group.state.config, startingStreamCuts }, metadata)
-  /** A configuration that somebody has stored, and from which no group can start. */
+  /** A stored configuration that the group cannot start from. */
   let useless: GroupConfig | undefined
   for (;;) {
     await group.fetch()
@@ -39,8 +39,8 @@ export async function resetGroup(
     if (flagged) {
       const config = await storeConfig(identity, { ...(useless ?? present), startingStreamCuts })
       if (config !== undefined) return finishOwn(identity, group, config)
-      // The controller has a later configuration. If another reset stored it, finish that one and try again. If this reset stored
-      // it and the answer was lost, readers may have started over already and must not do so twice.
+      // The controller has a newer configuration. If another reset stored it, finish that reset and retry. If this
+      // reset stored it and the response was lost, readers may have restarted already, and must not restart twice.
       useless = undefined
       const stored = await storedConfig(identity)
       try {
@@ -55,7 +55,7 @@ export async function resetGroup(
   }
 }
 
-/** The first step cannot be taken back, so the caller must not hear that its reset was refused. */
+/** The first step cannot be undone, so a full disk must not be reported as a rejected reset. */
 async function finishOwn(
   identity: GroupIdentity,
   group: GroupSynchronizer,
@@ -83,7 +83,8 @@ export async function finishAbandonedReset(identity: GroupIdentity, group: Group
       ? [{ kind: 'set-updating-config', updating: false }]
       : [],
   )
-  // The process may only have been slow, and have come to the second step in between. Without the flag nobody else would look.
+  // The process may only be slow, and have stored its configuration meanwhile. With the flag cleared, other readers
+  // would not notice soon.
   await catchUp(identity, group)
 }
 

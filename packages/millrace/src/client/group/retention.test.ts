@@ -93,7 +93,7 @@ test('retention deletes what a program has released', async () => {
   for await (const _ of stream.group('other').reader({ until: 'tail' }));
   await rejects(stream.group('other').release('tail'), {
     code: 'invalid-argument',
-    message: /keeps nothing until it is released/,
+    message: /Cannot release events/,
   })
 })
 

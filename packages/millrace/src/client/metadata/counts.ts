@@ -2,9 +2,9 @@
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
 
-/** Some events of a segment, between two of its offsets. */
+/** The events of a segment between two offsets. */
 export interface Counted {
-  /** Exact if both offsets are where batches were appended, and close to it otherwise. */
+  /** Exact if both offsets are batch boundaries, otherwise an estimate. */
   readonly events: number
   /** When the first of them arrived; undefined if there is none, or the server does not know. */
   readonly sinceMs: number | undefined
@@ -18,12 +18,12 @@ interface Part {
 
 const NONE: Counted = { events: 0, sinceMs: undefined }
 
-/** Nothing if the segment is gone, or its container is damaged and answers no such questions. */
+/** Counts zero if the segment is deleted or its container is corrupt. */
 export async function countEvents(segments: SegmentCalls, part: Part, wait: Wait): Promise<Counted> {
   try {
     if (part.from >= part.to) return NONE
     const { events, sinceMs } = await count(segments, part, wait)
-    // An estimate must not say that bytes which are there hold nothing.
+    // A non-empty range has at least one event, whatever the estimate says.
     return { events: Math.max(events, 1), sinceMs }
   } catch (error) {
     if (isSegmentError(error, 'no-such-segment') || isSegmentError(error, 'data-loss')) return NONE

@@ -9,23 +9,30 @@ import { knownState, type SegmentCalls, unlessMissing, type Wait } from '../wire
 import type { StreamMetadata } from './metadata.ts'
 import { type Topology, topologyOf } from './topology.ts'
 
+/** A description of a stream, from `stream.info()` or `store.streams()`. */
 export interface StreamInfo {
+  /** The full name, `scope/stream`. */
   readonly name: string
+  /** Whether the stream is sealed, and so accepts no more events. */
   readonly sealed: boolean
+  /** The position before the oldest retained event. */
   readonly head: StreamCut
+  /** The position after the newest event. */
   readonly tail: StreamCut
-  /** Between head and tail, headers of events included. */
+  /** The size between head and tail, including an 8-byte header per event. */
   readonly bytes: number
-  /** Estimated from their bytes after a truncation amid events that were written together. */
+  /** The number of retained events. It is an estimate after a truncation inside a write batch. */
   readonly events: number
-  /** When the first event arrived that is still there; undefined without events, or if the server does not know, as Pravega's own. */
+  /** When the oldest retained event arrived. Undefined for an empty stream, and on a Pravega server. */
   readonly oldest: Date | undefined
   /**
-   * Segments in damaged parts of the store, named as in `topology`. What is known of them counts, but they may have had more events,
-   * and take none.
+   * Ids of segments in corrupt containers; normally empty. They accept no writes, and `bytes` and `events` count only
+   * their readable part.
    */
   readonly damaged: readonly string[]
+  /** The current scaling policy, retention policy and tags. */
   readonly policy: StreamPolicy
+  /** The current epoch and open segments. */
   readonly topology: Topology
 }
 
@@ -86,7 +93,7 @@ async function contentOf(
   // The segment may have been truncated away after the segments were listed.
   const state = await unlessMissing(knownState(segments, segment, wait))
   const { startOffset = 0, writeOffset: to = 0, isCorrupt = false } = state ?? {}
-  // A damaged container is truncated only when it is whole again.
+  // A corrupt container applies a truncation only after it is repaired.
   const from = Math.min(Math.max(startOffset, head), to)
   return { bytes: to - from, isCorrupt, ...(await countEvents(segments, { segment, from, to }, wait)) }
 }

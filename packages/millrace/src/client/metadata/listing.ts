@@ -13,7 +13,9 @@ interface Selection extends Wait {
   readonly tag: string | undefined
 }
 
-/** Omits names that begin with `_`, and streams whose metadata is damaged. A stream that is deleted meanwhile may be missing. */
+/**
+ * Omits internal names (leading `_`) and streams with corrupt metadata. Concurrently deleted streams may be missing.
+ */
 export async function* listStreams(context: StoreContext, selection: Selection): AsyncGenerator<StreamInfo> {
   const { scope: only, signal } = selection
   try {

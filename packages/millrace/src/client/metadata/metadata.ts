@@ -1,4 +1,4 @@
-/** Asks the controller about the segments of one stream, for readers and writers. */
+/** Controller lookups about the segments of one stream, for readers and writers. */
 import type { Host } from '../../base/host.ts'
 import { CoalescedRuns } from '../../base/queues.ts'
 import { Backoff, orAborted } from '../../base/waiting.ts'
@@ -38,19 +38,19 @@ export interface Segment extends KeyRange {
 export type Cut = ReadonlyMap<bigint, number>
 
 export interface Successor extends Segment {
-  /** All segments from which it has taken over keys. */
+  /** All segments from which it inherited keys. */
   readonly predecessors: readonly bigint[]
 }
 
 /**
- * `sealed`: nothing, since the whole stream is sealed. `replaced`: the stream was deleted and created again. `forgotten`: the segment was
- * truncated away long ago.
+ * What follows a segment. `sealed`: nothing, because the stream is sealed. `replaced`: the stream was deleted and
+ * recreated. `forgotten`: the segment was truncated so long ago that its successors are unknown.
  */
 export type After = readonly Successor[] | 'sealed' | 'replaced' | 'forgotten'
 
 /** The first epoch that a stream has not forgotten. */
 export interface FirstKnown {
-  /** The greatest id of its segments. No other epoch has the same, nor does any of another stream of this name. */
+  /** Its highest segment id, which identifies the epoch even across recreations of the stream. */
   readonly id: bigint
   /** Sorted by key. */
   readonly segments: readonly Segment[]
@@ -67,7 +67,7 @@ const MAY_MEAN_SEALED: readonly ControllerErrorCode[] = [
   'internal',
 ]
 
-/** How questions fail about segments or epochs that the stream no longer has. */
+/** Error codes of lookups for segments or epochs that the stream no longer has. */
 export const MAY_MEAN_GONE: readonly ErrorCode[] = ['stream-not-found', 'invalid-argument']
 
 export class StreamMetadata {
@@ -75,13 +75,13 @@ export class StreamMetadata {
   readonly stream: string
   readonly info: StreamName
   readonly #controller: ControllerService
-  /** The least number of a segment at the head. When a stream with thousands of segments ends, this is asked for each. */
+  /** The lowest segment number at the head. Coalesced, because every segment of a sealed stream looks it up. */
   readonly #firstNumbers: CoalescedRuns<number> = new CoalescedRuns(async () => {
     const numbers = [...(await this.head()).keys()].map((id) => splitSegmentId(id).number)
     return numbers.reduce((one, other) => Math.min(one, other))
   })
 
-  /** Thousands of segments may be forgotten together. */
+  /** Coalesced, because thousands of segments can be forgotten together. */
   readonly #firstKnown: CoalescedRuns<FirstKnown> = new CoalescedRuns(async () => {
     const segments = await this.#ofEpochOrLater(0, {})
     const ids = new Set(segments.map(({ id }) => id))
@@ -97,7 +97,7 @@ export class StreamMetadata {
     this.stream = scopedName(name.scope, name.stream)
   }
 
-  /** The segments that take events now, sorted by key; none if the stream is sealed. Rejects `stream-not-found`. */
+  /** The open segments, sorted by key. Empty if the stream is sealed. Rejects `stream-not-found`. */
   async current({ signal }: Wait = {}): Promise<readonly Segment[]> {
     const response = this.#controller.getCurrentSegments(this.info, { signal })
     const { segmentRanges } = await this.#orNotFound(response)
@@ -130,14 +130,14 @@ export class StreamMetadata {
     return orAborted(this.#firstKnown.run(), signal)
   }
 
-  /** The keys of those of these segments that the stream knows. */
+  /** The key ranges of those segments that the stream still knows. */
   async rangesOf(ids: readonly bigint[], wait: Wait): Promise<ReadonlyMap<bigint, KeyRange>> {
     const ranges = new Map<bigint, KeyRange>()
     const wanted = new Set(ids)
-    const note = (segments: readonly Segment[]): void => {
+    const record = (segments: readonly Segment[]): void => {
       for (const { id, low, high } of segments) if (wanted.has(id)) ranges.set(id, { low, high })
     }
-    note(await this.current(wait))
+    record(await this.current(wait))
     let asked = Number.POSITIVE_INFINITY
     // Most segments of a cut were open when the last one was created.
     for (const id of ids.toSorted((one, other) => (one > other ? -1 : 1))) {
@@ -148,7 +148,7 @@ export class StreamMetadata {
         if (isMillraceError(error) && error.code === 'stream-not-found') return []
         throw error
       })
-      note(segments)
+      record(segments)
       // If that was a later epoch, all earlier ones are forgotten, too.
       asked = segments.some((one) => splitSegmentId(one.id).epoch > epoch) ? 0 : epoch
     }
@@ -163,8 +163,8 @@ export class StreamMetadata {
   }
 
   /**
-   * For calls that change or end the stream that exists now. They may arrive when it has been deleted and created again, and have no effect
-   * then. Rejects `stream-not-found`.
+   * A call context that pins a change to the current incarnation of the stream. If the stream is deleted and recreated
+   * before the call arrives, the call has no effect. Rejects `stream-not-found`.
    */
   async presentStream(): Promise<CallContext> {
     // A sealed stream has no current segments.
@@ -173,12 +173,13 @@ export class StreamMetadata {
   }
 
   /**
-   * For what takes several questions to find out. Begins again if the stream has forgotten segments meanwhile, or was deleted and created again: such
-   * answers make a wrong result together, or an error that blames the program. Rejects `stream-not-found`.
+   * Runs a multi-call lookup against a consistent history. It restarts if the stream forgot segments or was recreated
+   * meanwhile, because mixed responses give a wrong result or a misleading error. Rejects `stream-not-found`.
    */
   async ofOneHistory<T>(ask: (first: FirstKnown | undefined) => Promise<T>, wait: Wait): Promise<T> {
     let first = await this.firstKnown(wait).catch((error: unknown) => {
-      // Pravega's controller tells epochs only to those who may write, but forgets none. Nor may damage to the oldest ones keep anybody from the others.
+      // Pravega's controller shows epochs only to writers, but never forgets any. And corruption of the oldest epochs
+      // must not block access to the rest.
       if (error instanceof ControllerError && ['permission-denied', 'data-loss'].includes(error.code))
         return undefined
       throw error
@@ -195,7 +196,7 @@ export class StreamMetadata {
     }
   }
 
-  /** A new stream of this name refuses questions about a cut of the old one. Rejects `stream-not-found` then, and says why. */
+  /** A recreated stream rejects cuts of its predecessor as invalid. This turns that into a clear `stream-not-found`. */
   async unlessReplaced<T>(cut: Cut, answer: Promise<T>, wait: Wait): Promise<T> {
     try {
       return await answer
@@ -210,7 +211,7 @@ export class StreamMetadata {
     return this.#orNotFound(this.#controller.getStreamConfiguration(this.info, { signal }))
   }
 
-  /** Empty while the segment takes events, at the end of a sealed stream, and if the controller does not know the segment. */
+  /** Empty for an open segment, a final segment of a sealed stream, or a segment unknown to the controller. */
   async successors(id: bigint, wait: Wait = {}): Promise<readonly Successor[]> {
     const successors = await this.knownSuccessors(id, wait)
     return successors === 'forgotten' ? [] : successors
@@ -239,18 +240,18 @@ export class StreamMetadata {
     }
   }
 
-  /** Whether a segment takes no more events. Rejects `stream-not-found`. */
+  /** Whether a segment is closed to writes. Rejects `stream-not-found`. */
   async isLeft(id: bigint, wait: Wait): Promise<boolean> {
     return (await this.after(id, wait)) !== undefined
   }
 
-  /** What comes after a segment; undefined while it takes events. Rejects `stream-not-found`. */
+  /** What follows a segment, or undefined while it is open. Rejects `stream-not-found`. */
   async after(id: bigint, wait: Wait): Promise<After | undefined> {
     const successors = await this.knownSuccessors(id, wait)
     if (successors === 'forgotten' || successors.length > 0) return successors
     const current = await this.current(wait)
     if (current.some((segment) => segment.id === id)) return undefined
-    // The stream may have scaled between the two questions.
+    // The stream may have scaled between the two calls.
     const later = await this.knownSuccessors(id, wait)
     if (later === 'forgotten' || later.length > 0) return later
     if (current.length > 0) return 'replaced'
@@ -260,8 +261,8 @@ export class StreamMetadata {
   }
 
   /**
-   * Whether the segment was truncated away, or deleted with an earlier stream of this name. A damaged container cannot tell that. False if the
-   * controller does not answer.
+   * Whether the segment was truncated, or deleted with an earlier incarnation of the stream. A corrupt container cannot
+   * say. False if the lookup fails.
    */
   async isGone(id: bigint, wait: Wait): Promise<boolean> {
     try {
@@ -273,7 +274,7 @@ export class StreamMetadata {
     }
   }
 
-  /** Undefined if the stream no longer has the segment, whatever a damaged container has left of it. */
+  /** Undefined if the stream no longer has the segment, even if a corrupt container has remains of it. */
   async stateOf(segments: SegmentCalls, id: bigint, wait: Wait): Promise<KnownState | undefined> {
     const state = await unlessMissing(knownState(segments, this.nameOf(id), wait))
     return state?.isCorrupt === true && (await this.isGone(id, wait)) ? undefined : state
@@ -287,7 +288,10 @@ export class StreamMetadata {
       return new Set(segments.map(({ segmentId }) => segmentId))
     } catch (error) {
       if (error instanceof ControllerError && error.code === 'invalid-argument')
-        throw invalidArgument(`The cuts do not delimit a part of ${this.stream}: ${error.message}`, error)
+        throw invalidArgument(
+          `The cuts do not define a valid range of ${this.stream}: ${error.message}`,
+          error,
+        )
       throw error
     }
   }
@@ -309,7 +313,7 @@ export class StreamMetadata {
     } catch (error) {
       if (!(error instanceof ControllerError) || !MAY_MEAN_SEALED.includes(error.code)) throw error
       await this.writable(wait)
-      // The stream has been deleted and created again since, or there is another reason, and the call fails again.
+      // Either the stream was recreated since, or the failure has another cause and will recur.
       return this.#orNotFound(call())
     }
   }

@@ -51,22 +51,22 @@ test('an update can take a limit away', () => {
 
 test('an impossible number is refused with the name of its field', () => {
   const refused: [StreamPolicy, RegExp][] = [
-    [{ scaling: { segments: 0 } }, /^segments is a whole number from 1 to 2147483647, not 0$/],
+    [{ scaling: { segments: 0 } }, /^segments must be an integer from 1 to 2147483647, not 0$/],
     [{ scaling: { segments: 1.5 } }, /^segments/],
     [{ scaling: { segments: '4' as never } }, /not '4'$/],
-    [{ scaling: 4 as never }, /^A scaling takes an object/],
-    [{ scaling: { segment: 4 } as never }, /^A scaling has no option 'segment'/],
-    [{ scaling: {} as never }, /^A scaling has `segments`/],
-    [{ retention: {} as never }, /^A retention has `ageMs` or `bytes`$/],
-    [{ tags: ['web'] as never }, /^The tags of a stream are an object/],
+    [{ scaling: 4 as never }, /^Expected an object for scaling/],
+    [{ scaling: { segment: 4 } as never }, /^Unknown option 'segment' for scaling/],
+    [{ scaling: {} as never }, /^scaling requires `segments`/],
+    [{ retention: {} as never }, /^retention requires `ageMs` or `bytes`$/],
+    [{ tags: ['web'] as never }, /^tags must be an object/],
     [{ scaling: { eventsPerSecond: Number.NaN } }, /^eventsPerSecond/],
     [{ scaling: { eventsPerSecond: 1, segmentsMin: -1 } }, /^segmentsMin/],
-    [{ scaling: { bytesPerSecond: 1025 } }, /^bytesPerSecond is a multiple of 1024/],
+    [{ scaling: { bytesPerSecond: 1025 } }, /^bytesPerSecond must be a multiple of 1024/],
     [{ scaling: { bytesPerSecond: 0 } }, /^bytesPerSecond/],
     [{ retention: { ageMs: 0 } }, /^ageMs/],
     [{ retention: { bytes: -1 } }, /^bytes/],
-    [{ retention: { ageMs: 5, ageMsMax: 4 } }, /^ageMsMax is at least as much as ageMs, 5, not 4$/],
-    [{ retention: { bytes: 5, bytesMax: 4 } }, /^bytesMax is at least as much as bytes/],
+    [{ retention: { ageMs: 5, ageMsMax: 4 } }, /^ageMsMax must be at least ageMs \(5\), not 4$/],
+    [{ retention: { bytes: 5, bytesMax: 4 } }, /^bytesMax must be at least bytes/],
     [{ retention: { bytes: 1, bytesMax: 2 ** 60 } }, /^bytesMax/],
   ]
   for (const [policy, message] of refused)
@@ -79,7 +79,13 @@ test('an impossible number is refused with the name of its field', () => {
 test('limits that do not belong together are refused, and the message says which do', () => {
   const stream = { scope: 'a', stream: 'b' }
   const both = { retention: { ageMs: 1, bytes: 1 } }
-  throws(() => configOf(both, stream), /retention by time has no option 'bytes'. It has ageMs, ageMsMax/)
+  throws(
+    () => configOf(both, stream),
+    /Unknown option 'bytes' for retention by time. Valid options: ageMs, ageMsMax/,
+  )
   const two = { scaling: { segments: 2, eventsPerSecond: 5 } }
-  throws(() => configOf(two, stream), /fixed scaling has no option 'eventsPerSecond'. It has segments/)
+  throws(
+    () => configOf(two, stream),
+    /Unknown option 'eventsPerSecond' for fixed scaling. Valid options: segments/,
+  )
 })

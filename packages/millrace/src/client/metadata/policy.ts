@@ -1,4 +1,4 @@
-/** Translates the policy of a stream between the form that programs use and the controller's. */
+/** Converts stream policies between the public form and the controller's. */
 import { INT32_MAX } from '../../protocol/limits.ts'
 import {
   type RetentionPolicy,
@@ -10,29 +10,73 @@ import {
 import { invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 
+/**
+ * The configuration of a stream. On creation, omitted fields get their defaults. In `stream.update()`, omitted fields
+ * stay as they are.
+ *
+ * @example
+ * ```ts
+ * await orders.update({ scaling: { segments: 8 }, retention: { ageMs: 7 * 24 * 3_600_000 } })
+ * ```
+ */
 export interface StreamPolicy {
-  /** By default one segment, which splits and merges automatically with the bytes written per second. */
+  /** How many segments the stream has. By default it starts with one and auto-scales at 32 MiB/s per segment. */
   readonly scaling?: Scaling | undefined
-  /** Without it nothing is truncated automatically; an update needs `null` to go back to that. */
+  /**
+   * When old events are deleted. By default they are kept forever, unless the server was started with `--retention`.
+   * Pass `null` in an update to remove the limit.
+   */
   readonly retention?: Retention | null | undefined
-  /** Java's clients see each as the tag `name=value`, or as `name` if the value is empty. */
+  /**
+   * Labels for filtering `store.streams()`. An update replaces all of them. Names must not be empty or contain `=`.
+   * Java clients see each tag as `name=value`, or as `name` if the value is empty.
+   */
   readonly tags?: Readonly<Record<string, string>> | undefined
 }
 
+/**
+ * A fixed number of segments, or a target write rate per segment for auto-scaling. Each segment has at most one reader
+ * in a group, so the segment count limits read parallelism. All values are positive integers.
+ */
 export type Scaling =
-  | { readonly segments: number }
-  | { readonly eventsPerSecond: number; readonly segmentsMin?: number | undefined }
-  /** `bytesPerSecond` is a multiple of 1024. */
-  | { readonly bytesPerSecond: number; readonly segmentsMin?: number | undefined }
+  | {
+      /** The number of segments, up to 10,000. The stream does not auto-scale. */
+      readonly segments: number
+    }
+  | {
+      /** The target number of events per second for each segment. Busier segments split, and idle ones merge. */
+      readonly eventsPerSecond: number
+      /** The initial and minimum number of segments. The default is 1. */
+      readonly segmentsMin?: number | undefined
+    }
+  | {
+      /** The target number of bytes per second for each segment, a multiple of 1024. */
+      readonly bytesPerSecond: number
+      /** The initial and minimum number of segments. The default is 1. */
+      readonly segmentsMin?: number | undefined
+    }
 
-/** Events beyond this age or size may be truncated; beyond the maximum, even those that a reader group has not read. */
+/**
+ * A retention limit by age or by size. Events within the limit are never deleted automatically. Events beyond it are,
+ * unless a reader group `keeps` them. All values are positive integers.
+ */
 export type Retention =
-  | { readonly ageMs: number; readonly ageMsMax?: number | undefined }
-  | { readonly bytes: number; readonly bytesMax?: number | undefined }
+  | {
+      /** How long to keep an event after it is stored, in milliseconds. */
+      readonly ageMs: number
+      /** The age at which events are deleted even if a group `keeps` them. At least `ageMs`; unlimited by default. */
+      readonly ageMsMax?: number | undefined
+    }
+  | {
+      /** How many bytes of the newest events to keep. */
+      readonly bytes: number
+      /** The size above which events are deleted even if a group `keeps` them. At least `bytes`; unlimited by default. */
+      readonly bytesMax?: number | undefined
+    }
 
-/** Throws `invalid-argument` for a field that does not exist. */
+/** Throws `invalid-argument` for an unknown field. */
 export function checkPolicy(policy: StreamPolicy): void {
-  checkOptions('The policy of a stream', policy, { scaling: true, retention: true, tags: true })
+  checkOptions('a stream policy', policy, { scaling: true, retention: true, tags: true })
 }
 
 const KILOBYTE = 1024
@@ -41,8 +85,8 @@ const SCALE_FACTOR = 2
 const NO_MAXIMUM = 2n ** 63n - 1n
 
 /**
- * One reader of a group reads a whole segment, and still keeps up with 32 MiB per second while it parses and handles each event.
- * Few streams ever get that much, so most of them keep one segment.
+ * A segment has one reader, which can parse and handle about 32 MiB/s. Few streams get that much, so most keep one
+ * segment.
  */
 const BYTES_PER_SECOND = 32 * 1024 * KILOBYTE
 
@@ -68,12 +112,12 @@ export function configOf(
   }
 }
 
-/** Whether the stream has everything that the policy mentions. */
+/** Whether the stream's configuration matches every field of the policy. */
 export function isInForce(policy: StreamPolicy, present: StreamConfig): boolean {
   return show(configOf(policy, present.streamInfo, present)) === show(present)
 }
 
-/** The same for equal policies, even if a server returns the tags in another order. */
+/** A canonical form, independent of the order in which the server returns tags. */
 function show(config: StreamConfig): string {
   return JSON.stringify({ ...policyOf(config), tags: (config.tags?.tag ?? []).toSorted() })
 }
@@ -89,11 +133,12 @@ export function policyOf({ scalingPolicy, retentionPolicy, tags }: StreamConfig)
 
 export function tagsOf(tags: Readonly<Record<string, string>>): string[] {
   if (typeof tags !== 'object' || Array.isArray(tags))
-    throw invalidArgument('The tags of a stream are an object with a text for each name, which may be empty')
+    throw invalidArgument('tags must be an object with string values')
   return Object.entries(tags).map(([name, value]) => {
     if (name === '' || name.includes('='))
-      throw invalidArgument(`The name of a tag is a text without '=', not '${name}'`)
-    if (typeof value !== 'string') throw invalidArgument(`The tag '${name}' has a text, not ${typeof value}`)
+      throw invalidArgument(`Invalid tag name '${name}': it must not be empty or contain '='`)
+    if (typeof value !== 'string')
+      throw invalidArgument(`The value of tag '${name}' must be a string, not ${typeof value}`)
     return value === '' ? name : `${name}=${value}`
   })
 }
@@ -112,7 +157,7 @@ function scalingPolicyOf(scaling: Scaling): ScalingPolicy {
   const given: {
     [Name in 'segments' | 'eventsPerSecond' | 'bytesPerSecond' | 'segmentsMin']?: number | undefined
   } = scaling
-  checkOptions('A scaling', given, {
+  checkOptions('scaling', given, {
     segments: true,
     eventsPerSecond: true,
     bytesPerSecond: true,
@@ -123,9 +168,9 @@ function scalingPolicyOf(scaling: Scaling): ScalingPolicy {
     given.eventsPerSecond === undefined &&
     given.bytesPerSecond === undefined
   )
-    throw invalidArgument('A scaling has `segments`, `eventsPerSecond` or `bytesPerSecond`')
+    throw invalidArgument('scaling requires `segments`, `eventsPerSecond` or `bytesPerSecond`')
   if ('segments' in scaling) {
-    checkOptions('A fixed scaling', scaling, { segments: true })
+    checkOptions('fixed scaling', scaling, { segments: true })
     return {
       scaleType: ScaleType.FIXED_NUM_SEGMENTS,
       targetRate: 0,
@@ -135,7 +180,7 @@ function scalingPolicyOf(scaling: Scaling): ScalingPolicy {
   }
   const minNumSegments = checkedInt('segmentsMin', scaling.segmentsMin ?? 1)
   if ('eventsPerSecond' in scaling) {
-    checkOptions('A scaling by events', scaling, { eventsPerSecond: true, segmentsMin: true })
+    checkOptions('scaling by events', scaling, { eventsPerSecond: true, segmentsMin: true })
     return {
       scaleType: ScaleType.BY_RATE_IN_EVENTS_PER_SEC,
       targetRate: checkedInt('eventsPerSecond', scaling.eventsPerSecond),
@@ -143,10 +188,10 @@ function scalingPolicyOf(scaling: Scaling): ScalingPolicy {
       minNumSegments,
     }
   }
-  checkOptions('A scaling by bytes', scaling, { bytesPerSecond: true, segmentsMin: true })
+  checkOptions('scaling by bytes', scaling, { bytesPerSecond: true, segmentsMin: true })
   const { bytesPerSecond } = scaling
   if (bytesPerSecond % KILOBYTE !== 0)
-    throw invalidArgument(`bytesPerSecond is a multiple of ${KILOBYTE}, not ${shown(bytesPerSecond)}`)
+    throw invalidArgument(`bytesPerSecond must be a multiple of ${KILOBYTE}, not ${shown(bytesPerSecond)}`)
   return {
     scaleType: ScaleType.BY_RATE_IN_KBYTES_PER_SEC,
     targetRate: checkedInt('bytesPerSecond', bytesPerSecond / KILOBYTE),
@@ -169,14 +214,14 @@ function scalingOf({ scaleType, targetRate, minNumSegments }: ScalingPolicy): Sc
 export function retentionPolicyOf(retention: Retention | null): RetentionPolicy | undefined {
   if (retention === null) return undefined
   const given: { [Name in 'ageMs' | 'ageMsMax' | 'bytes' | 'bytesMax']?: number | undefined } = retention
-  checkOptions('A retention', given, { ageMs: true, ageMsMax: true, bytes: true, bytesMax: true })
+  checkOptions('retention', given, { ageMs: true, ageMsMax: true, bytes: true, bytesMax: true })
   if (given.ageMs === undefined && given.bytes === undefined)
-    throw invalidArgument('A retention has `ageMs` or `bytes`')
+    throw invalidArgument('retention requires `ageMs` or `bytes`')
   if ('ageMs' in retention) {
-    checkOptions('A retention by time', retention, { ageMs: true, ageMsMax: true })
+    checkOptions('retention by time', retention, { ageMs: true, ageMsMax: true })
     return { retentionType: RetentionType.TIME, ...limitsOf('ageMs', retention.ageMs, retention.ageMsMax) }
   }
-  checkOptions('A retention by size', retention, { bytes: true, bytesMax: true })
+  checkOptions('retention by size', retention, { bytes: true, bytesMax: true })
   return { retentionType: RetentionType.SIZE, ...limitsOf('bytes', retention.bytes, retention.bytesMax) }
 }
 
@@ -189,7 +234,7 @@ function limitsOf(
   if (max === undefined) return { retentionParam, retentionMax: NO_MAXIMUM }
   const retentionMax = checkedLong(`${name}Max`, max)
   if (retentionMax < retentionParam)
-    throw invalidArgument(`${name}Max is at least as much as ${name}, ${min}, not ${max}`)
+    throw invalidArgument(`${name}Max must be at least ${name} (${min}), not ${max}`)
   return { retentionParam, retentionMax }
 }
 
@@ -204,15 +249,15 @@ function retentionOf(policy: RetentionPolicy | undefined): Retention | undefined
 
 function checkedInt(name: string, value: number): number {
   if (Number.isInteger(value) && value >= 1 && value <= INT32_MAX) return value
-  throw invalidArgument(`${name} is a whole number from 1 to ${INT32_MAX}, not ${shown(value)}`)
+  throw invalidArgument(`${name} must be an integer from 1 to ${INT32_MAX}, not ${shown(value)}`)
 }
 
 function checkedLong(name: string, value: number): bigint {
   if (Number.isSafeInteger(value) && value >= 1) return BigInt(value)
-  throw invalidArgument(`${name} is a positive whole number, not ${shown(value)}`)
+  throw invalidArgument(`${name} must be a positive integer, not ${shown(value)}`)
 }
 
-/** A text in quotes, so that it does not look like the number that it may stand for. */
+/** Quotes strings, so that `'5'` does not look like the number 5. */
 function shown(value: unknown): string {
   return typeof value === 'string' ? `'${value}'` : String(value)
 }

@@ -6,18 +6,24 @@ import { invalidArgument, isMillraceError } from '../errors.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { Segment, StreamMetadata } from './metadata.ts'
 
+/** An open segment of a stream. */
 export interface TopologySegment {
-  /** `number.#epoch.epoch`, as in the segment's name. */
+  /** The segment id, `number.#epoch.epoch`, such as `0.#epoch.0`. */
   readonly id: string
+  /** The key hashes that are routed to this segment. */
   readonly range: KeyRange
-  /** The segments whose keys it took over; none for the first segments of a stream. */
+  /**
+   * Ids of the segments whose keys it inherited. Empty for a stream's first segments, and once that history is
+   * discarded.
+   */
   readonly predecessors: readonly string[]
 }
 
+/** The open segments of a stream at one point in time. */
 export interface Topology {
-  /** Increases with each change of the segments. */
+  /** Starts at 0 and increases whenever the segments change. */
   readonly epoch: number
-  /** The segments that take events, sorted by key; none if the stream is sealed. */
+  /** The segments that accept writes, sorted by key range. Empty if the stream is sealed. */
   readonly segments: readonly TopologySegment[]
 }
 
@@ -94,7 +100,7 @@ async function describeSegments(
   })
 }
 
-/** The segments of an epoch; undefined if the stream has forgotten it or has been deleted, which controllers do not tell apart. */
+/** Undefined if the epoch is forgotten or the stream was deleted. Controllers do not distinguish the two. */
 export async function knownEpoch(
   metadata: StreamMetadata,
   epoch: number,
@@ -115,7 +121,7 @@ export function parseSegmentId(text: string): bigint {
   const epoch = Number(match?.[2])
   if (match === null || number > INT32_MAX || epoch > INT32_MAX)
     throw invalidArgument(
-      `'${String(text).slice(0, 60)}' is not a segment id, which has the form number.#epoch.epoch`,
+      `Invalid segment id '${String(text).slice(0, 60)}': expected number.#epoch.epoch, such as 0.#epoch.0`,
     )
   return segmentIdOf({ number, epoch })
 }

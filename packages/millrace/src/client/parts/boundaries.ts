@@ -1,6 +1,7 @@
 /**
- * Finds where large segments can be cut into shares. Nothing in the bytes of a segment marks where events begin, so this follows the events
- * from a border that is known. The index of a segment knows one in every few MiB; Pravega's own server has none, and everything is read.
+ * Finds event boundaries at which large segments can be split. Segment data has no sync markers, so the search follows
+ * event headers from a known boundary. The segment index has one every few MiB. Pravega's server has no index, so there
+ * the whole segment is read.
  */
 import { isMillraceError } from '../errors.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
@@ -13,22 +14,22 @@ export interface SegmentToSplit {
   /** An event begins here. */
   readonly from: number
   readonly until: number
-  /** How many shares to make; fewer if an event is larger than a share. */
+  /** The number of splits wanted. There are fewer if an event is larger than a split. */
   readonly splits: number
 }
 
-/** Looks for the first border at or after each target. */
+/** A scan for the first event boundary at or after each target. */
 interface Search {
   readonly segment: string
-  /** A border before the first target. */
+  /** A known boundary before the first target. */
   readonly from: number
   /** Ascending. */
   readonly targets: number[]
 }
 
 /**
- * Resolves with the offsets between the shares, ascending, for each segment in the order in which they were given. Where events are damaged
- * or truncated, there may be fewer: whoever reads the share comes upon it.
+ * Resolves with the ascending offsets between splits, for each segment in input order. A corrupt or truncated segment
+ * may get fewer splits; the reader of that split reports the problem.
  */
 export async function findBoundaries(
   { segments, ...connections }: ConnectionParts & { readonly segments: Pick<SegmentCalls, 'ask'> },
@@ -66,7 +67,7 @@ async function searchesIn(
   return searches
 }
 
-/** Undefined if the server knows none. */
+/** The last indexed boundary before the target. Undefined if the server knows none. */
 async function boundaryBefore(
   segments: Pick<SegmentCalls, 'ask'>,
   { segment, target }: { segment: string; target: number },
@@ -84,7 +85,7 @@ async function boundaryBefore(
   }
 }
 
-/** Adds the borders that each search finds. */
+/** Adds the boundaries that each search finds. */
 async function follow(
   connections: ConnectionParts,
   found: ReadonlyMap<Search, number[]>,

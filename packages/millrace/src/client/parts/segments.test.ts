@@ -175,7 +175,7 @@ test(
     )
     await orders.scale(2)
     await orders.truncate('tail')
-    await rejects(idsOf(orders.read({ segments: [whole!] })), lost(/was truncated away/))
+    await rejects(idsOf(orders.read({ segments: [whole!] })), lost(/was deleted by a truncation/))
     deepStrictEqual(
       (await orders.segments()).map(({ id, bytes }) => [id, bytes]),
       [
@@ -248,7 +248,7 @@ test(
       [{ segments: [id], from: 'head' }, /either `segments` or places.*stream\.segments\(\)/],
       [{ segments: [id], until: 'tail' }, /either `segments` or places/],
       [{ segments: id as never }, /is a list/],
-      [{ segments: ['0'] }, /'0' is not a segment id/],
+      [{ segments: ['0'] }, /Invalid segment id '0'/],
       [{ segments: [{ id, untill: 7 } as never] }, /no option 'untill'/],
       [{ segments: [{ id, from: 7, until: 6 }] }, /from 7 until 6/],
       [{ segments: [{ id, from: 0.5 }] }, /from 0\.5/],
@@ -268,7 +268,7 @@ test(
     await rejects(idsOf(unknown), refused(/no segment 7\.#epoch\.0\. stream\.segments\(\) lists/))
     const late = orders.read({ segments: [{ id, until: bytes + 1 }] })
     await rejects(idsOf(late), refused(/ends at \d+, before offset/))
-    throws(() => orders.read({ segments: [id] }).cut(), refused(/reader of the whole stream/))
+    throws(() => orders.read({ segments: [id] }).cut(), refused(/not available on a reader of `segments`/))
     await rejects(orders.segments({ parts: 0 }), refused(/parts/))
     await rejects(orders.segments({ form: 'head' } as never), refused(/no option 'form'/))
     const missing = client('one').store.stream('shop/nothing', { key: null })

@@ -1,4 +1,4 @@
-/** Lists what there is to read between two places of a stream, segment by segment, for programs that divide it among workers. */
+/** Lists the segment ranges between two positions, for applications that distribute them among workers. */
 import type { KeyRange } from '../../protocol/key-range.ts'
 import { showSegmentId, splitSegmentId } from '../../protocol/names.ts'
 import { countEvents } from '../metadata/counts.ts'
@@ -11,34 +11,39 @@ import type { Position } from '../read/positions.ts'
 import { partBetween, readersCut } from '../read/segment-order.ts'
 import type { Gap } from '../read/stream-source.ts'
 
-/** What `stream.read` gets from one segment: all of it, or the events that begin between two offsets. */
+/**
+ * A byte range of one segment, as listed by `stream.segments()`. It is plain JSON, so you can send it to a worker,
+ * which passes it to `stream.read({ segments })`.
+ */
 export interface SegmentInfo {
-  /** `number.#epoch.epoch`, as in the segment's name. */
+  /** The segment id, `number.#epoch.epoch`, such as `0.#epoch.0`. With `parts`, several entries can share one id. */
   readonly id: string
+  /** The key hashes that the segment covers. */
   readonly range: KeyRange
-  /** Segments of the same list with earlier events of these keys. */
+  /** Ids of listed segments with earlier events for the same keys. Read those first if you need per-key order. */
   readonly predecessors: readonly string[]
-  /** Where the first event begins. */
+  /** The byte offset at which the first event starts. */
   readonly from: number
-  /** Where the last event ends. */
+  /** The byte offset at which the last event ends. */
   readonly until: number
-  /** Headers of events included. */
+  /** The size of the range, including an 8-byte header per event. */
   readonly bytes: number
-  /** Close to it if it begins or ends amid events that were written together. */
+  /** The number of events. It is an estimate if the range starts or ends inside a write batch. */
   readonly events: number
 }
 
 type Uncounted = Omit<SegmentInfo, 'events'>
 
+/** Options of `stream.segments()`. */
 export interface SegmentsOptions extends Wait {
-  /** `head` by default. */
+  /** The start position. The default is `'head'`. */
   readonly from?: Position | undefined
-  /** `tail` by default, which is the tail at the time of the call. */
+  /** The end position. The default is `'tail'`, as of this call. */
   readonly until?: Position | undefined
   /**
-   * Divides large segments, so that there are about so many entries of about the same size, up to 10,000: several with one `id`, which together
-   * have each event once; segments without events have an entry, too. Pravega's own server does not know where events begin, so there this
-   * call reads what it divides.
+   * Splits large segments to return about this many entries of similar size, from 1 to 10,000. Every event is in
+   * exactly one entry, and every segment has at least one entry, even if it is empty. A Pravega server has no event
+   * index, so there the call reads the segments that it splits.
    */
   readonly parts?: number | undefined
 }
@@ -52,16 +57,16 @@ export interface ListingParts {
 }
 
 /**
- * Predecessors come before their successors. What was truncated away is reported as a gap, as readers do. `connections` are only for this
- * call.
+ * Predecessors come before their successors. Truncated ranges are reported as gaps, as readers report them. The
+ * connection pool is dedicated to this call.
  */
 export async function listSegments(
   parts: ListingParts & ConnectionParts,
-  { count, ...places }: { readonly from: Cut; readonly until: Cut; readonly count: number | undefined },
+  { count, ...positions }: { readonly from: Cut; readonly until: Cut; readonly count: number | undefined },
   wait: Wait,
 ): Promise<readonly SegmentInfo[]> {
   const { metadata, segments } = parts
-  const whole = await wholeSegments(parts, places, wait)
+  const whole = await wholeSegments(parts, positions, wait)
   const list = count === undefined ? whole : await dividedInto(count, whole, parts, wait)
   const counted = await Promise.all(
     list.map(({ id, from, bytes }) =>
@@ -73,13 +78,13 @@ export async function listSegments(
 
 async function wholeSegments(
   { metadata, segments, onGap }: ListingParts,
-  places: { readonly from: Cut; readonly until: Cut },
+  positions: { readonly from: Cut; readonly until: Cut },
   wait: Wait,
 ): Promise<readonly Uncounted[]> {
   const finding = metadata.ofOneHistory(async () => {
     const [start, to] = await Promise.all([
-      readersCut(metadata, places.from, wait),
-      readersCut(metadata, places.until, wait),
+      readersCut(metadata, positions.from, wait),
+      readersCut(metadata, positions.until, wait),
     ])
     const part = await partBetween(metadata, { from: start, to }, wait)
     // A successor always has a higher id than its predecessors.
@@ -88,7 +93,7 @@ async function wholeSegments(
       .toSorted((a, b) => (a < b ? -1 : 1))
     return { from: start, limits: part.limits, ids: unread, lineage: await lineageOf(metadata, unread, wait) }
   }, wait)
-  const { from, limits, ids, lineage } = await metadata.unlessReplaced(places.from, finding, wait)
+  const { from, limits, ids, lineage } = await metadata.unlessReplaced(positions.from, finding, wait)
   const states = await Promise.all(
     ids.map((id) => unlessMissing(knownState(segments, metadata.nameOf(id), wait))),
   )
@@ -102,7 +107,7 @@ async function wholeSegments(
       continue
     }
     const { startOffset, writeOffset, isCorrupt } = state
-    // Whoever reads up to there comes upon the damage.
+    // One byte past the readable part, so that the entry's reader runs into the corruption.
     const until = Math.max(begin, limits.get(id) ?? (isCorrupt ? writeOffset + 1 : writeOffset))
     const start = Math.min(Math.max(begin, startOffset), until)
     if (start > begin) onGap({ segment: metadata.nameOf(id), from: begin, to: start })
@@ -144,8 +149,8 @@ async function dividedInto(
 }
 
 /**
- * The key ranges of segments, and those of their predecessors that are among them. A segment that was truncated away may be missing. This
- * asks for successors, since the epoch that created a segment may be forgotten while the segment still takes events.
+ * Returns the key ranges and predecessors of segments. A truncated segment may be missing. It uses successor lookups,
+ * because the epoch that created a segment can be forgotten while the segment is still open.
  */
 export async function lineageOf(
   metadata: StreamMetadata,
@@ -158,7 +163,7 @@ export async function lineageOf(
   const sealed = ids.filter((id) => !found.has(id))
   const successors = await Promise.all(sealed.map((id) => metadata.successors(id, wait)))
   for (const successor of successors.flat()) found.set(successor.id, successor)
-  // What follows none of the others was last open in the epoch before that of its successors.
+  // A segment that succeeds none of the others was last open in the epoch before that of its successors.
   const epochs = new Set<number>()
   for (const [index, id] of sealed.entries()) {
     const next = successors[index]?.[0]

@@ -1,6 +1,6 @@
 /**
- * Reads exactly the given parts of segments, and nothing that follows them. Events of one key come in order: a share is read only after all
- * earlier ones with some of its keys.
+ * Reads exactly the given splits, without following successors. To preserve per-key order, a split is read only after
+ * all earlier splits that share keys with it.
  */
 import { type KeyRange, overlap } from '../../protocol/key-range.ts'
 import { showSegmentId } from '../../protocol/names.ts'
@@ -16,12 +16,12 @@ export interface Split {
   readonly id: bigint
   readonly range: KeyRange
   readonly from: number
-  /** Undefined for all that the segment will ever have. */
+  /** Undefined to read until the segment is sealed. */
   readonly until: number | undefined
 }
 
 export interface SplitsSourceOptions {
-  /** Earlier ones first. */
+  /** In stream order. */
   readonly splits: readonly Split[]
   readonly skipCorrupt: boolean
   readonly onGap: (gap: Gap) => void
@@ -31,9 +31,9 @@ export class SplitsSource implements EventSource {
   readonly #parts: ConnectionParts
   readonly #metadata: StreamMetadata
   readonly #options: SplitsSourceOptions
-  /** Their ids are indexes of the shares, since a segment may have several. */
+  /** Keyed by split index, because a segment can have several splits. */
   readonly #readers: SegmentReaders
-  /** For each share that waits, the indexes of those that have to be read first. */
+  /** For each waiting split, the indexes of the splits that must be read first. */
   readonly #waiting = new Map<number, Set<number>>()
 
   constructor(parts: ConnectionParts, metadata: StreamMetadata, options: SplitsSourceOptions) {
@@ -70,7 +70,7 @@ export class SplitsSource implements EventSource {
           this.#finish(index)
           break
         case 'missing':
-          // Or the whole stream was deleted, which this reports.
+          // Rejects with `stream-not-found` if the whole stream was deleted.
           await this.#metadata.current({ signal })
           throw this.#notRetained(split)
         case 'failed':
@@ -109,7 +109,7 @@ export class SplitsSource implements EventSource {
   }
 }
 
-/** For each key of a share, the latest earlier share that has it, which itself waits for those before. */
+/** For each key of a split, the latest earlier split with that key. That one in turn waits for its own predecessors. */
 function latestBefore(splits: readonly Split[], index: number): Set<number> {
   const found = new Set<number>()
   let left: readonly KeyRange[] = [splits[index]!.range]

@@ -1,4 +1,4 @@
-/** Checks what programs ask `stream.read` to read of single segments. */
+/** Validates the `segments` option of `stream.read`. */
 import { showSegmentId } from '../../protocol/names.ts'
 import { invalidArgument, type MillraceError, segmentNotRetained } from '../errors.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
@@ -15,10 +15,12 @@ interface Asked {
   readonly until: number | undefined
 }
 
-/** Earlier ones first. Throws `invalid-argument`. */
+/** Returns the parts in stream order. Throws `invalid-argument`. */
 export function parseParts(given: readonly (string | SegmentPart)[]): readonly Asked[] {
   if (!Array.isArray(given))
-    throw invalidArgument('The option `segments` is a list of what stream.segments() returns')
+    throw invalidArgument(
+      'The `segments` option must be an array of segment ids or entries from stream.segments()',
+    )
   const asked = given.map((each: string | SegmentPart) =>
     parsePart(typeof each === 'string' ? { id: each } : each),
   )
@@ -26,13 +28,13 @@ export function parseParts(given: readonly (string | SegmentPart)[]): readonly A
   for (const [index, { id, from = 0 }] of asked.entries()) {
     const before = asked[index - 1]
     if (before?.id === id && from < (before.until ?? Number.POSITIVE_INFINITY))
-      throw invalidArgument(`Parts of the segment ${showSegmentId(id)} overlap: each event is read only once`)
+      throw invalidArgument(`The ranges given for segment ${showSegmentId(id)} overlap`)
   }
   return asked
 }
 
 function parsePart(part: SegmentPart): Asked {
-  checkOptions<SegmentPart & Partial<Omit<SegmentInfo, keyof SegmentPart>>>('A segment to read', part, {
+  checkOptions<SegmentPart & Partial<Omit<SegmentInfo, keyof SegmentPart>>>('an entry of `segments`', part, {
     id: true,
     from: true,
     until: true,
@@ -45,11 +47,11 @@ function parsePart(part: SegmentPart): Asked {
   const isOffset = (offset: number | undefined): boolean =>
     offset === undefined || (Number.isSafeInteger(offset) && offset >= 0)
   if (!isOffset(from) || !isOffset(until) || (from ?? 0) > (until ?? Number.POSITIVE_INFINITY))
-    throw invalidArgument(`The segment ${part.id} cannot be read from ${from} until ${until}`)
+    throw invalidArgument(`Invalid range for segment ${part.id}: from ${from} until ${until}`)
   return { id: parseSegmentId(part.id), from, until }
 }
 
-/** Rejects unless the stream has all of it. */
+/** Rejects unless the stream still has every requested range. */
 export async function findSplits(
   { metadata, segments }: { readonly metadata: StreamMetadata; readonly segments: SegmentCalls },
   asked: readonly Asked[],
@@ -62,7 +64,7 @@ export async function findSplits(
   const find = async ({ id, from, until }: Asked): Promise<Split | undefined> => {
     const state = stateOf.get(id)
     const range = lineage.get(id)
-    // Of a part without events nothing can be lost.
+    // An empty range loses nothing to truncation.
     const isEmpty = until === (from ?? 0)
     if (state === undefined || range === undefined) {
       const error = await missing(metadata, id, wait)
@@ -73,10 +75,10 @@ export async function findSplits(
     if (from !== undefined && from < startOffset && !isEmpty)
       throw segmentNotRetained(metadata.stream, showSegmentId(id), startOffset)
     const last = Math.max(from ?? 0, until ?? 0)
-    // The end of a damaged segment is not known. Its parts go further than what can be read of it.
+    // A corrupt segment's length is unknown, and its ranges extend past the readable part.
     if (last > writeOffset && !isCorrupt)
       throw invalidArgument(
-        `Segment ${showSegmentId(id)} of ${metadata.stream} ends at ${writeOffset}, before offset ${last}. Was the store restored from an older copy, or begun anew?`,
+        `Segment ${showSegmentId(id)} of ${metadata.stream} ends at ${writeOffset}, before offset ${last}. Was the store restored from an older backup, or recreated?`,
       )
     return { id, range, from: from ?? startOffset, until }
   }
@@ -87,7 +89,5 @@ async function missing(metadata: StreamMetadata, id: bigint, wait: Wait): Promis
   const successors = await metadata.knownSuccessors(id, wait)
   const segment = showSegmentId(id)
   if (successors === 'forgotten' || successors.length > 0) return segmentNotRetained(metadata.stream, segment)
-  return invalidArgument(
-    `${metadata.stream} has no segment ${segment}. stream.segments() lists those that it has`,
-  )
+  return invalidArgument(`${metadata.stream} has no segment ${segment}. stream.segments() lists its segments`)
 }

@@ -1,20 +1,20 @@
 /**
- * Finds where reading can continue after damage. The first byte that can be read again usually lies in the middle of an event, and
- * nothing in a segment marks where events begin. But each header tells where the next one is, so a place is taken for the beginning
- * of an event if a series of headers follows from it. A header begins with four zero bytes. Text has none, so this is certain for JSON.
+ * Resynchronizes a reader after corruption. The first readable byte is usually inside an event, and segment data has no
+ * sync markers. So an offset counts as an event boundary if a chain of valid headers starts there. A header starts with
+ * four zero bytes, which text never contains, so the result is exact for JSON.
  */
 import { EVENT_HEADER_BYTES } from '../write/event-queue.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { StoreConnection } from '../wire/store-connection.ts'
 
-/** Other clients may write larger events than this one. An event that claims to be even larger counts as damaged. */
+/** Other clients can write larger events than this one does. A length above this limit counts as corruption. */
 const EVENT_BYTES_MAX = 64 * 1024 * 1024
-/** How many headers in a row prove that the first is one. */
+/** The number of consecutive valid headers that confirms a boundary. */
 const HEADERS_MIN = 16
 const ZEROS = Buffer.alloc(4)
 const READ_BYTES = 1024 * 1024
-/** The store checks blocks of at most this size, so a larger step could miss intact ones between damaged ones. */
+/** The store checksums blocks of at most this size. A larger step could skip an intact block between corrupt ones. */
 const STEP_BYTES_MAX = 64 * 1024
 
 /** The length of an event without its header; undefined if there is no header at this position. */
@@ -24,8 +24,8 @@ export function eventBytesAt(data: Buffer, position: number): number | undefined
 }
 
 /**
- * Resolves with where the first event at or after `offset` begins that can be read. `isEvent` says that one begins at `offset` itself,
- * if that is not damaged. Rejects with `SegmentError` or `NetworkError`.
+ * Resolves with the offset of the first readable event at or after `offset`. `isEvent` means that `offset` is a known
+ * event boundary. Rejects with `SegmentError` or `NetworkError`.
  */
 export async function eventAfterCorruption(
   connection: StoreConnection,
@@ -45,7 +45,7 @@ export async function eventAfterCorruption(
 class Search {
   readonly #connection: StoreConnection
   readonly #segment: string
-  /** Where the segment ended when the search began. The next event begins there. */
+  /** The segment's length when the search began, which is always an event boundary. */
   readonly #end: number
   readonly #wait: Wait
 
@@ -86,9 +86,9 @@ class Search {
       const header = isRead
         ? data.subarray(position)
         : await this.#read(offset + position, EVENT_HEADER_BYTES)
-      // More damage follows.
+      // The chain runs into more corruption.
       if (header === undefined || header.length < EVENT_HEADER_BYTES) return headers > 1
-      // Among zeros every place looks like an event without bytes.
+      // In a run of zeros, every offset looks like an empty event.
       const length = eventBytesAt(header, 0) ?? 0
       if (length === 0) return false
       if (!isRead) return true
@@ -97,23 +97,23 @@ class Search {
     return true
   }
 
-  /** The first byte after a damaged one that can be read. */
+  /** The first readable offset after a corrupt one. */
   async #readableAfter(offset: number): Promise<number> {
-    let damaged = offset
+    let corrupt = offset
     let readable = offset
-    for (let step = 1; readable === damaged; step = Math.min(2 * step, STEP_BYTES_MAX)) {
-      readable = Math.min(damaged + step, this.#end)
-      if (await this.isCorrupt(readable)) damaged = readable
+    for (let step = 1; readable === corrupt; step = Math.min(2 * step, STEP_BYTES_MAX)) {
+      readable = Math.min(corrupt + step, this.#end)
+      if (await this.isCorrupt(readable)) corrupt = readable
     }
-    while (readable - damaged > 1) {
-      const middle = Math.floor((damaged + readable) / 2)
-      if (await this.isCorrupt(middle)) damaged = middle
+    while (readable - corrupt > 1) {
+      const middle = Math.floor((corrupt + readable) / 2)
+      if (await this.isCorrupt(middle)) corrupt = middle
       else readable = middle
     }
     return readable
   }
 
-  /** Undefined if the first byte is damaged. */
+  /** Undefined if the first byte is corrupt. */
   async #read(offset: number, suggestedLength: number): Promise<Buffer | undefined> {
     const segment = this.#segment
     const request = { kind: 'read-segment', segment, offset, suggestedLength, delegationToken: '' } as const

@@ -1,15 +1,15 @@
 import type { ByteBudget } from '../../base/byte-budget.ts'
 
 /**
- * What one segment's reader holds of the memory that all segments of a reader share. If readers waited for memory while they hold
- * some, each could wait for the others for ever. So a reader that has to wait first gives up the event that it has begun to read.
- * Only chunks keep their memory, until the program takes them.
+ * One segment reader's credit from the memory budget that all segments of a reader share. Waiting for more credit while
+ * holding some could deadlock, so a reader drops its partial event before it waits. Only complete chunks keep their
+ * credit, until the application takes them.
  *
- * An event larger than all of that memory is read alone.
+ * An event larger than the whole budget is read alone.
  */
 export class Credit {
   readonly #budget: ByteBudget
-  /** For an event that has begun, and for the next reply. */
+  /** Covers the partial event and the next reply. */
   #bytes = 0
 
   constructor(budget: ByteBudget) {
@@ -40,14 +40,14 @@ export class Credit {
     this.#budget.release(excess)
   }
 
-  /** Resolves when there is room for so many bytes. Readers get it in the order in which they ask. */
+  /** Resolves once the credit is granted. Waiters are served in FIFO order. */
   async waitFor(bytes: number, signal: AbortSignal): Promise<void> {
     this.shrinkTo(0)
     await this.#budget.acquire(this.#limited(bytes), { signal })
     this.#bytes = this.#limited(bytes)
   }
 
-  /** So many of the bytes are a chunk now, and stay in memory until `freeChunk`. */
+  /** Transfers credit to a finished chunk, which holds it until `freeChunk`. */
   keepChunk(bytes: number): void {
     this.#bytes -= this.#limited(bytes)
   }

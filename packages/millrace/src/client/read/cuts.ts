@@ -13,10 +13,14 @@ import {
 } from '../wire/segment-calls.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 
-/** A position in a stream. The text may be stored, and Java's `StreamCut.from` reads it too. */
+/**
+ * An exact position in a stream: an opaque string that encodes one offset per segment. You can store it and pass it
+ * wherever a `Position` is accepted. The format is that of `StreamCut.asText()` in Pravega's Java client, so
+ * `StreamCut.from` reads it too.
+ */
 export type StreamCut = string
 
-/** Equal cuts give equal texts, whatever the order of their segments. */
+/** Canonical: equal cuts give equal strings, whatever the order of their segments. */
 export function showCut({ scope, stream }: StreamName, cut: Cut): StreamCut {
   const positions = new Map([...cut].toSorted(([one], [other]) => (one < other ? -1 : 1)))
   return showStreamCut({ scope, stream, positions })
@@ -31,18 +35,18 @@ export function parseCut({ scope, stream }: StreamName, text: StreamCut): Cut {
   } catch (error) {
     if (!(error instanceof ProtocolError)) throw error
     const shown = text.length > 40 ? `${text.slice(0, 40)}...` : text
-    // What is wrong inside says something only about a text that looks like a cut.
+    // The parser's detail helps only if the string was meant to be a cut.
     const why = looksLikeStreamCut(text) ? `: ${error.message}` : ''
     throw invalidArgument(
-      `'${shown}' is neither head, tail nor a stream cut${why}. A time is a Date or { agoMs }`,
+      `Invalid position '${shown}'${why}. Expected 'head', 'tail', a stream cut or a time`,
       error,
     )
   }
 }
 
 /**
- * Rejects `invalid-argument` if the stream has never come as far as the cut. A store would take its offsets for the end of the stream, and
- * readers would miss new events until it is that long.
+ * Rejects with `invalid-argument` if the cut is past the end of the stream. The store would treat such offsets as the
+ * tail, and readers would silently skip new events until the stream reached them.
  */
 export async function checkReached(
   metadata: StreamMetadata,
@@ -53,13 +57,13 @@ export async function checkReached(
     const name = metadata.nameOf(id)
     const end = (await stateUnlessLost(segments.segmentState(name, wait)))?.writeOffset
     if (end === undefined || offset <= end) return
-    const problem = `The cut lies after the end of ${metadata.stream}: ${name} ends at ${end}, before offset ${offset}`
-    throw invalidArgument(`${problem}. Was the store restored from an older copy, or begun anew?`)
+    const problem = `The cut is past the end of ${metadata.stream}: ${name} ends at ${end}, before offset ${offset}`
+    throw invalidArgument(`${problem}. Was the store restored from an older backup, or recreated?`)
   }
   await Promise.all([...cut].filter(([, offset]) => offset > 0).map(check))
 }
 
-/** Undefined if the segment is gone or damaged: then it may have been longer, and readers tell what they miss. */
+/** Undefined if the segment is deleted or corrupt. It may have been longer, and readers report what they miss. */
 async function stateUnlessLost(state: Promise<SegmentState>): Promise<SegmentState | undefined> {
   try {
     return await state
@@ -70,13 +74,16 @@ async function stateUnlessLost(state: Promise<SegmentState>): Promise<SegmentSta
 }
 
 export interface CutOptions extends Wait {
-  /** Gets the places where the events of damaged segments break off. The cut is then after these, so that reading up to it comes upon the damage. */
+  /**
+   * Receives the offsets at which corrupt segments stop being readable. If given, the cut is one byte past each, so
+   * that a read up to the cut reports the corruption.
+   */
   readonly breaks?: Map<bigint, number>
 }
 
 /**
- * The end of each open segment or, if the stream is sealed, of each last segment. If a container is damaged, the end is where the
- * events break off that it still has, or after that with `breaks`.
+ * The end of each open segment, or of each final segment of a sealed stream. For a segment in a corrupt container, that
+ * is the end of its readable part (see `breaks`).
  */
 export async function tailOf(
   metadata: StreamMetadata,
@@ -106,7 +113,7 @@ async function lastStates(
       return await Promise.all(ids.map(stateOf))
     } catch (error) {
       if (!isSegmentError(error, 'no-such-segment')) throw error
-      // The stream is still there if it was only scaled and truncated meanwhile.
+      // A concurrent scale and truncation can delete the segment while the stream lives on.
       const asked = ids
       ids = await lastSegments(metadata, wait)
       if (ids.join() === asked.join()) throw error
@@ -119,17 +126,18 @@ export async function isTruncatedTo(metadata: StreamMetadata, cut: Cut): Promise
   const after = await metadata.between(cut, new Map())
   const head = await metadata.head()
   return [...head].every(([id, offset]) =>
-    // The segment has ended, or it waits for another one of the head, which then decides (pravega.md 82).
+    // A negative offset means the segment has ended, or waits for another head segment, which then decides
+    // (pravega.md 82).
     offset < 0 ? after.has(id) || cut.has(id) : after.has(id) && offset >= (cut.get(id) ?? 0),
   )
 }
 
-/** The open segments or, if the stream is sealed, those that were. */
+/** The open segments, or the final segments of a sealed stream. */
 export async function lastSegments(metadata: StreamMetadata, wait: Wait): Promise<readonly bigint[]> {
   const open = (await metadata.current(wait)).map(({ id }) => id)
   if (open.length > 0) return open
   return metadata.ofOneHistory(async () => {
-    // Again: the stream may have been replaced by an open one since.
+    // Check again: the stream may have been deleted and recreated since.
     const last = (await metadata.current(wait)).map(({ id }) => id)
     if (last.length > 0) return last
     for (const id of await metadata.between(await metadata.head(wait), new Map(), wait))

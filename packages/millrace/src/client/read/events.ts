@@ -1,28 +1,34 @@
-/** Decodes the events that programs receive, one by one, from the batches that segment readers deliver. */
+/** Decodes events one at a time from the batches that segment readers deliver. */
 import { EventPointers } from '../../protocol/event-pointer.ts'
 import { decodeFailed } from '../errors.ts'
 import { EVENT_HEADER_BYTES } from '../write/event-queue.ts'
 import { isUnusableSchema } from '../schema.ts'
 import type { ValueForm } from '../values.ts'
 
+/** An event, as delivered by a reader. */
 export interface Event<T> {
+  /** The decoded value, or the schema's output if the stream has a schema. */
   readonly value: T
-  /** The key that the stream's `key` function gives for the value; undefined if it has none, or fails for this value. */
+  /** The result of the stream's `key` function for this value. Undefined if `key` is `null` or the function throws. */
   readonly key: string | undefined
   /**
-   * Where the event is stored, as the text of Java's `EventPointer`. No other event of the store ever has the same, and this one keeps it if it
-   * comes again.
+   * The event's address, in the string format of Pravega's `EventPointer`. It is unique within the store and stays the
+   * same on redelivery, so it works as an idempotency key.
    */
   readonly pointer: string
-  /** Tells the reader group that this event is processed, along with all earlier events of its segment. */
+  /**
+   * Marks this event, and all earlier events of its segment, as processed. Asking for the next event does this
+   * implicitly, so you need it only before you `commit()` or leave the loop. A reader group saves acknowledgements in
+   * the background, within about 5 s. Safe to destructure.
+   */
   readonly ack: () => void
 }
 
-/** A segment that a reader of a group owns, until the group gives it to another reader. */
+/** A reader's ownership of a segment, until the group reassigns it. */
 export interface Claim {
   /** Another reader may own the segment now: no more of its events are delivered, and `ack` has no effect. */
   readonly lost: boolean
-  /** The program has processed all events before this offset. */
+  /** The application has processed all events before this offset. */
   ack(offset: number): void
 }
 
@@ -60,7 +66,7 @@ export class EventCursor<T> {
     return this.#position >= this.#batch.data.length || this.#batch.claim?.lost === true
   }
 
-  /** Call this only while not `done`. Throws `decode` for an event that cannot be decoded; the next call goes on after it. */
+  /** Call only while not `done`. Throws `decode` for an undecodable event; the next call continues after it. */
   next(): Event<T> {
     const { data } = this.#batch
     const start = this.#position
@@ -80,7 +86,7 @@ export class EventCursor<T> {
     try {
       return this.#form.keyOf?.(value)
     } catch {
-      // It may not know what older programs wrote. That is no reason to withhold the event.
+      // The key function may not handle values from older producers. Deliver the event anyway.
       return undefined
     }
   }
@@ -89,7 +95,7 @@ export class EventCursor<T> {
     return this.#pointers.show(this.#batch.offset + start, end - start)
   }
 
-  /** The program has processed the batch up to `end`; by default, every event that `next` has returned or thrown. */
+  /** Acknowledges the batch up to `end`: by default, every event that `next` has returned or thrown for. */
   ack(end: number = this.#position): void {
     this.#batch.claim?.ack(this.#batch.offset + end)
   }
@@ -110,7 +116,7 @@ class StoredEvent<T> implements Event<T> {
     this.#end = end
   }
 
-  /** Programs take it out of the event, like the value, so it cannot be a method. As a field, every event would keep a function. */
+  /** A getter, because applications destructure it. A field would allocate a closure for every event. */
   get ack(): () => void {
     return () => this.#cursor.ack(this.#end)
   }

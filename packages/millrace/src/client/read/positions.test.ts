@@ -97,7 +97,7 @@ test('a time in the future, or none, is refused with the way out', async () => {
   await using store = await testStore()
   const { stream } = await written(store, 1)
   const code = 'invalid-argument'
-  await rejects(stream.cut(new Date(8e15)), { code, message: /is in the future. The latest time is now, / })
+  await rejects(stream.cut(new Date(8e15)), { code, message: /is in the future. The current time is / })
   await rejects(stream.truncate(JSON.parse('{ "agoMs": null }') as { agoMs: number }), {
     code: 'invalid-argument',
   })

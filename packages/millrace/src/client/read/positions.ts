@@ -1,53 +1,71 @@
-/** Where to begin or end in a stream: with words, a cut, or a time. */
+/** Positions in a stream: `head`, `tail`, a cut or a time. */
 import { dateOf, msOfDate } from '../../base/date.ts'
 import { invalidArgument } from '../errors.ts'
 import type { StreamCut } from './cuts.ts'
 
-/** Stands for the events that have arrived since then. Exact to a second, or to a hundredth of its age if that is more. */
+/**
+ * A position by arrival time at the server: a `Date`, or `{ agoMs }` for milliseconds before now. No later event is
+ * missed, but the position can be early by up to a second, or by 1% of its age if that is more.
+ */
 export type Time = Date | { readonly agoMs: number }
 
 /**
- * A time may also be written like `2026-12-17T12:00:00Z`. The intersection with `Record` allows the same texts, but makes editors suggest the
- * words.
+ * A position in a stream.
+ * - `'head'`: before the oldest retained event.
+ * - `'tail'`: after the newest event.
+ * - A {@link StreamCut}.
+ * - A time: a `Date`, an ISO 8601 string with a zone such as `'2026-12-17T12:00:00Z'`, or `{ agoMs }` for milliseconds
+ *   before now.
+ *
+ * A time refers to arrival at the server, and must not be in the future. It can resolve early by up to a second, or by
+ * 1% of its age if that is more. Pravega servers reject times with `unsupported`.
  */
-export type Position = 'head' | 'tail' | (StreamCut & Record<never, never>) | Time
+export type Position =
+  | 'head'
+  | 'tail'
+  // The intersection accepts any string, but keeps editors suggesting the two literals.
+  | (StreamCut & Record<never, never>)
+  | Time
 
 const WRITTEN_TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/
 
-/** The time in milliseconds, or the text of any other place. Throws `invalid-argument` if it is none, or lies in the future. */
-export function timeOf(place: Position, nowMs: number): number | StreamCut {
-  if (typeof place === 'string' && !WRITTEN_TIME.test(place)) return place
-  const ms = msOf(place, nowMs)
+/**
+ * Returns a time as epoch milliseconds, and any other position unchanged. Throws `invalid-argument` for an invalid
+ * position or a future time.
+ */
+export function timeOf(position: Position, nowMs: number): number | StreamCut {
+  if (typeof position === 'string' && !WRITTEN_TIME.test(position)) return position
+  const ms = msOf(position, nowMs)
   if (!Number.isFinite(ms))
     throw invalidArgument(
-      `A position in a stream is 'head', 'tail', a stream cut, a Date or { agoMs }, not ${shown(place)}`,
+      `Invalid position ${shown(position)}. Expected 'head', 'tail', a stream cut, a Date or { agoMs }`,
     )
   if (ms <= nowMs) return Math.max(ms, 0)
   throw invalidArgument(
-    `${dateOf(ms).toISOString()} is in the future. The latest time is now, ${dateOf(nowMs).toISOString()}`,
+    `${dateOf(ms).toISOString()} is in the future. The current time is ${dateOf(nowMs).toISOString()}`,
   )
 }
 
-/** The text of a place, which can be used in its stead. */
-export function writtenPosition(place: Position, nowMs: number): StreamCut {
-  const time = timeOf(place, nowMs)
+/** The string form of a position, which is itself a valid position. */
+export function writtenPosition(position: Position, nowMs: number): StreamCut {
+  const time = timeOf(position, nowMs)
   return typeof time === 'number' ? dateOf(time).toISOString() : time
 }
 
-function msOf(place: Position, nowMs: number): number {
-  if (typeof place === 'string') return msOfDate(place)
-  if (typeof place !== 'object' || place === null) return Number.NaN
-  if ('agoMs' in place)
-    return typeof place.agoMs === 'number' && place.agoMs >= 0 ? nowMs - place.agoMs : Number.NaN
-  return 'getTime' in place ? place.getTime() : Number.NaN
+function msOf(position: Position, nowMs: number): number {
+  if (typeof position === 'string') return msOfDate(position)
+  if (typeof position !== 'object' || position === null) return Number.NaN
+  if ('agoMs' in position)
+    return typeof position.agoMs === 'number' && position.agoMs >= 0 ? nowMs - position.agoMs : Number.NaN
+  return 'getTime' in position ? position.getTime() : Number.NaN
 }
 
 /** JSON would show `NaN` and an invalid date as null. */
-function shown(place: unknown): string {
-  if (typeof place === 'number' || typeof place === 'bigint') return String(place)
-  if (typeof place === 'object' && place !== null) {
-    if ('agoMs' in place) return `{ agoMs: ${shown(place.agoMs)} }`
-    if ('getTime' in place) return 'Invalid Date'
+function shown(position: unknown): string {
+  if (typeof position === 'number' || typeof position === 'bigint') return String(position)
+  if (typeof position === 'object' && position !== null) {
+    if ('agoMs' in position) return `{ agoMs: ${shown(position.agoMs)} }`
+    if ('getTime' in position) return 'Invalid Date'
   }
-  return JSON.stringify(place) ?? 'undefined'
+  return JSON.stringify(position) ?? 'undefined'
 }

@@ -1,4 +1,4 @@
-/** Lets programs iterate over events. Batches come from an `EventSource`, and each event is decoded when it is delivered. */
+/** The async iterators over events. Batches come from an `EventSource`, and each event is decoded on delivery. */
 import type { StreamCut } from './cuts.ts'
 import type { Position } from './positions.ts'
 import type { Clock, Host } from '../../base/host.ts'
@@ -14,60 +14,83 @@ import { type Event, type EventBatch, EventCursor, type EventForm } from './even
 import type { Closeable, StoreContext } from '../store-context.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
-/** For a single loop, which closes the reader when it ends. Another one is refused. */
+/**
+ * An async iterable of events, in order per key. A reader supports one loop, and closes when that loop ends. A second
+ * loop throws `invalid-argument`. Calling `close()` ends a waiting loop without an error.
+ */
 export interface Reader<T> extends AsyncIterable<Event<T>>, Closeable {
-  /** Delivers many events at a time. */
+  /**
+   * Iterates over non-empty arrays of events instead of single events, which is faster. Asking for the next batch
+   * acknowledges the previous one.
+   */
   batches(): AsyncIterable<readonly Event<T>[]>
 }
 
+/** A reader without a group, returned by `stream.read()`. */
 export interface StreamReader<T> extends Reader<T> {
   /**
-   * The place behind the last event that was delivered; before the first one, what `from` says, an age by the clock of this machine. Keep it
-   * in a database of your own, together with what the program made of the events, and go on there with `from`. A reader of single `segments` has no such place,
-   * nor has one from the `tail` until it has found that.
+   * Returns the position after the last delivered event. Store it atomically with your results and pass it as `from` to
+   * resume, for exactly-once processing. Before the first event it returns `from` as a string, with `agoMs` resolved by
+   * this machine's clock.
+   *
+   * @throws `invalid-argument` for a reader of `segments`, or one that starts at `'tail'` and has not resolved it yet.
    */
   cut(): StreamCut
 }
 
+/**
+ * A member of a reader group, returned by `group.reader()`. Delivery is at-least-once: after a crash, events since the
+ * last saved position are redelivered.
+ *
+ * Asking for the next event acknowledges the previous one. `close()` saves the position and leaves the group. It
+ * rejects with `unavailable` if the position could not be saved within 5 s, or acknowledgements came too late.
+ */
 export interface GroupReader<T> extends Reader<T> {
   /**
-   * Resolves when the group has recorded all acknowledged events: they do not come again, even if the process is killed. The last event
-   * delivered is acknowledged only if `ack()` was called. Rejects `unavailable` if events were acknowledged too late: other readers had
-   * taken over their segments, or this one was closed.
+   * Saves all acknowledgements now. Once it resolves, those events are not redelivered, even if the process is killed.
+   * The current event is included only if you called its `ack()`.
+   *
+   * @throws `unavailable` if events were acknowledged too late, after their segments were reassigned or the reader was
+   *   closed. They may be redelivered.
    */
   commit(options?: Wait): Promise<void>
 }
 
-/** A part of a segment. `stream.segments()` has such parts, and events begin only at the offsets that it returns. */
+/**
+ * A byte range of one segment, for `stream.read({ segments })`. Offsets must be event boundaries, so take them from
+ * `stream.segments()`.
+ */
 export interface SegmentPart {
+  /** The segment id, such as `0.#epoch.0`. */
   readonly id: string
-  /** By default where the segment begins. */
+  /** The start offset in bytes. The default is the first retained event. */
   readonly from?: number | undefined
-  /** By default the end that the segment has once it is sealed: until then the reader waits for new events. */
+  /** The end offset in bytes. By default the reader waits for new events until the segment is sealed. */
   readonly until?: number | undefined
 }
 
+/** Options of `stream.read()`. If the `signal` aborts, the loop rejects with its reason. */
 export interface ReadOptions extends Wait {
   /**
-   * Where reading starts; `head` by default. The `tail` is looked up a moment after the loop has begun: to get all that is written from now
-   * on, pass `await stream.cut('tail')`.
+   * Where to start. The default is `'head'`. `'tail'` is resolved shortly after the loop starts; to get every event
+   * written from now on, pass `await stream.cut('tail')`.
    */
   readonly from?: Position | undefined
-  /** Where reading ends; `tail` is the tail at the time when reading starts. Without it, the reader waits for new events. */
+  /** Where to stop. `'tail'` is resolved when reading starts. By default the reader waits for new events. */
   readonly until?: Position | undefined
   /**
-   * Reads exactly these segments, or parts of them, and nothing that follows them. Takes the place of `from` and `until`. Of segments that
-   * share keys, the earlier one is read first.
+   * Reads exactly these segments (by id) or byte ranges, without following their successors. Segments that share keys
+   * are read oldest first. Ranges must not overlap, and the option cannot be combined with `from` or `until`.
    */
   readonly segments?: readonly (string | SegmentPart)[] | undefined
   /**
-   * What to do with an event that cannot be decoded or that the schema rejects. With `throw`, the default, the reader ends with a
-   * `decode` error; with `skip` it goes on with the next event.
+   * What to do with an event that cannot be decoded or fails the schema. `'throw'`, the default, ends the loop with a
+   * `decode` error. `'skip'` publishes an `event-skipped` diagnostic and continues.
    */
   readonly onDecodeError?: 'throw' | 'skip' | undefined
   /**
-   * What to do when stored data is damaged. With `throw` the reader ends with a `data-loss` error; with `skip` it goes on with the next
-   * event that can be read, and publishes what it has missed as a diagnostic. By default the same as `onDecodeError`.
+   * What to do when stored data is corrupt. `'throw'` ends the loop with a `data-loss` error. `'skip'` publishes an
+   * `events-missed` diagnostic and continues at the next readable event. The default is the value of `onDecodeError`.
    */
   readonly onDamage?: 'throw' | 'skip' | undefined
 }
@@ -78,19 +101,16 @@ export function skipsCorrupt({
 }: Pick<ReadOptions, 'onDecodeError' | 'onDamage'>): boolean {
   for (const [name, value] of Object.entries({ onDecodeError, onDamage }))
     if (value !== undefined && value !== 'throw' && value !== 'skip')
-      throw invalidArgument(`${name} is 'throw' or 'skip', not '${String(value)}'`)
+      throw invalidArgument(`${name} must be 'throw' or 'skip', not '${String(value)}'`)
   return onDamage === 'skip'
 }
 
 export interface EventSource {
   /** Undefined after the last batch. Rejects with the signal's reason when that aborts. */
   next(signal: AbortSignal): Promise<EventBatch | undefined>
-  /**
-   * Called from time to time while events of the last batch are delivered. Resolves when the batch's claim tells again whether the
-   * segment still belongs to the reader.
-   */
+  /** Called periodically while a batch is being delivered. Resolves once the batch's claim is known to be current. */
   confirm?(signal: AbortSignal): Promise<void>
-  /** Resolves when everything is recorded that was acknowledged before the call. Only readers of a group have it. */
+  /** Resolves when all earlier acknowledgements are saved. Group readers only. */
   commit?(signal: AbortSignal): Promise<void>
   /** Rejects if the group could not record which events were processed. */
   close(): Promise<void>
@@ -100,7 +120,7 @@ export interface EventReaderParts<T> {
   readonly context: Pick<StoreContext, 'report' | 'closing' | 'open'> & { readonly host: Pick<Host, 'clock'> }
   readonly form: EventForm<T>
   readonly options: Pick<ReadOptions, 'signal' | 'onDecodeError'>
-  /** Called when the program asks for the first event. */
+  /** Called when the application asks for the first event. */
   readonly open: (signal: AbortSignal) => Promise<EventSource>
 }
 
@@ -109,40 +129,40 @@ type Result<V> = IteratorResult<V, undefined>
 const DONE: Result<never> = { done: true, value: undefined }
 
 /**
- * Events at hand are delivered without a turn of the event loop in between. A program that waits for nothing else would keep timers,
- * heartbeats and signals from running, so the reader lets them run this often.
+ * Buffered events are delivered through microtasks alone, which would starve timers, heartbeats and signals. The reader
+ * yields to the event loop at this interval.
  */
-const STRETCH_MS_MAX = 50
+const YIELD_MS = 50
 
-/** The abort reason when the program closes the reader. Its loop then ends without an error. */
+/** The abort reason when the application closes the reader. The loop then ends without an error. */
 const CLOSED = new Error('The reader was closed')
 
 export class EventReader<T> implements Reader<T> {
   readonly #parts: EventReaderParts<T>
   readonly #clock: Clock
-  /** Aborted when the reader or the store closes, or when the program's signal aborts. */
+  /** Aborted when the reader or the store closes, or the caller's signal aborts. */
   readonly #ended: AbortController = new AbortController()
   readonly #onAbort = (): void => this.#ended.abort(this.#parts.options.signal?.reason)
   readonly #onStoreClosing = (): void => this.#ended.abort(storeClosed())
   #source: Promise<EventSource> | undefined
   #cursor: EventCursor<T> | undefined
-  /** The last event delivered. It counts as processed when the program asks for the next one. */
+  /** The last delivered event. It is acknowledged when the application asks for the next one. */
   #last: Event<T> | undefined
   /** Thrown after the events before it have been delivered. */
   #failure: { readonly error: unknown } | undefined
-  /** Settles when all steps that have been asked for are done; undefined if there are none. */
-  #turn: Promise<unknown> | undefined
+  /** Settles when all queued steps are done. Undefined if there are none. */
+  #queue: Promise<unknown> | undefined
   #hasLoop = false
   #hasReturned = false
   #closed: Promise<void> | undefined
-  /** When the event loop last had a turn, on the wall clock: unlike the monotonic one, it goes on while the machine sleeps. */
-  #turnMs: number
+  /** When the reader last yielded. Wall-clock time, because the monotonic clock stops while the machine sleeps. */
+  #yieldedMs: number
 
   constructor(parts: EventReaderParts<T>) {
     const { context, options } = parts
     this.#parts = parts
     this.#clock = context.host.clock
-    this.#turnMs = this.#clock.now()
+    this.#yieldedMs = this.#clock.now()
     if (options.signal?.aborted === true) this.#onAbort()
     if (context.closing.aborted) this.#onStoreClosing()
     options.signal?.addEventListener('abort', this.#onAbort)
@@ -155,33 +175,36 @@ export class EventReader<T> implements Reader<T> {
   }
 
   batches(): AsyncIterable<readonly Event<T>[]> {
-    const next = (): Promise<Result<readonly Event<T>[]>> => this.#inTurn(() => this.#nextBatch())
+    const next = (): Promise<Result<readonly Event<T>[]>> => this.#enqueue(() => this.#nextBatch())
     return { [Symbol.asyncIterator]: () => this.#loop(next) }
   }
 
-  /** Beside the first loop, another one would acknowledge the event on which that is working. After it, it would seem that nothing is left to read. */
+  /**
+   * Allows one loop only. A concurrent loop would acknowledge the event that the first is still processing, and a later
+   * loop would see an apparently empty stream.
+   */
   #loop<V>(next: () => Promise<Result<V>>): AsyncIterator<V, undefined> {
     if (this.#hasLoop)
       throw invalidArgument(
-        `This reader of ${this.#parts.form.stream} has been used by a loop. Make a new reader for each loop`,
+        `This reader of ${this.#parts.form.stream} has already been iterated. Create a new reader for each loop`,
       )
     this.#hasLoop = true
     return { next, return: () => this.#return() }
   }
 
-  /** Counts the last event delivered as processed, before the program asks for the next one. */
+  /** Acknowledges the last delivered event without waiting for the next request. */
   protected ackLast(): void {
     this.#last?.ack()
   }
 
-  /** Uses what the events come from, if the program has asked for any. */
+  /** Runs `use` on the source, if one has been opened. */
   protected async withSource(
     use: (source: EventSource, signal: AbortSignal) => Promise<void>,
   ): Promise<void> {
     const { signal } = this.#ended
     try {
       const source = await this.#source?.catch((error: unknown) => {
-        // Closed before there was anything to read.
+        // The reader was closed before its source opened.
         if (error !== CLOSED) throw error
       })
       if (source === undefined) return
@@ -207,7 +230,7 @@ export class EventReader<T> implements Reader<T> {
     return this.close()
   }
 
-  /** Rejects only once: `Array.fromAsync` of Node 22 to 26 would call it again and again, and never let anything else run. */
+  /** Rejects only once. Otherwise `Array.fromAsync` in Node 22 to 26 calls it forever and starves the event loop. */
   async #return(): Promise<Result<never>> {
     const isFirst = !this.#hasReturned
     this.#hasReturned = true
@@ -217,14 +240,14 @@ export class EventReader<T> implements Reader<T> {
     return DONE
   }
 
-  /** Takes a short cut, without a turn, while the batch has more events. */
+  /** Bypasses the step queue while the batch has more events. */
   #nextEvent(): Promise<Result<Event<T>>> {
-    if (this.#turn === undefined && !this.#ended.signal.aborted && !this.#isTurnDue) {
+    if (this.#queue === undefined && !this.#ended.signal.aborted && !this.#isYieldDue) {
       this.#last?.ack()
       this.#last = this.#takeEvent()
       if (this.#last !== undefined) return Promise.resolve({ done: false, value: this.#last })
     }
-    return this.#inTurn<Event<T>>(async () => {
+    return this.#enqueue<Event<T>>(async () => {
       do {
         this.#last = this.#takeEvent()
       } while (this.#last === undefined && (await this.#fill()))
@@ -268,7 +291,7 @@ export class EventReader<T> implements Reader<T> {
     const { signal } = this.#ended
     this.#source ??= this.#parts.open(signal)
     const source = await this.#source
-    // The program has processed everything delivered. This also passes events that were skipped after the last one.
+    // Everything delivered has been processed. This also acknowledges events skipped after the last one.
     this.#cursor?.ack()
     const batch = await source.next(signal)
     if (batch === undefined) {
@@ -279,29 +302,30 @@ export class EventReader<T> implements Reader<T> {
     return true
   }
 
-  get #isTurnDue(): boolean {
-    return Math.abs(this.#clock.now() - this.#turnMs) >= STRETCH_MS_MAX
+  get #isYieldDue(): boolean {
+    return Math.abs(this.#clock.now() - this.#yieldedMs) >= YIELD_MS
   }
 
-  /** Lets everything else run, and asks whether the events at hand may still be delivered. */
-  async #whenWritable(): Promise<void> {
-    // Twice, since the program may have gone on in the middle of what had arrived: the rest comes first, and then what has arrived since.
-    for (let turns = 0; turns < 2; turns++) await nextLoopIteration(this.#clock)
+  /** Yields to the event loop, then confirms that the buffered events can still be delivered. */
+  async #yieldToEventLoop(): Promise<void> {
+    // Yield twice. The first iteration finishes the I/O that was already polled, and the second sees what arrived
+    // since.
+    for (let yields = 0; yields < 2; yields++) await nextLoopIteration(this.#clock)
     const { signal } = this.#ended
     signal.throwIfAborted()
     if (this.#cursor !== undefined) await (await this.#source)?.confirm?.(signal)
-    this.#turnMs = this.#clock.now()
+    this.#yieldedMs = this.#clock.now()
   }
 
-  /** Runs one step at a time, even if the program asks for several at once. The first failure closes the reader. */
-  #inTurn<V>(step: () => Promise<Result<V>>): Promise<Result<V>> {
-    const before = this.#turn
-    const turn = (async () => {
+  /** Serializes steps, even if the application calls `next` concurrently. The first failure closes the reader. */
+  #enqueue<V>(step: () => Promise<Result<V>>): Promise<Result<V>> {
+    const before = this.#queue
+    const result = (async () => {
       await before
       try {
         this.#last?.ack()
         this.#ended.signal.throwIfAborted()
-        if (this.#isTurnDue) await this.#whenWritable()
+        if (this.#isYieldDue) await this.#yieldToEventLoop()
         return await step()
       } catch (error) {
         const { signal } = this.#ended
@@ -314,15 +338,15 @@ export class EventReader<T> implements Reader<T> {
         throw shown
       }
     })()
-    const settled = turn.then(
+    const settled = result.then(
       () => undefined,
       () => undefined,
     )
     const last = settled.then(() => {
-      if (this.#turn === last) this.#turn = undefined
+      if (this.#queue === last) this.#queue = undefined
     })
-    this.#turn = last
-    return turn
+    this.#queue = last
+    return result
   }
 
   async #close(): Promise<void> {
@@ -343,18 +367,18 @@ export class EventReader<T> implements Reader<T> {
   }
 }
 
-/** Reads a stream outside any group. `place` returns the cut behind all acknowledged events. */
+/** A reader without a group. `position` returns the cut after all acknowledged events. */
 export class StreamEventReader<T> extends EventReader<T> implements StreamReader<T> {
-  readonly #place: () => StreamCut
+  readonly #position: () => StreamCut
 
-  constructor(parts: EventReaderParts<T>, place: () => StreamCut) {
+  constructor(parts: EventReaderParts<T>, position: () => StreamCut) {
     super(parts)
-    this.#place = place
+    this.#position = position
   }
 
   cut(): StreamCut {
     this.ackLast()
-    return this.#place()
+    return this.#position()
   }
 }
 

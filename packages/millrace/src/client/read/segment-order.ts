@@ -1,21 +1,22 @@
 /**
- * Finds the segments before and after a cut by asking the controller. Most of this takes several questions, so callers use
+ * Finds the segments before and after a cut. Most lookups take several controller calls, so callers wrap them in
  * `StreamMetadata.ofOneHistory`.
  *
- * A cut may name a segment together with its successor. Example: segments 0 and 1 are replaced by A with keys of 0, B with keys
- * of both, and C with keys of 1. A reader that has finished 1, but not 0, goes on with C, while B has to wait for 0. A cut at
- * this moment names 0, C, and also 1 at its end, because of B. Comments call this a cut amid a merge.
+ * A cut can name a segment together with its successor. For example, segments 0 and 1 are replaced by A (keys of 0), B
+ * (keys of both) and C (keys of 1). A reader that has finished 1 but not 0 continues with C, while B waits for 0. A cut
+ * at that moment names 0, C, and also the end of 1, because of B. This is called a mid-merge cut.
  */
 import { mapInParallel } from '../../base/queues.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { Cut, FirstKnown, StreamMetadata } from '../metadata/metadata.ts'
 
-/** So many are asked about at the same time. Thousands of calls at once would hold up all other clients of the server. */
+/** Concurrency limit for per-segment lookups. Thousands of calls at once would delay the server's other clients. */
 export const SEGMENTS_AT_ONCE = 256
 
 /**
- * All segments after the given ones, each with its predecessors. Segments after those in `ends`, and those that were created later than
- * the segment `last`, are left out. So are those after forgotten segments, unless the head is to stand for them (`orHead`).
+ * All transitive successors of the given segments, each with its predecessors. The search stops at segments in `ends`
+ * and at segments newer than `last`. It also stops at forgotten segments, unless `orHead` substitutes the head for
+ * their successors.
  */
 export async function allSuccessors(
   metadata: StreamMetadata,
@@ -47,8 +48,8 @@ export async function allSuccessors(
 }
 
 /**
- * The cut in the form that readers use: -1 stands for the end of a segment. Where Pravega's controller gives it to a segment that waits
- * for its predecessors (pravega.md 82), the result names those of them that are read to their ends.
+ * Normalizes a cut for readers, where -1 means the end of a segment. Pravega's controller also uses -1 for a segment
+ * that waits for its predecessors (pravega.md 82). Such an entry is replaced by its finished predecessors.
  */
 export async function readersCut(metadata: StreamMetadata, cut: Cut, { signal }: Wait): Promise<Cut> {
   const ended = [...cut].flatMap(([id, offset]) => (offset < 0 ? [id] : []))
@@ -65,8 +66,8 @@ export async function readersCut(metadata: StreamMetadata, cut: Cut, { signal }:
 }
 
 /**
- * The segments that a cut amid a merge should name, and does not. Java leaves out those that were read to their ends, although a
- * segment after the cut still takes over keys from them.
+ * The segments missing from a mid-merge cut. Java omits finished segments even if a segment after the cut still
+ * inherits keys from them.
  */
 export async function omittedPredecessors(
   metadata: StreamMetadata,
@@ -76,8 +77,8 @@ export async function omittedPredecessors(
   const after = await allSuccessors(metadata, cut.keys(), wait)
   const omitted = [...after.values()].flat().filter((id) => !cut.has(id) && !after.has(id))
   if (omitted.length === 0) return new Set()
-  // If the stream has scaled between the calls, a new segment may have been seen only as a predecessor. The second time, it is
-  // found after the cut.
+  // After a concurrent scale, a new segment may have been seen only as a predecessor. A second lookup finds it after
+  // the cut.
   const afterNow = await allSuccessors(metadata, cut.keys(), wait)
   return new Set(omitted.filter((id) => !afterNow.has(id)))
 }
@@ -89,7 +90,7 @@ export interface Passed {
   readonly next: ReadonlyMap<bigint, readonly bigint[]>
 }
 
-/** Finds the finished segments before a cut amid a merge, and their unread successors. For any other cut both are empty. */
+/** Finds the finished segments before a mid-merge cut, and their unread successors. Both are empty for other cuts. */
 export async function passedBy(metadata: StreamMetadata, cut: Cut, wait: Wait): Promise<Passed> {
   const read = new Set<bigint>()
   const next = new Map<bigint, readonly bigint[]>()
@@ -129,8 +130,8 @@ export async function unreadOfFirstKnown(
 }
 
 /**
- * Where events of the keys of forgotten segments are next: at the head of the stream. `ids` are all segments that are being read. Segments
- * of the head that come before one of these are left out.
+ * Where reading resumes for the keys of forgotten segments: the stream's head, without the segments that precede one of
+ * `ids`. `ids` are all segments being read.
  */
 async function headAfter(metadata: StreamMetadata, ids: Iterable<bigint>, wait: Wait): Promise<Cut> {
   const head = await metadata.head(wait)
@@ -146,7 +147,7 @@ export interface Part {
   readonly limits: ReadonlyMap<bigint, number>
 }
 
-/** Rejects `invalid-argument` unless both are cuts of this stream, which must have the form of readers. */
+/** Both cuts must be normalized by `readersCut`. Rejects with `invalid-argument` unless they belong to this stream. */
 export async function partBetween(
   metadata: StreamMetadata,
   { from, to }: { from: Cut; to: Cut },
@@ -160,7 +161,7 @@ export async function partBetween(
   const { read } = await passedBy(metadata, to, wait)
   const limits = new Map([...to].filter(([id, offset]) => offset >= 0 && !read.has(id)))
   if (read.size === 0) return { segments: between, limits }
-  // Pravega's controller leaves out the segments that `to` has passed amid a merge.
+  // Pravega's controller omits the segments that a mid-merge `to` has passed.
   const afterFrom = await metadata.between(from, new Map(), wait)
   const missing = [...to.keys(), ...read].filter((id) => afterFrom.has(id))
   return { segments: new Set([...between, ...missing]), limits }

@@ -234,7 +234,7 @@ test(
     const { events, last } = await read().rest()
     deepStrictEqual(events, ['good'])
     ok(last.kind === 'failed')
-    match(String(last.error), /0\.#epoch\.0:12 cannot be decoded: no event, its header is -1, 4/)
+    match(String(last.error), /0\.#epoch\.0:12: not a valid event, its header is -1, 4/)
     const skipping = read({ skipCorrupt: true })
     await skipping.next()
     const gap = await skipping.next()
@@ -253,7 +253,7 @@ test(
     cut.sealed = true
     const { last: half } = await read().rest()
     ok(half.kind === 'failed')
-    match(String(half.error), /:13 cannot be decoded: no event, the segment ends within it/)
+    match(String(half.error), /:13: not a valid event, the segment ends within it/)
   }),
 )
 

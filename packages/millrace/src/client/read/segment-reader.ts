@@ -1,12 +1,12 @@
 /**
- * Reads the events of one segment from an offset on, in chunks of whole events. A store cuts its replies anywhere, so the reader
- * puts events together that came in pieces.
+ * Reads one segment from an offset, in chunks of whole events. Replies can end anywhere, so the reader reassembles
+ * events that span several.
  *
- * One read is under way at a time; at the tail of the segment it waits at the store. When two chunks wait to be taken, the reader
- * pauses. Reads need no promise and no abort signal of their own, since each segment may have thousands of them a second.
+ * One read is in flight at a time, and at the tail it long-polls. The reader pauses while two chunks are waiting to be
+ * taken. Reads use callbacks instead of promises and abort signals, because a segment can have thousands per second.
  *
- * Segments share the memory for what they read. A read that may wait at the tail holds none, so that any number of quiet segments can
- * be read. If there is no memory for its reply, the reply is dropped, and the same bytes are read again when there is.
+ * Segments share a memory budget. A read that may wait at the tail reserves nothing, so any number of idle segments can
+ * be read. If its reply does not fit the budget, the reply is dropped and read again later.
  */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { NetworkError } from '../../base/host.ts'
@@ -32,18 +32,21 @@ export type Chunk =
       readonly offset: number
     }
   /**
-   * Events that were truncated away before they were read or, if there is an `error`, that are damaged. `to` is undefined if the
-   * container of the segment is damaged: how many events followed is not known.
+   * Events lost to truncation or, if `error` is set, to corruption. `to` is undefined if the segment's container is
+   * corrupt, because the length of the gap is unknown.
    */
   | { readonly kind: 'gap'; readonly from: number; readonly to: number | undefined; readonly error?: unknown }
   /**
-   * The container is damaged and has nothing more of the segment. Comes again after each attempt to read on: the container may be
-   * whole after a restart. With `isLeft`, nothing was written to the segment since that attempt, or will be.
+   * The container is quarantined and has no more of the segment. Repeated after each retry, because a restart may
+   * repair it. `isLeft` means that the segment has received no writes since that retry, and never will.
    */
   | { readonly kind: 'quarantined'; readonly isLeft?: boolean }
   /** The segment is sealed and has been read to its end. */
   | { readonly kind: 'ended' }
-  /** Everything before `endOffset` has been read, or before `mendedAt`: the segment broke off there, and has turned out to end there. */
+  /**
+   * Everything before `endOffset` was read. If `repairedAt` is set, the segment was cut off at that offset by
+   * corruption, and after repair turned out to end there.
+   */
   | { readonly kind: 'limit'; readonly repairedAt?: number }
   /** The segment does not exist: it was deleted, with all its events from this offset on. */
   | { readonly kind: 'missing'; readonly from: number }
@@ -54,25 +57,25 @@ export interface SegmentReaderOptions {
   readonly offset: number
   /** Reading stops at the first event at or after this offset. */
   readonly endOffset?: number | undefined
-  /** For bytes that anybody may have invented: what claims to be a larger event, or to reach beyond `endOffset`, is none, and is not waited for. */
+  /** For untrusted data: an event that claims to be larger, or to extend past `endOffset`, is invalid. */
   readonly eventBytesMax?: number
-  /** Whether to go on after damage. Otherwise it ends reading with a `failed` chunk. */
+  /** Whether to continue after corruption. Otherwise reading ends with a `failed` chunk. */
   readonly skipCorrupt?: boolean
-  /** Whether the stream writes to other segments now. Asked before each further attempt to read from a damaged container. */
+  /** Whether the stream has moved on to other segments. Checked before each retry on a quarantined container. */
   readonly isLeft?: ((wait: Wait) => Promise<boolean>) | undefined
-  /** Bounds what is in memory and has not been taken. Several readers may share it. */
+  /** Bounds the data that is buffered but not yet taken. Several readers can share it. */
   readonly budget: ByteBudget
-  /** How much to ask the store for in the next read. `mayWait` says that there may be no more events yet. */
+  /** The size of the next read. `mayWait` means that the read may long-poll at the tail. */
   readonly readBytes: (read: { readonly mayWait: boolean }) => number
-  /** Called when a chunk was added, and must not take it before it returns. */
+  /** Called when a chunk was added. It must not call `take` synchronously. */
   readonly onReady: () => void
 }
 
 /**
- * Why reading over a connection ended. After `pause` the same connection may be good, but the next read has to wait a while. After
- * `damaged` the next event has to be found, and after `at-break` whether there is any.
+ * Why a session ended. After `pause`, back off before the next read. After `corrupt`, search for the next event. After
+ * `at-break`, check whether the segment continues.
  */
-type SessionEnd = 'over' | 'pause' | 'broken' | 'damaged' | 'at-break'
+type SessionEnd = 'over' | 'pause' | 'broken' | 'corrupt' | 'at-break'
 
 export class SegmentReader {
   readonly segment: string
@@ -82,24 +85,24 @@ export class SegmentReader {
   readonly #stopped: AbortController = new AbortController()
   readonly #chunks: Chunk[] = []
   readonly #credit: Credit
-  #waitsForDiskSpace = false
+  #waitsForCredit = false
   /** Where the next read begins. */
   #offset: number
   /** Where the first event begins that is not in any chunk yet. */
   #eventOffset: number
-  /** The bytes between these two offsets: an event whose end has not arrived. */
+  /** The partial event between `#eventOffset` and `#offset`. */
   #pieces: Buffer[] = []
   /** The last reply reached the end of the segment. */
   #atTail = false
-  /** The connection for reads, where they began, and what to call when it is of no more use. */
+  /** The current connection, the offset at which it started reading, and the callback that ends the session. */
   #session:
     | { readonly connection: StoreConnection; readonly from: number; readonly end: (end: SessionEnd) => void }
     | undefined
-  /** Identifies the read that is under way. */
+  /** The id of the read in flight. */
   #requestId: string | undefined
-  /** The damage that has ended the last session. */
+  /** The corruption error that ended the last session. */
   #corruption: unknown
-  /** Where the segment broke off because its container is damaged, once that was reported. */
+  /** The offset at which a quarantined container cut the segment off, once that was reported. */
   #quarantinedAt: number | undefined
   #isLeft = false
   readonly #backoff: Backoff
@@ -149,7 +152,7 @@ export class SegmentReader {
       if (chunk.kind === 'events') this.#credit.freeChunk(chunk.data.length)
   }
 
-  /** Begins one session after the other until everything has been read. */
+  /** Runs sessions until everything has been read. */
   async #run(): Promise<void> {
     const { signal } = this.#stopped
     let mayBeRestored = false
@@ -161,7 +164,7 @@ export class SegmentReader {
         if (mayBeRestored || this.#isAtBreak) {
           const found = await this.#checkEnd(connection)
           if (found === 'broken') continue
-          if (found === 'mended') return this.#put({ kind: 'limit', repairedAt: this.#offset })
+          if (found === 'repaired') return this.#put({ kind: 'limit', repairedAt: this.#offset })
         }
         mayBeRestored = false
         const end = await new Promise<SessionEnd>((resolve) => {
@@ -169,7 +172,7 @@ export class SegmentReader {
           this.#readOn()
         })
         if (end === 'over') return
-        if (end === 'damaged') await this.#passCorruption(connection)
+        if (end === 'corrupt') await this.#passCorruption(connection)
         else if (end === 'broken') {
           this.#parts.locations.forget(this.segment)
           mayBeRestored = true
@@ -180,7 +183,10 @@ export class SegmentReader {
     }
   }
 
-  /** Asks before the next read: after an earlier one the container may have been whole again, and the segment have grown. */
+  /**
+   * Checks `isLeft` before the next read, not after it: in between, the container could be repaired and the segment
+   * grow.
+   */
   async #pause(): Promise<void> {
     const { signal } = this.#stopped
     await this.#backoff.wait(signal)
@@ -188,25 +194,26 @@ export class SegmentReader {
       this.#isLeft ||= (await this.#options.isLeft?.({ signal })) === true
   }
 
-  /** No event is that short: a tail is one byte behind where a damaged segment breaks off (`tailOf`). */
+  /** `tailOf` puts the tail one byte past the readable part of a corrupt segment. No real event is that short. */
   get #isAtBreak(): boolean {
     return this.#offset === this.#eventOffset && this.#offset + 1 === this.#endOffset
   }
 
   /**
-   * A store that was restored from an older copy would take the offset for the end of the segment, and this reader would miss new events.
-   * And in a segment that is no longer damaged, it would wait for the byte behind the break.
+   * Checks the segment's length before reading on. A store restored from an older backup would treat the offset as the
+   * tail, and the reader would silently skip new events. In a repaired segment, the reader would wait for the byte
+   * after the break.
    */
-  async #checkEnd(connection: StoreConnection): Promise<'goes-on' | 'mended' | 'broken'> {
+  async #checkEnd(connection: StoreConnection): Promise<'continues' | 'repaired' | 'broken'> {
     const { segment } = this
     const request = { kind: 'get-stream-segment-info', segment, delegationToken: '' } as const
     try {
       const info = await connection.request(request, { signal: this.#stopped.signal })
-      // Anything else is told by the next read.
-      if (info.kind !== 'stream-segment-info' || !info.exists) return 'goes-on'
-      if (this.#isAtBreak && this.#offset === info.writeOffset && !info.sealed) return 'mended'
-      if (this.#offset <= info.writeOffset) return 'goes-on'
-      const problem = `${segment} ends at ${info.writeOffset}, but was read up to ${this.#offset}: the store was restored from an older copy`
+      // The next read reports any other problem.
+      if (info.kind !== 'stream-segment-info' || !info.exists) return 'continues'
+      if (this.#isAtBreak && this.#offset === info.writeOffset && !info.sealed) return 'repaired'
+      if (this.#offset <= info.writeOffset) return 'continues'
+      const problem = `${segment} ends at ${info.writeOffset}, but was read up to ${this.#offset}: the store was restored from an older backup`
       throw new MillraceError('data-loss', problem)
     } catch (error) {
       if (!(error instanceof NetworkError) || this.#parts.pool.closing.aborted) throw error
@@ -218,7 +225,7 @@ export class SegmentReader {
   async #passCorruption(connection: StoreConnection): Promise<void> {
     const { signal } = this.#stopped
     const from = this.#eventOffset
-    // The header of an event that has begun tells where the next one is.
+    // If the partial event has a complete header, that gives the next boundary.
     const isEvent = (this.#pieces[0]?.length ?? 0) >= EVENT_HEADER_BYTES
     const offset = isEvent ? this.#offset + this.#missingBytes() : this.#offset
     this.#skipTo(from)
@@ -258,9 +265,9 @@ export class SegmentReader {
     }
   }
 
-  /** Asks the store for more, unless a read is under way, enough chunks wait to be taken or there is no memory. */
+  /** Starts the next read, unless one is in flight, enough chunks are waiting, or there is no credit. */
   #readOn(): void {
-    if (this.#session === undefined || this.#requestId !== undefined || this.#waitsForDiskSpace) return
+    if (this.#session === undefined || this.#requestId !== undefined || this.#waitsForCredit) return
     if (this.#eventOffset >= this.#endOffset) return this.#end({ kind: 'limit' })
     // A session that began here has checked the end already.
     if (this.#isAtBreak && this.#session.from < this.#offset) return this.#endSession('at-break')
@@ -289,29 +296,29 @@ export class SegmentReader {
   }
 
   /**
-   * How much room the next read needs. The rest of an event that has begun is in the segment, so there has to be room for all of it.
-   * Only damage ends a segment within an event. The rest may never come then, so the read holds no room while it waits.
+   * The credit that the next read needs. The rest of a partial event is already stored, so reserve all of it. Only
+   * corruption ends a segment inside an event. The rest may then never arrive, so that read reserves nothing.
    */
   #creditToReadOn(): number {
     const begunBytes = this.#offset - this.#eventOffset
     if (begunBytes === 0 || this.#atTail) return 0
     const eventBytes = begunBytes + this.#missingBytes()
-    // Later reads of an event make do with the room that the first one got.
+    // Later reads of the same event reuse the credit of the first.
     if (this.#credit.has(eventBytes)) return eventBytes
     return Math.max(eventBytes, begunBytes + this.#options.readBytes({ mayWait: false }))
   }
 
-  /** Drops the event that has begun, and reads it again when there is room for so many bytes. */
+  /** Drops the partial event, and rereads it once the credit is granted. */
   async #awaitCredit(bytes: number): Promise<void> {
     const { signal } = this.#stopped
-    this.#waitsForDiskSpace = true
+    this.#waitsForCredit = true
     this.#skipTo(this.#eventOffset)
     try {
       await this.#credit.waitFor(bytes, signal)
     } catch {
       return
     }
-    this.#waitsForDiskSpace = false
+    this.#waitsForCredit = false
     if (signal.aborted) this.#credit.shrinkTo(0)
     else this.#readOn()
   }
@@ -325,13 +332,13 @@ export class SegmentReader {
 
   #endSession(end: SessionEnd): void {
     this.#endRequest()
-    // While the store cannot be reached, other segments get the memory. After damage, `#passDamage` needs the event that has begun.
-    if (end !== 'damaged') this.#skipTo(this.#eventOffset)
+    // Release the credit while the store is unreachable. After corruption, `#passCorruption` needs the partial event.
+    if (end !== 'corrupt') this.#skipTo(this.#eventOffset)
     this.#session?.end(end)
     this.#session = undefined
   }
 
-  /** As much as there is room for, and enough for the rest of an event that has begun. Otherwise no further than `endOffset`. */
+  /** Uses all credit, and at least covers the partial event. Without either, reads no further than `endOffset`. */
   #lengthToAskFor(): number {
     const creditBytes = this.#credit.bytes - (this.#offset - this.#eventOffset)
     const length = Math.max(creditBytes, this.#missingBytes())
@@ -370,7 +377,7 @@ export class SegmentReader {
     if (offset !== this.#offset) {
       const error = new MillraceError(
         'internal',
-        `The store of ${this.segment} was asked to read at ${this.#offset} and did at ${offset}`,
+        `A read of ${this.segment} at offset ${this.#offset} returned data from offset ${offset}`,
       )
       return this.#end({ kind: 'failed', error })
     }
@@ -386,16 +393,16 @@ export class SegmentReader {
       if (this.#pieces.length === 0) return this.#end({ kind: 'ended' })
       return this.#endInvalid(this.#invalid(this.#eventOffset, 'the segment ends within it'))
     }
-    // A store that stops answers waiting reads without data. The same read is made again after a pause.
+    // A store that is shutting down answers long polls with no data. Retry after a pause.
     if (data.length === 0) return this.#endSession('pause')
     this.#backoff.reset()
     if (atTail) this.#credit.shrinkTo(0)
     this.#readOn()
-    // The program gets these events before the turn ends, and the store would wait for it.
+    // Send the next read now. Otherwise the store would idle while the application processes these events.
     if (!atTail) this.#session?.connection.flush()
   }
 
-  /** Makes a chunk of the events that are complete now. Returns an error if the bytes after them are no event. */
+  /** Turns the complete events into a chunk. Returns an error if the bytes after them are not a valid event. */
   #addData(data: Buffer): MillraceError | undefined {
     const missingBytes = this.#missingBytes()
     this.#pieces.push(data)
@@ -434,10 +441,10 @@ export class SegmentReader {
   }
 
   #invalid(offset: number, problem: string): MillraceError {
-    return decodeFailed(this.segment, `${this.segment}:${offset}`, new Error(`no event, ${problem}`))
+    return decodeFailed(this.segment, `${this.segment}:${offset}`, new Error(`not a valid event, ${problem}`))
   }
 
-  /** The bytes from `#eventOffset` on can be read, but are no event. */
+  /** The bytes at `#eventOffset` are readable, but are not a valid event. */
   #endInvalid(error: MillraceError): void {
     this.#skipTo(this.#eventOffset)
     this.#endCorrupt(error)
@@ -447,7 +454,7 @@ export class SegmentReader {
     if (this.#options.skipCorrupt !== true) return this.#end({ kind: 'failed', error })
     if (error instanceof SegmentError && error.intact !== undefined) return this.#endQuarantined(error)
     this.#corruption = error
-    this.#endSession('damaged')
+    this.#endSession('corrupt')
   }
 
   #endQuarantined(error: SegmentError): void {

@@ -1,17 +1,17 @@
 /**
- * Reads several segments at once. Chunks are taken in the order in which they arrive, so no segment holds up another. All segments
- * together have one bound for the memory of events that the program has not taken yet.
+ * Reads several segments concurrently. Chunks are taken in arrival order, so no segment blocks another. One memory
+ * budget covers all events that the application has not taken yet.
  */
 import { ByteBudget } from '../../base/byte-budget.ts'
 import { throwIfAborted } from '../../base/waiting.ts'
 import { type Chunk, SegmentReader, type SegmentReaderOptions } from './segment-reader.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
 
-/** Roughly what all reads under way ask for together. */
+/** The approximate total size of all reads in flight. */
 const READ_BYTES_TOTAL = 8 * 1024 * 1024
 const READ_BYTES_MIN = 64 * 1024
 const READ_BYTES_MAX = 1024 * 1024
-/** For reads that may wait. Thousands of them may be answered at once, and there should be memory for all replies. */
+/** Smaller for long polls: thousands can complete at once, and all their replies should fit the budget. */
 const WAITING_READ_BYTES_MIN = 16 * 1024
 
 /** Enough for two chunks and a read of each segment while events are small. A larger event is read alone. */
@@ -25,7 +25,7 @@ export interface SegmentChunk {
 
 export interface SegmentReadersOptions {
   readonly skipCorrupt: boolean
-  /** Called when there may be a chunk to take. Callers of `next` need not know. */
+  /** Called when a chunk may be ready. Callers that use `next` do not need it. */
   readonly onReady?: () => void
 }
 
@@ -116,7 +116,7 @@ export class SegmentReaders {
     throwIfAborted([signal, closing])
   }
 
-  /** Callers pass the same signal again and again, so the listener stays on it between calls. */
+  /** Callers pass the same signal every time, so the listener stays attached between calls. */
   #listenTo(signal: AbortSignal | undefined): void {
     this.#signal?.removeEventListener('abort', this.#onAbort)
     this.#signal = signal

@@ -1,6 +1,6 @@
 /**
- * Reads all segments of a stream outside any group, from one cut on and, if given, up to another. Events of one key come in
- * order: a segment is read only after all its predecessors have been read to their ends.
+ * Reads a whole stream without a group, from one cut and optionally up to another. To preserve per-key order, a segment
+ * is read only after all its predecessors are finished.
  */
 import { streamReplaced } from '../errors.ts'
 import type { Claim, EventBatch } from './events.ts'
@@ -11,11 +11,11 @@ import { type Part, partBetween, passedBy, readersCut, unreadOfFirstKnown } from
 import { SegmentReaders } from './segment-readers.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 
-/** Events that were truncated away before they were read or, if there is an `error`, that are damaged. */
+/** Events lost to truncation or, if `error` is set, to corruption. */
 export interface Gap {
   readonly segment: string
   readonly from: number
-  /** Undefined if the segment was deleted or its container is damaged: its length is not known. */
+  /** Undefined if the length is unknown, because the segment was deleted or its container is corrupt. */
   readonly to: number | undefined
   readonly error?: unknown
 }
@@ -27,7 +27,7 @@ export interface StreamSourceOptions {
   readonly onGap: (gap: Gap) => void
 }
 
-/** How far the program has come in a segment. */
+/** The application's acknowledged offset in a segment. */
 class Position implements Claim {
   readonly lost = false
   offset: number
@@ -56,13 +56,13 @@ export class StreamSource implements EventSource {
   #from: Cut | undefined
   /** What to read if there is an `until`; known once reading has started. */
   #part: Part | undefined
-  /** If `from` is a cut amid a merge, the segments that it has passed. Known once a segment of `from` has been read to its end. */
+  /** The segments that a mid-merge `from` has passed. Known once a segment of `from` is finished. */
   #passed: ReadonlySet<bigint> | undefined
   /** Segments that are being read, or have been read as far as there is anything for this reader. */
   readonly #reading = new Map<bigint, Position>()
   /** Successors of segments that have been read to their ends. They wait for other predecessors. */
   readonly #waiting = new Map<bigint, Waiting>()
-  /** From the last answer. Of thousands of forgotten segments, only the first and the last one need to ask. */
+  /** Cached from the last lookup, so that of thousands of forgotten segments only the first and last need one. */
   #isForgotten = (_id: bigint): boolean => false
 
   constructor(parts: ConnectionParts, metadata: StreamMetadata, options: StreamSourceOptions) {
@@ -72,11 +72,11 @@ export class StreamSource implements EventSource {
     this.#readers = new SegmentReaders(parts, { skipCorrupt: options.skipCorrupt })
   }
 
-  /** The cut behind all acknowledged events; undefined before the first call of `next` has found where to begin. */
+  /** The cut after all acknowledged events. Undefined until the first `next` has resolved the start. */
   get position(): Cut | undefined {
     if (this.#reading.size === 0) return undefined
     const cut = new Map([...this.#reading].map(([id, { offset }]) => [id, offset]))
-    // A segment that waits for others takes over keys of those that have been read to their ends.
+    // Include the finished predecessors of waiting segments, or the cut would not cover all keys.
     for (const { predecessors, unread } of this.#waiting.values())
       for (const id of predecessors) if (!unread.has(id)) cut.set(id, -1)
     return cut
@@ -139,14 +139,12 @@ export class StreamSource implements EventSource {
       this.#part = await partBetween(this.#metadata, { from, to }, { signal })
       return from
     }
-    const needsNoQuestion =
+    const needsNoLookup =
       until === undefined && [...this.#options.from.values()].every((offset) => offset >= 0)
-    const from = needsNoQuestion
-      ? this.#options.from
-      : await this.#metadata.ofOneHistory(findStart, { signal })
+    const from = needsNoLookup ? this.#options.from : await this.#metadata.ofOneHistory(findStart, { signal })
     this.#from = from
     await this.#readFrom(from, signal)
-    // Where `from` is a cut amid a merge, the part lacks the segments that it has passed.
+    // If `from` is a mid-merge cut, the part lacks the segments that it has passed.
     const { segments } = this.#part ?? {}
     if (segments !== undefined && [...from.keys()].some((id) => !segments.has(id)))
       await this.#skipPassed(signal)
@@ -174,7 +172,7 @@ export class StreamSource implements EventSource {
     await this.#readAfter(id, signal)
   }
 
-  /** Goes on after a segment that has been read to its end. */
+  /** Continues with the successors of a finished segment. */
   async #readAfter(id: bigint, signal: AbortSignal | undefined): Promise<void> {
     if (this.#part?.limits.has(id) === true) return
     const following = await this.#metadata.awaitSuccessors(id, { host: this.#parts.host, signal })
@@ -192,8 +190,8 @@ export class StreamSource implements EventSource {
   }
 
   /**
-   * Goes on after a segment that was truncated away so long ago that its successors are forgotten. With the last of such segments, it continues in the
-   * first known epoch, and from successor to successor like those that were not forgotten.
+   * Continues after a segment truncated so long ago that its successors are forgotten. After the last such segment,
+   * reading resumes in the first known epoch.
    */
   async #readFromFirstKnown(id: bigint, signal: AbortSignal | undefined): Promise<void> {
     if (!this.#hasOtherForgotten(id)) {
@@ -211,7 +209,7 @@ export class StreamSource implements EventSource {
     this.#reading.delete(id)
   }
 
-  /** Those at which reading stops are never passed. */
+  /** Ignores segments in which reading stops, because they are never finished. */
   #hasOtherForgotten(id: bigint): boolean {
     const { segments, limits } = this.#part ?? {}
     for (const other of this.#reading.keys())
@@ -225,7 +223,7 @@ export class StreamSource implements EventSource {
     return false
   }
 
-  /** If `from` is a cut amid a merge, the segments that it has passed are not read again. */
+  /** Skips the segments that a mid-merge `from` has already passed. */
   async #skipPassed(signal: AbortSignal | undefined): Promise<void> {
     if (this.#passed !== undefined) return
     const { read, next } = await this.#metadata.ofOneHistory(
@@ -233,7 +231,7 @@ export class StreamSource implements EventSource {
       { signal },
     )
     this.#passed = read
-    // At once: a place that names one of them beside all its successors is no cut.
+    // Remove them now: a position that names a segment and all its successors is not a valid cut.
     for (const id of read) {
       this.#readers.remove(id)
       this.#reading.delete(id)

@@ -1,4 +1,4 @@
-/** Finds where the events of a stream begin that have arrived at a time or later, by asking the index of each segment. */
+/** Resolves a time to a stream cut, using the time index of each segment. */
 import type { Clock } from '../../base/host.ts'
 import { mapInParallel } from '../../base/queues.ts'
 import { isSegmentError, type SegmentCalls, type Wait } from '../wire/segment-calls.ts'
@@ -16,8 +16,8 @@ export interface SearchedStream {
   readonly segments: Pick<SegmentCalls, 'ask' | 'segmentState'>
   nameOf(id: bigint): string
   /**
-   * None for a segment that takes events. If the head is amid a merge, the segments that it names or has passed are left out: nobody can tell
-   * any more that all their predecessors are passed.
+   * Empty for an open segment. If the head is a mid-merge cut, the segments that it names or has passed are omitted,
+   * because their predecessors can no longer be checked.
    */
   successors(id: bigint, wait: Wait): Promise<readonly Successor[]>
 }
@@ -28,17 +28,17 @@ interface Start {
   readonly isPassed: boolean
 }
 
-/** Clocks that differ by no more agree. */
+/** Clocks within this skew count as in sync. */
 const SKEW_MS_MAX = 1000
 
-/** Counted back from `askedMs` of the monotonic clock. With `deletes`, what is older may be deleted. */
+/** An age relative to `askedMs` on the monotonic clock. `deletes` means that older events may be deleted. */
 interface Age {
   readonly agoMs: number
   readonly askedMs: number
   readonly deletes: boolean
 }
 
-/** See `cutSince`. Rejects `unsupported` if the server does not know when events have arrived. */
+/** See `cutSince`. Rejects with `unsupported` if the server does not record arrival times. */
 export async function cutAtTime(
   metadata: StreamMetadata,
   { segments, clock }: { readonly segments: SegmentCalls; readonly clock: Clock },
@@ -60,16 +60,16 @@ export async function cutAtTime(
     return cutSince(stream, { head, since }, wait)
   }, wait)
   if (cut !== undefined) return cut
-  const problem = `The server does not know when the events of ${metadata.stream} have arrived`
-  throw new MillraceError('unsupported', `${problem}; only Millrace's own does. Use head, tail or a cut`, {
+  const problem = `Cannot seek by time in ${metadata.stream}: the server does not record arrival times`
+  throw new MillraceError('unsupported', `${problem}. Use head, tail or a stream cut`, {
     stream: metadata.stream,
   })
 }
 
 /**
- * The server turns the age into a moment once, so that later questions mean the same however long they take. It counts only time of which it
- * is certain, so no wrong clock loses an event. But that leaves out a pause of the server until it believes it: where both clocks agree, they are
- * better for reading.
+ * Has the server convert the age to store time once, so that all later lookups use the same instant. Store time counts
+ * only verified time, so a wrong clock cannot lose events. But it omits downtime until that is verified, so reads
+ * prefer the wall clock when client and server agree on it.
  */
 async function sinceAge(
   { agoMs, askedMs, deletes }: Age,
@@ -83,7 +83,7 @@ async function sinceAge(
     askServer({ about: 'moment', value: ageMs }),
   ])
   if (serverMs === undefined || moment === undefined) return { about: 'younger', value: ageMs }
-  // The answer has taken a part of this time, so the place is a little early rather than late.
+  // Subtract the whole round trip, so that the position errs early instead of late.
   const passedMs = clock.monotonicMs() - sentMs
   const wallMs = serverMs - ageMs - passedMs
   const agree = Math.abs(clock.now() - serverMs) <= SKEW_MS_MAX
@@ -91,7 +91,7 @@ async function sinceAge(
   return { about: 'since', value: Math.max(0, moment - passedMs), ageMs }
 }
 
-/** Undefined if it does not tell, as earlier versions do, or if all these segments are damaged. */
+/** Undefined if the server is too old to say, or if all head segments are corrupt. */
 async function timeOfServer(
   { segments, nameOf }: SearchedStream,
   { head, question }: { readonly head: Cut; readonly question: TimeQuery },
@@ -106,16 +106,19 @@ async function timeOfServer(
   return undefined
 }
 
-/** A time of arrival, an age, or a moment. */
+/** A wall-clock arrival time, an age, or an instant in store time. */
 export type Since = IndexQuery & {
   readonly about: 'time' | 'younger' | 'since'
-  /** Younger events count in any case: after a power cut with a wrong clock, the time of the store may go on before a moment that it has told. */
+  /**
+   * Younger events are always included. After a power cut with a wrong clock, store time can resume before an instant
+   * that it has already reported.
+   */
   readonly ageMs?: number
 }
 
 /**
- * The cut leaves out no event from that time on. Some may be older, by a second or a hundredth of their age. `head` is where the search
- * begins. Resolves with undefined if the server does not know when events have arrived.
+ * The cut misses no event from that time on. It can include older events, by a second or 1% of their age. The search
+ * starts at `head`. Resolves with undefined if the server does not record arrival times.
  */
 export async function cutSince(
   stream: SearchedStream,
@@ -130,7 +133,7 @@ export async function cutSince(
     if (ids.length === 0) return cut
     const starts = await mapInParallel(ids, SEGMENTS_AT_ONCE, async (id) => {
       const first = head.get(id) ?? 0
-      // Below 0 stands for the end of the segment, which is deleted then: a damaged container would not say so.
+      // A negative offset means a finished, deleted segment. Do not look it up: a corrupt container would not say so.
       const start = first < 0 ? { offset: first, isPassed: true } : await startIn(stream, { id, since }, wait)
       if (start === undefined) return undefined
       const successors = start.isPassed ? await stream.successors(id, wait) : undefined
@@ -152,19 +155,19 @@ export async function cutSince(
 }
 
 /**
- * The passed segments whose successors can take their places in the cut. Segments that were merged with one which is not passed have to
- * stay, and so do those that were replaced together with them.
+ * The passed segments that their successors can replace in the cut. A segment that merged with an unpassed one must
+ * stay, and so must those that were replaced together with it.
  */
 function replaceable(
   passed: ReadonlyMap<bigint, readonly Successor[]>,
 ): ReadonlyMap<bigint, readonly Successor[]> {
   const done = new Map([...passed].filter(([, successors]) => successors.length > 0))
-  // Each of them once: a segment may follow thousands.
+  // Deduplicate, because one segment can succeed thousands.
   const all = new Map([...done.values()].flat().map((successor) => [successor.id, successor]))
   const waiting = new Set<bigint>()
   for (const { id, predecessors } of all.values())
     if (predecessors.some((one) => !done.has(one))) waiting.add(id)
-  // It grows meanwhile.
+  // The set grows during iteration.
   for (const successor of waiting)
     for (const before of all.get(successor)!.predecessors) {
       for (const { id } of done.get(before) ?? []) waiting.add(id)
@@ -190,7 +193,7 @@ async function startIn(
   } catch (error) {
     if (isSegmentError(error, 'no-such-segment')) return { offset: 0, isPassed: true }
     if (!isSegmentError(error, 'data-loss')) throw error
-    // When these events have arrived cannot be known, so they are not left out.
+    // The arrival times of corrupt events are unknown, so include them.
     return { offset: error.intact?.startOffset ?? 0, isPassed: false }
   }
 }

@@ -132,30 +132,27 @@ test('an impossible scale is refused with the reason', () => {
   const all = ['0.#epoch.0', '1.#epoch.0']
   const whole = { low: 0, high: 1 }
   const refused: readonly (readonly [ScaleTo, RegExp])[] = [
-    [0, /^A stream has 1 to 10000 segments, not 0$/],
+    [0, /^A stream must have 1 to 10000 segments, not 0$/],
     [2.5, /not 2\.5$/],
     [1e9, /not 1000000000$/],
     [Number.NaN, /not NaN$/],
-    [{ seal: [], into: [whole] }, /^A scale needs the ids/],
-    [{ seal: all, into: [] }, /^A scale needs the ids/],
+    [{ seal: [], into: [whole] }, /^scale\(\) requires segment ids/],
+    [{ seal: all, into: [] }, /^scale\(\) requires segment ids/],
     [
       { seal: all, into: Array.from({ length: 10_001 }, () => whole) },
-      /^A stream has 1 to 10000 segments, and this scale would leave 10001$/,
+      /^A stream must have 1 to 10000 segments, and this scale would leave 10001$/,
     ],
-    [
-      { seal: ['zero'], into: [whole] },
-      /^'zero' is not a segment id, which has the form number\.#epoch\.epoch$/,
-    ],
-    [{ seal: [...all, all[0]!], into: [whole] }, /include one id twice$/],
+    [{ seal: ['zero'], into: [whole] }, /^Invalid segment id 'zero': expected number\.#epoch\.epoch/],
+    [{ seal: [...all, all[0]!], into: [whole] }, /duplicate segment id$/],
     [
       { seal: all, into: [{ low: 0.5, high: 0.5 }] },
-      /^\[0\.5, 0\.5\) is not a range of keys: 0 <= low < high <= 1$/,
+      /^Invalid key range \[0\.5, 0\.5\): expected 0 <= low < high <= 1$/,
     ],
-    [{ seal: all, into: [{ low: -1, high: 1 }] }, /is not a range of keys/],
-    [{ seal: all, into: [{ low: 0, high: Number.NaN }] }, /is not a range of keys/],
+    [{ seal: all, into: [{ low: -1, high: 1 }] }, /Invalid key range/],
+    [{ seal: all, into: [{ low: 0, high: Number.NaN }] }, /Invalid key range/],
     [{ seal: all, into: [whole, { low: 0.5, high: 1 }] }, /^The ranges \[0, 1\) and \[0\.5, 1\) overlap$/],
-    [{ seal: all, into: [{ low: 0, high: 0.9 }] }, /of the sealed ones: \[0, 1\), not \[0, 0\.9\)$/],
-    [{ seal: [all[0]!], into: [whole] }, /of the sealed ones: \[0, 0\.5\), not \[0, 1\)$/],
+    [{ seal: all, into: [{ low: 0, high: 0.9 }] }, /of the sealed segments: \[0, 1\), not \[0, 0\.9\)$/],
+    [{ seal: [all[0]!], into: [whole] }, /of the sealed segments: \[0, 0\.5\), not \[0, 1\)$/],
     [
       {
         seal: all,
@@ -170,7 +167,7 @@ test('an impossible scale is refused with the reason', () => {
   for (const [to, message] of refused) throws(() => plan(current, to), failsWith('invalid-argument', message))
   throws(
     () => plan(current, { seal: ['5.#epoch.1'], into: [whole] }),
-    failsWith('segment-not-open', /no open segment 5\.#epoch\.1/),
+    failsWith('segment-not-open', /Segment 5\.#epoch\.1 of .* is not open/),
   )
 })
 

@@ -5,13 +5,21 @@ import { invalidArgument, segmentNotOpen } from '../errors.ts'
 import type { Segment } from '../metadata/metadata.ts'
 import { parseSegmentId } from '../metadata/topology.ts'
 
-/** Either the wanted number of segments, or the segments to replace and the key ranges of the new ones. */
+/**
+ * The target of `stream.scale()`. A number, from 1 to 10,000, asks for that many equal key ranges, and keeps segments
+ * that already match. An object replaces specific segments.
+ *
+ * @example
+ * ```ts
+ * await orders.scale({ seal: ['0.#epoch.0'], into: [{ low: 0, high: 0.5 }, { low: 0.5, high: 1 }] })
+ * ```
+ */
 export type ScaleTo =
   | number
   | {
-      /** Ids of open segments, as in `Topology`. */
+      /** Ids of the open segments to replace, as in `Topology`. */
       readonly seal: readonly string[]
-      /** Covers the same keys as the sealed segments. */
+      /** Key ranges of the new segments. They must cover exactly the sealed segments' keys, without overlap. */
       readonly into: readonly KeyRange[]
     }
 
@@ -27,14 +35,14 @@ export interface ScalePlan {
  */
 export function planScale(stream: string, current: readonly Segment[], to: ScaleTo): ScalePlan | undefined {
   if (typeof to !== 'number' && (typeof to !== 'object' || to === null))
-    throw invalidArgument('A scale takes a number of segments, or an object with `seal` and `into`')
+    throw invalidArgument('scale() expects a number of segments, or an object with `seal` and `into`')
   return typeof to === 'number' ? planEven(current, to) : planRanges(stream, current, to)
 }
 
 /** Divides the keys into `count` equal ranges. A segment that has exactly one of them stays; all others are replaced. */
 function planEven(current: readonly Segment[], count: number): ScalePlan | undefined {
   if (!Number.isInteger(count) || count < 1 || count > SEGMENTS_MAX)
-    throw invalidArgument(`A stream has 1 to ${SEGMENTS_MAX} segments, not ${count}`)
+    throw invalidArgument(`A stream must have 1 to ${SEGMENTS_MAX} segments, not ${count}`)
   const byLow = new Map(current.map((segment) => [segment.low, segment]))
   const kept = new Set<bigint>()
   const into: KeyRange[] = []
@@ -53,12 +61,14 @@ function planRanges(
   { seal, into }: Exclude<ScaleTo, number>,
 ): ScalePlan {
   if (!Array.isArray(seal) || seal.length === 0 || !Array.isArray(into) || into.length === 0)
-    throw invalidArgument('A scale needs the ids of the segments to seal, and the key ranges of the new ones')
+    throw invalidArgument('scale() requires segment ids in `seal` and key ranges in `into`')
   const count = current.length - seal.length + into.length
   if (count > SEGMENTS_MAX)
-    throw invalidArgument(`A stream has 1 to ${SEGMENTS_MAX} segments, and this scale would leave ${count}`)
+    throw invalidArgument(
+      `A stream must have 1 to ${SEGMENTS_MAX} segments, and this scale would leave ${count}`,
+    )
   const sealed = seal.map((id) => openSegment(stream, current, id))
-  if (new Set(sealed).size < sealed.length) throw invalidArgument('The segments to seal include one id twice')
+  if (new Set(sealed).size < sealed.length) throw invalidArgument('`seal` contains a duplicate segment id')
   const ranges = fitted(
     into.map((range) => checkedRange(range)),
     sealed,
@@ -69,7 +79,9 @@ function planRanges(
   const before = showAll(joined(sealed.toSorted(byKey)))
   const after = showAll(joined(ranges))
   if (before !== after)
-    throw invalidArgument(`The new segments must have the keys of the sealed ones: ${before}, not ${after}`)
+    throw invalidArgument(
+      `The new ranges must cover exactly the keys of the sealed segments: ${before}, not ${after}`,
+    )
   return { seal: sealed.map(({ id }) => id), into: ranges }
 }
 
@@ -83,7 +95,7 @@ function openSegment(stream: string, current: readonly Segment[], id: string): S
 function checkedRange(range: KeyRange): KeyRange {
   const { low, high } = range
   if (low >= 0 && low < high && high <= 1) return range
-  throw invalidArgument(`${show(range)} is not a range of keys: 0 <= low < high <= 1`)
+  throw invalidArgument(`Invalid key range ${show(range)}: expected 0 <= low < high <= 1`)
 }
 
 function show({ low, high }: KeyRange): string {

@@ -87,7 +87,7 @@ test(
     await wide.create()
     await rejects(
       wide.scale(2),
-      failsWith('invalid-argument', /policy of shop\/wide asks for at least 4 segments, and 2 would be left/),
+      failsWith('invalid-argument', /policy of shop\/wide requires at least 4 segments, but 2 would remain/),
     )
     await wide.seal()
     await rejects(wide.scale(8), failsWith('stream-sealed'))
@@ -169,7 +169,7 @@ test(
     controller.before = (rpc) => {
       if (rpc === 'scale') controller.scaleSomehow('shop/orders', world.random)
     }
-    await rejects(orders.scale(50), failsWith('unavailable', /others scale it/))
+    await rejects(orders.scale(50), failsWith('unavailable', /concurrent scales/))
   }),
 )
 

@@ -1,6 +1,4 @@
-/**
- * Scales a stream when a program asks for it. If the segments change before the controller accepts the plan, a new one is made.
- */
+/** Manual scaling. If the segments change before the controller accepts a plan, the scale is planned again. */
 import type { Host } from '../../base/host.ts'
 import { Backoff, UNTIL_DONE } from '../../base/waiting.ts'
 import { ScaleResponse, ScaleStatusResponse } from '../../protocol/controller/messages.ts'
@@ -23,7 +21,7 @@ interface Asked {
   readonly plan: ScalePlan
 }
 
-/** Refusals after which the call fails. A refusal may only mean that the stream is scaling automatically at that moment. */
+/** How many rejections to tolerate. A rejection may only mean that an automatic scale is in progress. */
 const TRIES_MAX = 8
 
 /** Resolves with the new segments when the scale is complete. */
@@ -34,16 +32,20 @@ export async function scaleStream(parts: ScalingParts, to: ScaleTo, wait: Wait):
   let asked: Asked | undefined
   for (let tries = 1; ; tries++) {
     const current = await metadata.writable(wait)
-    // The controller also refuses a scale that it has already carried out, if the answer was lost.
+    // After a lost response, the controller rejects the retry of a scale that it has already applied.
     const isDone =
       asked !== undefined && typeof to !== 'number' && (await wasCarriedOut(metadata, asked, wait))
     const plan = isDone ? undefined : planScale(metadata.stream, current, to)
     if (plan === undefined) return topologyOf(metadata, current, wait)
     if (tries > TRIES_MAX) {
       const { stream } = metadata
-      throw new MillraceError('unavailable', `${stream} was not scaled: others scale it all the time`, {
-        stream,
-      })
+      throw new MillraceError(
+        'unavailable',
+        `Cannot scale ${stream}: concurrent scales keep conflicting. Retry later`,
+        {
+          stream,
+        },
+      )
     }
     asked ??= { before: current, plan }
     const request = {
@@ -62,7 +64,7 @@ export async function scaleStream(parts: ScalingParts, to: ScaleTo, wait: Wait):
   }
 }
 
-/** Asks for the successors, as others may have replaced those in turn. */
+/** Checks the sealed segments' successors, not the open segments, because later scales may have replaced those. */
 async function wasCarriedOut(
   metadata: StreamMetadata,
   { before, plan }: Asked,
@@ -91,14 +93,18 @@ async function untilScaled(
     const { status } = await controller.checkScale({ streamInfo: metadata.info, epoch }, { signal })
     if (status === ScaleStatusResponse.SUCCESS) return
     if (status !== ScaleStatusResponse.IN_PROGRESS) failures++
-    // A stream that was created anew begins with epoch 0, and may never reach this one.
+    // A recreated stream restarts at epoch 0, and may never reach this one.
     const after = await metadata.after(seal[0]!, { signal })
     if (after === 'replaced' || after === 'sealed') throw streamNotFound(metadata.stream)
     await backoff.wait(signal)
   }
-  throw new MillraceError('internal', `The controller does not say whether ${metadata.stream} has scaled`, {
-    stream: metadata.stream,
-  })
+  throw new MillraceError(
+    'internal',
+    `The controller does not report whether ${metadata.stream} has scaled`,
+    {
+      stream: metadata.stream,
+    },
+  )
 }
 
 async function checkMinimum(metadata: StreamMetadata, count: number, wait: Wait): Promise<void> {
@@ -106,6 +112,6 @@ async function checkMinimum(metadata: StreamMetadata, count: number, wait: Wait)
   const { minNumSegments } = scalingPolicy
   if (count >= minNumSegments) return
   throw invalidArgument(
-    `The policy of ${metadata.stream} asks for at least ${minNumSegments} segments, and ${count} would be left: update it first`,
+    `The policy of ${metadata.stream} requires at least ${minNumSegments} segments, but ${count} would remain. Update the policy first`,
   )
 }

@@ -25,7 +25,7 @@ export interface WatchParts {
 /** A poll is one small call to the controller. */
 const POLL_MS = 1000
 
-/** Every iteration polls for itself, and only while its `next` is waiting. */
+/** Each iterator polls on its own, and only while a `next` call is pending. */
 export function watchTopology(parts: WatchParts, { signal }: Wait): AsyncIterable<Topology> {
   return {
     [Symbol.asyncIterator]() {
@@ -43,7 +43,7 @@ export function watchTopology(parts: WatchParts, { signal }: Wait): AsyncIterabl
   }
 }
 
-/** Ends when the stream is deleted, and when the program leaves the iteration. */
+/** Ends when the stream is deleted or the application leaves the loop. */
 async function* follow(
   { host, metadata }: WatchParts,
   wait: { readonly signal: AbortSignal },
@@ -74,7 +74,7 @@ async function* follow(
   }
 }
 
-/** What the next change led to. Changes that the stream has forgotten are left out. */
+/** The topology after the next change. Forgotten epochs are skipped. */
 async function nextTopology(
   metadata: StreamMetadata,
   last: Topology,
@@ -100,7 +100,7 @@ async function isSameStream(
   if (epoch === last.epoch && sealed) return true
   const then = epoch === last.epoch ? current : await knownEpoch(metadata, last.epoch, wait)
   if (then === undefined) {
-    // The next epoch has sealed at least one segment of this one, which the same stream knows that it has forgotten.
+    // The next epoch sealed at least one of these segments. Only the same incarnation reports it as forgotten.
     const ids = last.segments.map(({ id }) => parseSegmentId(id))
     return (await Promise.all(ids.map((id) => metadata.knownSuccessors(id, wait)))).includes('forgotten')
   }

@@ -1,6 +1,6 @@
 /**
- * The controller's calls for transactions. Beginning, committing and aborting can safely be repeated, so a call is sent again if
- * its answer is lost. If the controller then refuses it, the status of the transaction shows whether it was already done.
+ * Controller calls for transactions. Begin, commit and abort are safe to retry after a lost response. If the controller
+ * rejects a retry, the transaction's status shows whether the first attempt succeeded.
  */
 import type { Host } from '../../base/host.ts'
 import { Backoff, UNTIL_DONE } from '../../base/waiting.ts'
@@ -35,15 +35,19 @@ import type { Wait } from '../wire/segment-calls.ts'
 import type { Segment, StreamMetadata } from '../metadata/metadata.ts'
 
 /**
- * The server completes `committing` and `aborting` by itself. A transaction is `unknown` if it never existed, or ended more than
- * 24 hours ago.
+ * The state of a transaction.
+ * - `'open'`: it accepts writes.
+ * - `'committing'`, `'aborting'`: the outcome is decided, and the server is completing it.
+ * - `'committed'`: its events are readable.
+ * - `'aborted'`: its events are discarded.
+ * - `'unknown'`: it never existed, or ended more than 24 hours ago.
  */
 export type TransactionStatus = 'open' | 'committing' | 'committed' | 'aborting' | 'aborted' | 'unknown'
 
 export interface TransactionCallsParts {
   readonly host: Host
   readonly controller: ControllerService
-  /** Sends each call once. For pings, which `LeaseKeeper` repeats itself. */
+  /** Never retries. For pings, which `LeaseKeeper` retries itself. */
   readonly controllerOnce: ControllerService
   readonly metadata: StreamMetadata
   /** Aborted when the store closes. */
@@ -59,7 +63,7 @@ const STATUSES: Readonly<Record<TxnState['state'], TransactionStatus>> = {
   [TxnState.ABORTED]: 'aborted',
 }
 
-/** With these errors the controller says that it has done nothing. */
+/** Errors that guarantee that the call had no effect. */
 const REFUSALS: readonly ControllerErrorCode[] = [
   'invalid-argument',
   'not-found',
@@ -68,7 +72,7 @@ const REFUSALS: readonly ControllerErrorCode[] = [
   'unimplemented',
 ]
 
-/** Says that the writer does not state a time for its events. */
+/** The wire value for "no event time". */
 const NO_TIMESTAMP = -(2n ** 63n)
 const TRIES_MAX = 6
 
@@ -101,7 +105,7 @@ export function transactionCalls(parts: TransactionCallsParts, id: string): Tran
     return new TransactionCalls(parts, parseUuid(id))
   } catch (error) {
     if (!(error instanceof ProtocolError)) throw error
-    throw invalidArgument(`The id of a transaction is a UUID, not '${id}'`, error)
+    throw invalidArgument(`Invalid transaction id '${id}': expected a UUID`, error)
   }
 }
 
@@ -111,7 +115,7 @@ export class TransactionCalls {
   readonly name: TransactionName
   readonly #parts: TransactionCallsParts
   readonly #request: { readonly streamInfo: StreamInfo; readonly txnId: TxnId }
-  /** An attempt was carried out, or is without an answer and may still be. No later refusal means then that the transaction stays open. */
+  /** An attempt succeeded, or is unanswered and still might. After that, no rejection proves the transaction open. */
   #mayBeCommitted = false
 
   constructor(parts: TransactionCallsParts, uuid: string) {
@@ -133,7 +137,9 @@ export class TransactionCalls {
     }
   }
 
-  /** The stream's segments in the epoch of the transaction, which has one of its own beside each (pravega.md 45). */
+  /**
+   * The stream's segments in the transaction's epoch. Each is the parent of one transaction segment (pravega.md 45).
+   */
   async segments(wait: Wait): Promise<readonly Segment[]> {
     return this.#parts.metadata.ofEpoch(epochOfTransaction(this.uuid), wait)
   }
@@ -165,7 +171,7 @@ export class TransactionCalls {
     }
   }
 
-  /** A full disk keeps the controller from recording the commit, or only from what follows: the status tells. */
+  /** A full disk can fail the commit before or after it is recorded. The status shows which. */
   async #isOpenAfter(error: unknown, wait: Wait): Promise<boolean> {
     if (!(error instanceof ControllerError) || error.code !== 'resource-exhausted') return false
     return this.status(wait).then(
@@ -179,7 +185,7 @@ export class TransactionCalls {
     await this.#end('abortTransaction', wait)
   }
 
-  /** Resolves when the controller has recorded the end. It refuses a transaction that has ended already, in either way. */
+  /** Resolves when the controller has recorded the outcome. It rejects any transaction that has already ended. */
   async #end(call: EndCall, { signal }: Wait): Promise<void> {
     const { host, controller, closing } = this.#parts
     const request = { ...this.#request, writerId: '', timestamp: NO_TIMESTAMP }
@@ -195,12 +201,12 @@ export class TransactionCalls {
       })
       if (present !== 'open') return this.#checkEnd(call, present)
       // A refusal may be temporary, for example while two controllers change the stream.
-      if (tries === TRIES_MAX) throw new ControllerError('internal', `The controller keeps refusing ${call}`)
+      if (tries === TRIES_MAX) throw new ControllerError('internal', `The controller keeps rejecting ${call}`)
       await backoff.wait(signal, closing)
     }
   }
 
-  /** The controller answers when it has recorded the commit, but the events can be read only later (pravega.md 48). */
+  /** The controller responds once the commit is recorded, but the events become readable later (pravega.md 48). */
   async #untilCommitted({ signal }: Wait): Promise<void> {
     const { host, closing } = this.#parts
     const backoff = new Backoff(host, UNTIL_DONE)
@@ -212,7 +218,7 @@ export class TransactionCalls {
     }
   }
 
-  /** Throws if the transaction ended in the other way, or if the controller does not know it. */
+  /** Throws if the transaction had the opposite outcome, or is unknown to the controller. */
   #checkEnd(call: EndCall, status: TransactionStatus): void {
     if (status === 'unknown') throw txnNotFound(this.name)
     const isCommitted = status === 'committing' || status === 'committed'

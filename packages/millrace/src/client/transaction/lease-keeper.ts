@@ -1,6 +1,6 @@
 /**
- * Pings the controller three times per lease, so that it does not abort an open transaction while its program is running. The
- * timers do not keep the process alive. A failed ping is repeated here, so `ping` itself must not retry.
+ * Renews a transaction's lease by pinging the controller three times per lease period. The timers do not keep the
+ * process alive. Failed pings are retried here, so `ping` itself must not retry.
  */
 import type { Host, Timer } from '../../base/host.ts'
 import { Backoff } from '../../base/waiting.ts'

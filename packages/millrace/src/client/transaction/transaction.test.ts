@@ -331,7 +331,7 @@ test(
       [() => transaction.write(order(2), { signal }), /enough/],
       [() => transaction.writeAll([order(2)], { signal }), /enough/],
       [() => transaction.write(order(2), { kye: 'a' } as never), /no option 'kye'/],
-      [() => transaction.writeAll(2 as never), /takes a list/],
+      [() => transaction.writeAll(2 as never), /expects an array/],
     ] as const)
       await Promise.all([rejects(write(), expected), rejects(transaction.commit(), expected)])
     await transaction.write(order(2), { signal }).catch(() => transaction.commit())
@@ -791,7 +791,7 @@ test(
     const transaction = await orders.transaction()
     await transaction.writeAll(numbered(0, 1))
     await orders.delete()
-    await rejects(transaction.commit(), failsWith('unknown-outcome', /after its stream was deleted/))
+    await rejects(transaction.commit(), failsWith('unknown-outcome', /because the stream was deleted/))
   }),
 )
 

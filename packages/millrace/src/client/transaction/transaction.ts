@@ -1,4 +1,4 @@
-/** A transaction as programs use it: events of one stream that become readable all together, or never. */
+/** The public `Transaction` handle. */
 import { orAborted } from '../../base/waiting.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
@@ -33,42 +33,73 @@ import { TransactionWriter } from './writer.ts'
 import type { EventSink } from '../write/event-sink.ts'
 
 /**
- * Its events cannot be read before it is committed. It is aborted when it is disposed of without a call of `commit`, and when the
- * server has not heard from its program for the length of its lease. Closing the store does not abort it: until the lease ends,
- * `openTransaction` opens it again.
+ * An atomic write to one stream: no event is readable before the commit, and an abort discards all of them.
+ *
+ * The client renews the transaction's lease in the background. The transaction is aborted if an `await using` block
+ * ends without `commit()`, if the lease expires, or after 24 hours. Closing the store does not abort it, so
+ * `stream.openTransaction(id)` can resume it until the lease expires.
  */
 export interface Transaction<T> extends AsyncDisposable {
-  /** A UUID, as in Pravega's Java client. */
+  /**
+   * The transaction's UUID, as Pravega's Java client shows it. Store it to resume the transaction or query its status.
+   */
   readonly id: string
-  /** Resolves when the event is durable in the transaction. Events of one key become readable in the order of their writes. */
+  /**
+   * Adds an event, and resolves once it is durable within the transaction. Events with the same key keep their write
+   * order, and so do events without a key.
+   *
+   * @throws `txn-aborted` or `txn-committed` if the transaction has ended, or `commit()` was called.
+   * @throws `invalid-value`, `encode` or `event-too-large` for a bad value. The transaction stays usable.
+   * @throws `disk-full` or another storage error. The transaction can then only be aborted.
+   */
   write(value: T, options?: Wait & WriteOptions): Promise<void>
-  /** Takes its values like that of a stream. If one is invalid, those before it stay in the transaction: go on behind them, or abort it. */
+  /**
+   * Adds many events, consuming `values` as `stream.writeAll()` does. If a value is invalid, the earlier ones stay in
+   * the transaction: continue after them, or abort.
+   *
+   * @throws The same codes as {@link Transaction.write}.
+   */
   writeAll(values: Iterable<T>, options?: Wait): Promise<void>
   /**
-   * Resolves when everything written before is durable in the transaction, with all values of a `writeAll` that has not ended.
-   * Rejects once an event could not be stored. A write that is refused for its value, options or signal fails only itself, and a flush or commit
-   * that is called before it has ended.
+   * Resolves once all earlier writes are durable within the transaction, including the rest of a running `writeAll`.
+   *
+   * After an event fails to be stored, every flush rejects with that error. A write rejected for its value, options or
+   * signal fails only a flush or commit that was called while it was pending.
+   *
+   * @throws `txn-aborted` if the transaction is known to be aborted.
    */
   flush(options?: Wait): Promise<void>
   /**
-   * Flushes, and resolves when the events can be read. Rejects `txn-aborted` or `unknown-outcome`; with other errors, such as
-   * `disk-full`, the transaction stays open. May be called again.
+   * Flushes, commits, and resolves once the events are readable. It is idempotent, so it is safe to retry.
+   *
+   * @throws `txn-aborted` if the transaction was aborted.
+   * @throws `unknown-outcome` if the commit may or may not have happened. Check `stream.transactionStatus(id)`.
+   * @throws `disk-full` or another error that leaves the transaction open.
    */
   commit(options?: Wait): Promise<void>
-  /** Rejects `txn-committed` if it is too late. May be called again. */
+  /**
+   * Discards the transaction's events. It is idempotent.
+   *
+   * @throws `txn-committed` if the transaction is already committed or committing.
+   * @throws `txn-not-found` if the server no longer knows it.
+   */
   abort(): Promise<void>
 }
 
+/** Options of `stream.transaction()` and `stream.openTransaction()`. The `signal` cancels only that call. */
 export interface TransactionOptions extends Wait {
-  /** The server aborts the transaction when it has not heard from the program for this long. One minute by default, and at least 20 s. */
+  /**
+   * How long the server waits without a lease renewal before it aborts the transaction, in milliseconds. The default is
+   * 60,000, and values below 20,000 are raised to that. By default, servers accept at most 600,000.
+   */
   readonly leaseMs?: number | undefined
 }
 
 const LEASE_MS = 60_000
-/** Shorter leases could end before a program has noticed, within 10 s, that its connection to the controller has fallen silent. */
+/** Detecting a dead controller connection takes up to 10 s, so a shorter lease could expire first. */
 const LEASE_MS_MIN = 20_000
 const BYTES_MAX = 16 * 1024 * 1024
-/** How long leaving a block waits for a server that is away. After that, the end of the lease aborts the transaction. */
+/** How long disposal waits for an unreachable server. After that, lease expiry aborts the transaction. */
 const LEAVE_MS_MAX = 5000
 
 export interface TransactionParts<T> {
@@ -108,7 +139,7 @@ function checkedLease(options: TransactionOptions): number {
   checkOptions('transaction()', options, { leaseMs: true, signal: true })
   const { leaseMs = LEASE_MS } = options
   if (Number.isSafeInteger(leaseMs) && leaseMs >= 1) return Math.max(leaseMs, LEASE_MS_MIN)
-  throw invalidArgument(`leaseMs is a whole number from 1 on, not ${leaseMs}`)
+  throw invalidArgument(`leaseMs must be a positive integer, not ${leaseMs}`)
 }
 
 interface TransactionState {
@@ -120,7 +151,7 @@ interface TransactionState {
   readonly isNew: boolean
 }
 
-/** Errors that say that the transaction has ended. */
+/** Codes that mean that the transaction has ended. */
 const ENDED: readonly ErrorCode[] = ['txn-aborted', 'txn-committed', 'txn-not-found']
 
 class TransactionHandle<T> implements Transaction<T> {
@@ -138,12 +169,12 @@ class TransactionHandle<T> implements Transaction<T> {
   #refusal: MillraceError | undefined
   /** Why an event was not stored. The transaction is incomplete without it, and must not be committed. */
   #failure: Error | undefined
-  /** Calls of `commit` that are under way. */
+  /** Calls of `commit` in flight. */
   readonly #committing = new Set<Promise<void>>()
   #isCommitRequested = false
-  /** Settles with the controller's answer to `abort`. */
+  /** Settles with the controller's response to `abort`. */
   #aborting: Promise<unknown> = Promise.resolve()
-  /** This handle has let go of the transaction: it neither pings nor writes any more. */
+  /** This handle no longer pings or writes. */
   #isFinished = false
 
   constructor({ context, form }: TransactionParts<T>, { calls, segments, leaseMs, isNew }: TransactionState) {
@@ -196,7 +227,7 @@ class TransactionHandle<T> implements Transaction<T> {
     const signal = wait?.signal
     return this.#call(signal, async () => {
       const refusal = this.#refusal
-      // A later commit would count on the event, and may overtake an abort.
+      // A later commit would be missing this event, and could overtake an abort.
       const isAfterCommit = this.#isCommitRequested || this.#committing.size > 0
       if (!isAfterCommit) this.#failure ??= refusal
       await orAborted(refusal === undefined ? this.#track(write()) : Promise.reject(refusal), signal)
@@ -222,7 +253,7 @@ class TransactionHandle<T> implements Transaction<T> {
         await commit
       } finally {
         this.#committing.delete(commit)
-        // The controller was not asked to commit, or has refused to, and no other call is about to: the program may write again.
+        // No commit was accepted and none is pending, so allow writes again.
         const isOpen = !this.#isCommitRequested && !this.#sink.closed && this.#committing.size === 0
         if (isOpen && this.#refusal?.code === 'txn-committed') this.#refusal = undefined
       }
@@ -253,7 +284,7 @@ class TransactionHandle<T> implements Transaction<T> {
       if (this.#isFinished && this.#refusal?.code === 'txn-committed') throw this.#refusal
       this.#context.closing.throwIfAborted()
       const refusal = txnAborted(this.#calls.name)
-      // Otherwise only the controller knows which of the two comes first.
+      // If a commit was requested, only the controller knows which of the two wins.
       if (!this.#isFinished && !this.#isCommitRequested) this.#refusal = refusal
       this.#lease?.stop()
       this.#sink.close(refusal)
@@ -268,15 +299,15 @@ class TransactionHandle<T> implements Transaction<T> {
     if (this.#isFinished) return
     const closed = new MillraceError(
       'closed',
-      `The handle of the transaction ${this.id} was closed`,
+      `The handle of transaction ${this.id} was closed`,
       this.#calls.name,
     )
-    // The outcome of a commit may be unknown: the program can open the transaction again, or else its lease ends.
+    // The outcome of a commit may be unknown. Leave it to a reopened handle or to lease expiry.
     if (this.#isCommitRequested || this.#context.closing.aborted) return this.#finish(closed)
     const patience = new AbortController()
     const timer = this.#context.host.clock.setTimer(LEAVE_MS_MAX, () => patience.abort(closed))
     try {
-      // As after `return transaction.commit()`, whose caller hears how it ends.
+      // Wait for a commit that was not awaited, as in `return transaction.commit()`. Its caller gets the result.
       if (this.#committing.size > 0) await orAborted(Promise.allSettled(this.#committing), patience.signal)
       if (this.#isCommitRequested) this.#finish(closed)
       else await this.#abort({ signal: patience.signal })
@@ -288,7 +319,7 @@ class TransactionHandle<T> implements Transaction<T> {
     }
   }
 
-  /** Invalid values and arguments, too, fail a `commit` that is called in the same tick. */
+  /** Async, so that an invalid value or argument also fails a `commit` called in the same tick. */
   async #write(value: T, options: Wait & WriteOptions): Promise<void> {
     if (options.key === undefined) checkOptions('write()', options, { key: true, signal: true })
     options.signal?.throwIfAborted()
@@ -302,13 +333,13 @@ class TransactionHandle<T> implements Transaction<T> {
     const { signal } = options
     signal?.throwIfAborted()
     const completion = new Completion()
-    const waitsForDiskSpace = !isCollection(values)
+    const waitsForCapacity = !isCollection(values)
     try {
       for (const value of values) {
         // A `commit` that was called meanwhile waits for the rest. Only the end of the transaction closes the sink.
         if (this.#sink.closed) throw this.#refusal ?? storeClosed()
         this.#pusher.push(this.#sink, value, undefined, completion)
-        if (waitsForDiskSpace && this.#sink.capacity !== undefined)
+        if (waitsForCapacity && this.#sink.capacity !== undefined)
           await orAborted(this.#sink.capacity, signal)
         if (completion.error !== undefined) break
       }
@@ -340,7 +371,7 @@ class TransactionHandle<T> implements Transaction<T> {
 
   async #flush({ signal }: Wait): Promise<void> {
     if (this.#failure !== undefined) throw this.#failure
-    // The write may be worth another try, but not in this transaction.
+    // The write's own error may be retryable, but not within this transaction.
     const written = Promise.all(this.#writing).catch((error: Error) => Promise.reject(this.#failure ?? error))
     await orAborted(written, signal)
   }
@@ -390,13 +421,13 @@ class TransactionHandle<T> implements Transaction<T> {
     this.#context.open.delete(this.#closeable)
   }
 
-  /** Turns failures of the layers below into a `MillraceError`. */
+  /** Converts lower-layer errors to `MillraceError`. */
   async #call<R>(signal: Wait['signal'], call: () => Promise<R>): Promise<R> {
     try {
       return await call()
     } catch (error) {
       if (isMillraceError(error) && error.code === 'txn-aborted') {
-        // `abort` ends the writes at once, but another program may have committed first.
+        // `abort` fails pending writes immediately, but another client may have committed first.
         await orAborted(this.#aborting, signal)
         if (this.#isFinished && this.#refusal?.code === 'txn-committed') throw this.#refusal
       }

@@ -1,6 +1,6 @@
 /**
- * Writes the events of one transaction to its segments. There can be one beside each segment that the stream has when the transaction
- * is opened. They never have successors: if one of them is missing, the transaction has ended (pravega.md 20).
+ * Writes a transaction's events to its transaction segments, at most one per stream segment of its epoch. These never
+ * have successors: if one is missing, the transaction has ended (pravega.md 20).
  */
 import { assert } from '../../base/assert.ts'
 import { transactionSegmentName } from '../../protocol/names.ts'
@@ -17,7 +17,7 @@ export interface TransactionWriterOptions {
   readonly transaction: string
   /** The stream's own segments in the epoch of the transaction. */
   readonly segments: readonly Segment[]
-  /** Producers are asked to wait while more bytes than this are not durable. */
+  /** Backpressure starts above this many bytes that are not yet durable. */
   readonly bytesMax: number
   /** Events for the deleted segment stay in its queue and fail when the sink is closed. */
   onSegmentDeleted(): void

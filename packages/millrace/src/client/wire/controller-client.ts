@@ -1,4 +1,4 @@
-/** Connects to the controller that a URI names. The module for gRPC is loaded only when a program connects. */
+/** Connects to a controller by URI. The gRPC module is loaded lazily. */
 import type { Address, ClientTls } from '../../base/host.ts'
 import { type ControllerClient, ControllerError } from '../../protocol/controller/service.ts'
 
@@ -9,7 +9,7 @@ import { type ControllerClient, ControllerError } from '../../protocol/controlle
 export async function connectController({ uri, tls }: ControllerOptions): Promise<ControllerClient> {
   const { addresses, isSecure } = parseControllerUri(uri)
   if (!isSecure && tls !== undefined)
-    throw new ControllerError('invalid-argument', `Options for TLS need tls:// instead of '${uri}'`)
+    throw new ControllerError('invalid-argument', `TLS options require a tls:// address, not '${uri}'`)
   const { connectGrpcController } = await import('./grpc-controller.ts')
   if (!isSecure) return connectGrpcController({ addresses })
   const [{ TlsCredentials }, { problemOf }] = await Promise.all([
@@ -17,7 +17,7 @@ export async function connectController({ uri, tls }: ControllerOptions): Promis
     import('../../base/node/tls.ts'),
   ])
   const problem = tls && problemOf(tls)
-  if (problem !== undefined) throw new ControllerError('invalid-argument', `Options for TLS: ${problem}`)
+  if (problem !== undefined) throw new ControllerError('invalid-argument', `Invalid TLS options: ${problem}`)
   return connectGrpcController({ addresses, credentials: (address) => new TlsCredentials(address, tls) })
 }
 
@@ -26,7 +26,7 @@ export interface ControllerOptions {
   readonly tls?: ClientTls | undefined
 }
 
-/** The names that Pravega has for TLS. */
+/** The URI schemes that Pravega accepts for TLS. */
 const SECURE = new Set(['tls', 'ssl', 'pravegas'])
 
 /**
@@ -42,7 +42,7 @@ export function parseControllerUri(uri: string): {
   if (match === null || (scheme !== 'tcp' && !SECURE.has(scheme)))
     throw new ControllerError(
       'invalid-argument',
-      `'${uri}' is not the address of a controller: write tcp://host:port or tls://host:port`,
+      `Invalid controller address '${uri}': expected tcp://host:port or tls://host:port`,
     )
   const addresses = (match[2] ?? '').split(',').map((part) => parseAddress(part, uri))
   return { addresses, isSecure: SECURE.has(scheme) }
@@ -55,7 +55,7 @@ function parseAddress(text: string, uri: string): Address {
   if (host === undefined || port < 1 || port > 65_535)
     throw new ControllerError(
       'invalid-argument',
-      `'${text}' in '${uri}' does not have the form host:port, with a port from 1 to 65535`,
+      `Invalid address '${text}' in '${uri}': expected host:port, with a port from 1 to 65535`,
     )
   return { host, port }
 }

@@ -1,4 +1,4 @@
-/** Says to the controller who calls. */
+/** Adds credentials to controller calls. */
 import {
   AUTHORIZATION,
   callByName,
@@ -7,10 +7,26 @@ import {
 } from '../../protocol/controller/service.ts'
 import { invalidArgument } from '../errors.ts'
 
-/** A user of the server, or a token that one has made for this program. */
-export type Credentials = { readonly user: string; readonly password: string } | { readonly token: string }
+/**
+ * A user name and password, or a bearer token: an API token from `millrace token`, or a token from the server's OIDC
+ * provider. They are sent as HTTP Basic (RFC 7617) or Bearer (RFC 6750) credentials, so use them over `tls://`.
+ */
+export type Credentials =
+  | {
+      /** The user name. It must not contain a colon. */
+      readonly user: string
+      /** The user's password. */
+      readonly password: string
+    }
+  | {
+      /** At most 15,000 characters. Surrounding whitespace is ignored. */
+      readonly token: string
+    }
 
-/** A function is called for each call to the controller, so that it can pass on a token that is renewed now and then. */
+/**
+ * Fixed credentials, or a function that returns them. The function runs for every controller call, so it can supply
+ * refreshed tokens, and should cache them.
+ */
 export type CredentialsSource = Credentials | (() => Credentials | Promise<Credentials>)
 
 export function withCredentials(controller: ControllerClient, source: CredentialsSource): ControllerClient {
@@ -26,11 +42,11 @@ export function withCredentials(controller: ControllerClient, source: Credential
 function headerOf(credentials: Credentials): string {
   if (typeof credentials === 'object' && credentials !== null) {
     if ('token' in credentials && isText(credentials.token)) {
-      // Read from a file, it has a line ending.
+      // A token read from a file ends with a newline.
       const token = credentials.token.trim()
       const { length } = token
       if (!/^[!-~]+$/.test(token))
-        throw invalidArgument('The token in `credentials` has characters that no token has')
+        throw invalidArgument('The token in `credentials` contains invalid characters')
       if (length <= TOKEN_LENGTH_MAX) return `Bearer ${token}`
       throw invalidArgument(
         `The token in \`credentials\` has ${length} characters, but at most ${TOKEN_LENGTH_MAX} are allowed`,
@@ -41,11 +57,13 @@ function headerOf(credentials: Credentials): string {
       if (!user.includes(':')) return `Basic ${Buffer.from(`${user}:${password}`).toString('base64')}`
     }
   }
-  // Without a part of them, since it would get into logs.
-  throw invalidArgument('`credentials` are { user, password }, or { token }. No name of a user has a colon')
+  // Never quote the credentials: the message may be logged.
+  throw invalidArgument(
+    '`credentials` must be { user, password } or { token }, with non-empty strings and no colon in the user name',
+  )
 }
 
-/** Servers refuse longer headers, and their words for that help nobody. */
+/** Servers reject longer headers with an unhelpful error. */
 const TOKEN_LENGTH_MAX = 15_000
 
 function isText(value: unknown): boolean {

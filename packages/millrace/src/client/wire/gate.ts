@@ -1,4 +1,4 @@
-/** Cuts a client off from a server in the same process that has failed for good. */
+/** Disconnects a client from an in-process server that has failed permanently. */
 import type { Host } from '../../base/host.ts'
 import { orAborted } from '../../base/waiting.ts'
 import { callByName, type ControllerClient, serviceOf } from '../../protocol/controller/service.ts'

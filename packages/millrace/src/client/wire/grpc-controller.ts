@@ -1,9 +1,9 @@
 /**
- * Calls a remote controller over gRPC. No other file of the client loads grpc-js, and `controller-client.ts` imports this one
- * only when a program connects.
+ * Calls a remote controller over gRPC. `controller-client.ts` imports this file lazily, so embedded stores never load
+ * grpc-js.
  *
- * Several addresses lead to the same controllers. A call goes to the address that worked last, and if that is `unavailable`, to
- * each of the others once. After that the caller decides whether to retry.
+ * A call goes to the address that worked last. If that is `unavailable`, it fails over to each of the others once.
+ * After that the caller decides whether to retry.
  */
 import * as grpc from '@grpc/grpc-js'
 import { type Address, showAddress, TlsError } from '../../base/host.ts'
@@ -19,18 +19,18 @@ import {
 } from '../../protocol/controller/service.ts'
 import type { TlsCredentials } from './grpc-tls.ts'
 
-// Failures are reported as errors. A library must not write to the console of the program.
+// Failures are reported as errors. A library must not write to the application's console.
 grpc.setLogVerbosity(grpc.logVerbosity.NONE)
 
-/** Each attempt of a call ends after this time, even if the connection is sound. */
+/** The deadline of each attempt, even on a healthy connection. */
 const DEADLINE_MS = 2 * 60_000
 
 /**
- * While a call waits, the connection is pinged after this time, and given up when the answer takes as long again. A firewall, for
- * example, may have forgotten the connection, and a new one works.
+ * The keep-alive interval and timeout while a call is pending. A firewall may have dropped the connection, in which
+ * case a new one works.
  *
- * A strict server of Java's takes three pings during one call, and then closes the connection. The call is repeated on a new one,
- * which grpc-js pings half as often.
+ * A strict Java server closes the connection after three pings during one call. The call is then retried on a new
+ * connection, which grpc-js pings half as often.
  */
 const PING_MS = 5000
 
@@ -50,14 +50,14 @@ export function connectGrpcController(options: {
   let current = 0
   let hasAnswered = false
 
-  /** Why no call can succeed, if that is so. */
+  /** A permanent TLS failure, if there is one. */
   async function refusalOf(index: number): Promise<TlsError | undefined> {
     if (secured !== undefined) return secured[index]?.refusal
     const address = addresses[index]!
     if (hasAnswered) return undefined
     const { speaksTls } = await import('./grpc-tls.ts')
     if (!(await speaksTls(address))) return undefined
-    return new TlsError('refused', `${showAddress(address)} speaks TLS: write tls:// instead of tcp://`)
+    return new TlsError('refused', `${showAddress(address)} requires TLS: use tls:// instead of tcp://`)
   }
 
   async function call(rpc: RpcName, request: object, context: CallContext): Promise<object> {
@@ -110,8 +110,8 @@ const CHANNEL: grpc.ChannelOptions = {
 
 interface OneCall {
   /**
-   * A connection that is not ready by then is given up. grpc-js itself waits for ever if the system of a server accepts a connection, but
-   * its process says nothing: it may hang, or the machine was switched off.
+   * The connect timeout. grpc-js waits forever if the server's kernel accepts a connection but the process never
+   * responds.
    */
   readonly readyMsMax: number
   readonly method: GrpcMethod
@@ -123,7 +123,7 @@ class NotReadyError extends ControllerError {
   readonly client: grpc.Client
 
   constructor(client: grpc.Client, waitedMs: number) {
-    super('unavailable', `The controller has not said hello within ${waitedMs} ms`)
+    super('unavailable', `Timed out after ${waitedMs} ms connecting to the controller`)
     this.client = client
   }
 }
@@ -131,7 +131,7 @@ class NotReadyError extends ControllerError {
 async function callOnce(client: grpc.Client, one: OneCall): Promise<object> {
   const { method, request, context, readyMsMax } = one
   const start = (resolve: (response: object) => void, reject: (error: unknown) => void): (() => void) => {
-    const giveUp = (): void => {
+    const timeOut = (): void => {
       if (client.getChannel().getConnectivityState(false) === grpc.connectivityState.READY) return
       reject(new NotReadyError(client, readyMsMax))
       call.cancel()
@@ -151,7 +151,7 @@ async function callOnce(client: grpc.Client, one: OneCall): Promise<object> {
         else resolve(response)
       },
     )
-    const timer = setTimeout(giveUp, readyMsMax)
+    const timer = setTimeout(timeOut, readyMsMax)
     return () => call.cancel()
   }
   return untilAborted(start, [context.signal])
@@ -163,7 +163,10 @@ function metadataOf(context: CallContext): grpc.Metadata {
   return metadata
 }
 
-/** What grpc-js says when the server has not begun a call, since others on its connection were cancelled just now. It has the code of a full disk. */
+/**
+ * What grpc-js reports when the server refused to start a call, because others on the connection were just cancelled.
+ * It has the same status code as a full disk.
+ */
 const NOT_BEGUN = 'Bandwidth exhausted or memory limit exceeded'
 
 function fromStatus(error: grpc.ServiceError, rpc: RpcName): ControllerError {
@@ -182,7 +185,7 @@ function target(address: Address): string {
   return `dns:${host}:${address.port}`
 }
 
-/** The library wraps the reason why there is no connection in what only its authors need. */
+/** Strips the grpc-js boilerplate around a connection error. */
 function reasonIn(details: string): string {
   return details
     .replace(/^No connection established\. Last error: (?:Error: )?/, '')

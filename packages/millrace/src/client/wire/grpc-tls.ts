@@ -1,6 +1,6 @@
 /**
- * Has grpc-js make its TLS connections as all others are made. By itself it does not say why one was refused, and warns on the console about
- * hosts that are IP addresses.
+ * Makes grpc-js use the client's own TLS code. Its built-in TLS hides why a handshake failed, and prints a warning for
+ * IP addresses.
  */
 import type { Socket } from 'node:net'
 import * as grpc from '@grpc/grpc-js'
@@ -19,7 +19,7 @@ export class TlsCredentials extends grpc.ChannelCredentials {
     this.#tls = tls
   }
 
-  /** Why the last attempt to connect has failed, if that was not for want of a connection. */
+  /** The TLS error of the last connection attempt, if any. */
   get refusal(): TlsError | undefined {
     return this.#refusal
   }
@@ -63,7 +63,7 @@ export class TlsCredentials extends grpc.ChannelCredentials {
 
 const PROBE_MS_MAX = 2000
 
-/** Whether a server that does not understand this client speaks TLS. */
+/** Probes whether a server that failed a plaintext connection expects TLS. */
 export async function speaksTls(address: Address): Promise<boolean> {
   try {
     const signal = AbortSignal.timeout(PROBE_MS_MAX)

@@ -87,7 +87,7 @@ class Session {
       },
       closed: (error) => {
         this.#connection = undefined
-        const broken = new ControllerError('unavailable', 'The connection to the controller broke', {
+        const broken = new ControllerError('unavailable', 'The connection to the controller was lost', {
           cause: error,
         })
         for (const { reject } of this.#pending.values()) reject(broken)

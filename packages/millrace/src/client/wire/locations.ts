@@ -1,6 +1,6 @@
 /**
- * Remembers which store has a segment, until a store or a broken connection shows that the address may be wrong. A segment that
- * is going to be merged into another one lives in the same store as that one, and is located by its name (pravega.md 31).
+ * Caches the store address of each segment, until a reply or a broken connection suggests that it is stale. A segment
+ * that will be merged into another lives in the same store, and is located by its parent's name (pravega.md 31).
  */
 import type { Address } from '../../base/host.ts'
 import { LruCache } from '../../base/lru.ts'
@@ -13,9 +13,9 @@ export type Locate = (segment: string, options: Wait) => Promise<Address>
 
 export class Locations {
   readonly #locate: Locate | Address
-  /** By the name that `locatedBy` returns, the oldest entry first. */
+  /** Keyed by the name that `locatedBy` returns. */
   readonly #known = new LruCache<string, Address>(ENTRIES_MAX)
-  /** A thousand writers that begin at once share one question for each segment. */
+  /** Lookups in flight, so that a thousand writers that start together share one per segment. */
   readonly #asking = new Map<string, { readonly answer: Promise<Address>; readonly signal: Wait['signal'] }>()
 
   /** With an address, one store has all segments, and there is nothing to remember. */
@@ -33,7 +33,7 @@ export class Locations {
       const question = this.#asking.get(name)
       if (question === undefined) return this.#ask(locate, name, options)
       const address = await question.answer.catch((error: unknown) => {
-        // Whoever has asked no longer wants to know.
+        // If the caller that started the lookup has aborted, start another.
         if (question.signal?.aborted === true && options.signal?.aborted !== true) return undefined
         throw error
       })
@@ -53,7 +53,7 @@ export class Locations {
     }
   }
 
-  /** Nobody will ask for the segment any more: it was deleted. */
+  /** Evicts the entry of a deleted segment. */
   drop(segment: string): void {
     this.#known.delete(segment)
   }

@@ -1,4 +1,4 @@
-/** Repeats calls that got no answer or a temporary error. Callers repeat only what the controller refused, and pings. */
+/** Retries controller calls after a lost response or a transient error. Callers retry only rejections and pings. */
 import type { Host } from '../../base/host.ts'
 import { Backoff, orAborted, throwIfAborted } from '../../base/waiting.ts'
 import {
@@ -14,15 +14,17 @@ import {
 
 const TRIES_MAX = 6
 
-/** Not even that helps if another process serves the repeated call: it would delete what was written to a new scope of the same name. */
+/**
+ * Never retried: another controller process could apply the retry to a new scope of the same name, and delete its data.
+ */
 const NOT_REPEATED: ReadonlySet<RpcName> = new Set<RpcName>(['deleteScope', 'deleteScopeRecursive'])
 
-/** The answer to a call that was sent before. It tells nothing of what the earlier attempts have done. */
+/** The error of a retried call. It says nothing about the effect of earlier attempts. */
 export class RepeatError extends ControllerError {}
 
 /**
- * A call is repeated until the controller can be reached, or a signal ends it. After an error that may be temporary it is
- * repeated a few times. All calls reject when `closing` is aborted.
+ * Retries until the controller is reachable or a signal aborts. Other transient errors are retried a few times. All
+ * calls reject when `closing` aborts.
  */
 export function retryingController(options: {
   readonly host: Host

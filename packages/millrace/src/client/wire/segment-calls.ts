@@ -1,16 +1,21 @@
 /**
- * The operations of segment stores as calls, for the controller and for clients. Segments are named in full
- * (`scope/stream/0.#epoch.0`), and the calls find the store of each segment themselves.
+ * Segment store operations as calls, for the controller and for clients. Segments are named in full
+ * (`scope/stream/0.#epoch.0`), and each call locates its store.
  *
- * After a broken connection, or if the segment has moved, a call is sent again until it is answered or its signal ends it. That
- * is safe for all calls except `updateAttribute`, `updateTable` and `removeFromTable`: if one of these may have been carried out
- * although its answer was lost, it rejects with `unknown-outcome`.
+ * After a broken connection or a moved segment, a call is retried until it gets a response or its signal aborts.
+ * `updateAttribute`, `updateTable` and `removeFromTable` are not idempotent: after a lost response they reject with
+ * `unknown-outcome`.
  */
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
 import type { IndexQuery } from '../../protocol/segment-index.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 
+/** The option that makes a call cancellable. Calls have no timeout of their own. */
 export interface Wait {
+  /**
+   * Stops waiting, and rejects the call with the signal's reason. An operation that was already sent can still take
+   * effect. Pass `AbortSignal.timeout(ms)` for a timeout.
+   */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -40,7 +45,7 @@ export class SegmentError extends Error {
   readonly segment: string
   /** With `truncated`: the offset at which the segment starts now. */
   readonly startOffset: number | undefined
-  /** With `data-loss`: what can still be read of the segment, if its container is damaged and refuses everything else. */
+  /** With `data-loss`: the segment's readable range, if its container is quarantined. */
   readonly intact: IntactPart | undefined
 
   constructor(
@@ -106,7 +111,7 @@ export interface SegmentCalls {
   mergeAll(merge: { target: string; sources: readonly string[] }, options?: Wait): Promise<readonly number[]>
   /** Undefined if it is not set. `attributeId` is sixteen latin1 characters, one for each byte. */
   attribute(segment: string, attributeId: string, options?: Wait): Promise<Long | undefined>
-  /** Asks the index of the segment. Undefined if nothing fits, or if the server has no such index: Pravega's own has none. */
+  /** Queries the segment's index. Undefined if nothing matches, or on a Pravega server, which has no index. */
   ask(segment: string, question: IndexQuery, options?: Wait): Promise<number | undefined>
   /** Compares and sets: resolves with false if the attribute does not have the `expected` value (undefined: not set). */
   updateAttribute(
@@ -141,11 +146,11 @@ export interface SegmentCalls {
 }
 
 export interface KnownState extends SegmentState {
-  /** Whether the container of the segment is damaged: the segment may have been longer, and takes no events. */
+  /** Whether the segment's container is corrupt. The segment may have been longer, and accepts no writes. */
   readonly isCorrupt: boolean
 }
 
-/** Like `segmentState`, but also tells what a damaged container still has of the segment. */
+/** Like `segmentState`, but also returns the readable range of a segment in a corrupt container. */
 export async function knownState(
   segments: SegmentCalls,
   segment: string,

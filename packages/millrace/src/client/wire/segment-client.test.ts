@@ -150,7 +150,7 @@ test('a conditional call whose answer is lost rejects with unknown-outcome, and 
   }
   await rejects(
     calls.updateAttribute(S, { attributeId: WRITER, value: 1, expected: undefined }),
-    failsWith('unknown-outcome', /may have been carried out/),
+    failsWith('unknown-outcome', /may or may not have been applied/),
   )
   strictEqual(seen, 1)
   await calls.close()
@@ -415,7 +415,7 @@ test('pravega.md 28: an idle connection sends keep-alives, and breaks if the sto
     })
     const lost = rejects(
       reading,
-      (error) => error instanceof NetworkError && /does not answer/.test(error.message),
+      (error) => error instanceof NetworkError && /Timed out connecting/.test(error.message),
     )
     await world.sleep(10 * 60_000)
     strictEqual(client.closed, false)

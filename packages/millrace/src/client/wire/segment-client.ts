@@ -16,7 +16,7 @@ import { failureOf } from './segment-replies.ts'
 import { IncompatibleStoreError, type Reply, type Request } from './store-connection.ts'
 import { StorePool } from './store-pool.ts'
 
-/** Empty, because access control is not supported. */
+/** A placeholder. The connection fills in the real token, if there is one. */
 const delegationToken = ''
 const EMPTY = Buffer.alloc(0)
 
@@ -45,7 +45,7 @@ export function segmentCalls(parts: ConnectionParts): SegmentCalls {
 }
 
 interface CallOptions extends Wait {
-  /** False for a call that may not be carried out twice. */
+  /** False for a call that is not idempotent. */
   readonly repeatable?: boolean
 }
 
@@ -106,7 +106,7 @@ async function tryOnce(parts: ConnectionParts, one: OneCall): Promise<Reply | un
       throw new SegmentError(
         'unknown-outcome',
         segment,
-        `The connection broke before the store of ${segment} answered ${request.kind}, which may have been carried out`,
+        `The connection was lost during ${request.kind} on ${segment}, which may or may not have been applied`,
         { cause: error },
       )
     if (parts.pool.closing.aborted) throw error
@@ -139,7 +139,7 @@ function lifecycleCalls(call: Call): LifecycleCalls {
       const request = { kind: 'get-stream-segment-info', segment, delegationToken } as const
       const reply = await call(segment, request, ['stream-segment-info'], { signal })
       if (!reply.exists || reply.deleted)
-        throw new SegmentError('no-such-segment', segment, `There is no segment ${segment}`)
+        throw new SegmentError('no-such-segment', segment, `Segment ${segment} does not exist`)
       const { startOffset, writeOffset, sealed } = reply
       return { startOffset, writeOffset, sealed }
     },

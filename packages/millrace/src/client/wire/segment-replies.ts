@@ -1,4 +1,4 @@
-/** Turns the replies with which a store refuses a request into errors. */
+/** Converts a segment store's failure replies to errors. */
 import { parseCodedMessage } from '../../protocol/wire/coded-message.ts'
 import { SegmentError } from './segment-calls.ts'
 import type { Reply } from './store-connection.ts'
@@ -9,20 +9,20 @@ type Failures = {
 
 const FAILURES: Failures = {
   'no-such-segment': (_, segment) =>
-    new SegmentError('no-such-segment', segment, `There is no segment ${segment}`),
+    new SegmentError('no-such-segment', segment, `Segment ${segment} does not exist`),
   'segment-is-sealed': (_, segment) => new SegmentError('sealed', segment, `${segment} is sealed`),
   'segment-is-truncated': ({ startOffset }, segment) =>
     new SegmentError('truncated', segment, `${segment} starts at ${startOffset}`, { startOffset }),
   'table-key-bad-version': (_, segment) =>
-    new SegmentError('bad-key-version', segment, `A key of ${segment} has another version`),
+    new SegmentError('bad-key-version', segment, `Version conflict on a key of ${segment}`),
   'table-key-does-not-exist': (_, segment) =>
     new SegmentError('no-such-key', segment, `A key of ${segment} does not exist`),
   'table-segment-not-empty': (_, segment) =>
     new SegmentError('not-empty', segment, `${segment} is not empty`),
   'operation-unsupported': ({ operationName }, segment) =>
-    new SegmentError('unsupported', segment, `The store of ${segment} cannot do this: ${operationName}`),
+    new SegmentError('unsupported', segment, `Unsupported operation on ${segment}: ${operationName}`),
   'auth-token-check-failed': ({ serverStackTrace: reason }, segment) =>
-    new SegmentError('unauthorized', segment, `The store of ${segment} refuses this client: ${reason}`),
+    new SegmentError('unauthorized', segment, `Permission denied: ${reason} (segment ${segment})`),
   'error-message': ({ message, errorCode }, segment) => messageFailure(message, errorCode, segment),
 }
 
@@ -31,7 +31,7 @@ export function failureOf(reply: Reply, segment: string): SegmentError {
   // Each function gets replies of its own kind, but the compiler cannot see that in a lookup.
   const failure = FAILURES[reply.kind] as ((reply: Reply, segment: string) => SegmentError) | undefined
   if (failure !== undefined) return failure(reply, segment)
-  return new SegmentError('internal', segment, `The store of ${segment} answered with ${reply.kind}`)
+  return new SegmentError('internal', segment, `Unexpected reply for ${segment}: ${reply.kind}`)
 }
 
 function messageFailure(message: string, errorCode: number, segment: string): SegmentError {

@@ -1,9 +1,9 @@
 /**
- * One connection to a segment store. Requests and replies are matched by request id, so any number of calls, writers and readers
- * can share it.
+ * One connection to a segment store. Replies are matched by request id, so any number of calls, writers and readers can
+ * share it.
  *
- * A connection keeps the process alive only while one of them waits for a reply. It breaks if the store does not answer a keep-alive: a
- * firewall, for example, may have forgotten the connection, and a new one works.
+ * The connection keeps the process alive only while a reply is pending. It is closed if the store stops answering
+ * keep-alives: a firewall may have dropped it, in which case a new one works.
  */
 import { assert } from '../../base/assert.ts'
 import { ByteBudget } from '../../base/byte-budget.ts'
@@ -30,31 +30,32 @@ import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import type { Wait } from './segment-calls.ts'
 import { TOKEN_ENDED, type Tokens } from './tokens.ts'
 
-/** For connecting and the store's hello together, unless the caller has more time. */
+/** The default timeout for connecting and receiving the store's hello. */
 const CONNECT_MS_MAX = 5000
 const KEEP_ALIVE_MS = 5000
 /**
- * The store returns keep-alives at once, or sends its own while it takes nothing from the connection. After so many intervals without a sign
- * of life the connection is given up. One interval would not do: when a process was busy or suspended, timers come before what has arrived.
+ * The connection times out after this many silent intervals. The store echoes keep-alives immediately, and sends its
+ * own while it is not reading. One interval is too few: after a busy or suspended period, timers fire before I/O is
+ * processed.
  */
 const SILENT_INTERVALS_MAX = 2
 /**
- * The system may have taken all of a large event, and send it for minutes over a slow link. Pravega's own stores say nothing meanwhile. So there is an interval more for each
- * part of this size.
+ * The timeout grows by one interval per this many bytes of a large write. The kernel can buffer a whole event and take
+ * minutes to send it over a slow link, and Pravega's stores are silent meanwhile.
  */
 const INTERVAL_BYTES_MIN = 512 * 1024
 /**
- * A link may be slower than that, and every connection would be given up while the same event is on its way. So after one on which the store has
- * returned no keep-alive at all, the next gives such parts this many times the intervals.
+ * On an even slower link, every connection would time out on the same event. So after a connection without any
+ * keep-alive response, the next one multiplies the extra intervals by this factor.
  */
 const PATIENCE_GROWTH = 4
 const PATIENCE_MAX = 8
-/** More than this is no delay of the link: the process was stopped, or much was on its way. */
+/** A longer round trip is not link latency: the process was suspended, or much data was queued. */
 const LATENCY_MS_MAX = 30_000
 
-/** Bytes of requests without a reply. Further requests are held back. */
+/** The limit on bytes of unanswered requests. Further requests wait. */
 const PENDING_BYTES_MAX = 32 * 1024 * 1024
-/** With more bulk that has not left this process, the rest waits. */
+/** The connection is congested while more bulk data than this is unsent. */
 const BULK_BYTES_MAX = 1024 * 1024
 
 type WithoutId<M> = M extends { readonly requestId: string } ? Omit<M, 'requestId'> : never
@@ -77,9 +78,9 @@ export interface Listener {
 
 export interface ConnectionOptions {
   readonly keepAliveMs?: number | undefined
-  /** What requests show to the store. Absent: nothing. */
+  /** Delegation tokens to attach to requests, if any. */
   readonly tokens?: Tokens | undefined
-  /** How many times the usual intervals a large piece gets. */
+  /** Multiplies the extra timeout that large writes get. */
   readonly patience?: number | undefined
 }
 
@@ -96,14 +97,14 @@ export async function connectStore(
   const patience = new AbortController()
   const timer = host.clock.setTimer(
     connectMs,
-    () => patience.abort(new NetworkError('unreachable', `${showAddress(address)} does not answer`)),
+    () => patience.abort(new NetworkError('unreachable', `Timed out connecting to ${showAddress(address)}`)),
     { weak: true },
   )
   try {
     const signals = [signal, patience.signal]
     const connecting = host.network.connect(address, { signal: patience.signal })
     const connection = await orAborted(connecting, ...signals).catch((error: unknown) => {
-      // An attempt would keep the process alive for minutes. What is connected by now must be closed here.
+      // A pending connect would keep the process alive for minutes. Close it if it succeeds late.
       patience.abort(error)
       connecting.then((late) => late.destroy()).catch(() => undefined)
       throw error
@@ -120,11 +121,11 @@ export async function connectStore(
 }
 
 /**
- * A keep-alive without an answer. It follows what was written before it, such as large events. On a slow link these may take minutes, and the
- * connection is not silent as long as they move. What was written later does not count: the system takes some of it even if nobody is there.
+ * An unanswered keep-alive. It queues behind earlier writes, which can take minutes on a slow link, so their progress
+ * counts as a sign of life. Later writes do not count: the kernel buffers some even if the peer is gone.
  */
 interface Unanswered {
-  /** So many bytes leave this process before the keep-alive. */
+  /** The number of bytes that are sent before the keep-alive. */
   readonly bytesBefore: number
   /** How many of them had left at the end of the last interval. */
   sentBytes: number
@@ -147,9 +148,9 @@ export class StoreConnection {
   readonly #pendingBytes: ByteBudget = new ByteBudget({ bytesMax: PENDING_BYTES_MAX })
   readonly #onClosed = new Set<(reason: NetworkError) => void>()
   #bulkBytes = 0
-  /** Called when the connection is no longer congested, with the bytes that each had to send. The one that has waited longest comes first. */
+  /** Senders waiting for congestion to clear, with their byte counts, oldest first. */
   readonly #sendWaiters = new Map<() => void, number>()
-  /** How much more was sent by those with the least to send than by those who had waited longest. */
+  /** Bytes sent for the smallest waiters, minus bytes sent for the oldest. */
   #leadBytes = 0
   readonly #hello: Deferred<void> = deferred()
   readonly #startedMs: number
@@ -157,19 +158,19 @@ export class StoreConnection {
   /** Calls of `ref` without an `unref`. */
   #refs = 0
   #closed: NetworkError | undefined
-  /** Set by the store's hello: until then, whoever connects has a limit of their own. */
+  /** Starts with the store's hello. Until then, the connect timeout applies. */
   #keepAliveTimer: Timer | undefined
   /** Undefined if the store has sent anything since the last keep-alive. */
   #unanswered: Unanswered | undefined
   /** The largest piece that was written since the last keep-alive. */
   #largestBytes = 0
-  /** The largest one before it, until the store returns it. Other replies do not tell that a piece has arrived. */
+  /** The largest piece before the last keep-alive, until that is echoed. Other replies do not prove its arrival. */
   #largestBefore = 0
-  /** Since when the store has owed the return of a keep-alive. */
+  /** When the outstanding keep-alive was sent. */
   #owedSinceMs: number | undefined
   /** How long the store took to say hello, or to return the last keep-alive that followed nothing large. */
   #latencyMs = 0
-  /** Whether it has ever returned one. */
+  /** Whether the store has ever echoed a keep-alive. */
   #hasReturned = false
   #patience: number
 
@@ -255,7 +256,7 @@ export class StoreConnection {
     return this.#send(requestId, frame, listener) ? requestId : undefined
   }
 
-  /** Lets the store begin with the requests of this turn while this process is busy with something else. It costs a system call. */
+  /** Sends buffered requests now, so that the store can work while this process is busy. It costs a system call. */
   flush(): void {
     this.#connection.flush?.()
   }
@@ -274,8 +275,8 @@ export class StoreConnection {
   }
 
   /**
-   * Whether much bulk has not left this process yet. Whoever has more of it should wait for its turn, since others share the connection. What
-   * need not wait does not count: there may always be some of it, and bulk would never get its turn.
+   * Whether bulk senders should wait in `whenWritable`. Small writes do not count, because a steady flow of them would
+   * starve bulk senders.
    */
   get congested(): boolean {
     return this.#bulkBytes > BULK_BYTES_MAX
@@ -292,9 +293,9 @@ export class StoreConnection {
   }
 
   /**
-   * Calls back once, when the connection has room and it is the caller's turn to send so many bytes. Never if it closes first. Half of the room is
-   * for those with the least to send, who would else wait for many large events. The other half is for those who have waited longest, so that
-   * large events get their turn however many others are always busy.
+   * Calls back once, when the caller may send. It never calls back if the connection closes first. Half of the
+   * bandwidth goes to the smallest waiters, so that they do not queue behind large events. The other half goes to the
+   * oldest, so that large events do not starve.
    */
   whenWritable(bytes: number, callback: () => void): void {
     if (!this.#sendWaiters.has(callback)) this.#sendWaiters.set(callback, bytes)
@@ -351,7 +352,7 @@ export class StoreConnection {
       this.#sendWaiters.delete(next)
       const bytesBefore = this.#bulkBytes
       next()
-      // Not what it had to send when it began to wait: there may be much more by now.
+      // Count what was actually sent. It can be much more than when the sender began to wait.
       const bytes = this.#bulkBytes - bytesBefore
       this.#leadBytes += isForLeast ? bytes : -bytes
     }
@@ -386,24 +387,24 @@ export class StoreConnection {
     if (message.kind === 'hello') this.#greet(message)
     else if (message.kind === 'keep-alive') this.#keepAliveReturned()
     else if (message.kind === 'auth-token-check-failed' && this.#tokens?.renewAfter(message) === true)
-      this.#askAgain(message)
+      this.#retryWithNewToken(message)
     // Replies to aborted requests have no listener any more.
     else if ('requestId' in message) this.#listeners.get(message.requestId)?.reply(message)
   }
 
-  /** Has the request repeated with a new token. Others on this connection do not wait for that, unless theirs have ended, too. */
-  #askAgain({ requestId, errorCode }: Message<'auth-token-check-failed'>): void {
+  /** Has the request retried with a new token. Other requests are unaffected, unless the token has expired. */
+  #retryWithNewToken({ requestId, errorCode }: Message<'auth-token-check-failed'>): void {
     if (errorCode === TOKEN_ENDED) return this.close()
     const listener = this.#listeners.get(requestId)
     this.#listeners.delete(requestId)
-    listener?.closed(new NetworkError('closed', `${this.#name} refused an old token`))
+    listener?.closed(new NetworkError('closed', `${this.#name} rejected a stale token`))
   }
 
   #greet({ lowVersion, highVersion }: Message<'hello'>): void {
     if (lowVersion > WIRE_VERSION || highVersion < WIRE_VERSION_OLDEST) {
       const error = new IncompatibleStoreError(
-        `${this.#name} speaks versions ${lowVersion} to ${highVersion} of the segment store's protocol, ` +
-          `this client ${WIRE_VERSION_OLDEST} to ${WIRE_VERSION}`,
+        `${this.#name} supports wire protocol versions ${lowVersion} to ${highVersion}, but ` +
+          `this client supports ${WIRE_VERSION_OLDEST} to ${WIRE_VERSION}`,
       )
       this.#hello.reject(error)
       this.close()
@@ -460,21 +461,21 @@ export class StoreConnection {
       last.sentBytes = sentBytes
       last.intervalsLeft = this.#silentIntervalsMax
       last.silentIntervals = 0
-    } else if (--last.intervalsLeft === 0) return this.#giveUp()
-    else if (++last.silentIntervals >= SILENT_INTERVALS_MAX) void this.#giveUpUnheard(last)
+    } else if (--last.intervalsLeft === 0) return this.#timeOut()
+    else if (++last.silentIntervals >= SILENT_INTERVALS_MAX) void this.#timeOutIfUnreachable(last)
     this.#keepAliveTimer = this.#keepAliveSoon()
   }
 
-  /** A large event is on its way, but the system may know that nothing of it arrives. */
-  async #giveUpUnheard(unanswered: Unanswered): Promise<void> {
-    if ((await this.#connection.isUnheard()) && this.#unanswered === unanswered) this.#giveUp()
+  /** Times out early during a large write if the kernel reports that the peer acknowledges nothing. */
+  async #timeOutIfUnreachable(unanswered: Unanswered): Promise<void> {
+    if ((await this.#connection.isUnheard()) && this.#unanswered === unanswered) this.#timeOut()
   }
 
-  #giveUp(): void {
+  #timeOut(): void {
     if (this.closed) return
-    const error = new NetworkError('closed', `${this.#name} does not answer any more`)
+    const error = new NetworkError('closed', `${this.#name} stopped responding`)
     this.#patience = this.#hasReturned ? 1 : Math.min(this.#patience * PATIENCE_GROWTH, PATIENCE_MAX)
-    // The server takes an end for that of this process (controller/group/reader-watch.ts).
+    // Reset the connection: the server takes a clean close for this process's exit (controller/group/reader-watch.ts).
     this.#connection.destroy(error, { breaks: true })
     this.#end(error)
   }
@@ -484,7 +485,7 @@ export class StoreConnection {
     this.#closed =
       cause instanceof NetworkError && cause.code === 'closed'
         ? cause
-        : new NetworkError('closed', `The connection to ${this.#name} broke`, { cause })
+        : new NetworkError('closed', `The connection to ${this.#name} was lost`, { cause })
     this.#keepAliveTimer?.cancel()
     this.#hello.reject(this.#closed)
     const listeners = [...this.#listeners.values()]

@@ -1,8 +1,8 @@
 /**
- * Holds one connection to each store, opened when it is first needed and again after it broke. Calls, appends and each reader
- * have pools of their own, so that none of them waits for the bytes of another.
+ * Holds one connection per store, opened on demand and reopened after a failure. Calls, appends and each reader have
+ * separate pools, to avoid head-of-line blocking.
  *
- * The pool waits between attempts to connect, so its users can call `connect` again at once when a connection breaks.
+ * The pool backs off between attempts, so callers can call `connect` again immediately after a failure.
  */
 import { type Address, type Host, NetworkError, showAddress } from '../../base/host.ts'
 import { Backoff, orAborted, throwIfAborted } from '../../base/waiting.ts'
@@ -14,8 +14,8 @@ import type { Tokens } from './tokens.ts'
 /** A connection that breaks sooner counts as a failed attempt. */
 const STABLE_MS = 1000
 /**
- * On a slow link that others fill, too, bytes may be on their way for several seconds, and encryption takes more of them to and fro. So beside the
- * usual attempts there is one with more time. Nobody waits for it, since the segments of a dead store soon have another one.
+ * The timeout of one extra, background connection attempt. On a slow, saturated link a handshake can take many seconds,
+ * especially with TLS. Callers do not wait for it, because a dead store's segments soon move elsewhere.
  */
 const PATIENT_MS = 30_000
 
@@ -25,7 +25,7 @@ interface PooledStore {
   readonly backoff: Backoff
   /** The last attempt failed, or its connection broke soon. */
   failed: boolean
-  /** An attempt with more time is under way. */
+  /** The long-timeout attempt is in progress. */
   isPatient: boolean
 }
 
@@ -38,7 +38,9 @@ export class StorePool {
   readonly #stores = new Map<string, PooledStore>()
   readonly #closing: AbortController = new AbortController()
 
-  /** `keepAliveMs` is how often a connection that is quiet is tried. After three times as long without an answer it is given up. */
+  /**
+   * `keepAliveMs` is the keep-alive interval. A connection times out after three times that long without a response.
+   */
   constructor(host: Host, options: ConnectionOptions & { readonly report?: Report } = {}) {
     this.#host = host
     this.tokens = options.tokens

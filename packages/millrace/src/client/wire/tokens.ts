@@ -1,6 +1,6 @@
 /**
- * The tokens that clients with credentials show to segment stores, one for each stream. The controller gives them out. A store closes the connection, or says that a
- * token has ended, some minutes later: then the client connects again, and asks for new ones.
+ * Caches the delegation tokens that an authenticated client presents to segment stores, one per stream. The controller
+ * issues them. When one expires, the store closes the connection or says so, and the client reconnects with new tokens.
  */
 import type { Clock } from '../../base/host.ts'
 import { LruCache } from '../../base/lru.ts'
@@ -9,22 +9,25 @@ import { ControllerError, type ControllerService } from '../../protocol/controll
 import { segmentsOf } from '../../protocol/access/rights.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 
-/** A new connection does not begin with a token that is older. Stores take them for ten minutes at least, unless the client has shown something that ends before. */
+/**
+ * An older token is renewed before use on a new connection. Tokens last at least ten minutes, unless the client's own
+ * credentials expire sooner.
+ */
 const YOUNG_MS = 5 * 60_000
 
-/** A store that refuses a token which is as new as this will refuse the next one as well. */
+/** If the store rejects a token this fresh, renewing it will not help. */
 const NEW_MS = 10_000
 
 const KNOWN_MAX = 10_000
 
-/** The code of a refusal because the token has ended. */
+/** The error code for an expired token. */
 export const TOKEN_ENDED = 1
 
 interface Known {
   readonly token: Promise<string>
   readonly askedMs: number
   text: string
-  /** A new one has to be asked for. Until it is there, other connections show this one, and hear that it has ended. */
+  /** The token needs renewal. Until then, other connections keep presenting it and are told that it has expired. */
   isOver: boolean
 }
 
@@ -55,13 +58,13 @@ export class Tokens {
     }
   }
 
-  /** The token that a request shows. */
+  /** The token for a request. */
   of(request: object): string {
     const [segment = ''] = segmentsOf(request as AnyMessage)
     return this.#known.peek(streamOf(segment))?.text ?? ''
   }
 
-  /** Whether a client whose token was refused should ask again, with a new one. */
+  /** Whether a rejected request should be retried with a new token. */
   renewAfter({ errorCode }: Message<'auth-token-check-failed'>): boolean {
     const nowMs = this.#clock.monotonicMs()
     let isOld = errorCode === TOKEN_ENDED
@@ -70,7 +73,10 @@ export class Tokens {
     return isOld
   }
 
-  /** Without a purpose, Millrace gives out a token for all that the client may do, but Pravega only to those who may write. */
+  /**
+   * Without an access operation, Millrace issues a token for all the client's permissions. Pravega requires write
+   * access.
+   */
   async #ask(name: string): Promise<string> {
     const [scope = '', stream = ''] = name.split('/')
     const ask = async (accessOperation?: StreamInfo['accessOperation']): Promise<string> => {

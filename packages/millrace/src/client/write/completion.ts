@@ -1,6 +1,6 @@
 /**
- * Tells a caller when its events are durable. Many events share one completion, so an event needs no promise of its own. A
- * promise is made only when a caller waits; without one, a failure cannot become an unhandled rejection.
+ * Tells a caller when its events are durable. Many events share one completion, which avoids a promise per event. A
+ * promise is created only when a caller waits, so an unobserved failure is never an unhandled rejection.
  */
 import { assert } from '../../base/assert.ts'
 
@@ -37,7 +37,7 @@ export class Completion {
     this.#settle(events)
   }
 
-  /** An event was added once more, by another queue. */
+  /** Settles an event that moved to another queue, which has counted it again. */
   markMoved(): void {
     this.#settle(1)
   }

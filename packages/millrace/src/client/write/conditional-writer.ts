@@ -1,10 +1,9 @@
 /**
- * Appends events to a segment, each only if the segment ends at an expected offset. Processes that share a state in a stream
- * write this way, so that a change is stored only if its author has read all earlier ones.
+ * Conditional appends: each succeeds only if the segment ends at the expected offset. Processes that share state
+ * through a stream write this way, so a change is stored only if its author has read all earlier ones.
  *
- * When a connection breaks, the event may or may not have been stored. Setting up the writer again tells: the store returns the
- * number of the writer's last stored event, which does not include appends whose condition failed (pravega.md 15). So the outcome
- * is always known.
+ * The outcome is known even after a broken connection. A new setup returns the number of the writer's last stored
+ * event, which excludes appends whose condition failed (pravega.md 15).
  */
 import { assert } from '../../base/assert.ts'
 import { type Host, NetworkError } from '../../base/host.ts'
@@ -13,7 +12,7 @@ import { type ConnectionParts, connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { Reply, StoreConnection } from '../wire/store-connection.ts'
 
-/** An offset that is always the expected one (pravega.md 84). */
+/** An expected offset that matches any segment length (pravega.md 84). */
 export const ANYWHERE = -1
 
 interface Append {
@@ -22,7 +21,9 @@ interface Append {
   readonly expectedOffset: number
 }
 
-/** Who writes, as the store remembers it for weeks. Writers of different segments can be the same one, and so can those that follow each other. */
+/**
+ * A writer identity, which the store remembers for weeks. It can be shared across segments and by successive writers.
+ */
 export interface Author {
   readonly writerId: string
   lastEventNumber: number
@@ -38,7 +39,7 @@ export class ConditionalWriter {
   readonly #author: Author
   /** The connection on which this writer is set up. */
   #setUpOn: StoreConnection | undefined
-  /** The last connection on which it was set up, also after a refusal, and how many there were. */
+  /** The last connection on which it was set up, kept after a rejection, and its sequence number. */
   #current: { readonly connection: StoreConnection; readonly number: number } | undefined
   #busy = false
   #onLost: (() => void) | undefined
@@ -50,12 +51,12 @@ export class ConditionalWriter {
     this.#author = author
   }
 
-  /** A number for the connection on which this writer has written; undefined if that has closed. */
+  /** Identifies the connection on which this writer last wrote. Undefined once that has closed. */
   get connectionNumber(): number | undefined {
     return this.#current?.connection.closed === false ? this.#current.number : undefined
   }
 
-  /** Called when the store can no longer hear this writer, because its connection broke. As long as it is set, the connection keeps the writer. */
+  /** Called when the writer's connection breaks. While it is set, the connection holds a reference to the writer. */
   set onLost(callback: (() => void) | undefined) {
     this.#onLost = callback
     this.#listen()

@@ -8,14 +8,18 @@ import type { EventForm } from '../read/events.ts'
 import type { Encoded } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
+/** Options for writing one event. */
 export interface WriteOptions {
-  /** Only for streams with `key: null`, whose values have no keys of their own. Events of one key stay in order. */
+  /**
+   * The routing key. Events with the same key stay in order. It is allowed only on streams opened with `key: null`, and
+   * is not stored, so readers see `event.key` as undefined.
+   */
   readonly key?: string | undefined
 }
 
 interface PushOptions extends Wait, WriteOptions {
-  /** Whether the call waits for room although it cannot give up: it has more events to push. */
-  readonly waitsForDiskSpace?: boolean
+  /** Whether to apply backpressure even without a signal, because the call has more events to push. */
+  readonly waitsForCapacity?: boolean
 }
 
 export class EventPusher<T> {
@@ -37,8 +41,8 @@ export class EventPusher<T> {
   }
 
   /**
-   * Like `push`, but returns a promise if it has to wait for its turn. The value may change meanwhile. It is not pushed any more once another
-   * event of the completion has failed.
+   * Like `push`, but returns a promise if the event must wait for capacity. The value is encoded immediately, so the
+   * caller can modify it. A waiting event is dropped if another event of the completion fails.
    */
   pushInOrder(
     sink: EventSink,
@@ -50,15 +54,18 @@ export class EventPusher<T> {
     return waiting && sink.enqueue([waiting], options.signal)
   }
 
-  /** Like `pushInTurn` for each value, without waiting in between. If one is not valid, it rejects when those before it are pushed. */
+  /**
+   * Like `pushInOrder` for each value, without waiting in between. An invalid value rejects after earlier ones are
+   * pushed.
+   */
   async pushAllInOrder(
     sink: EventSink,
     values: Iterable<T>,
     { signal }: Wait,
     completion: Completion,
   ): Promise<void> {
-    // Events take more memory while they wait than in their queues, so a call that finds room has it for all.
-    const options = { waitsForDiskSpace: isSignal(signal) && sink.capacity !== undefined }
+    // A waiting event takes more memory than a queued one, so a call that finds capacity pushes all its events.
+    const options = { waitsForCapacity: isSignal(signal) && sink.capacity !== undefined }
     const all: WaitingEvent[] = []
     try {
       for (const value of values) {
@@ -81,7 +88,7 @@ export class EventPusher<T> {
       put(sink, encoded, hash, completion)
       return undefined
     }
-    // A codec may use its memory again.
+    // Copy, because a codec may reuse its buffer.
     const kept = typeof encoded === 'string' ? encoded : Buffer.from(encoded)
     const push = (): void => {
       if (completion.error === undefined) put(sink, kept, hash, completion)
@@ -100,23 +107,22 @@ export class EventPusher<T> {
     if (keyOf === null)
       return given === undefined ? this.#keylessHash() : this.#hashes.of(checkedKey(given, stream))
     if (given !== undefined)
-      throw invalidArgument(`Events of ${stream} have keys of their own, so a write cannot give another key`)
+      throw invalidArgument(
+        `Cannot pass \`key\` to a write: ${stream} has a key function. Open the stream with { key: null } instead`,
+      )
     let key: unknown
     try {
       key = keyOf(value)
     } catch (error) {
-      throw invalidArgument(
-        `The option \`key\` for ${stream} has failed for a value: ${String(error)}`,
-        error,
-      )
+      throw invalidArgument(`The key function of ${stream} threw: ${String(error)}`, error)
     }
     return this.#hashes.of(checkedKey(key, stream))
   }
 }
 
 /**
- * Whether `writeAll` takes all values during the call. The program has them in memory anyway, and may go on to change them, or to write later
- * ones. Other iterables may be endless.
+ * Whether `writeAll` consumes all values during the call. A collection is in memory anyway, and the caller may modify
+ * it or write later values next. Other iterables can be infinite.
  */
 export function isCollection(values: Iterable<unknown>): boolean {
   return Array.isArray(values) || values instanceof Set
@@ -130,6 +136,6 @@ function put(sink: EventSink, encoded: Encoded, hash: number, completion: Comple
 function checkedKey(key: unknown, stream: string): string {
   if (typeof key === 'string') return key
   throw invalidArgument(
-    `A key must be a string, not ${key === null ? 'null' : typeof key}: see the option \`key\` for ${stream}`,
+    `A routing key must be a string, not ${key === null ? 'null' : typeof key}. Check the \`key\` option for ${stream}`,
   )
 }

@@ -22,8 +22,8 @@ const BATCH_BYTES_MAX = 512 * 1024
 
 const SLAB_BYTES_MIN = 16 * 1024
 const SLAB_BYTES_MAX = 1024 * 1024
-/** A slab takes further batches only while it is at most so many times as large as what is in the queue. */
-const SLAB_FRACTION_MAX = 4
+/** A slab takes further batches only while it is at most this many times the size of the queue. */
+const SLAB_EXCESS_MAX = 4
 const RING_LENGTH_MIN = 64
 /** Longer rings shrink when they are this many times as long as they have to be. */
 const RING_LENGTH_KEPT = 1024
@@ -211,16 +211,16 @@ export class EventQueue {
     return EVENT_HEADER_BYTES + length
   }
 
-  /** The batch that the next event goes into, with room for this many bytes at its end. */
+  /** The batch for the next event, with this many bytes free at its end. */
   #batchFor(bytes: number): Batch {
     const index = this.#batches.length - 1
     const last = this.#batches[index]
     const fits = last !== undefined && last.end + bytes <= last.slab.bytes.length
     if (fits && index >= this.#sent && sizeOf(last) + bytes <= BATCH_BYTES_MAX) return last
-    // Slabs are about as large as what is in the queue: a stream may have a thousand segments with a few events each. In the slab of a large
-    // event, the small ones after it would keep all of it until the queue runs empty, which may never happen.
+    // Size slabs by the queue, because a stream can have a thousand segments with a few events each. Small events must
+    // not share a large event's slab: they would pin it until the queue empties, which may never happen.
     const queued = this.#bytes + bytes
-    const isShared = fits && last.slab.bytes.length <= Math.max(SLAB_BYTES_MIN, SLAB_FRACTION_MAX * queued)
+    const isShared = fits && last.slab.bytes.length <= Math.max(SLAB_BYTES_MIN, SLAB_EXCESS_MAX * queued)
     const slab = isShared
       ? last.slab.pin()
       : this.#slabs.take(Math.max(bytes, SLAB_BYTES_MIN, Math.min(queued, SLAB_BYTES_MAX)))

@@ -1,4 +1,4 @@
-/** Puts encoded events into the queues of their segments, and tells producers when too many bytes are not durable yet. */
+/** Routes encoded events to per-segment queues, and applies backpressure when too many bytes are not yet durable. */
 import { assert } from '../../base/assert.ts'
 import { type Deferred, deferred } from '../../base/deferred.ts'
 import { isSignal, untilAborted } from '../../base/waiting.ts'
@@ -7,15 +7,15 @@ import type { Completion } from './completion.ts'
 import type { EventQueue } from './event-queue.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
-/** Producers that wait may go on when no more than this share of `bytesMax` is in use. */
+/** Waiting producers resume when usage falls to this fraction of `bytesMax`. */
 const RESUME_FRACTION = 0.75
-/** A queue with fewer bytes takes more, however much is in the others: their stores may not answer. */
+/** A queue below this size always accepts events, so that an unresponsive store cannot block the other segments. */
 const QUEUE_BYTES_MIN = 64 * 1024
 
 export interface EventSinkOptions {
-  /** Above this many bytes that are not durable, producers are asked to wait, but not forced to. */
+  /** Advisory backpressure starts above this many bytes that are not yet durable. */
   readonly bytesMax: number
-  /** Finds the queue for a key by its hash, and sees to it that what is pushed there will be sent. */
+  /** Returns the queue for a key hash, and schedules it to be sent. */
   readonly queueOf: (hash: number) => EventQueue
   /** Fails every event that is not durable. Called once. */
   readonly onClose: (error: Error) => void
@@ -34,7 +34,7 @@ interface Waiter extends WaitingEvent {
 
 export class EventSink {
   readonly #options: EventSinkOptions
-  /** In the order of their calls, for each queue. The queue that was served last comes last. */
+  /** FIFO per queue. The most recently served queue comes last. */
   readonly #waiters = new Map<EventQueue, Set<Waiter>>()
   /** `#admit` will be called. */
   #admitsSoon = false
@@ -55,29 +55,27 @@ export class EventSink {
     return this.#closed
   }
 
-  /** Whether nothing is on its way or waits. */
+  /** Whether no event is pending or waiting. */
   get idle(): boolean {
     return this.#bytes === 0 && this.#waiters.size === 0
   }
 
   /**
-   * Whether a call has to push with `inTurn`. What was pushed stays until it is durable. So calls that give up after some time would fill the
-   * memory while no store answers, as would calls with many events. One that cannot give up takes less memory as an event than while it waits.
+   * Whether an event must go through `enqueue`. A pushed event cannot be withdrawn, so during an outage, calls that
+   * time out would fill memory, as would calls with many events. Calls without a signal skip the wait, because a queued
+   * event takes less memory than a waiting call.
    */
   mustWait(
     hash: number,
-    { signal, waitsForDiskSpace = isSignal(signal) }: Wait & { waitsForDiskSpace?: boolean },
+    { signal, waitsForCapacity = isSignal(signal) }: Wait & { waitsForCapacity?: boolean },
   ): boolean {
-    // Nearly always, and this is asked for every event.
-    if (this.#waiters.size === 0 && (!waitsForDiskSpace || this.#bytes <= this.#options.bytesMax))
-      return false
+    // Fast path: this runs for every event.
+    if (this.#waiters.size === 0 && (!waitsForCapacity || this.#bytes <= this.#options.bytesMax)) return false
     const queue = this.#queueOf(hash)
-    return (
-      this.#waiters.has(queue) || (waitsForDiskSpace && !this.#hasCapacity(queue, this.#options.bytesMax))
-    )
+    return this.#waiters.has(queue) || (waitsForCapacity && !this.#hasCapacity(queue, this.#options.bytesMax))
   }
 
-  /** Pushes each event when there is room, after those that wait already for the same queue. */
+  /** Pushes each event when there is capacity, after earlier waiters for the same queue. */
   enqueue(events: readonly WaitingEvent[], signal: AbortSignal | undefined): Promise<void> {
     return untilAborted(
       (resolve, reject) => {
@@ -105,7 +103,7 @@ export class EventSink {
     )
   }
 
-  /** Those that wait for this queue now wait for the ones that have taken its place. */
+  /** Moves the waiters of a replaced queue to its successors. */
   replaced(queue: EventQueue): void {
     const waiters = this.#waiters.get(queue)
     if (waiters === undefined) return
@@ -117,7 +115,7 @@ export class EventSink {
     this.#admitSoon()
   }
 
-  /** Undefined while there is room; otherwise resolves when there is room again. Never rejects. */
+  /** Undefined while there is capacity. Otherwise resolves when there is capacity again, and never rejects. */
   get capacity(): Promise<void> | undefined {
     if (this.#bytes <= this.#options.bytesMax) return undefined
     this.#capacity ??= deferred()
@@ -164,7 +162,7 @@ export class EventSink {
     return this.#bytes <= bytesMax || queue.bytes < QUEUE_BYTES_MIN
   }
 
-  /** Not at once, since the owner may be about to replace the queues. */
+  /** Deferred, because the owner may be about to replace the queues. */
   #admitSoon(): void {
     if (this.#admitsSoon) return
     this.#admitsSoon = true

@@ -1,11 +1,11 @@
 /**
- * The hashes of routing keys. In most streams keys repeat, and looking a hash up takes much less time than computing it. Where they do
- * not, it pauses.
+ * A cache of routing key hashes. Keys usually repeat, and a lookup is much cheaper than hashing. The cache is bypassed
+ * for a while when its hit rate is low.
  */
 import { routingKeyHash } from '../../protocol/hash.ts'
 
 const KEYS_MAX = 4096
-/** So many keys are only computed once the remembered ones were hardly asked for again. */
+/** How many keys bypass the cache after a period with few hits. */
 const PAUSE_KEYS = 64 * KEYS_MAX
 
 export class KeyHashes {
@@ -36,7 +36,7 @@ export class KeyHashes {
   }
 }
 
-/** A key may be a part of a large text, which would stay in memory with it. */
+/** V8 may store a key as a slice of a large string, which the cache would then keep alive. */
 function ownCopy(key: string): string {
   const copy = Buffer.from(key, 'latin1').toString('latin1')
   return copy === key ? copy : Buffer.from(key, 'utf16le').toString('utf16le')

@@ -1,12 +1,12 @@
 /**
- * Appends events to one segment, each exactly once and in order. Events that are pushed in one turn of the event loop, or while
- * earlier ones are in flight, are sent together.
+ * Appends events to one segment, exactly once and in order. Events pushed in the same event-loop iteration, or while
+ * earlier ones are in flight, are batched.
  *
- * The writer works in sessions. A session begins with a setup on a connection: the store answers with the number of the last
- * event that it has from this writer, so everything up to there is durable and the rest is sent again, in order. A session ends:
- * - when the connection breaks. The next session begins.
- * - when the segment takes no more events. The owner moves the events that are not durable to the segment's successors.
- * - when the store rejects an append for another reason. The events in the queue fail; the store has acknowledged all that it
+ * Each session starts with a setup, to which the store responds with this writer's last stored event number. Everything
+ * up to it is durable, and the rest is resent in order. A session ends when:
+ * - the connection breaks. A new session starts.
+ * - the segment is sealed or deleted. The owner moves pending events to its successors.
+ * - the store rejects an append for another reason. Queued events fail. The store acknowledges everything that it
  *   stored before it sends a rejection.
  */
 import { assert } from '../../base/assert.ts'
@@ -27,7 +27,7 @@ import type { StorePool } from '../wire/store-pool.ts'
 const WINDOW_BYTES = 8 * 1024 * 1024
 /** With this many batches in flight, a small one waits and grows. */
 const SMALL_BATCHES_MAX = 3
-/** A batch of at most this size does not wait for its turn if it is the only one of its segment. */
+/** A batch up to this size bypasses congestion control if its segment has nothing else in flight. */
 const PROMPT_BYTES_MAX = 64 * 1024
 
 export interface SegmentWriterParts {
@@ -35,17 +35,17 @@ export interface SegmentWriterParts {
   readonly locations: Locations
   readonly pool: StorePool
   readonly slabs: SlabPool
-  /** Absent: to the store, this is a writer like no other. */
+  /** If absent, the writer gets a random id. */
   readonly source?: Source | undefined
 }
 
 /**
- * Writers of a segment that have the same source follow each other, and are one writer to the store, which remembers each for weeks. They never use
- * an event number twice: the store may still get an event that an earlier one has given up.
+ * An identity shared by successive writers of a segment, so that the store, which remembers each writer for weeks, sees
+ * only one. They never reuse an event number, because an abandoned event can still reach the store.
  */
 export interface Source {
   readonly name: string
-  /** The next event number that no writer has used which has ended. May be shared by several sources. */
+  /** The first event number that no finished writer has used. Several sources can share it. */
   readonly numbers: { next: number }
 }
 
@@ -53,11 +53,14 @@ export interface SegmentWriterOwner {
   /** Events have become durable; `bytes` is their size, headers included. */
   onDurable(bytes: number): void
   /**
-   * The segment takes no more events. The owner moves those that are in the queue, and those still to come. `isInDoubt`: the segment is gone, and nobody
-   * knows whether it had some of them.
+   * The segment accepts no more events, so the owner moves queued and future ones. `isOutcomeUnknown` means that the
+   * segment was deleted, and may have stored some of them.
    */
   onEnded(writer: SegmentWriter, outcome: { readonly isOutcomeUnknown: boolean }): void
-  /** The events in the queue will not be sent any more. The owner fails them. `isInDoubt`: an earlier session has sent some, and got no answer. */
+  /**
+   * The queued events will not be sent, so the owner fails them. `isOutcomeUnknown` means that an earlier session sent
+   * some without getting a response.
+   */
   onFailed(writer: SegmentWriter, error: Error, outcome: { readonly isOutcomeUnknown: boolean }): void
 }
 
@@ -71,10 +74,10 @@ export class SegmentWriter {
   readonly #owner: SegmentWriterOwner
   readonly #writerId: string
   readonly #backoff: Backoff
-  /** `#run` is under way. */
+  /** `#run` is in progress. */
   #running = false
   #ended = false
-  /** The queue will be looked at when this turn of the event loop ends. */
+  /** A send is scheduled for the end of this event-loop iteration. */
   #awake = false
   #session: Session | undefined
   /** Whether the store has said, in this attempt, which events it has. */
@@ -96,7 +99,7 @@ export class SegmentWriter {
     return this.#ended
   }
 
-  /** Call this when events were pushed into the queue: they are sent when this turn of the event loop ends. */
+  /** Call after pushing events. They are sent at the end of this event-loop iteration. */
   wake(): void {
     if (this.#awake || this.#ended) return
     this.#awake = true
@@ -120,7 +123,7 @@ export class SegmentWriter {
     if (source !== undefined) source.numbers.next = Math.max(source.numbers.next, this.queue.nextNumber)
   }
 
-  /** Begins one session after the other, as long as the queue has events. */
+  /** Runs sessions for as long as the queue has events. */
   async #run(): Promise<void> {
     this.#running = true
     try {
@@ -230,7 +233,7 @@ class Session {
       const inFlight = queue.batchesInFlight
       if (inFlight >= SMALL_BATCHES_MAX && next.growing && next.bytes < BATCH_BYTES_FULL) return
       if (inFlight > 0 && (!this.#proven || queue.bytesInFlight + next.bytes > WINDOW_BYTES)) return
-      // On a slow link a few events of one segment would else wait until all that others have is sent.
+      // Small batches go first. On a slow link they would otherwise wait behind other segments' bulk data.
       const isBulk = inFlight > 0 || next.bytes > PROMPT_BYTES_MAX
       if (isBulk && connection.congested) return connection.whenWritable(next.bytes, this.#onWritable)
       this.#send(isBulk)
@@ -271,8 +274,8 @@ class Session {
 
   #onMissing(remark: string): void {
     // Before the setup is answered, what is in flight was sent by an earlier session.
-    const hasLostAnswers = this.#state === 'setup' && this.#parts.queue.batchesInFlight > 0
-    this.end(hasLostAnswers && remark !== NEVER_APPENDED ? 'unknown-outcome' : 'ended')
+    const hasLostResponses = this.#state === 'setup' && this.#parts.queue.batchesInFlight > 0
+    this.end(hasLostResponses && remark !== NEVER_APPENDED ? 'unknown-outcome' : 'ended')
   }
 
   #onSetup(lastEventNumber: Long): void {
@@ -281,8 +284,8 @@ class Session {
       if (typeof lastEventNumber === 'bigint' || lastEventNumber >= queue.nextNumber) return this.#distrust()
       this.#acknowledge(lastEventNumber)
     }
-    // The first batch travels alone, and a short writer, as that of a transaction, would wait for a second sync. Before the
-    // rewind, so that batches which the last session had in flight are not copied.
+    // The first batch is sent alone, so merge the batches, or a short-lived writer such as a transaction would wait for
+    // a second fsync. Do it before the rewind, so that batches already in flight are not copied.
     queue.join()
     queue.rewind()
     this.#state = 'open'

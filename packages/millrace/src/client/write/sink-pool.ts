@@ -1,6 +1,6 @@
 /**
- * The sinks that `stream.write` uses, shared by all handles of a stream. A sink for each handle would be simpler, but segment stores
- * remember each writer of a segment for weeks or for ever.
+ * The sinks behind `stream.write`, shared by all handles of a stream. A sink per handle would be simpler, but segment
+ * stores remember every writer for weeks or forever.
  */
 import type { Random } from '../../base/host.ts'
 import type { EventSink } from './event-sink.ts'
@@ -11,7 +11,7 @@ const SINKS_MAX = 1000
 
 export class SinkPool {
   readonly #id: string
-  /** Those of `takeSource` that nobody uses now, and how many there are. */
+  /** Sources from `takeSource` that are free for reuse. */
   readonly #free: Source[] = []
   #sources = 0
   readonly #numbers = { next: 0 }
@@ -22,7 +22,7 @@ export class SinkPool {
     this.#id = random.bytes(16).toString('hex')
   }
 
-  /** The sink of this name; made if there is none. Its writers get `source`, and are known to the stores if it was closed and is made again. */
+  /** Returns the sink with this name, creating it if needed. A recreated sink keeps its writer identity. */
   get(name: string, make: (source: Source) => EventSink): EventSink {
     let sink = this.#sinks.get(name)
     if (sink === undefined) {
@@ -33,12 +33,15 @@ export class SinkPool {
     return sink
   }
 
-  /** For a sink that is not shared. A program may open a writer for each request, one after the other: then all of them are one to the stores. */
+  /**
+   * A source for an unshared sink. Sources are reused, so opening a writer per request does not create a new identity
+   * each time.
+   */
   takeSource(): Source {
     return this.#free.pop() ?? this.#source(`${++this.#sources}`)
   }
 
-  /** Its sink is closed. */
+  /** Call after its sink has closed. */
   releaseSource(source: Source): void {
     this.#free.push(source)
   }

@@ -1,13 +1,13 @@
 /**
- * Memory that events are encoded into. Slabs come in few sizes and are used again, so a steady stream of events allocates none.
- * Each batch that is not durable pins its slab, and so does a connection that still sends from it. Without pins, the slab returns
+ * Buffers into which events are encoded. Slabs come in a few sizes and are reused, so steady writing allocates nothing.
+ * A slab is pinned by each pending batch, and by a connection that is still sending from it. Once unpinned, it returns
  * to the pool.
  */
 import { assert } from '../../base/assert.ts'
 
 const KIB = 1024
 const MIB = 1024 * KIB
-/** The large ones have room for an event of one to eight MiB and its header. */
+/** The large sizes fit an event of 1 to 8 MiB plus its header. */
 const SIZES: readonly number[] = [
   16 * KIB,
   64 * KIB,
@@ -51,7 +51,7 @@ export class SlabPool {
     return this.#pinnedBytes
   }
 
-  /** A slab of at least `bytes`, pinned once. Above the largest size it is made to measure and not used again. */
+  /** A slab of at least `bytes`, pinned once. Above the largest size, it is allocated exactly and not reused. */
   take(bytes: number): Slab {
     const index = SIZES.findIndex((size) => size >= bytes)
     const free = this.#free[index]?.pop()
@@ -73,7 +73,7 @@ export class SlabPool {
     if (this.#pinnedBytes === 0) this.#shrink()
   }
 
-  /** Drops the largest slabs first, since they are soon made again. */
+  /** Drops the largest slabs first, because they are cheap to reallocate. */
   #shrink(): void {
     for (const free of this.#free.toReversed())
       while (this.#freeBytes > IDLE_BYTES_MAX && free.length > 0) this.#freeBytes -= free.pop()!.bytes.length

@@ -250,7 +250,7 @@ test(
     await create(1)
     await write('a', 'stored')
     controller.scale('shop/orders', [0n], [0.5])
-    await rejects(write('a', 'first'), failsWith('internal', /do not have all keys/))
+    await rejects(write('a', 'first'), failsWith('internal', /do not cover all keys/))
     const second = rejects(write('a', 'second'), failsWith('closed'))
     sink.close()
     await second
@@ -299,7 +299,7 @@ test(
     await create(1)
     await write('a', 'first')
     world.network.block('store', 'client')
-    const doubted = rejects(write('a', 'doubted'), failsWith('unknown-outcome', /has been deleted since/))
+    const doubted = rejects(write('a', 'doubted'), failsWith('unknown-outcome', /has since been deleted/))
     await world.sleep(100)
     deepStrictEqual(events(0n), ['first', 'doubted'])
     controller.scale('shop/orders', [0n], [1])

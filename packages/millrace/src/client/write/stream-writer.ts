@@ -1,10 +1,9 @@
 /**
- * Sends the events of one stream to its segments: the hash of an event's key chooses the segment, and events of one segment keep
- * the order in which they were pushed.
+ * Routes a stream's events to its segments by key hash. Events for one segment keep their push order.
  *
- * When a segment ends, the segments that take events by then take over only the keys that were routed to it. Any other key stays
- * with its own segment until that one is seen to end; moving it earlier could put new events ahead of old ones. Until the new
- * segments are known, events for the ended one wait in its queue, after those that it did not take.
+ * When a segment ends, only the keys routed to it move to the currently open segments. Any other key stays with its
+ * segment until that one is seen to end, because moving it earlier could reorder its events. Until the new segments are
+ * known, events wait in the ended segment's queue, after the rejected ones.
  */
 import { firstIndexWhere } from '../../base/binary-search.ts'
 import { CoalescedRuns } from '../../base/queues.ts'
@@ -28,14 +27,14 @@ import type { Segment, StreamMetadata } from '../metadata/metadata.ts'
 export interface StreamWriterOptions {
   /** See `EventSinkOptions`. */
   readonly bytesMax: number
-  /** Makes a call. If the stream does not exist, it may create the stream and make the call again. */
+  /** Runs a call. If the stream is missing, it may create the stream and retry. */
   orCreate<R>(call: () => Promise<R>): Promise<R>
   onClosed?(): void
 }
 
 interface SegmentRoute extends KeyRange {
   readonly segment: Segment
-  /** Made for the first event: there may be thousands of segments and of writers. */
+  /** Created lazily, because there can be thousands of segments and writers. */
   writer: SegmentWriter | undefined
 }
 
@@ -47,7 +46,7 @@ export class StreamWriter {
   /** Sorted by key; empty until the segments are known. */
   #routes: readonly SegmentRoute[] = []
   readonly #writers = new Map<bigint, SegmentWriter>()
-  /** The segments that take events, as the controller knows them. */
+  /** The open segments, according to the controller. */
   readonly #segments: CoalescedRuns<readonly Segment[]>
   /** Writers whose segments have ended, while the controller is asked which segments come next. */
   readonly #replacing = new Set<SegmentWriter>()
@@ -138,15 +137,15 @@ export class StreamWriter {
   }
 
   /**
-   * A segment in a damaged container cannot tell that the stream has scaled away from it, or was deleted and perhaps created again. The
-   * controller can.
+   * A corrupt container cannot report that the stream has scaled away from a segment, or was deleted. Ask the
+   * controller instead.
    */
   async #leaveCorrupt(writer: SegmentWriter, segment: Segment): Promise<void> {
     const isLeft = await this.#metadata.isLeft(segment.id, { signal: this.#closing }).catch(
-      // After any other failure the next event that the segment refuses makes another attempt.
+      // After any other failure, the segment's next rejected event triggers a retry.
       (error: unknown) => isMillraceError(error) && error.code === 'stream-not-found',
     )
-    // The container may be whole by now, and have stored what is in flight. Then it also tells that the segment has ended.
+    // The container may be repaired by now, and may have stored the events in flight. It then reports the end itself.
     if (!isLeft || this.sink.closed || writer.ended || writer.queue.batchesInFlight > 0) return
     writer.close()
     await this.#replace(writer, segment)
@@ -157,7 +156,7 @@ export class StreamWriter {
     try {
       const segments = await this.#segmentsAfter(segment)
       if (this.sink.closed) return
-      // Only what has its keys is looked at: thousands of segments may end at once.
+      // Touch only the routes in its key range, because thousands of segments can end at once.
       const routes = this.#routes
       const { first, end } = indexRangeOf(segment, routes)
       const replaced = routes
@@ -174,8 +173,8 @@ export class StreamWriter {
   }
 
   /**
-   * Waits until the stream has other segments in place of this one, and returns those that take its events now. Between them and this one
-   * there may have been others: a writer that followed them one by one would never catch up with a stream that scales again and again.
+   * Waits until the segment has been replaced, and returns the open segments for its keys. Intermediate successors are
+   * skipped: a writer that followed each one would never catch up with a stream that keeps scaling.
    */
   async #segmentsAfter(ended: Segment): Promise<readonly Segment[]> {
     const backoff = new Backoff(this.#parts.host)
@@ -194,7 +193,7 @@ export class StreamWriter {
     const routes = segments.slice(first, end).map((segment) => routeTo(segment, route))
     if (routes.at(-1)?.high === route.high) return routes
     const names = segments.map(({ name }) => name).join(', ')
-    throw new MillraceError('internal', `${names} do not have all keys of their predecessors`, {
+    throw new MillraceError('internal', `${names} do not cover all keys of their predecessors`, {
       stream: this.#metadata.stream,
     })
   }
@@ -210,7 +209,7 @@ export class StreamWriter {
   }
 }
 
-/** For those keys of the range that the segment has. */
+/** A route for the intersection of the range and the segment's keys. */
 function routeTo(segment: Segment, { low, high }: KeyRange): SegmentRoute {
   return {
     low: Math.max(segment.low, low),
@@ -220,7 +219,7 @@ function routeTo(segment: Segment, { low, high }: KeyRange): SegmentRoute {
   }
 }
 
-/** Where those are that have keys of the range. They are sorted by key, and do not overlap. */
+/** The index range of the entries that overlap `range`. Entries are sorted by key and disjoint. */
 function indexRangeOf(
   range: KeyRange,
   sorted: readonly KeyRange[],

@@ -9,13 +9,29 @@ import type { Closeable } from '../store-context.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
 /**
- * `flush` and `close` tell whether the pushed events have become durable. Once an event has failed, every later push and flush
- * rejects, so that a program cannot go on as if nothing were missing. `close` rejects unless a flush has reported the failure.
+ * A buffered writer for high throughput, returned by `stream.writer()`. Events are durable only once `flush()` or
+ * `close()` resolves.
+ *
+ * After an event fails to be stored, every later `push` and `flush` rejects, so a gap cannot go unnoticed. Create a new
+ * writer to continue. `close()` flushes, and rejects with the failure unless a flush has already reported it.
  */
 export interface Writer<T> extends Closeable {
-  /** Returns a promise when too many bytes are not durable yet. Await it before the next push: it resolves when there is room. */
+  /**
+   * Queues an event. Returns `undefined`, or a promise if the writer is over its `bytesMax`. Await the result to
+   * respect backpressure; it does not mean that the event is durable.
+   *
+   * After an earlier failure, or once the writer is closed, it returns a rejected promise.
+   *
+   * @throws `invalid-value`, `encode`, `event-too-large` or `invalid-argument`, synchronously. The event is not queued,
+   *   and the writer stays usable.
+   */
   push(value: T, options?: WriteOptions): undefined | Promise<void>
-  /** Resolves when every event pushed before is durable. */
+  /**
+   * Resolves once every event pushed so far is durable.
+   *
+   * @throws The error of the first failed event, such as `stream-sealed`, `disk-full` or `unknown-outcome`.
+   * @throws `closed` if the writer is closed.
+   */
   flush(options?: Wait): Promise<void>
 }
 
@@ -29,14 +45,14 @@ export interface EventWriterParts<T> {
 
 export class EventWriter<T> implements Writer<T> {
   readonly #parts: EventWriterParts<T>
-  /** The first one. Known at once, so that no event is pushed after one that has failed. */
+  /** The first failure. It is set immediately, so that no event is pushed after a failed one. */
   #failure: Error | undefined
   readonly #onFailed = (error: Error): void => {
     this.#failure ??= error
   }
   /** Covers the events pushed since the last flush. */
   #pushed: Completion = new Completion(this.#onFailed)
-  /** The last flush. It waits for the one before, not for each: there may be thousands while no server answers. */
+  /** The last flush. Each flush chains only to the previous one, because thousands can pile up during an outage. */
   #flushed: Promise<void> = Promise.resolve()
   /** `flush` has already reported the failure. */
   #reported = false
@@ -47,7 +63,7 @@ export class EventWriter<T> implements Writer<T> {
   }
 
   push(value: T, options?: WriteOptions): undefined | Promise<void> {
-    // Closing the writer tells it, too, to a program that does not await each push.
+    // Make `close` reject too, for callers that do not await each push.
     if (this.#closed !== undefined) return (this.#closed = quietly(storeClosed()))
     if (this.#failure !== undefined) return quietly(this.#failure)
     if (options !== undefined && options.key === undefined) checkOptions('push()', options, { key: true })

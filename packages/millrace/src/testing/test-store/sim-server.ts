@@ -145,7 +145,7 @@ export class SimServer {
 
   /** Stops a server whose store has failed, and rejects the pending calls. */
   #fail(cause: Error): void {
-    const message = `The store has failed and has to be opened again: ${cause.message}`
+    const message = `The store has failed and must be reopened: ${cause.message}`
     this.#failed = true
     this.#gate.shut(new MillraceError('unavailable', message, { cause }))
     this.#losePower()

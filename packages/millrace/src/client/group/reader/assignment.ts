@@ -10,8 +10,8 @@ export type AssignmentEnd =
   /** The group is configured to stop at this offset. */
   | { readonly kind: 'at-group-end' }
   /**
-   * The segment has been read to its end. `following` is undefined until the controller has answered; `asked` is the group's last jump before the
-   * question.
+   * The segment was read to its end. `following` is undefined until the controller responds. `asked` is the group's
+   * last jump before that lookup.
    */
   | { readonly kind: 'ended'; readonly following: Following | undefined; readonly asked?: Jump }
 
@@ -30,7 +30,7 @@ export class Assignment implements Claim {
 
   readonly #onLateAck: () => void
 
-  /** `onVainAck` is called when events are acknowledged after the segment was lost. */
+  /** `onLateAck` is called when events are acknowledged after the segment was lost. */
   constructor(segment: string, offset: number, onLateAck: () => void = () => undefined) {
     this.#onLateAck = onLateAck
     this.segment = segment

@@ -1,6 +1,6 @@
 /**
- * How readers divide the segments of their group: which unassigned ones a reader acquires, and which of its own it releases. Each
- * reader decides alone, so they take turns: the reader with the fewest segments acquires first, the one with the most releases
+ * Rebalancing: which unassigned segments a reader acquires, and which of its own it releases. There is no coordinator,
+ * so readers act in time slots. The one with the fewest segments acquires first, and the one with the most releases
  * first.
  */
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
@@ -8,11 +8,11 @@ import type { Assignment } from './assignment.ts'
 import type { Member } from './member.ts'
 import { isMarked } from './reader-id.ts'
 
-/** How long a turn takes, as in Java, whose readers look at the state only every few seconds. */
-const TURN_MS = 1000
-/** In a group without Java's readers: ours see each change at once. */
-const SHORT_TURN_MS = 100
-/** A reader that has released segments acquires none for so many refreshes, which gives the others time to notice them. */
+/** The length of a slot, as in Java, whose readers poll the state only every few seconds. */
+const SLOT_MS = 1000
+/** The slot length without Java readers. Millrace readers see each change immediately. */
+const SHORT_SLOT_MS = 100
+/** After a release, a reader acquires nothing for this many refresh intervals, so that others can take the segments. */
 const OFFER_REFRESHES = 3
 
 export interface SegmentPosition {
@@ -28,31 +28,31 @@ interface Release {
 }
 
 /**
- * A reader releases segments when it has at least two more than another reader, unless enough unassigned ones are left for that
- * reader. Java weighs segments by how far behind their readers are, which its readers report only once they have read something:
- * in a quiet group segments wander from reader to reader. Counting gives the same result when all readers have something to read.
+ * A reader releases segments when it has at least two more than another reader, unless enough unassigned ones remain
+ * for that reader. Java instead weighs segments by lag, which its readers report only after their first read, so
+ * segments keep moving in an idle group. Counting gives the same result when all readers are busy.
  */
 export function toRelease(state: GroupState, member: Member): Release {
   const { reader, assignments, nowMs, timers } = member
   const counts = countsOf(state)
-  // Other readers may read on where this one was asked to stop.
+  // Release segments that reached this reader's `until`, because other readers may continue past it.
   const done = counts.size > 1 ? [...assignments.values()].filter(({ end }) => end?.kind === 'at-cut') : []
   const least = Math.min(...counts.values())
   if (assignments.size <= least + Math.max(1, state.unassigned.size))
     return { released: done, releaseMs: undefined }
-  const turn = 1 + rankOf(reader, counts)
+  const slot = 1 + rankOf(reader, counts)
   const { backoff, readers } = member.ignored
   const hasNewReader = state.readers.some((other) => !readers.includes(other))
-  const turnMs = nowMs + turnMsOf(state) * turn * (hasNewReader ? 1 : backoff)
-  const releaseMs = Math.min(timers.releaseMs ?? Number.POSITIVE_INFINITY, turnMs)
+  const slotMs = nowMs + slotMsOf(state) * slot * (hasNewReader ? 1 : backoff)
+  const releaseMs = Math.min(timers.releaseMs ?? Number.POSITIVE_INFINITY, slotMs)
   if (nowMs < releaseMs) return { released: done, releaseMs }
-  const spare = [...assignments.values()].filter(
+  const idle = [...assignments.values()].filter(
     (assignment) => !member.delivering.has(assignment) && assignment.end === undefined,
   )
   const fair = Math.ceil(state.segmentCount / state.readers.length)
   const count = Math.max(1, assignments.size - fair)
   const offeredUntilMs = nowMs + OFFER_REFRESHES * Number(state.config.groupRefreshTimeMs)
-  return { released: [...done, ...spare.slice(-count)], releaseMs: undefined, offeredUntilMs }
+  return { released: [...done, ...idle.slice(-count)], releaseMs: undefined, offeredUntilMs }
 }
 
 interface Acquisition {
@@ -67,11 +67,11 @@ export function toAcquire(state: GroupState, member: Member): Acquisition {
   const counts = countsOf(state)
   const readers = counts.size
   const rank = rankOf(reader, counts)
-  const acquireMs = timers.acquireMs ?? nowMs + turnMsOf(state) * (readers - rank - 1)
+  const acquireMs = timers.acquireMs ?? nowMs + slotMsOf(state) * (readers - rank - 1)
   if (nowMs < acquireMs) return { acquired: [], acquireMs }
   const acquired = available.slice(0, fairShareOf(state, { owned: assignments.size, readers }))
   const isMore = acquired.length < available.length
-  return { acquired, acquireMs: isMore ? nowMs + turnMsOf(state) * (readers - rank) : undefined }
+  return { acquired, acquireMs: isMore ? nowMs + slotMsOf(state) * (readers - rank) : undefined }
 }
 
 /** Unassigned segments that have something for this reader. */
@@ -82,7 +82,7 @@ export function availableTo({ unassigned }: GroupState, { bounds }: Member): rea
     : positions.filter(({ segment, offset }) => bounds.isBefore(segment, offset))
 }
 
-/** How many unassigned segments a reader acquires that owns `owned` already, as in Java. */
+/** How many unassigned segments a reader with `owned` segments acquires, as in Java. */
 export function fairShareOf(
   state: GroupState,
   { owned, readers }: { owned: number; readers: number },
@@ -93,8 +93,8 @@ export function fairShareOf(
   return Math.max(equal, fair, 1)
 }
 
-function turnMsOf({ readers }: GroupState): number {
-  return readers.every(isMarked) ? SHORT_TURN_MS : TURN_MS
+function slotMsOf({ readers }: GroupState): number {
+  return readers.every(isMarked) ? SHORT_SLOT_MS : SLOT_MS
 }
 
 /** How many segments each reader owns. */

@@ -1,4 +1,4 @@
-/** Makes the updates that complete segments, and give the group what follows them. */
+/** Builds the updates that complete finished segments and add their successors to the group. */
 import { type KeyRange, shareKeys } from '../../../protocol/key-range.ts'
 import {
   parseSegmentName,
@@ -13,8 +13,8 @@ import type { Following, FollowingSegment } from './following.ts'
 import type { Assignment } from './assignment.ts'
 
 /**
- * Completes those that have ended; after a scale of the whole stream there may be thousands. A jump makes other answers outdated, so it is written only
- * together with those to the same epoch. The rest is left for the next round.
+ * Completes finished segments, of which there can be thousands after a scale. A jump invalidates other successor
+ * lookups, so it is batched only with jumps to the same epoch. The rest wait for the next round.
  */
 export function complete(
   state: GroupState,
@@ -33,20 +33,20 @@ function answerOf({ end }: Assignment): Following | undefined {
   return end?.kind === 'ended' ? end.following : undefined
 }
 
-/** The epoch to which the group jumps after it, if it does. */
+/** The epoch to which the group jumps after this segment, if any. */
 function targetOf(assignment: Assignment): bigint | undefined {
   const following = answerOf(assignment)
   return following?.kind === 'successors' ? undefined : following?.first.id
 }
 
-/** For updates that are written together: each knows what those before it add. */
+/** Builds one batch of updates, in which each accounts for the segments that earlier ones added. */
 class Completions {
   readonly #state: GroupState
   readonly #reader: string
-  /** The segments that the group has, with their keys: also those that wait for others, and those that these updates add or complete. */
+  /** The group's segments and their key ranges, including waiting ones and those that this batch adds or completes. */
   readonly #present = new Map<string, KeyRange | undefined>()
   readonly #completed = new Set<string>()
-  /** Segments that the group gets when it has read what comes before them, each with one that waits for it. */
+  /** Predecessors that the group does not have yet, each mapped to a segment that waits for it. */
   readonly #awaited = new Map<bigint, string>()
 
   constructor(state: GroupState, reader: string) {
@@ -62,7 +62,7 @@ class Completions {
   add(assignment: Assignment): GroupUpdate {
     const { segment } = assignment
     const following = answerOf(assignment)
-    // First, since no segment of a jump may wait for it.
+    // Mark it first, so that no target of a jump waits for it.
     this.#completed.add(segment)
     const isLast = this.#state.endSegments.has(segment) || following === undefined
     const next = isLast ? [] : this.#after(segment, following)
@@ -77,7 +77,7 @@ class Completions {
     const { kind, first } = following
     const next = kind === 'replaced' ? this.#inNewStream(segment, first) : this.#inFirstKnown(segment, first)
     if (next.length > 0) return next
-    // Other readers must see the jump all the same. To name a segment that still waits for this one changes nothing else.
+    // Other readers must still see the jump. Naming a segment that already waits for this one has no other effect.
     const id = segmentIdOfName(segment)
     const waiting = first.segments.find(({ name }) => this.#state.future.get(name)?.has(id))
     return waiting === undefined ? [] : [asFollowing(waiting)]
@@ -85,7 +85,7 @@ class Completions {
 
   /** The new stream waits for all segments of the old one. */
   #inNewStream(segment: string, first: FirstKnown): readonly FollowingSegment[] {
-    // Those of the new stream have greater numbers. It may have forgotten some that an earlier jump has led to.
+    // Segments of the new stream have higher numbers. It may have forgotten some that an earlier jump led to.
     const least = first.segments.reduce(
       (number, { id }) => Math.min(number, splitSegmentId(id).number),
       Infinity,
@@ -99,8 +99,8 @@ class Completions {
   }
 
   /**
-   * The group has begun no segment that comes after this one and has some of its keys. Each waits for all forgotten ones with its keys: when such a
-   * one is completed, it would else be added again.
+   * The group has not started any later segment that shares keys with this one. Each new segment waits for all
+   * forgotten segments with its keys. Otherwise, completing one of those would add it again.
    */
   #inFirstKnown(segment: string, { segments, isForgotten }: FirstKnown): readonly FollowingSegment[] {
     const lost = this.#addLost(segment, isForgotten)
@@ -116,8 +116,8 @@ class Completions {
   }
 
   /**
-   * Nobody finds out any more what came after a segment that is lost. So the group gets those that others wait for, and its readers pass them. Their
-   * keys are not known: they stand for those of the segment that waits.
+   * The successors of a lost segment are unknown, so awaited predecessors could never be reached. Add them directly,
+   * for readers to skip. Each borrows the key range of the segment that waits for it.
    */
   #addLost(completed: string, isLost: (id: bigint) => boolean): readonly FollowingSegment[] {
     const { scope, stream } = parseSegmentName(completed)
@@ -132,7 +132,10 @@ class Completions {
     )
   }
 
-  /** Returns those that are new. Each names all segments that it waits for: if thousands that have ended repeated that, the update could be too large. */
+  /**
+   * Returns only the segments that are new. Each lists all its predecessors, so repeating it for thousands of finished
+   * segments could make the update too large.
+   */
   #addNew(segments: readonly FollowingSegment[]): readonly FollowingSegment[] {
     const added = segments.filter(({ segment }) => !this.#present.has(segment))
     for (const { segment, range } of added) this.#present.set(segment, range)

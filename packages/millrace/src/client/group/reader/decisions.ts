@@ -1,13 +1,13 @@
 /**
- * Decides what a reader does next, given the state of its group: join, acquire and release segments, complete those that have
- * ended, report for checkpoints, record positions, send heartbeats, remove dead readers, leave. Nothing here has side effects.
+ * Pure functions that decide a reader's next step from the group's state: join, acquire, release or complete segments,
+ * report for checkpoints, record positions, send heartbeats, remove dead readers, or leave.
  *
- * Java's readers may be in the same group and follow the same rules. In particular, a reader acquires and releases nothing while
- * a checkpoint waits for its report; otherwise a segment could be in two reports or in none. Readers of this client differ in two
+ * Java readers can share the group and follow the same rules. In particular, a reader acquires and releases nothing
+ * while a checkpoint awaits its report, or a segment could be in two reports or in none. Millrace readers differ in two
  * ways:
- * - Java's release segments only right after a checkpoint, when programs have stored their positions. Ours do so at any time, at
- *   the last acknowledged event, because the group remembers that position.
- * - Ours record the position of a segment that they keep by releasing and acquiring it in one write.
+ * - Java readers release segments only right after a checkpoint, when applications have stored their positions.
+ *   Millrace readers release at any time, at the last acknowledged event.
+ * - Millrace readers record the position of a segment that they keep by releasing and reacquiring it in one write.
  */
 import { isSilentCheckpoint } from '../../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, GroupState } from '../../../protocol/reader-group/group-state.ts'
@@ -75,8 +75,8 @@ export function decide(state: GroupState, member: Member): Proposal<ReaderDecisi
 }
 
 /**
- * Whether a reader that has joined is still in the group, and not another one with the same id. Their heartbeats differ, and the last
- * one stays in the state, whatever is compacted away. No reader writes it for another.
+ * Whether this reader is still in the group, as opposed to a successor with the same id. The last heartbeat acts as a
+ * fencing token: it differs between the two, survives compaction, and no reader writes it for another.
  */
 export function isMember(
   state: GroupState,
@@ -86,8 +86,8 @@ export function isMember(
 }
 
 /**
- * Records the acknowledged positions without waiting until that is due. Undefined while a checkpoint waits for the reader: it has to
- * report first, which records them as well.
+ * Records the acknowledged positions immediately. Undefined while a checkpoint awaits this reader, whose report must
+ * come first and records them too.
  */
 export function recordNow(
   state: GroupState,
@@ -152,9 +152,9 @@ function isFinished(state: GroupState, member: Member): boolean {
 }
 
 /**
- * Whether another reader owns something that this one was asked to read, and may not read it: it stops at a cut, which may come
- * earlier, or it may be dead. A program that was killed and started again finds its former reader in the group, and must not assume
- * that this reader is still at work.
+ * Whether this reader must wait for a segment that it needs and that its owner may never read, because the owner stops
+ * at an earlier cut or is dead. A restarted process finds its former reader in the group, and must not assume that it
+ * is still working.
  */
 function mayInherit(state: GroupState, bounds: ReadingBounds, { reader, isAlive }: Member): boolean {
   const hasWork = (other: string): boolean =>
@@ -267,10 +267,10 @@ function startCheckpoint(checkpoint: string): readonly GroupUpdate[] {
 }
 
 /**
- * Java's readers report the time since 1970 as their distance to the tail once they have read anything, and weigh segments by it.
- * In a group with both kinds of readers, ours must report the same. A millisecond more or less does not matter: ours report an odd
- * number if they stop at a cut, and a higher one each time, whatever the clock says, so that `isMember` tells readers with the same id
- * apart. Java's format of the state has no other place for this.
+ * Java readers report epoch time as their distance to the tail after their first read, and weigh segments by it, so
+ * Millrace readers must do the same. Java's state format has no spare field, so the value carries two more facts. It is
+ * odd if the reader stops at a cut. And it always increases, whatever the clock does, so that `isMember` can
+ * distinguish readers with the same id.
  */
 function heartbeat(
   state: GroupState,

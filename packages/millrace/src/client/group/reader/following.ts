@@ -11,13 +11,13 @@ export type Following =
   /** The segments that took over its keys; none if the stream was sealed. */
   | { readonly kind: 'successors'; readonly successors: readonly FollowingSegment[] }
   /**
-   * The stream was deleted and created again. The group goes on with the `first` known epoch of the new one, and passes what was truncated away: the
-   * head itself may be amid a merge, and moves while readers ask.
+   * The stream was deleted and recreated. The group continues at the new stream's `first` known epoch and skips what
+   * was truncated. The head is unsuitable: it can be a mid-merge cut, and moves between lookups.
    */
   | { readonly kind: 'replaced'; readonly first: FirstKnown }
   /**
-   * The segment was truncated away so long ago that the stream no longer knows what came next. The group finds its way from successor to successor as
-   * ever, but from the `first` known epoch on. That may lack segments which the group has come to.
+   * The segment was truncated so long ago that its successors are unknown. The group follows successors as usual,
+   * starting at the `first` known epoch. `first` may omit segments that the group has already reached.
    */
   | { readonly kind: 'forgotten'; readonly first: FirstKnown }
 
@@ -39,13 +39,13 @@ export async function followingOf(
   if (following === 'sealed') return { kind: 'successors', successors: [] }
   if (following === 'replaced') return { kind: 'replaced', first: await metadata.firstKnown(wait) }
   if (following === 'forgotten') {
-    // The keys of the segment tell more than what else the group is reading.
+    // The segment's key range is more precise than inferring it from the group's other segments.
     const hasKeys = group.state.rangeOf(segment) !== undefined
     const first = hasKeys
       ? metadata.firstKnown(wait)
       : unreadOfFirstKnown(metadata, group.state.readable().map(segmentIdOfName), wait)
     await Promise.allSettled([first])
-    // It may be of a stream that was created since the first answer.
+    // The epoch may belong to a stream that was recreated after the first lookup.
     const isSame = (await metadata.knownSuccessors(id, wait)) === 'forgotten'
     return isSame
       ? { kind: 'forgotten', first: await first }
@@ -60,14 +60,14 @@ export async function followingOf(
 }
 
 /**
- * Whether the group has jumped, since the controller was asked, to segments that this answer does not know. It may lead into what the group has jumped
- * over: the segments there would wait for ever for their predecessors, or lead a second time to those that follow.
+ * Whether the group has jumped, since this lookup began, to segments that the result does not know. A stale result can
+ * lead into the skipped range, whose segments would wait forever for predecessors or add successors twice.
  */
 export function isOutdated(following: Following, jumps: { asked: Jump; now: Jump }): boolean {
   if (jumps.asked === jumps.now) return false
   if (following.kind === 'successors') return true
   const known = new Map(following.first.segments.map((segment) => [segment.name, segment]))
-  // One that was forgotten since stands for other keys than its own.
+  // A segment that was forgotten since then has a borrowed key range.
   const isKnown = ({ segment, range }: Jump['to'][number]): boolean =>
     range !== undefined && known.get(segment)?.low === range.low && known.get(segment)?.high === range.high
   for (let jump = jumps.asked.next; jump?.to.every(isKnown) === true; jump = jump.next)

@@ -1,33 +1,34 @@
 /**
- * Detects readers that have died. A killed process cannot leave its group, so others remove its readers, and continue from their
- * recorded positions. Three of them see different things:
+ * Failure detection for readers. A killed process cannot leave its group, so others remove its readers and continue
+ * from their recorded positions. There are three detectors:
  *
- * - A process on the same machine sees whether the other one is gone, because the ids of readers say where they run (reader-id.ts). It
- *   removes them at once, also when it joins.
- * - Millrace's server sees whether the connection of a reader is open, and its machine answers (controller/group/reader-watch.ts).
- * - Pravega's server does neither, so all readers of this client watch each other. Each writes to the group's state at least every 2 s. One
- *   that has written nothing for 7 s is removed.
+ * - A process on the same machine sees that the other process has exited, because reader ids name their process
+ *   (reader-id.ts). It removes those readers immediately, including when it joins.
+ * - A Millrace server sees whether a reader's connection is open and its machine responds
+ *   (controller/group/reader-watch.ts).
+ * - A Pravega server does neither, so Millrace readers also watch each other. Each writes to the group's state at least
+ *   every 2 s, and is removed after 7 s of silence.
  *
- * A program that computes lets its reader write nothing. So a reader keeps its place for 5 minutes if its process is on the same machine and
- * lives, or if the server writes for it.
+ * A blocked event loop stops a reader's heartbeats. The reader stays a member for 5 minutes if its process is visibly
+ * alive on the same machine, or if the server sends heartbeats for it.
  *
- * Any update counts as a heartbeat. A reader with nothing else to write updates its distance to the tail, as Java's readers do
- * every few seconds. Readers never remove Java's, because these write only while their program reads.
+ * Any update counts as a heartbeat. A reader with nothing else to write updates its distance to the tail, as Java
+ * readers do every few seconds. Java readers are never removed, because they write only while their application reads.
  *
- * A pause of this process or of the server must not look like the death of all other readers. So this process takes the time from
- * its own monotonic clock when it reads an update, and the 7 s start again whenever it has not read the state for a while, or has lost its connection.
+ * A pause of this process or of the server must not look like the death of every other reader. So updates are timed on
+ * the local monotonic clock, and the 7 s restart after a gap in reading the state or a lost connection.
  *
- * A reader that is alone in its group sends no heartbeats. Once another reader of this client joins, or a program waits for a
- * checkpoint, it has 7 s to send the first, and notices within 3 s that it must.
+ * A lone reader sends no heartbeats. When another Millrace reader joins or a checkpoint starts, it notices within 3 s
+ * and has 7 s to send the first.
  *
- * A reader must write its heartbeats after it has read those of all others. If they are many and far away, it comes too late again and again.
- * So in a large group Millrace's server writes for all readers at once, every second. As long as it does, they write few themselves.
+ * Heartbeats are conditional appends, so in a large group with high latency they keep conflicting. There, a Millrace
+ * server writes one heartbeat for all readers every second, and the readers write few of their own.
  *
- * A reader must also know when others may have removed it. So it delivers events only during its lease, which lasts `LEASE_MS` from
- * its last heartbeat, also one that the server has written, or from when it last read the state while it was alone. The lease ends early if
- * the connection closes on which the reader last wrote, since the server may then take it for dead; it writes again at once. No two readers
- * deliver events of one segment at the same time, except for events that a program had already received. All times include those that the
- * machine slept.
+ * A reader delivers events only while it holds a lease. The lease lasts `LEASE_MS` from its last heartbeat, its own or
+ * the server's, or from its last read of the state while alone. It ends early if the connection of the last write
+ * closes, because the server may then declare the reader dead; the reader writes again immediately. So two readers
+ * never deliver one segment at the same time, apart from events that the application has already received. All times
+ * include machine sleep.
  */
 import { unreachable } from '../../../base/assert.ts'
 import type { Processes } from '../../../base/host.ts'
@@ -38,39 +39,39 @@ import { isMarked, runOf } from './reader-id.ts'
 
 /** How often a reader sends a heartbeat. */
 export const HEARTBEAT_MS = 2000
-/** The server writes heartbeats for all readers of a group that has more than so many. */
+/** The server sends heartbeats on behalf of groups with more readers than this. */
 export const SMALL_GROUP = 4
-/** How often a reader writes one itself then, for each reader of the group. So the group has no more of them, however large it is. */
+/** In such a group, a reader's own interval grows by this much per member, so the total rate stays constant. */
 const OWN_MS_PER_READER = HEARTBEAT_MS / SMALL_GROUP
 const OWN_MS_MAX = 60_000
-/** How often a reader looks for those of others. */
+/** How often a reader polls for the heartbeats of others. */
 export const WATCH_MS = 1000
-/** A reader without a heartbeat for this long is removed, so within 10 s of its death, as others may have seen its last one late. */
+/** The session timeout. A dead reader is removed within 10 s, because others may have seen its last heartbeat late. */
 export const SILENT_MS = 7000
 /**
- * So long a program may compute without letting its reader write, as long as its process is seen to live. A process that hangs, or has closed
- * the reader while the server did not answer, looks the same.
+ * How long a reader can be silent while its process is known to be alive, as with a blocked event loop. A hung process,
+ * or a reader that closed while the server was down, looks the same.
  */
 export const MUTE_MS_MAX = 300_000
 /**
- * After a missed heartbeat a reader waits for the next one before it delivers more. So a program may work for `SILENT_MS - LEASE_MS` on
- * one event without letting anything else run.
+ * After a missed heartbeat, a reader delivers nothing until the next one succeeds. So an application can safely block
+ * the event loop for `SILENT_MS - LEASE_MS` on one event.
  */
 export const LEASE_MS: number = 2 * HEARTBEAT_MS
-/** After a longer gap between two reads of the state, the time starts again. */
+/** A longer gap between two reads of the state restarts the session timeouts. */
 const GAP_MS_MAX = 3000
 
-/** What is known of a reader of this client. */
+/** Liveness evidence for one Millrace reader. */
 interface Signs {
   /** Since when heartbeats are expected of it. */
   expectedMs: number
   /** When the last update of its own was seen. */
   spokeMs: number
-  /** When any was seen, also one that the server has written for it. */
+  /** When any update was last seen, including one that the server wrote on its behalf. */
   seenMs: number
-  /** That one was written after this time. */
+  /** A lower bound on when that update was written. */
   afterMs: number
-  /** Its last heartbeat. The server repeats that; the reader itself never does. */
+  /** Its last heartbeat value. The server repeats the value, while the reader always changes it. */
   beat: Long | undefined
 }
 
@@ -146,12 +147,12 @@ export class Heartbeats {
           this.#expectOfLoneReader(state, undefined, nowMs)
         return
       case 'update-distance-to-tail':
-        return this.#note(update.reader, nowMs, state.distanceToTail.get(update.reader))
+        return this.#record(update.reader, nowMs, state.distanceToTail.get(update.reader))
       case 'release-segment':
       case 'acquire-segment':
       case 'complete-segment':
       case 'report-checkpoint':
-        return this.#note(update.reader, nowMs)
+        return this.#record(update.reader, nowMs)
       case 'clear-checkpoints-before':
       case 'remove-outstanding-checkpoints':
       case 'set-checkpoint-published':
@@ -162,7 +163,10 @@ export class Heartbeats {
     }
   }
 
-  /** Readers that are gone, or may be, since nothing has come from them for too long. One that nobody waits for is silent for good reason. */
+  /**
+   * Readers whose process has exited or whose session has timed out. A lone reader is exempt from the timeout unless a
+   * checkpoint awaits it.
+   */
   dead({ checkpoints }: Pick<GroupState, 'checkpoints'>): readonly string[] {
     return [...this.#readers].flatMap(([reader, { expectedMs, spokeMs, seenMs }]) => {
       const run = runOf(reader)
@@ -180,7 +184,7 @@ export class Heartbeats {
     return !isMarked(reader) || (this.#readers.get(reader)?.spokeMs ?? Number.NEGATIVE_INFINITY) >= sinceMs
   }
 
-  /** Nobody has reason to remove this reader for `SILENT_MS` from this time on. */
+  /** No detector removes this reader for silence within `SILENT_MS` of this time. */
   heardMs(reader: string): number {
     return this.#readers.get(reader)?.afterMs ?? Number.NEGATIVE_INFINITY
   }
@@ -192,7 +196,7 @@ export class Heartbeats {
     return seenMs > spokeMs ? Math.min(seenMs + HEARTBEAT_MS, spokeMs + ownMs) : Number.NEGATIVE_INFINITY
   }
 
-  #note(reader: string, nowMs: number, beat?: Long): void {
+  #record(reader: string, nowMs: number, beat?: Long): void {
     const signs = this.#readers.get(reader)
     if (signs === undefined) return
     signs.seenMs = nowMs

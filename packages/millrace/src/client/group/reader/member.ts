@@ -11,13 +11,13 @@ export interface Member {
   /** The last heartbeat that this reader has written; undefined while it has not joined. */
   readonly heartbeat: Long | undefined
   readonly assignments: ReadonlyMap<string, Assignment>
-  /** The segments whose events the program is processing: the reader cannot release them. */
+  /** The segments whose events the application is processing. The reader cannot release them. */
   readonly delivering: ReadonlySet<Assignment>
   readonly bounds: ReadingBounds | undefined
   readonly timers: Timers
-  /** Whether the connection is open on which the last heartbeat was written. */
+  /** Whether the connection that carried the last heartbeat is still open. */
   readonly isHeard: boolean
-  /** Other readers, which are to be removed. */
+  /** Other readers that are due for removal. */
   readonly dead: readonly string[]
   /** Whether another reader has written something itself since this one joined. */
   isAlive(reader: string): boolean
@@ -28,7 +28,7 @@ export interface Member {
   readonly checkpointId: string
 }
 
-/** What this reader released in vain: it had to acquire the segments again, because no other reader took them. */
+/** Back-off state for releases that no other reader took up, so that this reader had to reacquire the segments. */
 export interface IgnoredOffers {
   /** Multiplies the delay before the next release. */
   readonly backoff: number

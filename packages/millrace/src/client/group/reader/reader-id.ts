@@ -1,7 +1,8 @@
 /**
- * The ids of this client's readers in a group: the id that the program chose, a mark, and the name of the reader's run (`Processes`). The
- * mark tells them from Java's readers, which send no heartbeats. The name tells other processes on the same machine when the reader is gone.
- * No program can choose such an id, because neither this client nor Java's allows `@` in one.
+ * A Millrace reader's id in the group state consists of the application's id, a marker, and the name of the reader's
+ * run (`Processes`). The marker distinguishes it from Java readers, which send no heartbeats. The run name lets
+ * processes on the same machine detect its exit. User ids cannot collide with these, because neither client allows `@`
+ * in an id.
  */
 
 const MARK = '@millrace'
@@ -15,7 +16,7 @@ export function isMarked(reader: string): boolean {
   return reader.includes(MARK)
 }
 
-/** The id that the program chose. */
+/** The id that the application chose. */
 export function shownReader(reader: string): string {
   return split(reader).id
 }
@@ -25,7 +26,7 @@ export function runOf(reader: string): string | undefined {
   return split(reader).run
 }
 
-/** Whether programs chose the same id for both, so that the later one replaces the other. */
+/** Whether both have the same application id, so that the newer reader replaces the older. */
 export function isNamesake(reader: string, other: string): boolean {
   return isMarked(reader) === isMarked(other) && shownReader(reader) === shownReader(other)
 }

@@ -1,4 +1,4 @@
-/** Where a reader stops that was asked to read up to a cut. */
+/** Where a group reader with an `until` position stops. */
 import { parseSegmentName, segmentIdOf, segmentIdOfName, splitSegmentId } from '../../../protocol/names.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { partBetween, readersCut } from '../../read/segment-order.ts'
@@ -8,7 +8,7 @@ import type { Wait } from '../../wire/segment-calls.ts'
 export interface ReadingBounds {
   /** The offset at which the cut divides the segment; undefined if it does not. */
   limitOf(segment: string): number | undefined
-  /** Makes a segment that the cut divides end earlier, where its damaged container has nothing more of it. */
+  /** Lowers the limit in a segment to the end of its readable part, if its container is corrupt. */
   endAt(segment: string, offset: number): void
   /** Whether the segment has something to read between this offset and the cut. An offset of -1 is the end of the segment. */
   isBefore(segment: string, offset: number): boolean

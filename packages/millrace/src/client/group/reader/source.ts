@@ -1,11 +1,11 @@
 /**
- * A reader of a group. It delivers events of the segments that the group has assigned to it. A background loop keeps its part of
- * the group's state up to date, whether or not the program is waiting for an event.
+ * A group reader. It delivers events from its assigned segments. A background loop keeps its part of the group's state
+ * current, whether or not the application is waiting for an event.
  *
  * Invariants:
- * 1. `#holdings` are the segments that the state assigned to this reader when it last wrote to it.
- * 2. When the program asks for the next batch, it has acknowledged all events delivered before.
- * 3. A segment is not read from before its release is written until the outcome is known.
+ * 1. `#assignments` are the segments that the state assigned to this reader at its last write.
+ * 2. When the application asks for the next batch, it has acknowledged all earlier events.
+ * 3. A segment is not read between proposing its release and learning the outcome.
  * 4. Nothing is delivered while other readers may have removed this one.
  */
 import { ByteBudget } from '../../../base/byte-budget.ts'
@@ -41,9 +41,9 @@ const REFRESH_MS_MAX = 3000
 /** How long closing waits until the group has recorded the reader's positions. */
 const LEAVE_MS_MAX = 5000
 const RELEASE_BACKOFF_MAX = 1000
-/** How soon `commit` looks again whether it may record. */
+/** How soon `commit` retries when it cannot record positions yet. */
 const COMMIT_RETRY_MS = 10
-/** How soon to try again to write to the group's state when the volume of the store was full. */
+/** How soon to retry a write to the group's state after a full disk. */
 const FULL_RETRY_MS = 1000
 
 export interface GroupSourceParts {
@@ -51,11 +51,11 @@ export interface GroupSourceParts {
   readonly group: GroupSynchronizer
   /** The reader's id in the group's state. */
   readonly reader: string
-  /** Ends with the reader, which others then may remove. */
+  /** Ends with the reader, which lets others remove it. */
   readonly run: Run
   readonly bounds: ReadingBounds | undefined
   readonly skipCorrupt: boolean
-  /** For a program that has whole segments read elsewhere. */
+  /** Set for `group.segments()`, whose segments are read elsewhere. */
   readonly whole?: WholeSegments | undefined
   /** Called after each round of the background loop. `reported` says whether the reader has reported for a checkpoint. */
   afterRound(round: { readonly reported: boolean }): Promise<void>
@@ -64,7 +64,7 @@ export interface GroupSourceParts {
 }
 
 export function ackedTooLate(group: string): MillraceError {
-  const problem = `Events of ${group} were acknowledged after their segments went to other readers, or the reader was closed. They may be delivered again`
+  const problem = `Events of group ${group} were acknowledged after their segments were reassigned or the reader was closed. They may be redelivered`
   return new MillraceError('unavailable', problem, { group })
 }
 
@@ -88,7 +88,7 @@ export class GroupSource implements EventSource {
   #joinedMs = Number.POSITIVE_INFINITY
   /** From this time on the reader may deliver events for `LEASE_MS`. */
   #leaseStartMs = Number.NEGATIVE_INFINITY
-  /** The connection of the last heartbeat (`GroupSynchronizer.line`). */
+  /** The connection of the last heartbeat (`GroupSynchronizer.connectionNumber`). */
   #connectionNumber: number | undefined
   #timers: Timers
   #ignored: IgnoredOffers = NO_OFFERS
@@ -96,13 +96,13 @@ export class GroupSource implements EventSource {
   #finished = false
   #failure: { readonly error: unknown } | undefined
   /**
-   * Set when the program has acknowledged events that the group will not hear of: it has removed this reader, or the reader was closed. `commit`
-   * tells of it. So does `close`, unless the program has gone on since, as a loop does: then the loss is `old`.
+   * Set when acknowledgements were lost, because the reader was removed or closed. `commit` reports the loss. So does
+   * `close`, unless the application has asked for more events since, which makes the loss `old`.
    */
   #lostAcks: 'new' | 'old' | undefined
-  /** How often a commit has told of them. All that are under way then fail with it. */
+  /** How often a commit has reported a loss. All commits in flight at that moment fail too. */
   #lossesReported = 0
-  /** Whether the program has been told of the failure. */
+  /** Whether the application has seen the failure. */
   #failureReported = false
   #wakeConsumer: (() => void) | undefined
 
@@ -141,7 +141,7 @@ export class GroupSource implements EventSource {
     const { group, identity, reader } = this.#parts
     const lossesBefore = this.#lossesReported
     const checkAcks = (): void => {
-      // Later commits tell of later events, unless there are none, or nobody hears of this one.
+      // Report each loss once, so that later commits concern later events. An aborted commit does not count.
       if (this.#lostAcks !== undefined && signal?.aborted !== true) {
         this.#lostAcks = undefined
         this.#lossesReported++
@@ -167,7 +167,7 @@ export class GroupSource implements EventSource {
 
   /** Resolves when `attempt` returns something, or with undefined when there is nothing left to read. */
   async #awaitChange<R>(attempt: () => R | undefined, signal: AbortSignal): Promise<R | undefined> {
-    // The process stays alive only while the program waits for an event.
+    // Keep the process alive only while the application waits for an event.
     this.#alarm.setWeak(false)
     try {
       for (;;) {
@@ -198,12 +198,12 @@ export class GroupSource implements EventSource {
     this.#alarm.ring()
     const left = new AbortController()
     const timeout = sleep(this.#host.clock, LEAVE_MS_MAX, left.signal).then(() => {
-      const problem = `The group ${name} could not be told where its reader stopped: acknowledged events may be read again`
+      const problem = `Timed out saving the reader's position in group ${name}. Acknowledged events may be redelivered`
       throw new MillraceError('unavailable', problem, { group: name })
     })
     try {
       await Promise.race([this.#leave(), timeout])
-      // The group knows by now where the reader stopped, whatever becomes of this.
+      // The position is already saved, so a timeout here is not an error.
       await Promise.race([this.#parts.onLeft(), timeout.catch(() => undefined)])
     } catch (error) {
       if (!this.#failureReported) throw error
@@ -226,18 +226,20 @@ export class GroupSource implements EventSource {
           stopListening()
           this.#recordLeft()
         })
-        // This changes nothing if the reader is gone already, so nobody can overtake it.
+        // Unconditional, because the update is a no-op if the reader is already gone.
         await group
           .writeAnyway(() => [leave({ reader, assignments: this.#assignments })])
           .finally(stopListening)
       }
-      // Or the program has acknowledged events meanwhile.
+      // The reader may have been removed earlier, or the application may have acknowledged more events meanwhile.
       this.#recordRemoval()
     }
     if (this.#lostAcks === 'new') throw ackedTooLate(this.#parts.identity.name)
   }
 
-  /** Others go on from here. If somebody has removed this reader before it could leave, these are earlier positions. */
+  /**
+   * Adopts the positions from which others continue. They are earlier if this reader was removed before it could leave.
+   */
   #recordLeft(): void {
     const { group, identity } = this.#parts
     const positions = group.state.positions().get(identity.metadata.stream)
@@ -245,13 +247,13 @@ export class GroupSource implements EventSource {
       assignment.recorded = positions?.get(assignment.segment) ?? assignment.recorded
   }
 
-  /** Other readers go on from the recorded positions. */
+  /** Flags acknowledgements past the recorded positions as lost, because other readers continue from those. */
   #recordRemoval(): void {
     const isAhead = [...this.#assignments.values()].some(({ position, recorded }) => position > recorded)
     if (isAhead) this.#lostAcks = 'new'
   }
 
-  /** The program wants more events, and this reader is in its group. */
+  /** Called when the application asks for more events while this reader is a member. */
   #markResumed(): void {
     if (this.#lostAcks !== undefined) this.#lostAcks = 'old'
   }
@@ -321,7 +323,7 @@ export class GroupSource implements EventSource {
   }
 
   /**
-   * Returns when to try again if the volume of the store is full. Until then the reader delivers what it has the lease for, and records
+   * Returns the time to retry if the disk is full. Until then the reader delivers events under its lease, but records
    * nothing.
    */
   async #roundUnlessDiskFull(): Promise<number | undefined> {
@@ -331,7 +333,7 @@ export class GroupSource implements EventSource {
       return undefined
     } catch (error) {
       if (!isSegmentError(error, 'disk-full')) throw error
-      // Others cannot write either, and begin to count again (`Heartbeats.missed`). So nobody removes this reader soon.
+      // Others cannot write either, and restart their timeouts (`Heartbeats.missed`), so the lease is safe to renew.
       const { group, reader } = this.#parts
       await group.fetch()
       const isStill = isMember(group.state, { reader, heartbeat: this.#heartbeat })
@@ -352,7 +354,7 @@ export class GroupSource implements EventSource {
       const startMs = clock.monotonicMs()
       let writes = false
       const decision = await group.update((state): Proposal<ReaderDecision | undefined> => {
-        // Others may have overtaken this reader for long.
+        // The reader may have been closed during a long series of conflicts.
         if (this.#closing.signal.aborted) return { updates: [], result: undefined }
         const proposal = this.#decide(state)
         writes = proposal.updates.length > 0
@@ -397,7 +399,7 @@ export class GroupSource implements EventSource {
     return proposal
   }
 
-  /** Follows a decision that has been written. Returns whether to decide again at once. */
+  /** Applies a decision that has been written. Returns whether to decide again immediately. */
   #apply(decision: ReaderDecision): boolean {
     switch (decision.kind) {
       case 'removed':
@@ -443,7 +445,7 @@ export class GroupSource implements EventSource {
       const assignment = new Assignment(segment, offset, () => {
         this.#lostAcks = 'new'
       })
-      // Any member of the group may have put it into the state, and it would be read with the rights of this one.
+      // Any group member can write a segment name into the state, and it would be read with this client's permissions.
       if (segment !== metadata.nameOf(assignment.id)) throw groupMismatch(name, metadata.stream, [segment])
       this.#assignments.set(segment, assignment)
       this.#read(assignment)
@@ -465,7 +467,7 @@ export class GroupSource implements EventSource {
     }
   }
 
-  /** Whether the connection is open on which this reader has written its last heartbeat. */
+  /** Whether the connection that carried the last heartbeat is still open. */
   get #isHeard(): boolean {
     return (
       this.#connectionNumber !== undefined && this.#connectionNumber === this.#parts.group.connectionNumber
@@ -502,7 +504,7 @@ export class GroupSource implements EventSource {
     this.#readers.add(id, { segment, offset: position, endOffset: Math.min(groupEnd, cut), isLeft })
   }
 
-  /** Returns whether the holding has reached a limit. */
+  /** Returns whether the assignment has reached a limit. */
   #setEnd(assignment: Assignment): boolean {
     const { groupEnd, cut } = this.#limitsOf(assignment.segment)
     if (assignment.position >= groupEnd) assignment.end = { kind: 'at-group-end' }
@@ -520,8 +522,8 @@ export class GroupSource implements EventSource {
   }
 
   /**
-   * Passes a segment whose container is damaged once the stream has left the segment. Until then the container may become whole again,
-   * and the segment grow.
+   * Skips a segment in a quarantined container once the stream has moved on. Until then the container may be repaired
+   * and the segment may grow.
    */
   #passQuarantined(assignment: Assignment, { isLeft = false }: { readonly isLeft?: boolean }): void {
     this.#parts.bounds?.endAt(assignment.segment, assignment.position)
@@ -530,7 +532,7 @@ export class GroupSource implements EventSource {
     else if (isLeft) this.#findFollowing(assignment)
   }
 
-  /** Damage is no loss in a segment that its stream no longer has: that counts as missing. */
+  /** Corruption in a segment that was truncated or deleted is not data loss, so report the segment as missing. */
   async #failUnlessGone(assignment: Assignment, error: unknown): Promise<void> {
     const { signal } = this.#closing
     const isGone = await this.#parts.identity.metadata.isGone(assignment.id, { signal })
@@ -597,7 +599,7 @@ export class GroupSource implements EventSource {
   }
 }
 
-/** What follows the segments of a deleted stream is found out like for all others. After another failure the question is repeated. */
+/** A deleted stream counts as left, and takes the usual successor lookup. After other errors the check is retried. */
 function saysLeft(error: unknown): boolean {
   return isMillraceError(error) && error.code === 'stream-not-found'
 }

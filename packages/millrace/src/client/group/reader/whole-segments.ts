@@ -1,6 +1,6 @@
 /**
- * Takes the place of `SegmentReaders` in a reader of a group that delivers no events, but each segment as a whole: a batch without events
- * stands for it. The program says when the segment has been read.
+ * Replaces `SegmentReaders` for `group.segments()`. Each assigned segment is delivered as one empty batch, and the
+ * application reports when it has read the segment.
  */
 import type { Chunk } from '../../read/segment-reader.ts'
 import type { SegmentChunk, SegmentPart } from '../../read/segment-readers.ts'
@@ -8,7 +8,7 @@ import type { SegmentChunk, SegmentPart } from '../../read/segment-readers.ts'
 const NO_EVENTS = Buffer.alloc(0)
 
 export class WholeSegments {
-  /** Where the events of damaged segments broke off when the group began to read. The ends of these are after that. */
+  /** Where corrupt segments stopped being readable when the group began. Their end offsets are one byte later. */
   readonly breaks: Map<bigint, number> = new Map()
   /** Where the reader stops in each of its segments. */
   readonly #ends = new Map<bigint, number | undefined>()
@@ -35,7 +35,7 @@ export class WholeSegments {
     return this.#ends.get(id)
   }
 
-  /** What the group records once a segment is read to its end. If its container is whole again, that end may lie within an event. */
+  /** The offset to record for a finished segment. After a repair, the end offset itself could be inside an event. */
   doneAt({ id }: { readonly id: bigint }): number {
     return Math.min(
       this.#ends.get(id) ?? Number.POSITIVE_INFINITY,

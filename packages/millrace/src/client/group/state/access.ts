@@ -67,7 +67,7 @@ export class GroupAccess {
       return synchronizer
     } catch (error) {
       if (this.#opened === opening) this.#opened = undefined
-      // The group was deleted, and may have been created again, or its store was restored from an older copy.
+      // The group was deleted and possibly recreated, or the store was restored from an older backup.
       if (known !== undefined && isOfAnother(error)) return this.open({ create })
       throw error
     }
@@ -110,7 +110,7 @@ export class GroupAccess {
     return synchronizer
   }
 
-  /** Returns the stored configuration, which is another one if another process has created the group first. */
+  /** Returns the stored configuration, which differs if another process created the group first. */
   async #create(): Promise<GroupConfig> {
     const { context, metadata, name } = this.#identity
     const id = randomUuid(context.host.random)
@@ -122,7 +122,7 @@ export class GroupAccess {
     )
     if (status === CreateReaderGroupResponse.SUCCESS && stored !== undefined) return fromMessage(stored)
     if (status === CreateReaderGroupResponse.INVALID_RG_NAME)
-      throw invalidArgument(`The controller refuses ${name} as the name of a reader group`)
+      throw invalidArgument(`The controller rejected the reader group name ${name}`)
     throw failed(name, 'create')
   }
 
@@ -168,11 +168,11 @@ export async function unlessDeleted<R extends { readonly status: number }>(
   const response = await call()
   if (response.status !== FAILURE) return response
   await metadata.current()
-  // The stream has been created again since, or there is another reason, and the call fails again.
+  // Either the stream was recreated since, or the failure has another cause and will recur.
   return call()
 }
 
-/** The controller has answered a call with a failure of its own. */
+/** The error for a generic failure status from the controller. */
 export function failed(
   group: string,
   action: 'create' | 'look up' | 'reset' | 'release events of' | 'delete',
@@ -182,7 +182,7 @@ export function failed(
   })
 }
 
-/** Whether the state that is in the store is not the one that this process knows. */
+/** Whether the error means that the stored state is not the one that this process has cached. */
 function isOfAnother(error: unknown): boolean {
   return error instanceof MillraceError && (error.code === 'group-not-found' || error.code === 'data-loss')
 }

@@ -1,6 +1,6 @@
 /**
- * The configuration of a group, which is stored both at the controller and in the group's state, and the state that a group
- * starts with according to it.
+ * A group's configuration, which is stored both at the controller and in the group's state, and the initial state that
+ * follows from it.
  */
 import type { ReaderGroupConfiguration, StreamCut as SentCut } from '../../../protocol/controller/messages.ts'
 import { GroupRetention } from '../../../protocol/controller/messages.ts'
@@ -36,10 +36,12 @@ const AUTOMATIC_CHECKPOINT_INTERVAL_MS = 30_000
 const OUTSTANDING_CHECKPOINTS_MAX = 3
 /** Stands for the offset of a segment that was read to its end, as in Java. */
 const READ_TO_END = -1
-/** Of a segment that leads nowhere. It is only there for a reader to tell that its events were missed. */
+/**
+ * The range of a placeholder segment without successors. It exists only so that a reader reports its events as missed.
+ */
 const NO_KEYS: KeyRange = { low: 0, high: 0 }
 
-/** What the retention of a stream keeps for a group; nothing if it is undefined. */
+/** Which events retention keeps for a group. See `GroupOptions.keeps`. */
 export type Kept = 'unread' | 'unreleased'
 
 export const RETENTION: Readonly<Record<Kept, GroupConfig['retention']>> = {
@@ -104,11 +106,14 @@ export function fromMessage(message: ReaderGroupConfiguration): GroupConfig {
   }
 }
 
-/** Rejects `invalid-argument` unless the stream has the cut at which the group is to start. Once the controller has stored that, all readers would fail. */
+/**
+ * Rejects with `invalid-argument` unless the start cut belongs to the stream. Once the controller stored an invalid
+ * cut, every reader would fail.
+ */
 export async function checkStart(config: GroupConfig, metadata: StreamMetadata): Promise<void> {
   const [first] = config.startingStreamCuts.get(metadata.stream)?.positions.keys() ?? []
   if (first === undefined) return
-  // Those of an earlier stream of this name have lower numbers, and stand for the head.
+  // Segments of an earlier incarnation of the stream have lower numbers, and stand for the head.
   const isUnknown = (await metadata.after(first, {})) === 'replaced'
   const current = isUnknown ? await metadata.current() : []
   if (
@@ -116,7 +121,7 @@ export async function checkStart(config: GroupConfig, metadata: StreamMetadata):
     current.every(({ id }) => splitSegmentId(id).number < splitSegmentId(first).number)
   )
     throw invalidArgument(
-      `${metadata.stream} has no segment ${showSegmentId(first)}. Is the cut from another store, or was this one restored from an older copy?`,
+      `${metadata.stream} has no segment ${showSegmentId(first)}. Is the cut from another store, or was this one restored from an older backup?`,
     )
   await startOf(config, metadata, {})
 }
@@ -135,28 +140,25 @@ async function findStart(
   const whole = cut === undefined ? await metadata.head(wait) : await withMissing(metadata, cut, wait)
   const start = new Map(await readersCut(metadata, whole, wait))
   const common = { config, endSegments: endSegmentsOf(config), updatingConfig: false }
-  // Only the whole cut tells which keys its forgotten segments have had, so the group jumps at once. But not over its own end.
+  // Only the whole cut shows which keys its forgotten segments had, so jump now, unless the group has an end cut.
   const forgotten =
     common.endSegments.size > 0 ? [] : [...start.keys()].filter((id) => first?.isForgotten(id))
   if (forgotten.length > 0)
     for (const { id } of (await unreadOfFirstKnown(metadata, [...start.keys()], wait)).segments)
       start.set(id, 0)
   const passed = await passedBy(metadata, start, wait)
-  // Java records none. They tell what the group has not read if the stream forgets these segments.
+  // Java does not record ranges. They identify the unread keys if the stream later forgets these segments.
   const ranges = new Map(await metadata.rangesOf([...start.keys(), ...passed.next.keys()], wait))
   for (const id of forgotten) ranges.set(id, NO_KEYS)
-  if (passed.read.size > 0) return { ...common, ...amidMerge(metadata, start, { ...passed, ranges }) }
+  if (passed.read.size > 0) return { ...common, ...midMergeStart(metadata, start, { ...passed, ranges }) }
   const segments = [...start].map(
     ([id, offset]) => [metadata.nameOf(id), { offset, range: ranges.get(id) }] as const,
   )
   return { ...common, kind: 'start', segments: new Map(segments) }
 }
 
-/**
- * A start in the middle of a merge: some of the merged segments had been read to their ends, the others had not. The segments
- * that follow wait for the latter only.
- */
-function amidMerge(
+/** The initial state for a mid-merge cut. Successors wait only for those predecessors that are not finished. */
+function midMergeStart(
   metadata: StreamMetadata,
   start: Cut,
   { read, next, ranges }: Passed & { readonly ranges: ReadonlyMap<bigint, KeyRange> },
@@ -188,8 +190,7 @@ function amidMerge(
 }
 
 /**
- * Adds segments that had been read to their ends. Java leaves them out of a cut that it makes of a group in the middle of a
- * merge, but the merged segment would wait for them forever.
+ * Adds the finished segments that Java omits from a mid-merge cut. Without them, the merged segment would wait forever.
  */
 async function withMissing(metadata: StreamMetadata, cut: Cut, wait: Wait): Promise<Cut> {
   // Such a cut lacks nothing, although `omittedPredecessors` may find segments that were read long before.

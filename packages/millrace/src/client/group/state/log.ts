@@ -1,9 +1,9 @@
 /**
- * The log of changes to a group's state, which its readers share. It is a stream with a single segment and an event for each
- * change. A writer must have read all earlier changes, or its append is refused.
+ * The change log of a group's state, shared by its readers: a single-segment stream with one event per change. Appends
+ * are conditional, so a writer must have read all earlier changes.
  *
- * From time to time a reader writes the full state and moves the mark to it. The mark is an attribute of the segment that says
- * where to start reading. Everything before the previous mark is truncated.
+ * Occasionally a reader writes a full snapshot and moves the mark to it. The mark (Pravega's term) is a segment
+ * attribute that says where to start reading. Everything before the previous mark is truncated.
  */
 import { ByteBudget } from '../../../base/byte-budget.ts'
 import { encodeGroupChange, type GroupChange } from '../../../protocol/reader-group/group-changes.ts'
@@ -27,9 +27,9 @@ const WRITTEN_BYTES_MAX = PAYLOAD_BYTES_MAX - 1024
 
 interface GroupLogParts extends ConnectionParts {
   readonly segments: SegmentCalls
-  /** Bounds the changes that have been read and not been applied yet, if several groups share that. A larger change cannot be read. */
+  /** A budget shared by several groups for changes that are read but not yet applied. It also caps a change's size. */
   readonly changes?: ByteBudget
-  /** Absent: to the store, this is a writer like no other. */
+  /** If absent, the log uses a new writer id. */
   readonly author?: Author
 }
 
@@ -48,12 +48,12 @@ export class GroupLog {
     this.#writer = new ConditionalWriter(parts, segment, parts.author)
   }
 
-  /** A number for the connection on which this process has written; undefined if that has closed. */
+  /** Identifies the connection on which this process last wrote. Undefined once that has closed. */
   get connectionNumber(): number | undefined {
     return this.#writer.connectionNumber
   }
 
-  /** Called when the connection breaks on which this process has written. */
+  /** Called when the connection on which this process wrote breaks. */
   set onLost(callback: (() => void) | undefined) {
     this.#writer.onLost = callback
   }
@@ -77,7 +77,7 @@ export class GroupLog {
       const { startOffset, writeOffset } = await this.#parts.segments.segmentState(this.#segment)
       if (from < startOffset) return 'truncated'
       if (from > writeOffset) {
-        const problem = `The state of the group ${this.group} is older than what its readers know: the store was restored from an older copy`
+        const problem = `The state of reader group ${this.group} went back in time: the store was restored from an older backup`
         throw new MillraceError('data-loss', problem, { group: this.group })
       }
       return from === writeOffset ? from : this.#readBetween(from, writeOffset, onChange)
@@ -85,8 +85,8 @@ export class GroupLog {
   }
 
   /**
-   * Calls back once: with the first changes after an offset when there are any, or with `lost` if the connection breaks first. It does not keep
-   * the process alive. Returns a function that ends it.
+   * Long-polls the log, and calls back once: with the first changes after `from`, or with `lost` if the connection
+   * breaks. It does not keep the process alive. Returns a function that cancels it.
    */
   watch(from: number, onEnd: (end: News | 'lost') => void): () => void {
     let isOver = false
@@ -101,7 +101,7 @@ export class GroupLog {
       const id = connection.open(
         { ...request, suggestedLength: READ_BYTES, delegationToken: '' },
         {
-          // Whoever reads on hears of anything else, for example that the changes were truncated away.
+          // The next regular read reports any other outcome, such as a truncation.
           reply: (reply) => {
             connection.unlisten(id!)
             end({ offset: from, data: reply.kind === 'segment-read' ? reply.data : NOTHING })
@@ -154,7 +154,8 @@ export class GroupLog {
       // Has no effect if another process has moved the mark first, which is just as good.
       await this.#parts.segments.updateAttribute(this.#segment, { attributeId: MARK, value, expected })
     } catch (error) {
-      // Whether the mark was moved does not matter: the next compaction reads it again. The first one takes memory.
+      // A failed move is harmless, because the next compaction rereads the mark. Setting it the first time needs server
+      // memory.
       if (!isSegmentError(error, 'unknown-outcome') && !isSegmentError(error, 'memory-full')) throw error
     }
   }

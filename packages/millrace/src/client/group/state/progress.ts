@@ -26,13 +26,13 @@ export function progressOf(state: GroupState, stream: string): Progress {
   return { positions, endSegments: state.endSegments, lastCompleted: state.lastCompleted }
 }
 
-/** Whether the stream that the group was last reading was deleted, and there is another one, of which it has read nothing. */
+/** Whether the group's stream was deleted and recreated, and the group has read nothing of the new one. */
 export async function isReplaced(metadata: StreamMetadata, progress: Progress, wait: Wait): Promise<boolean> {
   const { stream } = metadata
   const { positions, lastCompleted } = progress
   const reading = [...positions.keys()]
   const known = reading.length === 0 && lastCompleted?.startsWith(`${stream}/`) ? [lastCompleted] : reading
-  // Readers may have gone on with the new stream in some of its segments already. Those have greater numbers.
+  // Readers may already have moved to some segments of the new stream, which have higher numbers.
   const [latest] = known.map(segmentIdOfName).toSorted((one, other) => numberOf(other) - numberOf(one))
   try {
     if (latest === undefined) return (await metadata.current(wait)).length > 0

@@ -226,7 +226,7 @@ test(
     for (let nth = 0; nth < 300; nth++) await add(group, `${nth}`.padEnd(60_000))
     await rejects(group.compact(), {
       code: 'event-too-large',
-      message: /state of the reader group shop\/billing/,
+      message: /state of reader group shop\/billing/,
     })
     for (let round = 0; round < 500; round++) await group.compactIfNeeded()
     strictEqual(await add(group, 'anna'), true)

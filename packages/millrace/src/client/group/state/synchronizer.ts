@@ -1,9 +1,9 @@
 /**
- * This process's copy of a group's state. All readers of one `Group` share it, so they see each other's changes at once, and
- * those of other processes after the next fetch.
+ * This process's replica of a group's state. All readers of one `Group` share it, so they see each other's changes
+ * immediately, and those of other processes after the next fetch.
  *
- * A change is decided on this copy and written on the condition that the copy is up to date. If it is not, the copy catches up
- * and the change is decided again. One call at a time is at work; the others wait for their turn.
+ * Changes use optimistic concurrency: each is decided on the replica and appended on the condition that the replica is
+ * current. On a conflict, the replica catches up and decides again. Calls are serialized.
  */
 import { assert } from '../../../base/assert.ts'
 import type { Host } from '../../../base/host.ts'
@@ -17,11 +17,14 @@ import { isMillraceError, MillraceError } from '../../errors.ts'
 import { Heartbeats } from '../reader/heartbeats.ts'
 import { type ChangeRange, type GroupLog, type News, readChanges } from './log.ts'
 
-/** Once this much has been written after the last full state, and as much as that takes, a refresh writes another one with this chance. */
+/**
+ * Once the log has grown past the last snapshot by this much and by the snapshot's size, each refresh compacts with
+ * probability `COMPACTION_CHANCE`.
+ */
 const COMPACTION_BYTES_MIN = 512 * 1024
 const COMPACTION_CHANCE = 0.05
 
-/** How long changes that come by themselves are enough: only a fetch tells that none is missing. */
+/** How long long-polled changes can substitute for a fetch. Only a fetch proves that none is missing. */
 const FETCH_MS = 1000
 
 const PAUSE_MS_PER_READER = 10
@@ -47,16 +50,16 @@ export class GroupSynchronizer {
   #skipping = true
   /** The next change to read starts at this offset of the log. */
   #end = 0
-  /** The next full state is due when the log is longer. */
+  /** The log offset after which the next snapshot is due. */
   #compactsAfter = 0
   #fetchedMs = Number.NEGATIVE_INFINITY
   readonly #mutex = new Mutex()
   /** A fetch that has not started yet: further callers share it. */
   #nextFetch: Promise<void> | undefined
   readonly #listeners = new Set<() => void>()
-  /** Ends the wait for changes after `offset`. */
+  /** The long poll for changes after `offset`. */
   #watch: { readonly offset: number; stop(): void } | undefined
-  /** What has ended it. */
+  /** The result of the last long poll. */
   #news: News | undefined
 
   constructor(host: Host, log: GroupLog, options: SynchronizerOptions = {}) {
@@ -76,7 +79,7 @@ export class GroupSynchronizer {
     return this.#state !== undefined
   }
 
-  /** Another one after each change of the state. */
+  /** Changes whenever the state does. */
   get revision(): number {
     return this.#end
   }
@@ -86,12 +89,14 @@ export class GroupSynchronizer {
     return this.#fetchedMs
   }
 
-  /** A number for the connection on which this process has written; undefined if that has closed. */
+  /** Identifies the connection on which this process last wrote. Undefined once that has closed. */
   get connectionNumber(): number | undefined {
     return this.#log.connectionNumber
   }
 
-  /** Calls the listener after each change of the state, and when the connection of `line` closes, until the returned function is called. */
+  /**
+   * Calls the listener after each state change, and when the write connection closes. Returns an unsubscribe function.
+   */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener)
     this.#log.onLost = () => {
@@ -141,7 +146,7 @@ export class GroupSynchronizer {
         const start = this.#end
         const startMs = this.#host.clock.monotonicMs()
         const end = await this.#log.append(change, start).catch((error: unknown) => {
-          // Most likely nobody could write, for example since the volume is full: then silence says nothing.
+          // Other readers probably cannot write either, for example on a full disk, so their silence proves nothing.
           this.heartbeats.missed(this.#host.clock.monotonicMs())
           throw error
         })
@@ -156,10 +161,10 @@ export class GroupSynchronizer {
     })
   }
 
-  /** For updates that are right whatever others have written meanwhile: nobody can overtake them. */
+  /** Appends unconditionally, for updates that are valid whatever others have written. It cannot lose a race. */
   writeAnyway(decide: () => readonly GroupUpdate[]): Promise<void> {
     return this.#mutex.run(async () => {
-      // Rejects if the store was restored from an older copy, for which they are not right.
+      // Fetch first: that rejects if the store was restored from an older backup, where the updates would be invalid.
       await this.#fetch()
       await this.#log.appendAnywhere({ kind: 'updates', updates: decide() })
       await this.#fetch()
@@ -176,7 +181,7 @@ export class GroupSynchronizer {
     if (this.#host.random.ratio() >= COMPACTION_CHANCE) return
     await this.compact().catch((error: unknown) => {
       if (!isMillraceError(error) || error.code !== 'event-too-large') throw error
-      // The group can do without, while its log grows. It may have fewer segments later.
+      // The snapshot is too large. Let the log grow, and retry later when there may be fewer segments.
       this.#compactsAfter = this.#end + error.bytesMax!
     })
   }
@@ -199,10 +204,11 @@ export class GroupSynchronizer {
   /** After an append that was refused because the state has changed. */
   async #catchUp(backoff: Backoff): Promise<void> {
     const known = this.#end
-    // What has overtaken the append has come already, if anybody listens. In a large group there is no time to ask for it.
+    // With a listener, the long poll has already delivered the conflicting change. In a large group, a fetch would lose
+    // the next race too.
     const isRecent = this.#host.clock.monotonicMs() - this.#fetchedMs < FETCH_MS
     if (!isRecent || !this.#applyNews()) await this.#fetch()
-    // The store may refuse because of an append that it has not synced yet, and does not show until then.
+    // The conflicting append may not be fsynced yet, and is invisible until it is.
     if (this.#end === known) await backoff.wait()
   }
 
@@ -215,7 +221,7 @@ export class GroupSynchronizer {
       if (start <= this.#end)
         throw new MillraceError(
           'internal',
-          `The state of the group ${this.#log.group} was truncated past its last full copy`,
+          `The state of the group ${this.#log.group} was truncated past its last snapshot`,
         )
       this.#end = start
       this.#skipping = true
@@ -226,11 +232,11 @@ export class GroupSynchronizer {
     this.#watchOn()
   }
 
-  /** While anybody listens, changes of other processes are fetched soon after they are written. */
+  /** Keeps a long poll open while there are listeners, so that other processes' changes arrive promptly. */
   #watchOn(): void {
     const isWanted = this.#listeners.size > 0 && this.#state !== undefined
     if (isWanted && this.#watch?.offset === this.#end) return
-    // The store cannot be told that nobody waits any more. So the next listener goes on with the same read.
+    // A long poll cannot be cancelled at the store, so leave it for the next listener.
     if (!isWanted) return
     this.#watch?.stop()
     this.#watch = undefined
@@ -244,7 +250,9 @@ export class GroupSynchronizer {
     this.#watch = watch
   }
 
-  /** Each reader writes every few seconds, and each write reaches all others: in a large group they fetch several at once. */
+  /**
+   * Delays the fetch in proportion to the group's size. Every reader's writes reach all others, so batching matters.
+   */
   #fetchSoon(): void {
     const { clock } = this.#host
     const pauseMs = Math.min(this.state.readers.length * PAUSE_MS_PER_READER, PAUSE_MS_MAX)
