@@ -1,4 +1,4 @@
-/** Real processes that share a folder, with real locks and sockets. embedded.test.ts has the many cases, in a simulation. */
+/** Real processes that share a directory, with real locks and sockets. embedded.test.ts has the many cases, in a simulation. */
 import { ok, strictEqual } from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -52,7 +52,7 @@ class Worker {
   }
 }
 
-test('whichever process is killed, the others go on, and every acknowledged event is there once and in order', async (t) => {
+test('embedded: whichever process is killed, the others continue, and every acknowledged event is there once and in order', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'millrace-shared-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const all: Worker[] = []
@@ -63,7 +63,7 @@ test('whichever process is killed, the others go on, and every acknowledged even
   }
   const living = [start(), start(), start()]
   t.after(() => Promise.all(living.map((worker) => worker.kill())))
-  // The one that holds the folder is among the first three, so it is killed.
+  // The directory's owner is among the first three, so it is killed.
   for (let kills = 0; kills < 3; kills++) {
     await Promise.all(living.map((worker) => worker.writes(20)))
     await living.shift()!.kill()
@@ -90,12 +90,12 @@ const READER = `
   const others = await group.lag().then(({ readers }) => readers.length, () => 0)
   for await (const { value } of group.reader()) console.log(others + ' ' + value)`
 
-test('a worker that was killed is no member of its group any more when it starts again, and reads on', async (t) => {
+test('embedded: a worker that was killed is no member of its group any more when it starts again, and reads on', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'millrace-shared-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const store = await open(folder)
   await store.stream<string>('shop/orders', { key: null }).writeAll(['a', 'b', 'c'])
-  // With and without another process that holds the folder.
+  // With and without another process that owns the directory.
   for (let life = 0; life < 4; life++) {
     if (life === 2) await store.close()
     const child = spawn(process.execPath, ['--input-type=module', '-e', READER, folder], {

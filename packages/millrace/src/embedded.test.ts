@@ -13,7 +13,7 @@ import type { SimNode, World } from './testing/sim/world.ts'
 const unavailable = (error: unknown): boolean =>
   isMillraceError(error) && error.code === 'unavailable' && /must be reopened/.test(error.message)
 
-test('after a failed sync every call rejects with advice to open the store again, and that works', async () => {
+test('embedded: after a failed fsync every call rejects with advice to reopen the store, and reopening works', async () => {
   await simulate(1, async (world) => {
     const node = world.node('program')
     const first = await embeddedStore(node.host)
@@ -40,7 +40,7 @@ test('after a failed sync every call rejects with advice to open the store again
   })
 })
 
-test('a store that cannot start for want of room says so', async () => {
+test('embedded: reports a full disk at startup', async () => {
   await simulate(1, async (world) => {
     const { host, disk } = world.node('program')
     for (const capacity of [0, 10_000, 150_000]) {
@@ -52,7 +52,7 @@ test('a store that cannot start for want of room says so', async () => {
   })
 })
 
-/** Opens the folder `data` of a machine as `open` does. */
+/** Opens the directory `data` of a machine as `open` does. */
 function join(node: SimNode, options: { join?: boolean } = {}): Promise<Embedded> {
   const log = { fileBytesFirst: 256 * 1024, fileBytesMax: 1024 * 1024 }
   return embed({ host: node.host, data: 'data', containers: 4, log, join: true, ...options }, undefined)
@@ -73,7 +73,7 @@ async function valuesIn(store: Store): Promise<string[]> {
   return values
 }
 
-test('processes that open one folder share its store, and take over from the one that holds it', async () => {
+test('embedded: processes that open one directory share its store, and take over from its owner', async () => {
   await simulate(1, async (world) => {
     const [one, two] = processes(world, 2) as [SimNode, SimNode]
     const first = await join(one)
@@ -94,7 +94,7 @@ test('processes that open one folder share its store, and take over from the one
   })
 })
 
-test('a server that needs the folder gets it from a program, which goes on through it, and after its end', async () => {
+test('embedded: an application hands the directory to a server, and keeps working through it and after it exits', async () => {
   await simulate(1, async (world) => {
     const nodes = processes(world, 3)
     const programs = [await join(nodes[0]!), await join(nodes[1]!)]
@@ -127,7 +127,7 @@ test('a server that needs the folder gets it from a program, which goes on throu
   })
 })
 
-test('a server gets the folder however many programs would take it', async () => {
+test('embedded: a server gets the directory however many applications compete for it', async () => {
   for (let seed = 1; seed <= 5; seed++) {
     await simulate(seed, async (world) => {
       const nodes = processes(world, 5)
@@ -151,7 +151,7 @@ test('a server gets the folder however many programs would take it', async () =>
   }
 })
 
-test('a process that steps back does not hold the folder meanwhile, also after it has tried in vain to take it', async () => {
+test('embedded: a process that steps back does not take the directory meanwhile, even after a failed attempt', async () => {
   await simulate(1, async (world) => {
     const [one, two] = processes(world, 2) as [SimNode, SimNode]
     const first = await join(one)
@@ -172,7 +172,7 @@ test('a process that steps back does not hold the folder meanwhile, also after i
   })
 })
 
-test('a program that has joined makes no new store where the folder was deleted', async () => {
+test('embedded: an application that has joined makes no new store where the directory was deleted', async () => {
   await simulate(1, async (world) => {
     const [one, two] = processes(world, 2) as [SimNode, SimNode]
     await join(one)
@@ -189,7 +189,7 @@ test('a program that has joined makes no new store where the folder was deleted'
   })
 })
 
-test('a store whose folder was deleted says so once, with a write or when it closes', async () => {
+test('embedded: a store whose directory was deleted says so once, with a write or when it closes', async () => {
   for (const writes of [true, false])
     await simulate(1, async (world) => {
       const node = world.node('program')
@@ -203,7 +203,7 @@ test('a store whose folder was deleted says so once, with a write or when it clo
     })
 })
 
-test('processes that share a folder are killed at random, and every acknowledged event is there once and in order', async () => {
+test('embedded: processes that share a directory are killed at random, and every acknowledged event is there once and in order', async () => {
   for (let seed = 1; seed <= 5; seed++) {
     await simulate(seed, async (world) => {
       const nodes = processes(world, 4)
@@ -248,7 +248,7 @@ test('processes that share a folder are killed at random, and every acknowledged
   }
 })
 
-test('a program that closes its store while the holder of the folder dies does not keep the folder', async () => {
+test('embedded: a process that closes its store while the owner dies does not keep the directory', async () => {
   for (let seed = 0; seed < 3; seed++)
     await simulate(`closing ${seed}`, async (world) => {
       const one = world.node('one')
@@ -290,7 +290,7 @@ function slowlyConnecting(host: Host): Host {
   }
 }
 
-test('a program that could not take over for want of files does so later', async () => {
+test('embedded: retries a takeover that failed for lack of file descriptors', async () => {
   await simulate('files', async (world) => {
     const one = world.node('one')
     const two = world.node('two', { on: one })

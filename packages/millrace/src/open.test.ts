@@ -17,7 +17,7 @@ async function freePort(): Promise<number> {
   return port
 }
 
-test('a program that lets other machines in needs users, or says that it wants none', () =>
+test('open: listening on a public address requires users or insecure', () =>
   inDirectory(async (data) => {
     const [controllerPort, segmentStorePort] = [await freePort(), await freePort()]
     const listen = { host: '0.0.0.0', controllerPort, segmentStorePort }
@@ -27,29 +27,29 @@ test('a program that lets other machines in needs users, or says that it wants n
       message: /millrace user add NAME --data/,
     })
     const open1 = await open(data, { listen: { ...listen, insecure: true } })
-    const anybody = await connect(uri)
-    await anybody.stream('shop/orders', { key: null }).write(1)
-    await anybody.close()
+    const anonymous = await connect(uri)
+    await anonymous.stream('shop/orders', { key: null }).write(1)
+    await anonymous.close()
     await open1.close()
     await millrace(['user', 'add', 'alice', '--password-stdin', '--data', data], { input: 'secret' })
     await millrace(['user', 'grant', 'alice', 'read', 'shop/orders', '--data', data])
     const locked = await open(data, { listen })
-    const stranger = await connect(uri)
-    await rejects(stranger.stream('shop/orders', { key: null }).info(), { code: 'unauthorized' })
-    await stranger.close()
+    const unknown = await connect(uri)
+    await rejects(unknown.stream('shop/orders', { key: null }).info(), { code: 'unauthorized' })
+    await unknown.close()
     const alice = await connect(uri, { credentials: { user: 'alice', password: 'secret' } })
     await alice.stream('shop/orders', { key: null }).info()
     await alice.close()
     await locked.close()
   }))
 
-test('memory is a number of bytes: a text would mean no limit', () =>
+test('open: rejects a memory limit that is not a number', () =>
   inDirectory(async (data) => {
     for (const memoryBytesMax of ['64MiB' as never, Number.NaN, 0])
       await rejects(open(data, { memoryBytesMax }), { code: 'invalid-argument', message: /number of bytes/ })
   }))
 
-test('a store whose log is deleted says so at once, and does not open as an empty one', () =>
+test('open: reports a deleted log immediately, and does not open as an empty store', () =>
   inDirectory(async (data) => {
     const store = await open(data)
     const orders = store.stream('shop/orders', { key: null })
@@ -65,7 +65,7 @@ test('a store whose log is deleted says so at once, and does not open as an empt
     await (await open(data)).close()
   }))
 
-test('a folder with the logs of a project is not taken for a damaged store', () =>
+test('open: does not mistake a directory of unrelated logs for a corrupt store', () =>
   inDirectory(async (data) => {
     await mkdir(join(data, 'log'))
     await writeFile(join(data, 'log/app.log'), '')
@@ -76,7 +76,7 @@ test('a folder with the logs of a project is not taken for a damaged store', () 
     deepStrictEqual(await readdir(data), ['log'])
   }))
 
-test('events are not acknowledged for long once their folder is deleted', () =>
+test('open: events are not acknowledged for long once their directory is deleted', () =>
   inDirectory(async (directory) => {
     const data = join(directory, 'data')
     const store = await open(data)

@@ -29,7 +29,7 @@ interface Secured {
   restart(): Promise<void>
 }
 
-/** `users` is the text of the file of users; without it everybody may do everything. */
+/** `users` is the content of the users file. Without it, authentication is disabled. */
 async function serve(t: TestContext, first: ServerTls | undefined, users?: string): Promise<Secured> {
   const directory = await mkdtemp(join(tmpdir(), 'millrace-tls-'))
   const file = join(directory, 'users')
@@ -64,7 +64,7 @@ async function serve(t: TestContext, first: ServerTls | undefined, users?: strin
   }
 }
 
-test('a client loses no connection while the certificate of the server is replaced', async (t) => {
+test('tls: keeps connections open during a certificate rotation', async (t) => {
   const { uri, use } = await serve(t, serverCertificate())
   const lost: unknown[] = []
   const onEvent = (event: unknown): void => void lost.push(event)
@@ -85,7 +85,7 @@ test('a client loses no connection while the certificate of the server is replac
   deepStrictEqual([read, lost], [written, []])
 })
 
-test('connecting says at once why the two sides do not trust each other', async (t) => {
+test('tls: connect fails immediately with the reason for a trust failure', async (t) => {
   const good = serverCertificate()
   const { uri, use } = await serve(t, good)
   const others = makeAuthority('Others', days(-1, 1))
@@ -107,7 +107,7 @@ test('connecting says at once why the two sides do not trust each other', async 
   await (await connect(uri, { tls: CA })).close()
 })
 
-test('a server without TLS is named as such', async (t) => {
+test('tls: reports a server that does not use TLS', async (t) => {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.after(() => server.close())
@@ -115,14 +115,14 @@ test('a server without TLS is named as such', async (t) => {
   await rejects(connect(`tls://127.0.0.1:${port}`), failsWith('untrusted', /does not speak TLS/))
   await rejects(
     connect(`tcp://127.0.0.1:${port}`, { tls: CA }),
-    failsWith('invalid-argument', /need tls:\/\/ instead of/),
+    failsWith('invalid-argument', /require a tls:\/\/ address/),
   )
 })
 
-test('a server can ask for certificates of clients', async (t) => {
+test('tls: supports client certificates (mTLS)', async (t) => {
   const { uri } = await serve(t, { ...serverCertificate(), clientCa: AUTHORITY.cert })
-  const stranger = clientCertificate('reports', makeAuthority('Others', days(-1, 1)))
-  for (const certificate of [{}, stranger])
+  const unknown = clientCertificate('reports', makeAuthority('Others', days(-1, 1)))
+  for (const certificate of [{}, unknown])
     await rejects(
       connect(uri, { tls: { ...CA, ...certificate } }),
       failsWith('unauthorized', /only clients with a certificate of its authority/),
@@ -131,7 +131,7 @@ test('a server can ask for certificates of clients', async (t) => {
   await store.stream('demo/known', { key: null }).write(1)
 })
 
-test('a client that does not accept the certificate after a restart fails instead of trying for ever', async (t) => {
+test('tls: fails instead of retrying forever if the certificate is untrusted after a restart', async (t) => {
   const { uri, use, restart } = await serve(t, serverCertificate())
   await using store = await connect(uri, { tls: CA })
   const stream = store.stream<number>('demo/restarts', { key: null })
@@ -156,7 +156,7 @@ test('a client that does not accept the certificate after a restart fails instea
   strictEqual(read.length <= 2, true)
 })
 
-test('a client is the user whom its certificate names, unless it says that it is another one', async (t) => {
+test('tls: authenticates by client certificate, unless credentials name another user', async (t) => {
   const full = 'prn::*,READ_UPDATE'
   const users = `reports:$certificate:${full}\n${userLine('ben', 'secret')}`
   const { uri } = await serve(t, { ...serverCertificate(), clientCa: AUTHORITY.cert }, users)
@@ -173,13 +173,13 @@ test('a client is the user whom its certificate names, unless it says that it is
   await rejects(same.write(2), failsWith('unauthorized', /right to update/))
   // Who has a password has to give it.
   for (const name of ['nobody', 'ben']) {
-    await using stranger = await connect(uri, { tls: as(name) })
+    await using unknown = await connect(uri, { tls: as(name) })
     await rejects(
-      stranger.stream('demo/numbers', { key: null }).info(),
+      unknown.stream('demo/numbers', { key: null }).info(),
       failsWith('unauthorized', /asks who you are/),
     )
   }
-  // Nobody has a password that would fit.
+  // No user has a matching password.
   for (const password of ['$certificate', 'x'])
     await rejects(
       connect(uri, { tls: as('nobody'), credentials: { user: 'reports', password } }),

@@ -47,7 +47,7 @@ function run(program: string): Promise<{ status: number; output: string; seconds
   })
 }
 
-test('a client writes and reads over gRPC and TCP', async () => {
+test('connect: a client writes and reads over gRPC and TCP', async () => {
   await using store = await connect(uri)
   const numbers = store.stream<number>('demo/numbers', { key: (n) => String(n % 3) })
   await numbers.writeAll(Array.from({ length: 1000 }, (_, n) => n))
@@ -61,14 +61,14 @@ test('a client writes and reads over gRPC and TCP', async () => {
   strictEqual((await embedded.store.stream('demo/numbers', { key: null }).info()).name, 'demo/numbers')
 })
 
-test('connecting fails at once without a controller or with an invalid address', async () => {
+test('connect: connecting fails at once without a controller or with an invalid address', async () => {
   await rejects(connect('tcp://127.0.0.1:1'), failsWith('unavailable', /Cannot connect to tcp:\/\/127/))
-  await rejects(connect('localhost:9090'), failsWith('invalid-argument', /write tcp:\/\/host:port/))
+  await rejects(connect('localhost:9090'), failsWith('invalid-argument', /expected tcp:\/\/host:port/))
   const reason = new Error('no time')
   await rejects(connect(uri, { signal: AbortSignal.abort(reason) }), reason)
 })
 
-test('a controller that answers with an error counts as available', async () => {
+test('connect: a controller that answers with an error counts as available', async () => {
   const server = createServer()
   server.on('stream', (stream) => {
     stream.respond(
@@ -83,7 +83,7 @@ test('a controller that answers with an error counts as available', async () => 
   server.close()
 })
 
-test('an idle store does not keep the process alive', async () => {
+test('connect: an idle store does not keep the process alive', async () => {
   const { status, output, seconds } = await run(`
     const store = await millrace.connect(uri)
     const stream = store.stream('demo/idle', { key: null })
@@ -97,7 +97,7 @@ test('an idle store does not keep the process alive', async () => {
   ok(seconds < 10, `${seconds} s`)
 })
 
-test('a reader that waits keeps the process alive', async () => {
+test('connect: a reader that waits keeps the process alive', async () => {
   const running = run(`
     const store = await millrace.connect(uri)
     const stream = store.stream('demo/waiting', { key: null, create: {} })
@@ -118,7 +118,7 @@ async function exists(name: string): Promise<boolean> {
   return false
 }
 
-test('a store works although the program replaces timers and clocks after loading it', async () => {
+test('connect: a store works although the application replaces timers and clocks after loading it', async () => {
   const { status, output } = await run(`
     globalThis.setTimeout = globalThis.setImmediate = globalThis.setInterval = () => { throw new Error('fake') }
     Date.now = () => 0
@@ -132,7 +132,7 @@ test('a store works although the program replaces timers and clocks after loadin
   strictEqual(status, 0)
 })
 
-test('diagnostics are published on their channel, and nothing is printed', async () => {
+test('connect: diagnostics are published on their channel, and nothing is printed', async () => {
   const { status, output } = await run(`
     import { subscribe } from 'node:diagnostics_channel'
     const seen = []

@@ -127,7 +127,7 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
   internal: [false, 'A record has an unknown version'],
 }
 
-test('every code has its message and says whether to retry', () => {
+test('errors: every code has its message and says whether to retry', () => {
   for (const code of ERROR_CODES) {
     const error = EXAMPLES[code]
     ok(error instanceof MillraceError)
@@ -136,7 +136,7 @@ test('every code has its message and says whether to retry', () => {
   }
 })
 
-test('errors name in their fields what failed', () => {
+test('errors: fields identify what failed', () => {
   const unknown = txnOutcomeUnknown(T, new Error('The connection broke'))
   deepStrictEqual([unknown.code, unknown.transaction, unknown.stream], ['unknown-outcome', T.transaction, S])
   const issues = [{ message: 'Expected number', path: ['total'] }]
@@ -144,13 +144,13 @@ test('errors name in their fields what failed', () => {
   deepStrictEqual([undecodable.pointer, undecodable.issues], [`${SEGMENT}:9-11`, issues])
 })
 
-test('the documentation has a section for each code, in the same order', () => {
+test('errors: the documentation has a section for each code, in the same order', () => {
   const page = readFileSync(new URL('../../../../docs/errors.md', import.meta.url), 'utf8')
   const sections = [...page.matchAll(/^## (.+)$/gm)].map((match) => match[1])
   deepStrictEqual(sections, [...ERROR_CODES])
 })
 
-test('errors of the layers below get the code that fits the stream', () => {
+test('errors: lower-layer errors map to public codes', () => {
   const codeOf = (error: unknown): ErrorCode | undefined => (isMillraceError(error) ? error.code : undefined)
   strictEqual(codeOf(fromSegment('no-such-segment', 'x')), 'stream-not-found')
   strictEqual(codeOf(fromSegment('sealed', 'x')), 'stream-sealed')
@@ -164,7 +164,7 @@ test('errors of the layers below get the code that fits the stream', () => {
 })
 
 test(
-  'a failure of the controller is not blamed on the cuts of the program, and wrong cuts are',
+  'errors: distinguishes controller failures from invalid cuts',
   withClient(async ({ orders, controller }) => {
     await orders.create()
     const from = await orders.cut('head')
@@ -182,7 +182,7 @@ test(
   }),
 )
 
-test('an error from another copy of the package is recognised', () => {
+test('errors: an error from another copy of the package is recognised', () => {
   const foreign = new Error('x')
   foreign.name = 'MillraceError'
   ok(isMillraceError(foreign))
@@ -190,7 +190,7 @@ test('an error from another copy of the package is recognised', () => {
   ok(!isMillraceError('MillraceError'))
 })
 
-test('after a lost answer, only errors that would invite a second write become unknown-outcome', () => {
+test('errors: after a lost response, only errors that would invite a duplicate write become unknown-outcome', () => {
   const codeAfter = (code: SegmentError['code']): unknown =>
     (
       afterLostResponse(new SegmentError(code, 'shop/orders/0.#epoch.0', 'refused'), 'shop/orders') as {

@@ -32,7 +32,7 @@ async function run(program: string): Promise<string> {
   return stdout
 }
 
-test('an open transaction and an idle watch do not keep the process alive', async () => {
+test('client: an open transaction and an idle watch do not keep the process alive', async () => {
   const output = await run(`
     const transaction = await stream.transaction()
     await transaction.write(1)
@@ -41,7 +41,7 @@ test('an open transaction and an idle watch do not keep the process alive', asyn
   strictEqual(output, '0\n')
 })
 
-test('a commit, and a watch that awaits a change, keep the process alive until they are done', async () => {
+test('client: a commit, and a watch that awaits a change, keep the process alive until they are done', async () => {
   const output = await run(`
     controller.transactions.held = true
     const transaction = await stream.transaction()
@@ -56,7 +56,7 @@ test('a commit, and a watch that awaits a change, keep the process alive until t
   strictEqual(output, 'committed\n0\n1\n')
 })
 
-test('a reader that waits for events keeps the process alive until they come', async () => {
+test('client: a reader that waits for events keeps the process alive until they come', async () => {
   const output = await run(`
     await stream.write(1)
     const reader = stream.read()

@@ -3,12 +3,15 @@ import { test } from 'node:test'
 import { failsWith, withClient } from '../testing/harness/client.ts'
 
 test(
-  'options that do not exist are refused by name, also those that only look right',
+  'options: rejects unknown options by name',
   withClient(async ({ store, orders }) => {
     const key = null
     const calls: (readonly [() => unknown, RegExp])[] = [
       [() => store.stream('a/b', { key, craete: false } as never), /Unknown option 'craete' for stream\(\)/],
-      [() => store.stream('a/b', { key, create: { segments: 8 } } as never), /no option 'segments'.*scaling/],
+      [
+        () => store.stream('a/b', { key, create: { segments: 8 } } as never),
+        /Unknown option 'segments'.*scaling/,
+      ],
       [() => store.stream('a/b', {} as never), /`key`/],
       [
         () => store.stream('a/b', undefined as never),
@@ -26,7 +29,7 @@ test(
 )
 
 test(
-  'a call says which of its options is wrong, instead of leaving it out',
+  'options: calls reject an invalid option instead of ignoring it',
   withClient(async ({ store }) => {
     const logs = store.stream<number>('shop/logs', { key: null })
     await logs.write(1)
@@ -41,8 +44,8 @@ test(
       [() => logs.writeAll([1], { key: 'a' } as never), /Unknown option 'key' for writeAll\(\)/],
       [() => logs.writeAll(1 as never), /writeAll\(\) expects an array/],
       [async () => writer.push(1, { keys: 'a' } as never), /Unknown option 'keys' for push\(\)/],
-      [() => read({ onDecodeError: 'ignore' }), /onDecodeError is 'throw' or 'skip', not 'ignore'/],
-      [() => read({ onDamage: 'ignore' }), /onDamage is 'throw' or 'skip', not 'ignore'/],
+      [() => read({ onDecodeError: 'ignore' }), /onDecodeError must be 'throw' or 'skip', not 'ignore'/],
+      [() => read({ onDamage: 'ignore' }), /onDamage must be 'throw' or 'skip', not 'ignore'/],
       [() => logs.scale('4' as never), /expects a number of segments/],
       [() => logs.scale(undefined as never), /expects a number of segments/],
       [() => logs.transactionStatus('x'), /'x': expected a UUID$/],

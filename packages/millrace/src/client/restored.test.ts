@@ -8,7 +8,7 @@ import { idRange, idsOf, numbered, type Order, run } from '../testing/harness/gr
 import { simulate } from '../testing/sim/simulate.ts'
 import { createStore } from './store.ts'
 
-test('after a store was restored from an older copy, readers miss no new events silently', async () => {
+test('restore: readers do not silently skip new events after a restore from an older backup', async () => {
   await simulate(1, async (world) => {
     const segments = new FakeStore()
     const { address } = await segments.listen(world.node('store').host.network, { host: 'store', port: 1 })

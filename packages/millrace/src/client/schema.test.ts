@@ -40,7 +40,7 @@ function issuesOf(error: unknown): readonly ValueIssue[] | undefined {
 }
 
 test(
-  'a value that the schema rejects is not written, and the error has the issues',
+  'schema: a value that the schema rejects is not written, and the error has the issues',
   withClient(async ({ store, segments, controller }) => {
     const readings = store.stream('lab/readings', options)
     await rejects(readings.write({ sensor: 'a', celsius: 'warm' } as never), (error) => {
@@ -64,7 +64,7 @@ test(
 )
 
 test(
-  'the error of a list says what is wrong with a value, and how many before it were written',
+  'schema: a writeAll error names the problem and the number of values written',
   withClient(async ({ store }) => {
     const values = [{ sensor: 'a', celsius: 1 }, { sensor: 'a' } as never]
     await rejects(store.stream('lab/readings', options).writeAll(values), (error: MillraceError) => {
@@ -75,7 +75,7 @@ test(
 )
 
 test(
-  'the output of the schema is what is written, routed and read',
+  'schema: the output of the schema is what is written, routed and read',
   withClient(async ({ store }) => {
     const readings = store.stream('lab/readings', options)
     await readings.writeAll([
@@ -92,7 +92,7 @@ test(
 )
 
 test(
-  'a schema that does not accept its own output, or changes it again, is refused',
+  'schema: a schema that does not accept its own output, or changes it again, is rejected',
   withClient(async ({ store, segments }) => {
     const parse = schemaOf<number>((value) =>
       typeof value === 'string' ? { value: Number(value) } : { issues: [{ message: 'no text' }] },
@@ -113,7 +113,7 @@ test(
 )
 
 test(
-  'a value that its schema would not give back is refused also after harmless ones',
+  'schema: rejects a value that does not round-trip, even after valid ones',
   withClient(async ({ store }) => {
     const schema = schemaOf<number | Date>((value) =>
       typeof value === 'string'
@@ -130,7 +130,7 @@ test(
 )
 
 test(
-  'a codec that decodes asynchronously is refused',
+  'schema: a codec that decodes asynchronously is rejected',
   withClient(async ({ store }) => {
     const codec = { encode: () => new Uint8Array(1), decode: () => Promise.reject(new Error('late')) }
     const values = store.stream<unknown>('lab/values', { key: null, codec })
@@ -144,7 +144,7 @@ test(
 )
 
 test(
-  'a schema works with a codec that uses its buffer again and never gives the same bytes',
+  'schema: a schema works with a codec that uses its buffer again and never gives the same bytes',
   withClient(async ({ store }) => {
     const buffer = new Uint8Array(2)
     const codec = {
@@ -162,7 +162,7 @@ test(
 )
 
 test(
-  'an event that the schema rejects is thrown with its pointer and issues, or skipped',
+  'schema: an event that the schema rejects is thrown with its pointer and issues, or skipped',
   withClient(async ({ store }) => {
     const anything = store.stream('lab/readings', { key: null })
     await anything.writeAll([{ sensor: 'a', celsius: 1 }, { sensor: 'b' }, { sensor: 'c', celsius: 3 }])
@@ -193,7 +193,7 @@ test(
 )
 
 test(
-  'with a codec, the schema checks values before they are encoded and after they are decoded',
+  'schema: with a codec, the schema checks values before they are encoded and after they are decoded',
   withClient(async ({ store, segments }) => {
     const dates = store.stream('lab/dates', {
       key: null,
@@ -216,7 +216,7 @@ test(
 )
 
 test(
-  'schemas that are invalid, return a promise, throw or give no reason',
+  'schema: schemas that are invalid, return a promise, throw or give no reason',
   withClient(async ({ store }) => {
     const named = (schema: unknown, name = 'lab/odd') =>
       store.stream<string>(name, { key: null, schema: schema as StandardSchemaV1<unknown, string> })

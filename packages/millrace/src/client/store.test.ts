@@ -46,7 +46,7 @@ function order(id: number, customer = `customer ${id % 7}`): Order {
 }
 
 test(
-  'the first write creates the stream, and its events can be read',
+  'store: the first write creates the stream, and its events can be read',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     strictEqual(orders.name, 'shop/orders')
@@ -64,7 +64,7 @@ test(
 )
 
 test(
-  'a name without a scope belongs to the scope default, and invalid names are rejected',
+  'store: a name without a scope belongs to the scope default, and invalid names are rejected',
   withStore(async (store) => {
     strictEqual(store.stream('logs', { key: null }).name, 'default/logs')
     // @ts-expect-error Leaving `key` out does not compile.
@@ -92,7 +92,7 @@ test(
 )
 
 test(
-  'events of several segments are read once and in order per key',
+  'store: events of several segments are read once and in order per key',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: { scaling: { segments: 4 } } })
     const written = Array.from({ length: 500 }, (_, id) => order(id))
@@ -110,7 +110,7 @@ test(
 )
 
 test(
-  'reading a missing stream fails and creates none, unless the program has said how to create it',
+  'store: reading a missing stream fails and creates none, unless the application has said how to create it',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     const missing = failsWith('stream-not-found')
@@ -129,7 +129,7 @@ test(
 )
 
 test(
-  'an event is printed, copied and sent on with its key and pointer, and one without a usable key is delivered, too',
+  'store: an event is printed, copied and sent on with its key and pointer, and one without a usable key is delivered, too',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     await orders.write(order(1))
@@ -151,7 +151,7 @@ test(
 )
 
 test(
-  'a reader without an end waits for events until its loop ends or its signal aborts',
+  'store: a reader without an end waits for events until its loop ends or its signal aborts',
   withStore(async (store, world) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: {} })
     const reader = orders.read()
@@ -184,7 +184,7 @@ test(
 )
 
 test(
-  'closing a reader ends the loop that waits for it',
+  'store: closing a reader ends the loop that waits for it',
   withStore(async (store, world) => {
     const reader = store.stream<Order>('shop/orders', { ...byCustomer, create: {} }).read()
     const reading = collect(reader)
@@ -195,7 +195,7 @@ test(
 )
 
 test(
-  'batches deliver many events at a time, in the same order',
+  'store: batches deliver many events at a time, in the same order',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     await orders.writeAll(Array.from({ length: 1000 }, (_, id) => order(id)))
@@ -214,7 +214,7 @@ test(
 )
 
 test(
-  'reading starts and ends at cuts',
+  'store: reading starts and ends at cuts',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: { scaling: { segments: 3 } } })
     await orders.writeAll(Array.from({ length: 50 }, (_, id) => order(id)))
@@ -238,7 +238,7 @@ test(
 )
 
 test(
-  'truncated events are not read, and a reader that starts before them goes on after them',
+  'store: truncated events are not read, and a reader that starts before them continues after them',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     const head = await orders.cut('head').catch(() => undefined)
@@ -263,7 +263,7 @@ test(
 )
 
 test(
-  'a truncation succeeds if another one has gone further, but not if that has left events before the cut',
+  'store: a truncation succeeds if another one has gone further, but not if that has left events before the cut',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: { scaling: { segments: 2 } } })
     await orders.writeAll([1, 2, 3, 4, 5, 6, 7].map((id) => order(id)))
@@ -283,7 +283,7 @@ test(
 )
 
 test(
-  'a sealed stream can be read to its end and takes no more events',
+  'store: a sealed stream can be read to its end and takes no more events',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: { scaling: { segments: 2 } } })
     await orders.writeAll([order(1), order(2)])
@@ -303,7 +303,7 @@ test(
 )
 
 test(
-  'the next write creates a deleted stream again',
+  'store: the next write creates a deleted stream again',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     await orders.write(order(1))
@@ -317,10 +317,10 @@ test(
 )
 
 test(
-  'with `create: false`, neither writing nor reading creates the stream',
+  'store: with `create: false`, neither writing nor reading creates the stream',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: false })
-    await rejects(orders.write(order(1)), failsWith('stream-not-found', /no stream shop\/orders/))
+    await rejects(orders.write(order(1)), failsWith('stream-not-found', /shop\/orders does not exist/))
     await rejects(collect(orders.read()), failsWith('stream-not-found'))
     await rejects(
       orders
@@ -336,7 +336,7 @@ test(
 )
 
 test(
-  'info has the policy, size and segments of a stream, and an update changes its policy',
+  'store: info has the policy, size and segments of a stream, and an update changes its policy',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     const policy = {
@@ -375,7 +375,7 @@ test(
 )
 
 test(
-  'streams are listed by scope and tag, without internal streams',
+  'store: streams are listed by scope and tag, without internal streams',
   withStore(async (store) => {
     for (const [name, tags] of [
       ['a/one', { x: '' }],
@@ -395,7 +395,7 @@ test(
   }),
 )
 
-test('a stream that cannot be described because of damage does not end a listing', async () => {
+test('store: a stream that cannot be described because of corruption does not end a listing', async () => {
   await simulate(1, async (world) => {
     const { store, server, close } = await embeddedStore(world.node('a').host)
     for (const name of ['a/one', 'a/two', 'b/three']) await store.stream(name, { key: null }).create()
@@ -420,16 +420,16 @@ test('a stream that cannot be described because of damage does not end a listing
 })
 
 test(
-  'keys come from the stream or from single writes, and must be strings',
+  'store: keys come from the stream or from single writes, and must be strings',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     await rejects(
       orders.write(order(1), { key: 'other' }),
-      failsWith('invalid-argument', /keys of their own/),
+      failsWith('invalid-argument', /has a key function/),
     )
     await rejects(
       orders.write({ id: 1 } as unknown as Order),
-      failsWith('invalid-argument', /A key must be a string, not undefined.*shop\/orders/),
+      failsWith('invalid-argument', /A routing key must be a string, not undefined.*shop\/orders/),
     )
     const nested = store.stream<{ of?: { id: string } }>('shop/nested', { key: (value) => value.of!.id })
     await rejects(nested.writeAll([{ of: { id: 'a' } }, {}]), { code: 'invalid-argument', written: 1 })
@@ -448,7 +448,7 @@ test(
 )
 
 test(
-  'a value is rejected if JSON cannot represent it or if it is too large; a codec can write any bytes',
+  'store: a value is rejected if JSON cannot represent it or if it is too large; a codec can write any bytes',
   withStore(async (store) => {
     const any = store.stream<Json>('shop/any', { key: null })
     await rejects(any.write(undefined as unknown as Json), failsWith('encode', /undefined/))
@@ -472,7 +472,7 @@ test(
 )
 
 test(
-  'an event that cannot be decoded is thrown with its pointer, or skipped',
+  'store: an event that cannot be decoded is thrown with its pointer, or skipped',
   withStore(async (store) => {
     const text = store.stream<string>('shop/mixed', {
       key: null,
@@ -496,7 +496,7 @@ test(
 )
 
 test(
-  'an aborted write rejects at once and does not affect others',
+  'store: an aborted write rejects at once and does not affect others',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     const reason = new Error('changed my mind')
@@ -514,7 +514,7 @@ test(
 )
 
 test(
-  'writes that are not awaited one by one stay in order',
+  'store: writes that are not awaited one by one stay in order',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     const again = store.stream<Order>('shop/orders', byCustomer)
@@ -530,7 +530,7 @@ test(
 )
 
 test(
-  'a writer asks the program to wait when it is full, and flush makes its events durable',
+  'store: a full writer applies backpressure, and flush makes its events durable',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     await using writer = orders.writer({ bytesMax: 1000 })
@@ -550,7 +550,7 @@ test(
 )
 
 test(
-  'thousands of requests can each push an event and wait until it is durable',
+  'store: thousands of requests can each push an event and wait until it is durable',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     await using writer = orders.writer()
@@ -567,7 +567,7 @@ test(
 )
 
 test(
-  'after a failed event every later call of the writer rejects, without unhandled rejections',
+  'store: after a failed event every later call of the writer rejects, without unhandled rejections',
   withStore(async (store, world) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     const writer = orders.writer()
@@ -593,7 +593,7 @@ test(
 )
 
 test(
-  'a cut amid a merge divides a stream without repeated or missing events',
+  'store: a mid-merge cut divides a stream without repeated or missing events',
   withStore(async (store) => {
     const orders = store.stream<number>('shop/merged', { key: (n) => `customer-${n % 50}` })
     await orders.create({ scaling: { segments: 2 } })
@@ -629,7 +629,7 @@ test(
 )
 
 test(
-  'an update of the tags after a scale by hand changes neither the segments nor how few there may be',
+  'store: a tag update after a manual scale changes neither the segments nor their minimum',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     await orders.create({ scaling: { segments: 1 } })
@@ -649,7 +649,7 @@ for (const [what, cutAt] of [
   ['a segment that waits for its predecessors', (offset: number) => ({ '1.2': offset, '2.3': -1 })],
 ] as const)
   test(
-    `pravega.md 82: a cut can have ${what} at -1`,
+    `store: a cut can have ${what} at -1 (pravega.md 82)`,
     withStore(async (store) => {
       const orders = store.stream<number>('shop/merged', { key: (n) => `customer-${n % 50}` })
       await orders.create()
@@ -689,7 +689,7 @@ for (const [what, cutAt] of [
   )
 
 test(
-  'closing a store finishes pending writes, and later calls reject',
+  'store: closing a store finishes pending writes, and later calls reject',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: {} })
     const writes = [order(1), order(2)].map((one) => orders.write(one))
@@ -705,7 +705,7 @@ test(
 )
 
 test(
-  'stats count pending bytes, connections and open objects',
+  'store: stats count pending bytes, connections and open objects',
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     const write = orders.write(order(1))
@@ -718,7 +718,7 @@ test(
 )
 
 test(
-  'events are read once and in order per key while the stream scales, and a watch sees each epoch',
+  'store: events are read once and in order per key while the stream scales, and a watch sees each epoch',
   withStore(async (store, world) => {
     const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: { scaling: { segments: 1 } } })
     await orders.create()

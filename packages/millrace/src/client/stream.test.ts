@@ -7,7 +7,7 @@ import type { StreamPolicy } from './metadata/policy.ts'
 import type { Stream } from './stream.ts'
 
 test(
-  'a deletion whose answer is lost succeeds',
+  'stream: a deletion whose response is lost succeeds',
   withClient(async ({ orders, controller }) => {
     await orders.create()
     controller.before = async (rpc, request) => {
@@ -23,7 +23,7 @@ test(
 )
 
 test(
-  'a deletion whose answer is lost succeeds, although another program has created the stream anew',
+  'stream: a deletion whose response is lost succeeds, although another client has recreated the stream',
   withClient(async ({ orders, other, controller }) => {
     await orders.create()
     controller.before = async (rpc, request) => {
@@ -39,7 +39,7 @@ test(
 )
 
 test(
-  'an update that does not mention scaling leaves the segments as they are',
+  'stream: an update that does not mention scaling leaves the segments as they are',
   withClient(async ({ orders }) => {
     await orders.create({ scaling: { segments: 2 } })
     const topology = await orders.scale(8)
@@ -53,7 +53,7 @@ test(
 )
 
 test(
-  'updates of different parts of a policy at the same time are both in force',
+  'stream: updates of different parts of a policy at the same time are both in force',
   withClient(async ({ orders, other, controller, world }) => {
     await orders.create()
     const policy = { scaling: { segments: 2 }, tags: { age: 'new' } }
@@ -75,7 +75,7 @@ test(
 )
 
 test(
-  'writes that are given up while no store answers take no more memory, and later ones stay in order',
+  'stream: writes aborted during an outage release their memory, and later ones stay in order',
   withClient(async ({ store, segments, world }) => {
     const notes = store.stream<string>('shop/notes', {
       key: null,
@@ -104,7 +104,7 @@ test(
 
 for (const signal of [undefined, new AbortController().signal])
   test(
-    `lists may be changed after the call of writeAll, and stay in order, while no store answers${signal ? ', with a signal' : ''}`,
+    `stream: arrays can be modified after writeAll is called, and stay in order during an outage${signal ? ', with a signal' : ''}`,
     withClient(async ({ orders, stored, world }) => {
       await orders.write(order(0))
       world.network.partition(['client'], ['store'])
@@ -124,7 +124,7 @@ for (const signal of [undefined, new AbortController().signal])
   )
 
 test(
-  'lists that are given up while no store answers take no more memory, nor do endless values',
+  'stream: aborted writeAll calls and infinite iterables use bounded memory during an outage',
   withClient(async ({ store, orders, stored, world }) => {
     await orders.write(order(0))
     world.network.partition(['client'], ['store'])
@@ -148,7 +148,7 @@ test(
 )
 
 test(
-  'the values before an invalid one are stored when writeAll rejects, also if they had to wait',
+  'stream: the values before an invalid one are stored when writeAll rejects, also if they had to wait',
   withClient(async ({ orders, stored }) => {
     const { signal } = new AbortController()
     const invalid = { id: 1n, customer: 'ada' } as never
@@ -163,7 +163,7 @@ test(
 )
 
 test(
-  'writes go on however much waits for another segment, whose store does not answer',
+  'stream: a backlog for an unresponsive store does not block writes to other segments',
   withClient(async ({ store, segments }) => {
     const create = { scaling: { segments: 2 } }
     const notes = store.stream<string>('shop/notes', { key: null, create })
@@ -184,7 +184,7 @@ test(
 )
 
 test(
-  'a small event does not wait until all that other segments have is sent',
+  'stream: a small event does not wait until all that other segments have is sent',
   withClient(async ({ store }) => {
     const pictures = store.stream<string>('shop/pictures', {
       key: null,
@@ -203,7 +203,7 @@ test(
 )
 
 test(
-  'once an event has failed, the rest of its `writeAll` is not written',
+  'stream: once an event has failed, the rest of its `writeAll` is not written',
   withClient(async ({ world, store, segments }) => {
     const notes = store.stream<string>('shop/notes', { key: () => 'ada' })
     const segment = 'shop/notes/0.#epoch.0'
@@ -226,7 +226,7 @@ test(
 )
 
 test(
-  'a large event gets its turn, however many small ones are always on their way',
+  'stream: small events do not starve a large one',
   withClient(async ({ world, store, segments }) => {
     const notes = store.stream<string>('shop/notes', { key: null, create: { scaling: { segments: 32 } } })
     const pictures = store.stream<string>('shop/pictures', { key: null })
@@ -253,7 +253,7 @@ test(
 )
 
 test(
-  'a stream with little to send does not wait until each of many large events is sent',
+  'stream: a stream with little to send does not wait until each of many large events is sent',
   withClient(async ({ world, store, segments }) => {
     const pictures = store.stream<string>('shop/pictures', {
       key: null,
@@ -278,7 +278,7 @@ test(
 )
 
 test(
-  'a large event does not wait until each of many busy segments has sent as much',
+  'stream: a large event does not wait until each of many busy segments has sent as much',
   withClient(async ({ world, store, segments }) => {
     const notes = store.stream<string>('shop/notes', { key: null, create: { scaling: { segments: 32 } } })
     const pictures = store.stream<string>('shop/pictures', { key: null })
@@ -312,7 +312,7 @@ test(
 )
 
 test(
-  'handles that would create a stream in different ways keep one order, and the first that may creates it',
+  'stream: handles with different create options share one order, and the first that is allowed to creates the stream',
   withClient(async ({ store, stored }) => {
     const handleOf = (create: false | StreamPolicy): Stream<Order> =>
       store.stream<Order>('shop/orders', { key: ({ customer }) => customer, create })
@@ -327,7 +327,7 @@ test(
 )
 
 test(
-  'a handle that may not create its stream does not bring it back because another one has written earlier',
+  'stream: a handle that may not create its stream does not bring it back because another one has written earlier',
   withClient(async ({ store, orders, other, world }) => {
     const strict = store.stream<Order>('shop/orders', { key: ({ customer }) => customer, create: false })
     world.network.conditions.latencyMs = 5
@@ -349,7 +349,7 @@ test(
 )
 
 test(
-  'a writer that cannot ask after a lost answer does not say that its event was not stored',
+  'stream: a writer that cannot reconnect after a lost response does not claim that its event was not stored',
   withClient(async ({ orders, segments, controller, stored }) => {
     await orders.write(order(1))
     const cause = new TypeError('fetch failed')
@@ -368,7 +368,7 @@ test(
 )
 
 test(
-  'a signal ends the waiting for a stream that is being created, and for the status after a refused commit',
+  'stream: a signal ends the waiting for a stream that is being created, and for the status after a rejected commit',
   withClient(async ({ orders, controller, world }) => {
     const abortedAt = async (
       silent: string,

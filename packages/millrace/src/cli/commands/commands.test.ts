@@ -425,7 +425,7 @@ test('the status for wrong usage is 2, and the message says what is right', asyn
     [['write', 'x', '--key-field', '1', '--key', '/a', ...NOWHERE], /cannot be used together/],
     [['stream'], /Usage: millrace stream/],
     [['stream', 'create', 'a/_b', ...NOWHERE], /made of letters/],
-    [['stream', 'list', '--server', 'http://x'], /write tcp:\/\/host:port/],
+    [['stream', 'list', '--server', 'http://x'], /expected tcp:\/\/host:port/],
     [['serve', '--controller-port', '70000'], /--controller-port is '70000', but must be/],
   ]
   for (const [args, message] of wrong) {

@@ -46,7 +46,7 @@ function storeThrough(
 }
 
 test(
-  'after a reset to a checkpoint, readers get exactly the events that follow it',
+  'checkpoint: after a reset to a checkpoint, readers get exactly the events that follow it',
   groupHarness(4, async ({ orders, world, ordersOf }) => {
     const billing = orders.group('billing')
     const one = run(billing.reader())
@@ -70,7 +70,7 @@ test(
 )
 
 test(
-  'the checkpoint of a group that has read nothing is a position in the stream, also if that begins at the end of a segment',
+  'checkpoint: is a valid position for a group that has read nothing, even if the head is at the end of a segment',
   groupHarness(1, async ({ orders }) => {
     await orders.create({ scaling: { segments: 2 } })
     const early = await orders.cut('tail')
@@ -86,7 +86,7 @@ test(
 )
 
 test(
-  'a reader whose program is busy reports its last acknowledged event to a checkpoint',
+  'checkpoint: a reader whose application is busy reports its last acknowledged event to a checkpoint',
   groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
@@ -109,7 +109,7 @@ test(
 )
 
 test(
-  'a group without readers has its checkpoint where they stopped, and refuses a name that is in use',
+  'checkpoint: a group without readers has its checkpoint where they stopped, and refuses a name that is in use',
   groupHarness(2, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
@@ -126,7 +126,7 @@ test(
 )
 
 test(
-  'a checkpoint waits while the group has too many unfinished ones, and for readers until its signal aborts',
+  'checkpoint: a checkpoint waits while the group has too many unfinished ones, and for readers until its signal aborts',
   groupHarness(1, async ({ orders, world, stateOf }) => {
     await orders.write({ id: 0, customer: 'a' })
     const billing = orders.group('billing')
@@ -162,7 +162,7 @@ test(
 )
 
 test(
-  'a group can be reset to the head, the tail or a cut while it is being read',
+  'checkpoint: a group can be reset to the head, the tail or a cut while it is being read',
   groupHarness(2, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 20))
     const cut = await orders.cut('tail')
@@ -188,7 +188,7 @@ test(
 )
 
 test(
-  'acknowledging an event after a reset does not move the group',
+  'checkpoint: acknowledging an event after a reset does not move the group',
   groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
@@ -207,7 +207,7 @@ test(
 )
 
 test(
-  'readers finish a reset if its process died after the controller had stored it',
+  'checkpoint: readers finish a reset if its process died after the controller had stored it',
   groupHarness(1, async ({ orders, world, stateOf, connectController }) => {
     await orders.writeAll(numbered(0, 5))
     const billing = orders.group('billing')
@@ -229,7 +229,7 @@ test(
 )
 
 test(
-  'readers forget a reset if its process died before the controller had stored it, and a later one succeeds',
+  'checkpoint: readers clear a reset whose process died before the controller stored it, and a later one succeeds',
   groupHarness(1, async ({ orders, world, stateOf }) => {
     await orders.writeAll(numbered(0, 5))
     const billing = orders.group('billing')
@@ -249,7 +249,7 @@ test(
 )
 
 test(
-  'a reset whose answer was lost does not happen twice',
+  'checkpoint: a reset whose response was lost does not happen twice',
   groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 5))
     const reading = run(orders.group('billing').reader())
@@ -275,7 +275,7 @@ test(
 )
 
 test(
-  'a checkpoint and the lag take no more calls after many scales',
+  'checkpoint: a checkpoint and the lag take no more calls after many scales',
   groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 5))
     await idsOf(orders.group('billing').reader({ until: 'head' }))
@@ -296,7 +296,7 @@ test(
 )
 
 test(
-  'a reader asks for the successors of a limited number of segments at a time',
+  'checkpoint: a reader asks for the successors of a limited number of segments at a time',
   groupHarness(1, async ({ orders, world }) => {
     await orders.create()
     await orders.scale(3 * SEGMENTS_AT_ONCE)
@@ -319,7 +319,7 @@ test(
 )
 
 test(
-  'a release says that the group must be reset if the server has forgotten it with a deleted stream',
+  'checkpoint: release asks for a reset if the server dropped the group with a deleted stream',
   groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 5))
     await idsOf(orders.group('billing', { keeps: 'unreleased' }).reader({ until: 'tail' }))
@@ -337,7 +337,7 @@ test(
 )
 
 test(
-  'what a reader says about a group that begins again meanwhile lets retention delete nothing that is to be read again',
+  'checkpoint: a position published during a concurrent reset does not release events that will be reread',
   groupHarness(1, async ({ orders, world }) => {
     await orders.create({ retention: { ageMs: 3000 } })
     await orders.writeAll(numbered(0, 5))
@@ -367,7 +367,7 @@ test(
 )
 
 test(
-  'a reader whose controller is silent goes on while it reports what need not be retained, and can leave',
+  'checkpoint: a reader keeps reading and can leave while the controller does not respond to its retention update',
   groupHarness(1, async ({ orders, world }) => {
     await orders.create({ retention: { ageMs: 3000 } })
     const { host } = world.node('two')
@@ -392,7 +392,7 @@ test(
 )
 
 test(
-  'a reset without a stream says that there is none, whatever the group keeps',
+  'checkpoint: a reset reports a missing stream, for every value of keeps',
   groupHarness(1, async ({ orders, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
     for (const keeps of [undefined, 'unread', 'unreleased'] as const)
@@ -404,7 +404,7 @@ test(
 )
 
 test(
-  'the checkpoint of a group that has finished its stream is the end of the stream',
+  'checkpoint: the checkpoint of a group that has finished its stream is the end of the stream',
   groupHarness(2, async ({ orders }) => {
     await orders.writeAll(numbered(0, 6))
     await orders.seal()
@@ -427,7 +427,7 @@ test(
 
 for (const segments of [2, 3])
   test(
-    `a checkpoint is behind those of the ${segments} last segments of a sealed stream that the group has finished`,
+    `checkpoint: covers the ${segments} final segments of a sealed stream that the group has finished`,
     groupHarness(2, async ({ orders, world }) => {
       await orders.writeAll(numbered(0, 30))
       if (segments !== 2) await orders.scale(segments)
@@ -448,7 +448,7 @@ for (const segments of [2, 3])
   )
 
 test(
-  'concurrent resets all succeed, and the group can be read afterwards',
+  'checkpoint: concurrent resets all succeed, and the group can be read afterwards',
   groupHarness(1, async ({ orders, ordersOf, world }) => {
     await orders.writeAll(numbered(0, 6))
     const billing = orders.group('billing')
@@ -461,7 +461,7 @@ test(
 )
 
 test(
-  'readers take checkpoints automatically, and tell the controller which events need not be retained',
+  'checkpoint: readers take checkpoints automatically, and tell the controller which events need not be retained',
   groupHarness(1, async ({ orders, world, stateOf, connectController }) => {
     await orders.writeAll(numbered(0, 6))
     const controller = connectController()
@@ -492,7 +492,7 @@ test(
 )
 
 test(
-  'a checkpoint with an impossible name is refused',
+  'checkpoint: a checkpoint with an impossible name is rejected',
   groupHarness(1, async ({ orders }) => {
     await orders.create()
     await orders.group('billing').create()
@@ -505,7 +505,7 @@ test(
 )
 
 test(
-  'a release says so if the group is deleted meanwhile',
+  'checkpoint: release reports a concurrently deleted group',
   groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 5))
     await orders.group('billing', { keeps: 'unreleased' }).create()
@@ -520,7 +520,7 @@ test(
 )
 
 test(
-  'a deletion does not seal the state of a group that has just been created',
+  'checkpoint: a deletion does not seal the state of a group that has just been created',
   groupHarness(1, async ({ orders, world }) => {
     await orders.create()
     const calls: string[] = []
@@ -536,7 +536,7 @@ test(
 )
 
 test(
-  'a release says so if the stream is deleted meanwhile',
+  'checkpoint: release reports a concurrently deleted stream',
   groupHarness(1, async ({ orders, world }) => {
     await orders.group('billing', { keeps: 'unreleased' }).create()
     const store = storeThrough(world, async (rpc, call) => {
@@ -550,7 +550,7 @@ test(
 )
 
 test(
-  'a group is created and reset although its stream is missing for a moment',
+  'checkpoint: a group is created and reset although its stream is missing for a moment',
   groupHarness(1, async ({ orders, world }) => {
     await orders.create()
     const pending = new Set(['createReaderGroup', 'updateReaderGroup'])
@@ -570,7 +570,7 @@ test(
 )
 
 test(
-  'the creation of a group says so if its stream is deleted meanwhile',
+  'checkpoint: group creation reports a concurrently deleted stream',
   groupHarness(1, async ({ orders, world }) => {
     await orders.create()
     const store = storeThrough(world, async (rpc, call) => {
@@ -583,8 +583,8 @@ test(
   }),
 )
 
-/** Leaves the group `billing` amid a merge: it has read one segment to its end, but not the other. `cut` is such a place, too, and earlier. */
-async function amidMerge(orders: Stream<Order>, world: World) {
+/** Leaves the group `billing` mid-merge, with one of two segments finished. `cut` is an earlier mid-merge cut. */
+async function leaveMidMerge(orders: Stream<Order>, world: World) {
   await orders.create()
   await orders.scale(2)
   await orders.writeAll(Array.from({ length: 8 }, (_, id) => ({ id, customer: `${id}` })))
@@ -611,9 +611,9 @@ async function amidMerge(orders: Stream<Order>, world: World) {
 }
 
 test(
-  'amid a merge, a checkpoint does not go back to the start of a segment that was truncated away',
+  'checkpoint: during a merge, a checkpoint does not go back to the start of a segment that was truncated',
   groupHarness(1, async ({ orders, world }) => {
-    const { cut, checkpointAfter } = await amidMerge(orders, world)
+    const { cut, checkpointAfter } = await leaveMidMerge(orders, world)
     await checkpointAfter(400)
     await orders.truncate(cut)
     const offsets = [...parseStreamCut(await checkpointAfter(600)).positions.values()]
@@ -622,9 +622,9 @@ test(
 )
 
 test(
-  'amid a merge, a stream is truncated at a cut that has the length of a segment which is gone by then',
+  'checkpoint: during a merge, a stream is truncated at a cut that has the length of a segment which is gone by then',
   groupHarness(1, async ({ orders, world }) => {
-    const { cut, checkpointAfter } = await amidMerge(orders, world)
+    const { cut, checkpointAfter } = await leaveMidMerge(orders, world)
     const later = await checkpointAfter(400)
     await orders.truncate(cut)
     await orders.truncate(later)
@@ -633,9 +633,9 @@ test(
 )
 
 test(
-  'amid a merge, a checkpoint releases events although the release before it has marked a segment as ended',
+  'checkpoint: during a merge, a checkpoint releases events although the release before it has marked a segment as ended',
   groupHarness(1, async ({ orders, world }) => {
-    const { cut, checkpointAfter } = await amidMerge(orders, world)
+    const { cut, checkpointAfter } = await leaveMidMerge(orders, world)
     const group = orders.group('billing', { keeps: 'unreleased' })
     await group.create()
     const later = await checkpointAfter(1000)
@@ -649,7 +649,7 @@ test(
 )
 
 test(
-  'a group that has not read the small events at the end of a batch has a lag',
+  'checkpoint: a group that has not read the small events at the end of a batch has a lag',
   groupHarness(1, async ({ orders, world }) => {
     const large = { id: 0, customer: 'ada', note: 'x'.repeat(90_000) }
     await orders.writeAll([large, ...numbered(1, 5)])
@@ -665,7 +665,7 @@ test(
 )
 
 test(
-  'a cut of a deleted stream is called that, whether or not the read has an end',
+  'checkpoint: a cut of a deleted stream is reported as such, with or without until',
   groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 3))
     const from = await orders.cut('tail')

@@ -10,7 +10,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import type { Diagnostic } from '../diagnostics.ts'
 import { createStore } from '../store.ts'
 
-test('a group that may skip damage gets the events after it, and hears what it has missed', async () => {
+test('group: with onDamage skip, delivers the events after corruption and reports the gap', async () => {
   await simulate(1, async (world) => {
     const segments = new FakeStore()
     const { address } = await segments.listen(world.node('store').host.network, { host: 'store', port: 1 })
@@ -44,7 +44,7 @@ test('a group that may skip damage gets the events after it, and hears what it h
       [[{ kind: 'events-missed', stream: 'shop/orders', segment: name, from, to }, true]],
     )
     deepStrictEqual(await idsOf(billing.reader({ until: 'tail' })), [])
-    // Damage counts as an event that cannot be decoded, unless the program says otherwise.
+    // `onDamage` defaults to `onDecodeError`.
     deepStrictEqual(await idsOf(orders.read({ until: 'tail', onDecodeError: 'skip' })), [
       ...idRange(0, 10),
       ...idRange(12, 20),
@@ -54,7 +54,7 @@ test('a group that may skip damage gets the events after it, and hears what it h
 })
 
 for (const kind of ['stream', 'group'])
-  test(`a reader of a ${kind} ends at the tail although a container has become whole since it began`, async () => {
+  test(`group: a reader of a ${kind} ends at the tail although a container was repaired since it began`, async () => {
     let damaged = 0
     for (const seed of [0, 1, 4, 5])
       await simulate(seed, async (world) => {

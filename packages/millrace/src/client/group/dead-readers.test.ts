@@ -23,7 +23,7 @@ function silentReaders(diagnostics: readonly Diagnostic[]): string[] {
 const ALONE = { watchesReaders: false }
 
 test(
-  'within 10 s after a reader was killed, the others continue with its segments, even if the server is no help',
+  'failover: other readers take over within 10 s of a kill, without help from the server',
   groupHarness(
     4,
     async ({ orders, world, client, ordersOf, diagnostics }) => {
@@ -55,7 +55,7 @@ test(
 )
 
 test(
-  'a program that was killed reads the same events again after a restart, even under another id and only up to the tail',
+  'failover: an application that was killed reads the same events again after a restart, even under another id and only up to the tail',
   groupHarness(2, async ({ orders, world, client, ordersOf }) => {
     const first = client('one')
     await orders.writeAll(numbered(0, 10))
@@ -71,7 +71,7 @@ test(
 )
 
 test(
-  'a worker that was killed reads on at once when it is started again on the same machine, under another id, too',
+  'failover: a killed worker resumes immediately after a restart on the same machine, even under another id',
   groupHarness(4, async ({ orders, world, client, ordersOf }) => {
     await orders.writeAll(numbered(0, 40))
     for (let life = 0; life < 4; life++) {
@@ -87,7 +87,7 @@ test(
 )
 
 test(
-  'a worker gets its share at once, although others have all segments',
+  'failover: a worker gets its share at once, although others have all segments',
   groupHarness(4, async ({ orders, world, ordersOf }) => {
     const one = run(orders.group('billing').reader())
     const two = run(ordersOf('two').group('billing').reader())
@@ -104,7 +104,7 @@ test(
 )
 
 test(
-  'a killed reader is removed within seconds by others on its machine, and by whoever asks for the lag there',
+  'failover: a killed reader is removed within seconds by readers or lag() calls on its machine',
   groupHarness(4, async ({ orders, world, client, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 4))
     const nodes = ['one here', 'two here'].map((name) => client(name, { on: 'machine' }).node)
@@ -126,7 +126,7 @@ test(
 )
 
 test(
-  'a reader keeps its segments while its program computes for minutes, as long as others see that its process lives',
+  'failover: a reader keeps its segments while its event loop is blocked for minutes, if its process is visibly alive',
   groupHarness(1, async ({ orders, world, client, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 2))
     const { node } = client('busy', { on: 'machine' })
@@ -144,7 +144,7 @@ test(
 )
 
 test(
-  'a reader that was closed while the server was down blocks nobody for more than 5 minutes, although its process lives',
+  'failover: a reader closed during an outage blocks others for at most 5 minutes, although its process is alive',
   groupHarness(4, async ({ orders, world, client, ordersOf, server }) => {
     client('closing', { on: 'machine' })
     client('other', { on: 'machine' })
@@ -162,7 +162,7 @@ test(
 )
 
 test(
-  'a reader that stops at the tail does not wait long for readers that are alive',
+  'failover: a reader that stops at the tail does not wait long for readers that are alive',
   groupHarness(1, async ({ orders, world, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 10))
     const events = orders.group('billing').reader()[Symbol.asyncIterator]() as AsyncIterator<Event<Order>>
@@ -185,7 +185,7 @@ test(
 )
 
 test(
-  'a reader stays in the group while its program takes minutes for one event',
+  'failover: a reader stays in the group while its application takes minutes for one event',
   groupHarness(2, async ({ orders, world, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 20))
     const slow = orders.group('billing').reader()
@@ -203,7 +203,7 @@ test(
 )
 
 test(
-  'each reader writes a heartbeat every two seconds, unless it is alone in its group',
+  'failover: each reader writes a heartbeat every two seconds, unless it is alone in its group',
   groupHarness(2, async ({ world, ordersOf, stateOf }) => {
     const one = ordersOf('one')
     await one.writeAll(numbered(0, 4))
@@ -238,7 +238,7 @@ test(
 )
 
 test(
-  'a process that was paused for a minute delivers nothing that others have read, and joins again',
+  'failover: a process that was paused for a minute delivers nothing that others have read, and joins again',
   groupHarness(2, async ({ orders, world, client, ordersOf }) => {
     const sleeper = client('sleeper')
     await orders.write({ id: -1, customer: 'x' })
@@ -267,7 +267,7 @@ test(
 )
 
 test(
-  'a process that was paused does not deliver events it had fetched before, because others may have read them',
+  'failover: a process that was paused does not deliver events it had fetched before, because others may have read them',
   groupHarness(4, async ({ orders, world, client, ordersOf }) => {
     const sleeper = client('sleeper')
     await orders.write({ id: -1, customer: 'x' })
@@ -301,7 +301,7 @@ test(
 )
 
 test(
-  'a machine that slept reads nothing again that others have read meanwhile, although its monotonic clock stood still',
+  'failover: a machine that slept reads nothing again that others have read meanwhile, although its monotonic clock stood still',
   groupHarness(1, async ({ orders, world, client, ordersOf }) => {
     const laptop = client('laptop')
     await orders.create()
@@ -325,7 +325,7 @@ test(
 )
 
 test(
-  'a reader that cannot reach the server stops before another one takes over, although it has more events at hand',
+  'failover: a partitioned reader stops delivering buffered events before another takes over',
   groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 4000))
     const read = (name: string): { seen: { id: number; atMs: number }[]; stop(): Promise<void> } => {
@@ -359,7 +359,7 @@ test(
 )
 
 test(
-  'a reader removes no other after it was paused itself, or after the server was down',
+  'failover: a reader removes no other after it was paused itself, or after the server was down',
   groupHarness(2, async ({ orders, world, client, ordersOf, server, diagnostics }) => {
     const one = client('one')
     await orders.writeAll(numbered(0, 4))
@@ -385,7 +385,7 @@ test(
 )
 
 test(
-  "Java's readers are never removed, because they write only when their programs read",
+  "failover: Java's readers are never removed, because they write only when their applications read",
   groupHarness(2, async ({ orders, world, stateOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 4))
     const reading = run(orders.group('billing').reader())
@@ -407,7 +407,7 @@ test(
 )
 
 test(
-  "a reader that joins gets segments within seconds, although one of Java's has taken none of those offered to it for long",
+  'failover: a new reader gets segments within seconds, although a Java reader has long ignored released ones',
   groupHarness(4, async ({ orders, world, ordersOf, stateOf }) => {
     const first = run(orders.group('billing').reader())
     await world.sleep(3000)
@@ -425,7 +425,7 @@ test(
 )
 
 test(
-  'a checkpoint completes without a reader that has died, even if no other reader is left',
+  'failover: a checkpoint completes without a reader that has died, even if no other reader is left',
   groupHarness(
     2,
     async ({ orders, world, client, ordersOf, diagnostics }) => {
@@ -447,7 +447,7 @@ test(
 )
 
 test(
-  'a checkpoint begins although earlier ones, which their callers gave up, still wait for a reader that has died',
+  'failover: a checkpoint starts although aborted earlier ones still wait for a dead reader',
   groupHarness(
     1,
     async ({ orders, world, client, ordersOf }) => {
@@ -474,7 +474,7 @@ test(
 )
 
 test(
-  'a lone worker keeps its position, however slowly it works, while others ask for the lag and take checkpoints',
+  'failover: a lone worker keeps its position, however slowly it works, while others ask for the lag and take checkpoints',
   groupHarness(1, async ({ orders, world, client, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 8))
     const { node } = client('worker')

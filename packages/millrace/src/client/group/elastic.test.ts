@@ -35,7 +35,7 @@ function deliveredOnce(seen: readonly number[], count: number): void {
 }
 
 test(
-  'while a stream splits and merges, three readers get each event once and each key in order',
+  'group: while a stream splits and merges, three readers get each event once and each key in order',
   scaledScene(1, async ({ orders, ordersOf, world, stateOf }) => {
     const seen: number[] = []
     const readers = ['a', 'b', 'c'].map((name) => run(ordersOf(name).group('billing').reader(), seen))
@@ -60,7 +60,7 @@ test(
 )
 
 test(
-  'idle readers get segments when the stream splits, and lose them when it merges',
+  'group: idle readers get segments when the stream splits, and lose them when it merges',
   scaledScene(1, async ({ orders, ordersOf, world, stateOf }) => {
     await orders.writeAll(numbered(0, 10))
     const seen: number[] = []
@@ -87,7 +87,7 @@ test(
 )
 
 test(
-  'a group can be reset to a checkpoint from before the stream split and merged',
+  'group: a group can be reset to a checkpoint from before the stream split and merged',
   scaledScene(2, async ({ orders, ordersOf, world }) => {
     const billing = orders.group('billing')
     const seen: number[] = []
@@ -119,7 +119,7 @@ test(
 )
 
 test(
-  'a group can start, stop and be reset at a cut through segments of different epochs',
+  'group: a group can start, stop and be reset at a cut through segments of different epochs',
   scaledScene(2, async ({ orders }) => {
     const { topology } = await orders.info()
     const [low] = topology.segments
@@ -147,7 +147,7 @@ test(
 )
 
 test(
-  'the lag includes segments that no reader has reached yet',
+  'group: the lag includes segments that no reader has reached yet',
   scaledScene(2, async ({ orders }) => {
     await orders.writeAll(numbered(0, 20))
     const billing = orders.group('billing')
@@ -165,7 +165,7 @@ test(
 )
 
 test(
-  'all readers finish at the end of a sealed stream, even those without a segment',
+  'group: all readers finish at the end of a sealed stream, even those without a segment',
   scaledScene(2, async ({ orders, ordersOf, world }) => {
     await orders.writeAll(numbered(0, 40))
     const seen: number[] = []
@@ -184,7 +184,7 @@ test(
 )
 
 test(
-  'a group can start at a cut from Java, which omits segments that were read to their ends before a merge',
+  'group: a group can start at a cut from Java, which omits segments that were read to their ends before a merge',
   scaledScene(2, async ({ orders }) => {
     await orders.writeAll(numbered(0, 30))
     const cut = await orders.cut('tail')
@@ -201,7 +201,7 @@ test(
 )
 
 test(
-  'a checkpoint in the middle of a merge does not repeat what was read on one side of it',
+  'group: a checkpoint in the middle of a merge does not repeat what was read on one side of it',
   scaledScene(2, async ({ orders, ordersOf, world, stateOf }) => {
     await orders.writeAll(numbered(0, 60))
     const group = ordersOf('two').group('billing')
@@ -272,7 +272,7 @@ test(
 )
 
 test(
-  'the number of segments is reported when reading starts and whenever it changes',
+  'group: the number of segments is reported when reading starts and whenever it changes',
   scaledScene(2, async ({ orders, world, diagnostics }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')

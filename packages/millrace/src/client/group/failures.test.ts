@@ -32,7 +32,7 @@ async function removeReader(group: GroupSynchronizer, reader: string): Promise<v
 }
 
 test(
-  'the successor of a reader that died repeats at most the last five seconds',
+  'group: at most the last five seconds are redelivered after a reader dies',
   groupHarness(2, async ({ orders, world, client, ordersOf }) => {
     const first = client('one')
     await orders.write({ id: -1, customer: 'x' })
@@ -49,14 +49,14 @@ test(
 
     const next = ordersOf('two').group('billing')
     const again = await idsOf(next.reader({ until: 'tail', id: 'worker' }))
-    ok(again.length > 0 && again.length <= 51, `${again.length} come again`)
+    ok(again.length > 0 && again.length <= 51, `${again.length} were redelivered`)
     ok(again.every((id) => id >= 129))
     deepStrictEqual((await next.lag()).bytes, 0)
   }),
 )
 
 test(
-  'a reader that was removed from its group joins again and continues',
+  'group: a reader that was removed from its group joins again and continues',
   groupHarness(1, async ({ orders, stateOf, world }) => {
     const reader = orders.group('billing').reader({ id: 'anna' })
     const reading = run(reader)
@@ -75,7 +75,7 @@ test(
 )
 
 test(
-  'a second reader with the same id replaces the first, which fails',
+  'group: a second reader with the same id replaces the first, which fails',
   groupHarness(2, async ({ world, ordersOf }) => {
     const one = ordersOf('one')
     const other = ordersOf('two')
@@ -93,7 +93,7 @@ test(
 )
 
 test(
-  'a reader that was cut off learns that another one has replaced it, also if the group has compacted its log since',
+  'group: a reader that was cut off learns that another one has replaced it, also if the group has compacted its log since',
   groupHarness(1, async ({ world, ordersOf, stateOf }) => {
     const writer = ordersOf('writer')
     const first = run(ordersOf('one').group('billing').reader({ id: 'anna' }))
@@ -117,7 +117,7 @@ test(
 )
 
 test(
-  'a program that fails gets its batch again, also if the reader has skipped an event after it',
+  'group: a failed batch is redelivered, even if the reader skipped an event after it',
   groupHarness(1, async ({ orders, client }) => {
     const lines = client('one').store.stream<string>('shop/orders', {
       key: null,
@@ -140,7 +140,7 @@ test(
 )
 
 test(
-  'a group that reads other streams is refused, also when a reset gives it other streams',
+  'group: a group that reads other streams is rejected, also when a reset gives it other streams',
   groupHarness(1, async ({ orders, stateOf, client, world, connectController }) => {
     const { store } = client('one')
     await orders.write({ id: 0, customer: 'a' })
@@ -171,7 +171,7 @@ test(
 )
 
 test(
-  'a member of a group cannot make the others read segments of another stream, and a reset mends the group',
+  'group: a member cannot make others read segments of another stream, and a reset repairs the group',
   groupHarness(1, async ({ orders, stateOf, client }) => {
     await orders.write({ id: 1, customer: 'a' })
     await client('one').store.stream<Order>('bank/payments', { key: null }).write({ id: 2, customer: 'a' })
@@ -193,7 +193,7 @@ test(
 )
 
 test(
-  'only reading creates a missing group, and deleting a group ends its readers',
+  'group: only reading creates a missing group, and deleting a group ends its readers',
   groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
     const billing = orders.group('billing')
@@ -215,7 +215,7 @@ test(
 )
 
 test(
-  'a group reads a stream from its start after the stream was deleted and created again',
+  'group: a group reads a stream from its start after the stream was deleted and recreated',
   groupHarness(2, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
@@ -245,7 +245,7 @@ test(
 
 for (const isRead of [true, false])
   test(
-    `a group reads a stream that was deleted, created again and sealed, ${isRead ? 'after' : 'before'} it has finished the old one`,
+    `group: a group reads a stream that was deleted, recreated and sealed, ${isRead ? 'after' : 'before'} it has finished the old one`,
     groupHarness(2, async ({ orders }) => {
       const billing = orders.group('billing')
       await orders.writeAll(numbered(0, 10))
@@ -266,7 +266,7 @@ for (const isRead of [true, false])
   )
 
 test(
-  'a group whose start lies in a deleted stream begins at the head of the present one',
+  'group: a group whose start lies in a deleted stream begins at the head of the present one',
   groupHarness(2, async ({ orders, ordersOf }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
@@ -274,7 +274,7 @@ test(
     const from = await orders.cut('tail')
     await orders.delete()
     await orders.writeAll(numbered(10, 20))
-    // The stream may also be deleted while a reset is under way, or before the first reader of a new group.
+    // The stream may also be deleted during a reset, or before the first reader of a new group.
     await billing.reset(from)
     for (const group of [billing, orders.group('new', { from })])
       deepStrictEqual(sorted(await idsOf(group.reader({ until: 'tail' }))), idRange(10, 20))
@@ -284,7 +284,7 @@ test(
 )
 
 test(
-  'a process that was held up while it opened a group does not start it over after others have read the new stream',
+  'group: a process that stalled while opening a group does not restart it after others have read the new stream',
   groupHarness(1, async ({ orders, ordersOf, client, world }) => {
     await orders.writeAll(numbered(0, 1))
     for (let delay = 0; delay < 10; delay += 0.5) {
@@ -308,7 +308,7 @@ test(
 )
 
 test(
-  'a reader that stops at the tail passes the segments of a deleted stream, even if that had more epochs',
+  'group: a reader that stops at the tail passes the segments of a deleted stream, even if that had more epochs',
   groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     await orders.scale(2)
@@ -323,7 +323,7 @@ test(
 )
 
 test(
-  'readers finish when they have read all of a sealed stream',
+  'group: readers finish when they have read all of a sealed stream',
   groupHarness(2, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 20))
     const one = run(orders.group('billing').reader())
@@ -342,7 +342,7 @@ test(
 )
 
 test(
-  'readers skip events that were truncated away, and report it',
+  'group: readers skip events that were truncated, and report it',
   groupHarness(1, async ({ orders, diagnostics }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
@@ -356,7 +356,7 @@ test(
 )
 
 test(
-  'readers report each segment that was truncated away as a whole before they had read it, and continue after them',
+  'group: readers report each segment that was truncated as a whole before they had read it, and continue after them',
   groupHarness(1, async ({ orders, diagnostics }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
@@ -382,7 +382,7 @@ test(
 )
 
 test(
-  'readers whose segments were truncated away so long ago that the stream has forgotten them go on at its head',
+  'group: readers whose segments were truncated so long ago that the stream has forgotten them continue at its head',
   groupHarness(2, async ({ orders, diagnostics }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
@@ -405,7 +405,7 @@ test(
 )
 
 test(
-  'readers go on at the head although the stream has forgotten what one of their segments waits for',
+  'group: readers continue at the head although the stream has forgotten what one of their segments waits for',
   groupHarness(2, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
@@ -431,7 +431,7 @@ test(
 )
 
 test(
-  'an event that cannot be decoded fails the reader each time, or is skipped for good',
+  'group: an event that cannot be decoded fails the reader each time, or is skipped for good',
   groupHarness(1, async ({ orders, client }) => {
     const { store } = client('one')
     const text = store.stream<string>('shop/orders', {
@@ -456,7 +456,7 @@ test(
 )
 
 test(
-  'closing fails if the group could not be told where the reader stopped',
+  'group: close fails if the position could not be saved',
   groupHarness(1, async ({ orders, server, world }) => {
     await orders.writeAll(numbered(0, 10))
     const reader = orders.group('billing').reader()
@@ -473,7 +473,7 @@ test(
 )
 
 test(
-  'pravega.md 68: a group that the controller does not know can be read, reset and deleted',
+  'group: a group that the controller does not know can be read, reset and deleted (pravega.md 68)',
   groupHarness(1, async ({ orders, stateOf, connectController, client }) => {
     await orders.writeAll(numbered(0, 5))
     const controller = connectController()
@@ -511,7 +511,7 @@ test(
 )
 
 test(
-  'a group that is created while another program deletes one of its name can be used',
+  'group: a group that is created while another application deletes one of its name can be used',
   groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
     const allowMissing = (error: unknown): void => {
@@ -528,7 +528,7 @@ test(
   }),
 )
 
-test('the state of a group is compacted also while programs ask for its lag all the time', async (t) => {
+test('group: the state of a group is compacted also while applications ask for its lag all the time', async (t) => {
   const compact = t.mock.method(GroupSynchronizer.prototype, 'compactIfNeeded')
   await groupHarness(1, async ({ orders, world }) => {
     const billing = orders.group('billing')
@@ -544,7 +544,7 @@ test('the state of a group is compacted also while programs ask for its lag all 
 })
 
 test(
-  'a group is not deleted through a stream that it does not read',
+  'group: a group is not deleted through a stream that it does not read',
   groupHarness(1, async ({ orders, client }) => {
     await orders.writeAll(numbered(0, 5))
     await idsOf(orders.group('billing').reader({ until: 'tail' }))
@@ -557,7 +557,7 @@ test(
 )
 
 test(
-  'a second loop over a reader is refused, so that it does not acknowledge what the first one works on',
+  'group: rejects a second loop over a reader, which would acknowledge the current event of the first',
   groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 4))
     const reader = orders.group('billing').reader({ until: 'tail' })
@@ -573,7 +573,7 @@ test(
 )
 
 test(
-  'a commit ends though its reader was taken over and has finished meanwhile',
+  'group: a commit ends though its reader was taken over and has finished meanwhile',
   groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 2))
     const reader = orders.group('billing').reader({ until: 'tail' })
@@ -591,11 +591,11 @@ test(
 )
 
 test(
-  'a program that is slow to open a group does not give its state to a new one of that name',
+  'group: an application that is slow to open a group does not give its state to a new one of that name',
   groupHarness(1, async ({ orders, world, client }) => {
     await orders.writeAll(numbered(0, 1))
     await orders.group('billing', { from: 'tail' }).create()
-    /** Resolves with a function that lets the program go on, when it has the configuration and asks for the state. */
+    /** Pauses the client between reading the configuration and the state. Resolves with a function that resumes it. */
     const beginToOpen = async (name: string): Promise<() => Promise<void>> => {
       const { host } = client(name).node
       const real = connectLocalController(host, CONTROLLER)
@@ -623,7 +623,7 @@ test(
 )
 
 test(
-  'retention hears how far a group has read whose programs all end soon, together with their stores',
+  'group: retention learns the position of a group that only short-lived processes read',
   groupHarness(1, async ({ orders, world, client, ordersOf }) => {
     await orders.create({ retention: { ageMs: 10_000 } })
     await orders.group('billing', { keeps: 'unread' }).create()
@@ -640,7 +640,7 @@ test(
 )
 
 test(
-  'a late answer about what follows a segment does not make a group read twice a stream that was created again meanwhile',
+  'group: a late successor lookup does not cause a recreated stream to be read twice',
   groupHarness(2, async ({ orders, ordersOf, world, stateOf }) => {
     await orders.create()
     const { host } = world.node('far')
@@ -690,7 +690,7 @@ test(
 )
 
 test(
-  'all commits that are under way hear that others have taken over',
+  'group: every commit in flight fails after a takeover',
   groupHarness(1, async ({ orders, ordersOf, world }) => {
     await orders.writeAll(numbered(0, 3))
     const reader = ordersOf('cut off').group('billing').reader()
@@ -714,7 +714,7 @@ const fromAsync = (items: AsyncIterable<unknown>): Promise<unknown[]> =>
   (Array as unknown as { fromAsync: typeof fromAsync }).fromAsync(items)
 
 for (const isCreatedByReader of [true, false])
-  test(`a reader whose stream was deleted obeys its signal wherever the server goes, if ${isCreatedByReader ? 'it' : 'a writer'} creates it again`, async () => {
+  test(`group: a reader of a deleted stream obeys its signal whenever the server goes away, if ${isCreatedByReader ? 'it' : 'a writer'} recreates the stream`, async () => {
     for (let answers = 1, isGone = true; isGone; answers++)
       await simulate(answers, async (world) => {
         await new CrashingServer(world).start()
@@ -739,7 +739,7 @@ for (const isCreatedByReader of [true, false])
       })
   })
 
-test('a reader creates its deleted stream again, wherever a program was killed that created its group', async () => {
+test('group: a reader recreates its deleted stream, at whichever step the creator of its group was killed', async () => {
   for (let answers = 1, isKilled = true; isKilled; answers++)
     await simulate(answers, async (world) => {
       await new CrashingServer(world).start()

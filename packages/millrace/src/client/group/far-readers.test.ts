@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { groupHarness, idRange, sorted } from '../../testing/harness/group.ts'
 
 test(
-  'thirty readers far away deliver each event once and within two seconds, and close at the same time',
+  'group: thirty high-latency readers deliver each event once within two seconds, and close concurrently',
   groupHarness(30, async ({ orders, world, ordersOf }) => {
     await orders.create()
     world.network.conditions.latencyMs = 50

@@ -16,7 +16,7 @@ import {
 } from '../../testing/harness/group.ts'
 
 test(
-  'a group remembers where it stopped, so the next read gets only new events',
+  'group: a group remembers where it stopped, so the next read gets only new events',
   groupHarness(3, async ({ orders }) => {
     await orders.writeAll(numbered(0, 50))
     const billing = orders.group('billing')
@@ -30,7 +30,7 @@ test(
 )
 
 test(
-  'a read to the tail waits for an earlier one that is still at work, and continues from the cut of that one',
+  'group: a read to the tail waits for an earlier one that is still at work, and continues from the cut of that one',
   groupHarness(1, async ({ orders, world, ordersOf }) => {
     const seen: number[] = []
     const job = async (client: string): Promise<void> => {
@@ -49,7 +49,7 @@ test(
 )
 
 test(
-  'the first read creates the stream and the group',
+  'group: the first read creates the stream and the group',
   groupHarness(1, async ({ orders, client }) => {
     deepStrictEqual(await idsOf(orders.group('billing').reader({ until: 'tail' })), [])
     deepStrictEqual(await orders.group('billing').lag(), NOTHING_LEFT)
@@ -62,7 +62,7 @@ test(
 )
 
 test(
-  'a new group starts where it is told to, an existing one continues where it stopped',
+  'group: a new group starts where it is told to, an existing one continues where it stopped',
   groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 3))
     const cut = await orders.cut('tail')
@@ -77,7 +77,7 @@ test(
 )
 
 test(
-  'after a break or a throw the last event is read again, unless it was acknowledged',
+  'group: after a break or a throw the last event is read again, unless it was acknowledged',
   groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
@@ -109,7 +109,7 @@ test(
 )
 
 test(
-  'readers finish at the cut that Java configured as the end of their group',
+  'group: readers finish at the cut that Java configured as the end of their group',
   groupHarness(2, async ({ orders, connectController }) => {
     await orders.writeAll(numbered(0, 20))
     const { positions } = parseStreamCut(await orders.cut('tail'))
@@ -136,7 +136,7 @@ test(
 )
 
 test(
-  'a reader waits for new events until its signal aborts or it is closed',
+  'group: a reader waits for new events until its signal aborts or it is closed',
   groupHarness(2, async ({ orders, world }) => {
     const abort = new AbortController()
     const reading = run(orders.group('billing').reader({ signal: abort.signal }))
@@ -162,7 +162,7 @@ test(
 )
 
 test(
-  'readers that come and go share a stream and get each event once and each key in order',
+  'group: readers that come and go share a stream and get each event once and each key in order',
   groupHarness(6, async ({ orders, world, ordersOf, stateOf }) => {
     const seen: number[] = []
     const other = ordersOf('two')

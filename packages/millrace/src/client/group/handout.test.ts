@@ -33,7 +33,7 @@ async function coordinate(
 }
 
 test(
-  'each run gets what is new up to the tail, once, and each key in order although the stream splits and merges',
+  'group segments: each run gets what is new up to the tail, once, and each key in order although the stream splits and merges',
   groupHarness(1, async ({ orders, world }) => {
     let written = 0
     const write = async (count: number): Promise<void> =>
@@ -66,7 +66,7 @@ test(
 )
 
 test(
-  'a coordinator follows the stream: successors come once all their predecessors are acknowledged',
+  'group segments: a coordinator follows the stream: successors come once all their predecessors are acknowledged',
   groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 30))
     const seen: number[] = []
@@ -84,7 +84,7 @@ test(
 )
 
 test(
-  'after a coordinator has died, the next one gets what was not acknowledged',
+  'group segments: after a coordinator has died, the next one gets what was not acknowledged',
   groupHarness(4, async ({ client, ordersOf, orders, world }) => {
     await orders.writeAll(numbered(0, 100))
     const first = ordersOf('doomed').group('nightly').segments({ until: 'tail' })[Symbol.asyncIterator]()
@@ -101,7 +101,7 @@ test(
 )
 
 test(
-  'however often coordinators die while the stream splits and merges, nothing is left out, and nothing comes again that was acknowledged',
+  'group segments: loses nothing and redelivers nothing acknowledged while coordinators die and the stream scales',
   groupHarness(2, async ({ client, ordersOf, orders, world }) => {
     const { random } = world
     const seen: number[] = []
@@ -140,7 +140,7 @@ test(
 )
 
 test(
-  'a segment that is being worked on stays with its coordinator, however long it takes, and others get the rest',
+  'group segments: a segment that is being worked on stays with its coordinator, however long it takes, and others get the rest',
   groupHarness(4, async ({ orders, ordersOf, world }) => {
     await orders.writeAll(numbered(0, 100))
     const slow = coordinate(orders, { until: 'tail' }, { pause: () => world.sleep(60_000) })
@@ -152,7 +152,7 @@ test(
 )
 
 test(
-  'an iteration ends with its signal and with the store, and a segment that it had goes to the next one',
+  'group segments: an iteration ends with its signal and with the store, and a segment that it had goes to the next one',
   groupHarness(1, async ({ orders, ordersOf, client }) => {
     await orders.writeAll(numbered(0, 10))
     const ended = new AbortController()
@@ -172,7 +172,7 @@ test(
 )
 
 test(
-  'a segment up to the tail can be acknowledged twice at once, and is refused rightly while its iteration ends',
+  'group segments: concurrent acks of one segment succeed, and an ack is rejected while the iteration ends',
   groupHarness(2, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     const segments = orders.group('nightly').segments({ until: 'tail' })[Symbol.asyncIterator]()
@@ -186,7 +186,7 @@ test(
 )
 
 test(
-  'an acknowledgement that cannot count is refused',
+  'group segments: rejects an ack that cannot take effect',
   groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
     const group = orders.group('nightly')
@@ -207,7 +207,7 @@ test(
 )
 
 test(
-  'a signal of null is none for segments(), watch() and the commit of a reader',
+  'group segments: segments(), watch() and commit() treat a null signal as none',
   groupHarness(1, async ({ orders }) => {
     const none = { signal: null as never }
     await orders.writeAll(numbered(0, 3))

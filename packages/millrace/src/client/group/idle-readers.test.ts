@@ -57,7 +57,7 @@ function bench(scenario: (bench: Bench) => Promise<void>): () => Promise<void> {
 }
 
 test(
-  'an idle reader refreshes its group every three seconds, and keeps the process alive',
+  'group: an idle reader refreshes its group every three seconds, and keeps the process alive',
   bench(async ({ world, store, orders, strongTimers }) => {
     await orders.writeAll(numbered(0, 3))
     const reader = orders.group('billing').reader()
@@ -84,7 +84,7 @@ test(
 )
 
 test(
-  'a reader keeps recording and refreshing while its program is busy, but does not keep the process alive',
+  'group: a reader keeps recording and refreshing while its application is busy, but does not keep the process alive',
   bench(async ({ world, store, orders, strongTimers }) => {
     await orders.writeAll(numbered(0, 10))
     const reader = orders.group('billing').reader()
@@ -101,7 +101,7 @@ test(
 )
 
 test(
-  'heartbeats continue while the program is busy, but do not keep the process alive',
+  'group: heartbeats continue while the application is busy, but do not keep the process alive',
   bench(async ({ world, store, orders, other, strongTimers }) => {
     await orders.writeAll(numbered(0, 10))
     const reader = orders.group('billing').reader()

@@ -17,7 +17,7 @@ import type { Group } from './group.ts'
 
 const BILLING = { scope: 'shop', readerGroup: 'billing', readerGroupId: '', generation: 0n }
 
-test('a reset whose program was killed is finished by the next one that uses the group, however briefly', async () => {
+test('reset: a reset whose application was killed is finished by the next one that uses the group, however briefly', async () => {
   await simulate('killed reset', async (world) => {
     await new CrashingServer(world).start()
     const run = async (values: readonly number[], workMs = 0): Promise<number[]> => {
@@ -41,7 +41,7 @@ test('a reset whose program was killed is finished by the next one that uses the
   })
 })
 
-test('a reset that arrives after the readers have given it up takes effect, although its program is gone', async () => {
+test('reset: takes effect if it arrives after readers cleared its flag and its process is gone', async () => {
   await simulate('late reset', async (world) => {
     await new CrashingServer(world).start()
     await using store = connect(world.node('job').host)
@@ -61,7 +61,7 @@ test('a reset that arrives after the readers have given it up takes effect, alth
   })
 })
 
-test('a cut that the stream never had is refused before it can harm a group', async () => {
+test('reset: a cut that the stream never had is rejected before it can harm a group', async () => {
   await using other = await testStore()
   await using store = await testStore()
   const [later, orders] = [other, store].map((one) => one.stream<number>('shop/orders', { key: String }))
@@ -98,7 +98,7 @@ test('a cut that the stream never had is refused before it can harm a group', as
   await rejects(orders!.group('billing', { keeps: 'unread' }).create(), { code: 'group-mismatch' })
 })
 
-test('a reset replaces a start that another client has stored, and from which the group cannot go on', async () => {
+test('reset: replaces an unusable start position that another client has stored', async () => {
   await simulate('useless start', async (world) => {
     await new CrashingServer(world).start()
     const { host } = world.node('job')
@@ -121,7 +121,7 @@ test('a reset replaces a start that another client has stored, and from which th
   })
 })
 
-test('nothing is written for a reset that gives the group other streams', async () => {
+test('reset: nothing is written for a reset that gives the group other streams', async () => {
   await simulate('other streams', async (world) => {
     await new CrashingServer(world).start()
     const { host } = world.node('job')
@@ -143,7 +143,7 @@ test('nothing is written for a reset that gives the group other streams', async 
   })
 })
 
-test('a release that a reset overtakes says so', async () => {
+test('reset: release reports a concurrent reset', async () => {
   await simulate('overtaken', async (world) => {
     await new CrashingServer(world).start()
     const groupOn = (name: string, planted?: Planted): Group<number> =>
@@ -161,11 +161,11 @@ test('a release that a reset overtakes says so', async () => {
         },
       }),
     })
-    await rejects(worker.release('tail'), { code: 'group-mismatch', message: /was reset meanwhile/ })
+    await rejects(worker.release('tail'), { code: 'group-mismatch', message: /was reset during the call/ })
   })
 })
 
-test('a group is not refused because its stream is deleted and created again between two questions', async () => {
+test('reset: succeeds if the stream is deleted and recreated between two lookups', async () => {
   const calls: Record<string, (group: Group<number>) => Promise<unknown>> = {
     reset: (group) => group.reset('head'),
     reader: valuesOf,

@@ -27,7 +27,7 @@ async function left(stream: Stream<number>): Promise<number[]> {
   return values
 }
 
-test('retention deletes what a group has not read, unless the group keeps it', async () => {
+test('group retention: retention deletes what a group has not read, unless the group keeps it', async () => {
   for (const [keeps, expected] of [
     [undefined, []],
     ['unread', [1, 2, 3]],
@@ -41,7 +41,7 @@ test('retention deletes what a group has not read, unless the group keeps it', a
   }
 })
 
-test('retention deletes what a group that keeps unread events has read', async () => {
+test('group retention: retention deletes what a group that keeps unread events has read', async () => {
   await using store = await testStore()
   const stream = await oldEvents(store, 'unread')
   const reader = stream.group('slow').reader()
@@ -59,7 +59,7 @@ test('retention deletes what a group that keeps unread events has read', async (
 })
 
 for (const retention of [{ ageMs: LIMIT }, { bytes: 20_000 }])
-  test(`what a group has read of one segment goes in time while it holds another, with ${Object.keys(retention)[0]}`, async () => {
+  test(`group retention: deletes read events of one segment on time while the group holds back another, with ${Object.keys(retention)[0]}`, async () => {
     await using store = await testStore()
     const stream = store.stream<number>('shop/ticks', { key: String })
     const writeMany = (count: number): Promise<unknown> => stream.writeAll(idRange(0, count))
@@ -82,7 +82,7 @@ for (const retention of [{ ageMs: LIMIT }, { bytes: 20_000 }])
     strictEqual(await readAndKept(), 0)
   })
 
-test('retention deletes what a program has released', async () => {
+test('group retention: retention deletes what an application has released', async () => {
   await using store = await testStore()
   const stream = await oldEvents(store, 'unreleased')
   const group = stream.group('slow')
@@ -97,7 +97,7 @@ test('retention deletes what a program has released', async () => {
   })
 })
 
-test('a group that is read for a moment now and then holds back no more than it has left', async () => {
+test('group retention: a group with short-lived readers holds back only its unread events', async () => {
   await using store = await testStore()
   const stream = store.stream<number>('shop/ticks', { key: String, create: { retention: { ageMs: LIMIT } } })
   await stream.write(-1)
@@ -111,7 +111,7 @@ test('a group that is read for a moment now and then holds back no more than it 
   ok(kept.length >= 10 && kept.length <= 12, `${kept.length} events`)
 })
 
-test('a group that begins again keeps the events that it will read again', async () => {
+test('group retention: after a reset, keeps the events that will be reread', async () => {
   await using store = await testStore()
   const stream = await oldEvents(store, 'unreleased')
   const group = stream.group('slow')
@@ -122,7 +122,7 @@ test('a group that begins again keeps the events that it will read again', async
   deepStrictEqual((await left(stream)).slice(-2), [4, 5])
 })
 
-test('the first events of a stream are deleted within ten seconds of its limit, like all others', async () => {
+test('group retention: the first events of a stream are deleted within ten seconds of its limit, like all others', async () => {
   await using store = await testStore()
   const stream = store.stream<number>('shop/ticks', { key: String })
   await stream.create({ retention: { ageMs: MINUTE } })
@@ -132,7 +132,7 @@ test('the first events of a stream are deleted within ten seconds of its limit, 
   deepStrictEqual(await left(stream), [])
 })
 
-test('each key is kept for the group that is behind with it', async () => {
+test('group retention: each key is kept for the group that is behind with it', async () => {
   await using store = await testStore()
   const stream = store.stream<number>('shop/ticks', { key: String })
   await stream.create({ scaling: { segments: 200 }, retention: { ageMs: LIMIT } })
@@ -149,7 +149,7 @@ test('each key is kept for the group that is behind with it', async () => {
   )
 })
 
-test('a reset releases nothing that the program has not released', async () => {
+test('group retention: a reset releases nothing that the application has not released', async () => {
   await using store = await testStore()
   const stream = await oldEvents(store, 'unreleased')
   const group = stream.group('slow')
@@ -164,7 +164,7 @@ test('a reset releases nothing that the program has not released', async () => {
   deepStrictEqual(await left(stream), [4])
 })
 
-test('a group goes on holding back retention when its stream is deleted and created again', async () => {
+test('group retention: a group still holds back retention after its stream is deleted and recreated', async () => {
   for (const keeps of ['unread', 'unreleased'] as const) {
     await using store = await testStore()
     const first = await oldEvents(store, keeps)
@@ -217,7 +217,7 @@ async function chainedMerges(store: TestStore) {
     }
     return (await group.checkpoint()).cuts['shop/ticks']!
   }
-  /** Nearly the same place, where -1 stands for the end of segment 5. */
+  /** Nearly the same position, where -1 stands for the end of segment 5. */
   const asReaderHasIt = async (from: string): Promise<string> => {
     const reader = stream.read({ from, until: 'tail' })
     for await (const _ of reader)
@@ -233,7 +233,7 @@ async function chainedMerges(store: TestStore) {
   return { stream, one: one!, other: other!, finish, asReaderHasIt, leftOfAll }
 }
 
-test("a group goes on releasing after a reset to a reader's cut amid two merges", async () => {
+test("group retention: release still works after a reset to a reader's cut taken during two merges", async () => {
   await using store = await testStore()
   const { one, finish, asReaderHasIt, leftOfAll } = await chainedMerges(store)
   const early = await asReaderHasIt(await finish(one, [0, 2, 5, 6, 8]))
@@ -244,7 +244,7 @@ test("a group goes on releasing after a reset to a reader's cut amid two merges"
   strictEqual(await leftOfAll(), 0)
 })
 
-test("what one group releases by a checkpoint and another by a reader's cut amid two merges is deleted", async () => {
+test("group retention: what one group releases by a checkpoint and another by a reader's cut during two merges is deleted", async () => {
   await using store = await testStore()
   const { one, other, finish, asReaderHasIt, leftOfAll } = await chainedMerges(store)
   await one.release(await asReaderHasIt(await finish(one, [0, 2, 5, 6, 8])))
@@ -253,7 +253,7 @@ test("what one group releases by a checkpoint and another by a reader's cut amid
   ok(count < 240 && count >= (await one.lag()).events! - 1, `${count} events are left`)
 })
 
-test('a checkpoint amid two merges can be released although one of its finished segments is truncated away', async () => {
+test('group retention: a checkpoint during two merges can be released although one of its finished segments is truncated', async () => {
   await using store = await testStore()
   const { stream, one, finish, leftOfAll } = await chainedMerges(store)
   await finish(one, [0, 2, 5, 6, 8])

@@ -55,7 +55,7 @@ function scene(segments: number, scenario: (scene: Scene) => Promise<void>): () 
 }
 
 test(
-  'readers continue after splits and merges, and get each event once and each key in order',
+  'group: readers continue after splits and merges, and get each event once and each key in order',
   scene(2, async ({ world, orders, other, scale }) => {
     const seen: number[] = []
     const one = run(orders.group('billing').reader(), seen)
@@ -79,7 +79,7 @@ test(
 )
 
 test(
-  'a reader that stops at the tail reads over a merge',
+  'group: a reader that stops at the tail reads over a merge',
   scene(2, async ({ orders, world, scale }) => {
     await orders.writeAll(numbered(0, 50))
     scale([0n, 1n], 1)
@@ -93,7 +93,7 @@ test(
 )
 
 test(
-  'a reader that stops at an old cut reads nothing after it, even if the stream has scaled since',
+  'group: a reader that stops at an old cut reads nothing after it, even if the stream has scaled since',
   scene(1, async ({ orders, scale }) => {
     await orders.writeAll(numbered(0, 10))
     const early = await orders.cut('tail')
@@ -109,7 +109,7 @@ test(
 )
 
 test(
-  'a checkpoint in the middle of a merge covers all keys, and the group can be reset to it',
+  'group: a checkpoint in the middle of a merge covers all keys, and the group can be reset to it',
   scene(2, async ({ orders, other, world, scale }) => {
     const seen: number[] = []
     const one = run(orders.group('billing').reader(), seen)
@@ -129,7 +129,7 @@ test(
 )
 
 test(
-  'pravega.md 34: a merged segment is read after all its predecessors, whichever readers have those',
+  'group: a merged segment is read after all its predecessors, whichever readers have those (pravega.md 34)',
   scene(2, async ({ orders, other, world, scale, store }) => {
     await orders.writeAll(numbered(0, 60))
     const seen: number[] = []

@@ -50,7 +50,7 @@ async function atEachAnswer(scenario: (scene: Scene) => Promise<void>): Promise<
   ok(nth > 3)
 }
 
-test('the checkpoint of a finished group is not behind events of a stream that is created again meanwhile', () =>
+test('metadata: the checkpoint of a finished group does not skip events of a concurrently recreated stream', () =>
   atEachAnswer(async ({ orders, counted, interrupt }) => {
     await orders.writeAll(numbered(0, 10))
     await orders.seal()
@@ -71,7 +71,7 @@ test('the checkpoint of a finished group is not behind events of a stream that i
     )
   }))
 
-test('a reader in a forgotten segment goes on although the stream forgets more meanwhile', () =>
+test('metadata: a reader in a forgotten segment continues although the stream forgets more meanwhile', () =>
   atEachAnswer(async ({ orders, counted, interrupt }) => {
     const moveOn = async (id: number): Promise<void> => {
       for (let scale = 0; scale < 6; scale++) await orders.scale(2 - (scale % 2))
@@ -89,7 +89,7 @@ test('a reader in a forgotten segment goes on although the stream forgets more m
     ok(done !== true)
   }))
 
-test('the checkpoint of a finished group is not behind events of the next stream if a reader begins that meanwhile', () =>
+test('metadata: the checkpoint of a finished group does not skip events of a recreated stream that a reader starts meanwhile', () =>
   atEachAnswer(async ({ world, orders, counted, interrupt }) => {
     await orders.writeAll(numbered(0, 10))
     await orders.seal()
@@ -107,7 +107,7 @@ test('the checkpoint of a finished group is not behind events of the next stream
     deepStrictEqual(sorted(await idsOf(group.reader({ until: 'tail' }))), idRange(100, 110))
   }))
 
-test('the cut for a time is right although the stream forgets its head meanwhile', () =>
+test('metadata: the cut for a time is right although the stream forgets its head meanwhile', () =>
   atEachAnswer(async ({ world, orders, counted, interrupt }) => {
     await orders.create({ scaling: { segments: 1 } })
     for (let scale = 0; scale < 4; scale++) await orders.scale(2 - (scale % 2))
@@ -125,7 +125,7 @@ test('the cut for a time is right although the stream forgets its head meanwhile
     deepStrictEqual(await idsOf(orders.read({ until })), idRange(1, 5))
   }))
 
-test('an update of the scaling does not bring back a retention that is removed meanwhile', () =>
+test('metadata: an update of the scaling does not bring back a retention that is removed meanwhile', () =>
   atEachAnswer(async ({ orders, counted, interrupt }) => {
     await orders.create({ retention: { ageMs: 60_000 } })
     await interrupt(
@@ -136,7 +136,7 @@ test('an update of the scaling does not bring back a retention that is removed m
     deepStrictEqual([policy.retention, topology.segments.length], [undefined, 2])
   }))
 
-test('info() describes one stream, although it is created again meanwhile', () =>
+test('metadata: info() describes one stream, although it is recreated meanwhile', () =>
   atEachAnswer(async ({ orders, counted, interrupt }) => {
     await orders.writeAll(numbered(0, 10))
     const { events } = await interrupt(

@@ -5,7 +5,7 @@ import { StreamMetadata } from './metadata.ts'
 
 for (const isSealed of [false, true])
   test(
-    `a segment has successors, though the stream scales${isSealed ? ' and is sealed' : ''} while the controller is asked`,
+    `metadata: finds successors although the stream scales${isSealed ? ' and is sealed' : ''} during the lookup`,
     withClient(async ({ orders, other, controller }) => {
       await orders.create({ scaling: { segments: 1 } })
       const metadata = new StreamMetadata(controller.service, { scope: 'shop', stream: 'orders' })

@@ -5,7 +5,7 @@ import { configOf, policyOf, type StreamPolicy } from './policy.ts'
 
 const INFO = { scope: 'shop', stream: 'orders' }
 
-test('a policy survives the way to the controller and back', () => {
+test("policy: round-trips through the controller's format", () => {
   const policies: StreamPolicy[] = [
     { scaling: { segments: 7 } },
     { scaling: { eventsPerSecond: 100, segmentsMin: 2 }, tags: { colour: 'red', new: '' } },
@@ -16,13 +16,13 @@ test('a policy survives the way to the controller and back', () => {
   for (const policy of policies) deepStrictEqual(policyOf(configOf(policy, INFO)), policy)
 })
 
-test('by default a stream has one segment that scales automatically, keeps everything, and has no tags', () => {
+test('policy: by default a stream has one segment that scales automatically, keeps everything, and has no tags', () => {
   const config = configOf({}, INFO)
   deepStrictEqual(policyOf(config), { scaling: { bytesPerSecond: 32 * 1024 * 1024, segmentsMin: 1 } })
   strictEqual(config.retentionPolicy, undefined)
 })
 
-test('the controller gets rates in kilobytes', () => {
+test('policy: the controller gets rates in kilobytes', () => {
   deepStrictEqual(configOf({ scaling: { bytesPerSecond: 3072 } }, INFO).scalingPolicy, {
     scaleType: 1,
     targetRate: 3,
@@ -31,25 +31,25 @@ test('the controller gets rates in kilobytes', () => {
   })
 })
 
-test('an update keeps what it does not mention', () => {
+test('policy: an update keeps what it does not mention', () => {
   const present = configOf({ scaling: { segments: 3 }, retention: { bytes: 5 }, tags: { a: '' } }, INFO)
   const updated = configOf({ tags: {} }, INFO, { ...present, rolloverSizeBytes: 77n })
   deepStrictEqual(policyOf(updated), { scaling: { segments: 3 }, retention: { bytes: 5 } })
   strictEqual(updated.rolloverSizeBytes, 77n)
 })
 
-test("a tag that Java's clients see as name=value has a name and a text", () => {
+test('policy: tags map to name=value for Java clients', () => {
   deepStrictEqual(configOf({ tags: { a: 'b=c', d: '' } }, INFO).tags, { tag: ['a=b=c', 'd'] })
   for (const tags of [{ '': 'x' }, { 'a=b': 'x' }, { a: 1 as unknown as string }])
     throws(() => configOf({ tags }, INFO), /tag/)
 })
 
-test('an update can take a limit away', () => {
+test('policy: an update can remove a limit', () => {
   const present = configOf({ retention: { bytes: 5 } }, INFO)
   strictEqual(policyOf(configOf({ retention: null }, INFO, present)).retention, undefined)
 })
 
-test('an impossible number is refused with the name of its field', () => {
+test('policy: an impossible number is rejected with the name of its field', () => {
   const refused: [StreamPolicy, RegExp][] = [
     [{ scaling: { segments: 0 } }, /^segments must be an integer from 1 to 2147483647, not 0$/],
     [{ scaling: { segments: 1.5 } }, /^segments/],
@@ -76,7 +76,7 @@ test('an impossible number is refused with the name of its field', () => {
     )
 })
 
-test('limits that do not belong together are refused, and the message says which do', () => {
+test('policy: rejects conflicting fields, and lists the valid ones', () => {
   const stream = { scope: 'a', stream: 'b' }
   const both = { retention: { ageMs: 1, bytes: 1 } }
   throws(

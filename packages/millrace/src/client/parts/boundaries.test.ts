@@ -60,7 +60,7 @@ function answer(boundaries: readonly number[], { about, value }: IndexQuery): nu
   return Math.round(batch + (next - batch) * part)
 }
 
-test('shares begin at the first event behind their places, whether an index helps to find it or not', async () => {
+test('splits: start at the first event after each target, with or without an index', async () => {
   for (let seed = 0; seed < 30; seed++)
     await simulate(seed, async (world) => {
       const { random } = world
@@ -79,7 +79,7 @@ test('shares begin at the first event behind their places, whether an index help
     })
 })
 
-test('with an index, little is read to divide a large segment', async () => {
+test('splits: with an index, little is read to divide a large segment', async () => {
   await simulate(1, async (world) => {
     const sizes = Array.from({ length: 8000 }, () => 1000)
     const { boundaries, cut, readBytes } = await bench(world, sizes)

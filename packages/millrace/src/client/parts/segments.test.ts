@@ -29,7 +29,7 @@ async function readByWorkers(orders: Stream<Order>, list: readonly SegmentInfo[]
 }
 
 test(
-  'workers that divide the splits of one segment read each event once',
+  'segments: workers that divide the splits of one segment read each event once',
   groupHarness(1, async ({ orders, world }) => {
     for (let written = 0; written < 200; written += 10) {
       await orders.writeAll(numbered(written, written + 10))
@@ -69,7 +69,7 @@ test(
   }),
 )
 
-/** The place of a reader that has got so many events. */
+/** The position of a reader after this many events. */
 async function cutAfter(orders: Stream<Order>, events: number): Promise<StreamCut> {
   const reader = orders.read()
   const iterator = reader[Symbol.asyncIterator]()
@@ -80,7 +80,7 @@ async function cutAfter(orders: Stream<Order>, events: number): Promise<StreamCu
 }
 
 test(
-  'between any two places of a stream that splits and merges, the list has each event once, and predecessors first',
+  'segments: lists each event between any two positions once, predecessors first, across splits and merges',
   groupHarness(1, async ({ orders, world }) => {
     await orders.create()
     const cuts = [await orders.cut('head')]
@@ -94,7 +94,7 @@ test(
     }
     const parts = cuts.slice(1).map((until, index) => ({ from: cuts[index]!, until }))
     for (let i = 0; i < 5; i++) {
-      // Often amid a merge.
+      // Often a mid-merge cut.
       const cut = await cutAfter(orders, world.random.integer(written))
       parts.push({ from: cuts[0]!, until: cut }, { from: cut, until: cuts.at(-1)! })
     }
@@ -118,7 +118,7 @@ test(
 )
 
 test(
-  'a reader of a whole segment that takes events goes on until the segment is sealed, and leaves the next ones to others',
+  'segments: a reader of an open segment continues until the seal, and does not follow successors',
   groupHarness(1, async ({ orders, world }) => {
     await orders.writeAll(numbered(0, 10))
     const [first] = await orders.segments()
@@ -135,7 +135,7 @@ test(
 )
 
 test(
-  'a part without events may be of a segment that is deleted by now',
+  'segments: a part without events may be of a segment that is deleted by now',
   groupHarness(1, async ({ orders }) => {
     await orders.writeAll(numbered(0, 5))
     const from = await orders.cut('tail')
@@ -150,7 +150,7 @@ test(
 )
 
 test(
-  'a segment that is truncated before it was read fails the reader, which names it',
+  'segments: a segment that is truncated before it was read fails the reader, which names it',
   groupHarness(1, async ({ orders, diagnostics }) => {
     await orders.create()
     const first = await orders.cut('head')
@@ -183,7 +183,7 @@ test(
         ['2.#epoch.1', 0],
       ],
     )
-    // A list from a place that is gone begins at the head, and tells what it lacks, as a reader does.
+    // A listing from a truncated position starts at the head and reports the gap, as a reader does.
     const reported = diagnostics.length
     strictEqual((await orders.segments({ from: middle })).length, 2)
     deepStrictEqual(
@@ -194,7 +194,7 @@ test(
 )
 
 test(
-  'a segment that is older than everything the stream remembers is listed with its keys',
+  'segments: a segment that is older than everything the stream remembers is listed with its keys',
   withClient(async ({ orders, controller }) => {
     await orders.create({ scaling: { segments: 2 } })
     await orders.scale({ seal: ['1.#epoch.0'], into: [{ low: 0.5, high: 1 }] })
@@ -212,14 +212,14 @@ test(
 )
 
 test(
-  'damage costs only the events that it hit, and the split in which they are',
+  'segments: corruption costs only the events that it hit, and the split in which they are',
   withClient(async ({ orders, segments }) => {
     await orders.writeAll(numbered(0, 100))
     const segment = segments.segment('shop/orders/0.#epoch.0')
     const bytes = segment.data.length
     segment.damaged.push({ from: bytes / 2, to: bytes / 2 + 10 })
     const splits = await orders.segments({ parts: 10 })
-    // Where the events behind the damage begin is not certain.
+    // The first event boundary after the corruption is not certain.
     strictEqual(splits.length, 5)
     const failed: SegmentInfo[] = []
     const seen: number[] = []
@@ -238,18 +238,18 @@ test(
 )
 
 test(
-  'what cannot be read by hand is refused by name, with the way out',
+  'segments: invalid requests are rejected with a cause and a fix',
   groupHarness(1, async ({ orders, client }) => {
     await orders.writeAll(numbered(0, 10))
     const id = '0.#epoch.0'
     const { bytes } = await orders.info()
     const refused = failsWith.bind(undefined, 'invalid-argument')
     const calls: (readonly [ReadOptions, RegExp])[] = [
-      [{ segments: [id], from: 'head' }, /either `segments` or places.*stream\.segments\(\)/],
-      [{ segments: [id], until: 'tail' }, /either `segments` or places/],
-      [{ segments: id as never }, /is a list/],
+      [{ segments: [id], from: 'head' }, /cannot combine `segments`.*stream\.segments\(\)/],
+      [{ segments: [id], until: 'tail' }, /cannot combine `segments`/],
+      [{ segments: id as never }, /must be an array/],
       [{ segments: ['0'] }, /Invalid segment id '0'/],
-      [{ segments: [{ id, untill: 7 } as never] }, /no option 'untill'/],
+      [{ segments: [{ id, untill: 7 } as never] }, /Unknown option 'untill'/],
       [{ segments: [{ id, from: 7, until: 6 }] }, /from 7 until 6/],
       [{ segments: [{ id, from: 0.5 }] }, /from 0\.5/],
       [
@@ -270,7 +270,7 @@ test(
     await rejects(idsOf(late), refused(/ends at \d+, before offset/))
     throws(() => orders.read({ segments: [id] }).cut(), refused(/not available on a reader of `segments`/))
     await rejects(orders.segments({ parts: 0 }), refused(/parts/))
-    await rejects(orders.segments({ form: 'head' } as never), refused(/no option 'form'/))
+    await rejects(orders.segments({ form: 'head' } as never), refused(/Unknown option 'form'/))
     const missing = client('one').store.stream('shop/nothing', { key: null })
     await rejects(missing.segments(), failsWith('stream-not-found'))
     const reader = missing.read({ segments: [id] })
@@ -279,7 +279,7 @@ test(
 )
 
 test(
-  'whoever may not ask for epochs, or finds the first one damaged, can list and read all the same',
+  'segments: listing and reading work without permission to read epochs, or with a corrupt first epoch',
   withClient(async ({ orders, controller }) => {
     await orders.writeAll(numbered(0, 10))
     for (const code of ['permission-denied', 'data-loss'] as const) {

@@ -6,7 +6,7 @@ import { groupHarness, idRange, idsOf, numbered, type Order, run } from '../../t
 import { simulate } from '../../testing/sim/simulate.ts'
 
 test(
-  'a program that keeps the cut of its reader goes on behind the last event, whatever the stream does meanwhile',
+  'cut: resuming from a saved cut continues after the last event, whatever happens to the stream',
   groupHarness(1, async ({ orders, world }) => {
     const { random } = world
     await orders.create()
@@ -58,7 +58,7 @@ test(
 )
 
 test(
-  'what a reader of a group commits does not come again, though its process is killed',
+  'cut: committed events are not redelivered after a kill',
   groupHarness(2, async ({ orders, client, ordersOf }) => {
     await orders.writeAll(numbered(0, 20))
     const one = client('one')
@@ -81,7 +81,7 @@ test(
 )
 
 test(
-  'a commit of what was acknowledged too late says so: after the reader was closed, or others have taken over',
+  'cut: commit reports acknowledgements made after a close or a takeover',
   groupHarness(1, async ({ orders, world, client, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
     const tooLate = failsWith('unavailable')
@@ -106,7 +106,7 @@ test(
 )
 
 test(
-  'a program that ends after others have taken over hears whether anything that it has acknowledged comes again',
+  'cut: close after a takeover reports whether acknowledged events will be redelivered',
   groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 4))
     const tooLate = failsWith('unavailable')
@@ -141,7 +141,7 @@ test(
 )
 
 test(
-  'a commit ends with its reader while the server is away',
+  'cut: commit ends with its reader while the server is down',
   groupHarness(1, async ({ orders, world, server }) => {
     await orders.writeAll(numbered(0, 3))
     const reader = orders.group('billing').reader()
@@ -158,7 +158,7 @@ test(
 )
 
 test(
-  'a commit says so if an event was acknowledged while its reader was leaving the group',
+  'cut: commit reports an event acknowledged while the reader was leaving the group',
   groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
     world.network.conditions.latencyMs = 5
@@ -180,7 +180,7 @@ test(
   }),
 )
 
-test('a stream that is scaled and truncated while its tail is looked for does not seem deleted', async () => {
+test('cut: a concurrent scale and truncation do not make a tail lookup report a deleted stream', async () => {
   await simulate('late segments', async (world) => {
     await new CrashingServer(world).start()
     const orders = connect(world.node('operator').host).stream<number>('shop/orders', { key: String })
@@ -203,7 +203,7 @@ test('a stream that is scaled and truncated while its tail is looked for does no
 })
 
 test(
-  'a reader has no cut until it has found the tail at which it begins: the word would stand for a later place',
+  'cut: a reader from the tail has no cut until it has resolved the tail',
   groupHarness(1, async ({ orders }) => {
     await orders.write({ id: 1, customer: 'ada' })
     await orders.seal()
@@ -214,7 +214,7 @@ test(
   }),
 )
 
-test('a reader that begins amid a merge has a cut after each event, although a finished segment answers late', async () => {
+test('cut: a reader that begins during a merge has a cut after each event, although a finished segment answers late', async () => {
   await simulate('late end', async (world) => {
     await new CrashingServer(world).start()
     const orders = connect(world.node('operator').host).stream<number>('shop/orders', { key: String })
@@ -253,7 +253,7 @@ test('a reader that begins amid a merge has a cut after each event, although a f
   })
 })
 
-test('a truncation does not blame its place if the stream is created again meanwhile', async () => {
+test('cut: truncate does not report an invalid position if the stream is concurrently recreated', async () => {
   await simulate('replaced', async (world) => {
     await new CrashingServer(world).start()
     const orders = connect(world.node('operator').host).stream<number>('shop/orders', { key: String })

@@ -22,12 +22,12 @@ async function written(store: TestStore, count: number): Promise<{ stream: Strea
   return { stream, times }
 }
 
-/** The time of the store, which only a place in the future tells. */
+/** The store's current time, which only the error for a future position reveals. */
 async function now(store: TestStore): Promise<Date> {
   const ahead = new Date(8e15)
   const refused = store.stream('shop/clock', { key: null, create: {} }).cut(ahead)
   const message = await refused.then(String, (error: unknown) => String(error))
-  return new Date(/now, (\S+Z)/.exec(message)![1]!)
+  return new Date(/current time is (\S+Z)/.exec(message)![1]!)
 }
 
 async function values(
@@ -39,7 +39,7 @@ async function values(
   return found.toSorted((one, other) => one - other)
 }
 
-test('reading begins and ends at times, also across a scale', async () => {
+test('positions: reading begins and ends at times, also across a scale', async () => {
   await using store = await testStore()
   const { stream, times } = await written(store, 10)
   deepStrictEqual(await values(stream, { from: times[4]! }), [4, 5, 6, 7, 8, 9])
@@ -56,7 +56,7 @@ test('reading begins and ends at times, also across a scale', async () => {
   deepStrictEqual(await values(stream, { from: times[4]! }), [4, 5, 6, 7, 8, 9])
 })
 
-test('times are places for truncations and groups, too', async () => {
+test('positions: truncations and groups accept times', async () => {
   await using store = await testStore()
   const { stream, times } = await written(store, 10)
   const group = stream.group('late', { from: times[6]! })
@@ -73,7 +73,7 @@ test('times are places for truncations and groups, too', async () => {
   strictEqual((await stream.info()).events, 7)
 })
 
-test('info and lag count events and tell how old they are', async () => {
+test('positions: info and lag count events and tell how old they are', async () => {
   await using store = await testStore()
   const { stream, times } = await written(store, 10)
   const info = await stream.info()
@@ -93,7 +93,7 @@ test('info and lag count events and tell how old they are', async () => {
   deepStrictEqual([none, noMs], [0, 0])
 })
 
-test('a time in the future, or none, is refused with the way out', async () => {
+test('positions: a future or invalid time is rejected with a helpful message', async () => {
   await using store = await testStore()
   const { stream } = await written(store, 1)
   const code = 'invalid-argument'
@@ -109,7 +109,7 @@ test('a time in the future, or none, is refused with the way out', async () => {
   await rejects(stream.truncate(5 as unknown as Position), { code })
 })
 
-test('an age means the same events, whichever clock is wrong', async () => {
+test('positions: an age means the same events, whichever clock is wrong', async () => {
   const cases = [
     { client: 10 * MINUTE, server: 0 },
     { client: -10 * MINUTE, server: 0 },
@@ -142,7 +142,7 @@ test('an age means the same events, whichever clock is wrong', async () => {
     })
 })
 
-test('a clock that is set back, or ahead before a release, costs no event', async () => {
+test('positions: no event is lost if the clock is set back, or is ahead before a release', async () => {
   const folder = { data: 'data', containers: 4, join: true }
   for (const what of ['client back meanwhile', 'both ahead'])
     await simulate(what, async (world) => {
@@ -174,7 +174,7 @@ test('a clock that is set back, or ahead before a release, costs no event', asyn
     })
 })
 
-test('an age stays the same moment, however long the server takes to find it', async () => {
+test('positions: an age stays the same moment, however long the server takes to find it', async () => {
   const folder = { data: 'data', containers: 4, join: true }
   for (let step = 0; step < 30; step++)
     await simulate('stall', async (world) => {
@@ -198,7 +198,7 @@ test('an age stays the same moment, however long the server takes to find it', a
     })
 })
 
-test('both ages of a reader count from when it was made, also across a jump of the clock', async () => {
+test('positions: both ages of a reader count from when it was made, also across a jump of the clock', async () => {
   const folder = { data: 'data', containers: 4, join: true }
   await simulate('made early', async (world) => {
     const machine = world.node('server')

@@ -7,7 +7,12 @@ import type { StreamCut } from './cuts.ts'
  * A position by arrival time at the server: a `Date`, or `{ agoMs }` for milliseconds before now. No later event is
  * missed, but the position can be early by up to a second, or by 1% of its age if that is more.
  */
-export type Time = Date | { readonly agoMs: number }
+export type Time =
+  | Date
+  | {
+      /** Milliseconds before now; at least 0. */
+      readonly agoMs: number
+    }
 
 /**
  * A position in a stream.

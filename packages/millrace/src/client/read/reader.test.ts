@@ -19,7 +19,7 @@ function batch(): Buffer {
   return Buffer.concat(events)
 }
 
-/** A reader whose program works without waiting for anything: its clock goes on only by `work`. */
+/** A reader whose application never yields. Only `work` advances its clock. */
 function bench(options: { signal?: AbortSignal; confirm?: (claim: { lost: boolean }) => void } = {}) {
   let nowMs = 0
   const claim = { lost: false, ackedBytes: 0, ack: (offset: number) => void (claim.ackedBytes = offset) }
@@ -52,7 +52,7 @@ function bench(options: { signal?: AbortSignal; confirm?: (claim: { lost: boolea
   return { reader, work, claim }
 }
 
-test('everything else runs every 50 ms, although the program never waits between events', async () => {
+test('reader: yields to the event loop every 50 ms, even if the application never waits', async () => {
   let confirmed = 0
   const { reader, work } = bench({ confirm: () => confirmed++ })
   let turns = 0
@@ -72,7 +72,7 @@ test('everything else runs every 50 ms, although the program never waits between
   strictEqual(confirmed, (EVENTS * 5) / 50)
 })
 
-test('events at hand are not delivered once the group may have given their segment to another reader', async () => {
+test('reader: buffered events are not delivered once their segment may have been reassigned', async () => {
   const { reader, work, claim } = bench({ confirm: (held) => void (held.lost = true) })
   const seen: number[] = []
   for await (const { value } of reader) {
@@ -84,7 +84,7 @@ test('events at hand are not delivered once the group may have given their segme
   strictEqual(claim.ackedBytes, 4 * 9)
 })
 
-test('a reader delivers nothing after its signal was aborted, and acknowledges what it has delivered', async () => {
+test('reader: a reader delivers nothing after its signal was aborted, and acknowledges what it has delivered', async () => {
   const stop = new AbortController()
   const { reader, claim } = bench({ signal: stop.signal })
   const seen: number[] = []

@@ -20,7 +20,7 @@ function streamOf(next: (id: bigint) => readonly (readonly [bigint, readonly big
   return new StreamMetadata(service, STREAM)
 }
 
-test('a cut omits the segments that its own are merged with, but not those after them', async () => {
+test('segment order: a cut omits the segments that its own are merged with, but not those after them', async () => {
   const merged = streamOf((id) => (id < 2n ? [[2n, [0n, 1n]]] : []))
   deepStrictEqual(await omittedPredecessors(merged, new Map([[0n, 5]]), {}), new Set([1n]))
   const both = new Map([
@@ -30,7 +30,7 @@ test('a cut omits the segments that its own are merged with, but not those after
   deepStrictEqual(await omittedPredecessors(merged, both, {}), new Set())
 })
 
-test('a cut omits nothing when the stream scales twice during the calls', async () => {
+test('segment order: a cut omits nothing when the stream scales twice during the calls', async () => {
   // The first call finds segment 1 open. Then 3 replaces 1, and 4 replaces 2 and 3.
   let asked = 0
   const scaling = streamOf((id) => {

@@ -98,7 +98,7 @@ function eventsIn(data: Buffer): string[] {
 }
 
 test(
-  'chunks have whole events, however the store cuts its replies',
+  'segment reader: chunks have whole events, however the store cuts its replies',
   inWorld(async ({ store, read }) => {
     const segment = store.create(S)
     const texts = Array.from({ length: 200 }, (_, i) => `${i} ${'x'.repeat((i * 37) % 120)}`)
@@ -112,7 +112,7 @@ test(
   }),
 )
 
-test('behind the tail, the next read has left when the program gets the events of the last', async (t) => {
+test('segment reader: when catching up, sends the next read before delivering the previous events', async (t) => {
   const { mock } = t.mock.method(StoreConnection.prototype, 'flush')
   await inWorld(async ({ store, read }) => {
     const segment = store.create(S)
@@ -128,7 +128,7 @@ test('behind the tail, the next read has left when the program gets the events o
 })
 
 test(
-  'an event larger than a read is put together from pieces',
+  'segment reader: an event larger than a read is put together from pieces',
   inWorld(async ({ store, read }) => {
     const segment = store.create(S)
     const large = 'y'.repeat(3_000_000)
@@ -140,7 +140,7 @@ test(
 )
 
 test(
-  'pravega.md 22: at the tail the reader waits for new events and for the seal',
+  'segment reader: at the tail the reader waits for new events and for the seal (pravega.md 22)',
   inWorld(async ({ store, read }, world) => {
     const segment = store.create(S)
     const { next, rest } = read()
@@ -160,7 +160,7 @@ test(
 )
 
 test(
-  'pravega.md 21, 22: an empty reply from a store that stops does not end reading',
+  'segment reader: an empty reply from a store that stops does not end reading (pravega.md 21, 22)',
   inWorld(async ({ store, read }) => {
     const segment = store.create(S)
     let cancelled = 2
@@ -178,7 +178,7 @@ test(
 )
 
 test(
-  'reading stops at the first event at or after the end offset',
+  'segment reader: reading stops at the first event at or after the end offset',
   inWorld(async ({ store, read }) => {
     const segment = store.create(S)
     for (const text of ['a', 'b', 'c']) segment.append(event(text))
@@ -194,7 +194,7 @@ test(
 )
 
 test(
-  'an end offset right after a large event holds, although the rest of that event comes with the end of the segment',
+  'segment reader: an end offset right after a large event holds, although the rest of that event comes with the end of the segment',
   inWorld(async ({ store, read }) => {
     const segment = store.create(S)
     for (const text of ['y'.repeat(3000), 'b', 'c']) segment.append(event(text))
@@ -205,7 +205,7 @@ test(
 )
 
 test(
-  'pravega.md 25: after a truncation, reading goes on where the segment starts now',
+  'segment reader: after a truncation, reading continues where the segment starts now (pravega.md 25)',
   inWorld(async ({ store, read }) => {
     const segment = store.create(S)
     for (const text of ['a', 'b', 'c']) segment.append(event(text))
@@ -218,14 +218,14 @@ test(
 )
 
 test(
-  'pravega.md 20: a segment that does not exist is reported as missing',
+  'segment reader: a segment that does not exist is reported as missing (pravega.md 20)',
   inWorld(async ({ read }) => {
     deepStrictEqual((await read().rest()).last, { kind: 'missing', from: 0 })
   }),
 )
 
 test(
-  'bytes that are not an event end reading with an error that says where they are',
+  'segment reader: bytes that are not an event end reading with an error that says where they are',
   inWorld(async ({ store, read }) => {
     const segment = store.create(S)
     segment.append(event('good'))
@@ -258,7 +258,7 @@ test(
 )
 
 test(
-  'reading can go on after damage, and misses only events that are damaged themselves',
+  'segment reader: reading can continue after corruption, and misses only events that are corrupt themselves',
   inWorld(async ({ store, read }, world) => {
     const { random } = world
     for (let round = 0; round < 20; round++) {
@@ -295,7 +295,7 @@ test(
 )
 
 test(
-  'without leave to skip damage, reading ends there with an error',
+  'segment reader: stops with an error at corruption unless told to skip it',
   inWorld(async ({ store, read }) => {
     const segment = store.create(S)
     for (const text of ['a', 'b', 'c']) segment.append(event(text))
@@ -308,7 +308,7 @@ test(
 )
 
 test(
-  'the reader pauses when two chunks wait to be taken',
+  'segment reader: the reader pauses when two chunks wait to be taken',
   inWorld(async ({ store, read }, world) => {
     const segment = store.create(S)
     for (let i = 0; i < 100; i++) segment.append(event('x'.repeat(92)))
@@ -328,7 +328,7 @@ test(
 )
 
 test(
-  'readers that share little memory read all events, of any size, and hold no more than that memory or one event',
+  'segment reader: readers that share little memory read all events, of any size, and hold no more than that memory or one event',
   inWorld(async ({ store, read }, world) => {
     const { random } = world
     const bytesMax = 5000
@@ -374,7 +374,7 @@ test(
 )
 
 test(
-  'a segment that ends within an event takes no memory from others while it waits for the rest',
+  'segment reader: a segment that ends within an event takes no memory from others while it waits for the rest',
   inWorld(async ({ store, read }, world) => {
     const budget = new ByteBudget({ bytesMax: 1000 })
     const broken = 'scope/stream/1.#epoch.0'
@@ -394,7 +394,7 @@ test(
   }),
 )
 
-test('reading goes on through broken connections and moved segments', async () => {
+test('segment reader: reading continues through broken connections and moved segments', async () => {
   for (let seed = 0; seed < 20; seed++) {
     await simulate(seed, async (world) => {
       const { conditions } = world.network

@@ -52,7 +52,7 @@ function bytesOf(chunks: readonly SegmentChunk[]): number {
   return bytes
 }
 
-test('however many segments have large events, a program that takes none has at most 32 MB of them in memory', async () => {
+test('segment readers: however many segments have large events, an application that takes none has at most 32 MB of them in memory', async () => {
   await simulate(1, async (world) => {
     const { readers, add, takeAll } = await bench(world)
     const data = events(2, 3 * MEGABYTE)
@@ -72,7 +72,7 @@ test('however many segments have large events, a program that takes none has at 
   })
 })
 
-test('each of thousands of quiet segments keeps a read open, and its next event is delivered while others fill the memory', async () => {
+test('segment readers: each of thousands of quiet segments keeps a read open, and its next event is delivered while others fill the memory', async () => {
   await simulate(1, async (world) => {
     const { store, readers, add, takeAll } = await bench(world)
     const small = events(1, 100)

@@ -90,7 +90,7 @@ function inWorld(
 }
 
 test(
-  'reading ends and starts at a cut even if the stream has scaled since',
+  'stream source: reading ends and starts at a cut even if the stream has scaled since',
   inWorld(2, async (b) => {
     b.append('a', 'a1')
     b.append('b', 'b1')
@@ -108,7 +108,7 @@ test(
 )
 
 test(
-  'a segment that the starting cut has at its end is skipped',
+  'stream source: a segment that the starting cut has at its end is skipped',
   inWorld(1, async (b) => {
     b.append('a', 'a1')
     b.controller.scale('shop/orders', [0n], [0.5, 1])
@@ -118,7 +118,7 @@ test(
 )
 
 test(
-  'a cut amid a merge divides the stream, although the controller leaves out segments that were read to their ends',
+  'stream source: a mid-merge cut divides the stream, although the controller leaves out segments that were read to their ends',
   inWorld(2, async (b) => {
     const everywhere = (round: number): void => {
       for (const key of 'abcdefghijklmnopqrstuvwxyz') b.append(key, `${key}${round}`)
@@ -129,18 +129,22 @@ test(
     const latest = b.controller.scale('shop/orders', [outer], [0.875, 1])
     everywhere(3)
     // The segment in the middle waits for segment 0, which has not been read at all.
-    const amid = new Map([[0n, 0], [1n, b.bytesOf(1n)], ...latest.map((id) => [id, b.bytesOf(id)] as const)])
+    const midMerge = new Map([
+      [0n, 0],
+      [1n, b.bytesOf(1n)],
+      ...latest.map((id) => [id, b.bytesOf(id)] as const),
+    ])
     const read = [1n, outer, ...latest].flatMap((id) => b.eventsOf(id))
     const all = await collect(b.read({ until: b.tail() }))
     strictEqual(all.length, 3 * 26)
-    deepStrictEqual((await collect(b.read({ until: amid }))).toSorted(), read.toSorted())
+    deepStrictEqual((await collect(b.read({ until: midMerge }))).toSorted(), read.toSorted())
     const rest = all.filter((event) => !read.includes(event))
-    deepStrictEqual((await collect(b.read({ from: amid, until: b.tail() }))).toSorted(), rest.toSorted())
+    deepStrictEqual((await collect(b.read({ from: midMerge, until: b.tail() }))).toSorted(), rest.toSorted())
   }),
 )
 
 test(
-  'a reader keeps nothing of the segments that it has passed',
+  'stream source: a reader keeps nothing of the segments that it has passed',
   inWorld(2, async (b, world) => {
     const reader = b.read({})
     const reading = collect(reader)
@@ -181,7 +185,7 @@ function collectedBy(object: object): number {
 }
 
 test(
-  'reading a sealed stream ends; reading a deleted stream fails',
+  'stream source: reading a sealed stream ends; reading a deleted stream fails',
   inWorld(2, async (b, world) => {
     b.append('a', 'a1')
     const sealed = collect(b.read({}))
@@ -197,7 +201,7 @@ test(
 )
 
 test(
-  'truncated events are reported, and reading goes on after them',
+  'stream source: truncated events are reported, and reading continues after them',
   inWorld(1, async (b) => {
     b.append('a', 'a1')
     b.append('a', 'a2')
@@ -208,7 +212,7 @@ test(
 )
 
 test(
-  'events of segments that were deleted before they were read are reported, and reading goes on with the segments after them',
+  'stream source: events of segments that were deleted before they were read are reported, and reading continues with the segments after them',
   inWorld(1, async (b) => {
     b.append('a', 'a1')
     const from = b.tail()
@@ -221,7 +225,7 @@ test(
   }),
 )
 
-test('pravega.md 34: events are read once and in order per key, however the stream splits and merges', async () => {
+test('stream source: events are read once and in order per key, however the stream splits and merges (pravega.md 34)', async () => {
   for (let seed = 0; seed < 25; seed++) {
     await simulate(seed, async (world) => {
       const b = await bench(world, 2)

@@ -40,7 +40,7 @@ async function since(stream: SearchedStream, head: Cut, ms: number): Promise<obj
   return cut === undefined ? undefined : Object.fromEntries(cut)
 }
 
-test('the search goes on behind segments of which all events are older', async () => {
+test('time cut: continues past segments whose events are all older', async () => {
   const stream = await searched({
     0: { endMs: 10_000 },
     1: { endMs: 30_000, before: [0n] },
@@ -53,7 +53,7 @@ test('the search goes on behind segments of which all events are older', async (
   deepStrictEqual(await since(stream, head, 99_000), { 1: 10, 2: 10 })
 })
 
-test('a segment that the head has passed stays passed', async () => {
+test('time cut: a segment that the head has passed stays passed', async () => {
   const stream = await searched({
     0: { endMs: 10_000 },
     1: { endMs: 30_000 },
@@ -66,7 +66,7 @@ test('a segment that the head has passed stays passed', async () => {
   deepStrictEqual(await since(stream, head, 0), { 0: -1, 1: 2 })
 })
 
-test('segments that were merged with one that has newer events stay in the cut', async () => {
+test('time cut: segments that were merged with one that has newer events stay in the cut', async () => {
   const stream = await searched({
     0: { endMs: 10_000 },
     1: { endMs: 30_000 },
@@ -81,7 +81,7 @@ test('segments that were merged with one that has newer events stay in the cut',
   deepStrictEqual(await since(stream, head, 45_000), { 2: 5, 3: 5 })
 })
 
-test('in a stream with thousands of segments, no look is taken at all pairs of them', async () => {
+test('time cut: is not quadratic with thousands of segments', async () => {
   const count = 3000
   let looks = 0
   /** Each of the new ones follows two, so that all wait for the last one. */
@@ -111,7 +111,7 @@ test('in a stream with thousands of segments, no look is taken at all pairs of t
   ok(looks < 5 * count, `${looks} looks`)
 })
 
-test('a server without such an index, as Pravega has it, does not know', async () => {
+test('time cut: returns no cut from a server without a time index, such as Pravega', async () => {
   const segments = new FakeSegments().connect()
   await segments.createSegment('0')
   const stream = { segments, nameOf: String, successors: async () => [] }

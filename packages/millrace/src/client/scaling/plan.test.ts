@@ -24,7 +24,7 @@ function plan(current: readonly Segment[], to: ScaleTo): [seal: number[], into: 
   return made && [made.seal.map(Number), made.into.map(({ low, high }) => [low, high])]
 }
 
-test('a scale to a number of segments replaces as few as possible', () => {
+test('scale plan: a scale to a number of segments replaces as few as possible', () => {
   const cases: readonly (readonly [readonly Segment[], number, ReturnType<typeof plan>])[] = [
     [evenly(1), 1, undefined],
     [evenly(3), 3, undefined],
@@ -81,7 +81,7 @@ test('a scale to a number of segments replaces as few as possible', () => {
   for (const [current, count, expected] of cases) deepStrictEqual(plan(current, count), expected)
 })
 
-test('pravega.md 33: a border that differs only by rounding is taken for the existing one, bit by bit', () => {
+test('scale plan: a boundary that differs only by rounding snaps to the existing one (pravega.md 33)', () => {
   const third = 1 / 3 + Number.EPSILON / 4
   ok(third !== 1 / 3)
   const current = cutAt(third, 2 / 3, 1)
@@ -103,7 +103,7 @@ test('pravega.md 33: a border that differs only by rounding is taken for the exi
   ])
 })
 
-test('a scale of chosen segments takes ids and ranges in any order', () => {
+test('scale plan: a scale of chosen segments takes ids and ranges in any order', () => {
   const current = cutAt(0.25, 0.5, 1)
   deepStrictEqual(
     plan(current, {
@@ -127,7 +127,7 @@ test('a scale of chosen segments takes ids and ranges in any order', () => {
   ])
 })
 
-test('an impossible scale is refused with the reason', () => {
+test('scale plan: an impossible scale is rejected with the reason', () => {
   const current = evenly(2)
   const all = ['0.#epoch.0', '1.#epoch.0']
   const whole = { low: 0, high: 1 }
@@ -171,7 +171,7 @@ test('an impossible scale is refused with the reason', () => {
   )
 })
 
-test('from any segments, a plan leads to the wanted number of equal ones, which cover every key once', () => {
+test('scale plan: from any segments, a plan leads to the wanted number of equal ones, which cover every key once', () => {
   const borders = fc.uniqueArray(fc.integer({ min: 1, max: 23 }), { maxLength: 12 })
   fc.assert(
     fc.property(borders, fc.integer({ min: 1, max: 24 }), (inner, count) => {

@@ -6,7 +6,7 @@ import { failsWith, order, playClient, withClient } from '../../testing/harness/
 import { simulate } from '../../testing/sim/simulate.ts'
 
 test(
-  'a stream scales to a number of segments, and only if it does not have that number yet',
+  'scaling: a stream scales to a number of segments, and only if it does not have that number yet',
   withClient(async ({ orders, controller }) => {
     await orders.create()
     const topology = await orders.scale(4)
@@ -27,7 +27,7 @@ test(
 )
 
 test(
-  'a scale of chosen segments leaves the others as they are',
+  'scaling: a scale of chosen segments leaves the others as they are',
   withClient(async ({ orders }) => {
     await orders.create({ scaling: { segments: 1 } })
     await orders.scale(3)
@@ -50,7 +50,7 @@ test(
 )
 
 test(
-  'a scale resolves when the controller says that it is complete',
+  'scaling: a scale resolves when the controller says that it is complete',
   withClient(async ({ orders, controller, world }) => {
     await orders.create()
     controller.scaleChecks = 6
@@ -63,7 +63,7 @@ test(
 )
 
 test(
-  'a scale ends if another program deletes the stream, even if it creates it again',
+  'scaling: a scale ends if another application deletes the stream, even if it recreates it',
   withClient(async ({ orders, other, controller }) => {
     await orders.create()
     const another = other('another')
@@ -80,7 +80,7 @@ test(
 )
 
 test(
-  'a scale is refused for a missing or sealed stream, and below the minimum of its policy',
+  'scaling: a scale is rejected for a missing or sealed stream, and below the minimum of its policy',
   withClient(async ({ store }) => {
     await rejects(store.stream('shop/none', { key: null }).scale(2), failsWith('stream-not-found'))
     const wide = store.stream('shop/wide', { key: null, create: { scaling: { segments: 4 } } })
@@ -95,7 +95,7 @@ test(
 )
 
 test(
-  'an update with another number of segments scales the stream',
+  'scaling: an update with another number of segments scales the stream',
   withClient(async ({ orders }) => {
     await orders.create()
     await orders.update({ scaling: { segments: 3 } })
@@ -104,7 +104,7 @@ test(
 )
 
 test(
-  'a scale whose answer is lost succeeds although it is sent twice',
+  'scaling: a scale whose response is lost succeeds although it is sent twice',
   withClient(async ({ orders, controller }) => {
     await orders.create()
     const seal = ['0.#epoch.0']
@@ -125,7 +125,7 @@ test(
 )
 
 test(
-  'if the stream scales in the meantime, a new plan leads to the wanted number',
+  'scaling: if the stream scales in the meantime, a new plan leads to the wanted number',
   withClient(async ({ orders, controller }) => {
     await orders.create()
     let others = 2
@@ -144,7 +144,7 @@ test(
 )
 
 test(
-  'a scale rejects with the reason of its signal, and with the error of a controller that keeps refusing',
+  'scaling: rejects with the reason of its signal, or with the error of a controller that keeps rejecting',
   withClient(async ({ orders, controller, world }) => {
     await orders.create()
     const reason = new Error('enough')
@@ -163,7 +163,7 @@ test(
 )
 
 test(
-  'a scale that others overtake again and again says so, and may be repeated',
+  'scaling: fails with a retryable error if concurrent scales keep winning',
   withClient(async ({ orders, controller, world }) => {
     await orders.create()
     controller.before = (rpc) => {
@@ -174,7 +174,7 @@ test(
 )
 
 test(
-  'a scale that is overtaken seven times knows that its last try has succeeded',
+  'scaling: recognizes success on its last attempt after seven conflicts',
   withClient(async ({ orders, controller }) => {
     await orders.create()
     let [current, tries]: [readonly bigint[], number] = [[0n], 0]
@@ -185,7 +185,7 @@ test(
   }),
 )
 
-test('no event is lost, duplicated or reordered when a stream scales during writes over a bad network', async () => {
+test('scaling: no event is lost, duplicated or reordered when a stream scales during writes over a bad network', async () => {
   for (let seed = 0; seed < 8; seed++) {
     await simulate(seed, (world) =>
       playClient(world, async ({ orders, other, stored }) => {

@@ -24,7 +24,7 @@ function start(watch: AsyncIterable<Topology>): AsyncIterator<Topology> {
 }
 
 test(
-  'a watch yields the current segments, and the new ones after each change',
+  'watch: a watch yields the current segments, and the new ones after each change',
   withClient(async ({ orders, other, world }) => {
     await orders.create()
     const watch = start(other('watcher').watch())
@@ -47,7 +47,7 @@ test(
 )
 
 test(
-  'no change between two polls is left out',
+  'watch: no change between two polls is left out',
   withClient(async ({ orders, world }) => {
     await orders.create()
     const watch = start(orders.watch())
@@ -78,7 +78,7 @@ test(
 )
 
 test(
-  'a watch leaves out changes that the stream has forgotten, and goes on',
+  'watch: a watch leaves out changes that the stream has forgotten, and continues',
   withClient(async ({ orders, controller }) => {
     await orders.create()
     const watch = start(orders.watch())
@@ -98,7 +98,7 @@ test(
 )
 
 test(
-  'the controller is polled once a second while `next` waits, and not at all otherwise',
+  'watch: the controller is polled once a second while `next` waits, and not at all otherwise',
   withClient(async ({ orders, controller, world }) => {
     await orders.create()
     const watch = start(orders.watch())
@@ -119,7 +119,7 @@ test(
 )
 
 test(
-  'a watch yields no segments for a sealed stream, and ends when the stream is deleted',
+  'watch: a watch yields no segments for a sealed stream, and ends when the stream is deleted',
   withClient(async ({ orders, world }) => {
     await orders.create()
     const watch = start(orders.watch())
@@ -139,7 +139,7 @@ test(
 )
 
 test(
-  'a watch ends when the stream is deleted and created again',
+  'watch: a watch ends when the stream is deleted and recreated',
   withClient(async ({ orders }) => {
     const remake = async (): Promise<void> => {
       await orders.seal()
@@ -160,7 +160,7 @@ test(
 )
 
 test(
-  'a watch ends with its loop, its signal or its store',
+  'watch: a watch ends with its loop, its signal or its store',
   withClient(async ({ orders, store, world }) => {
     await orders.create()
     for await (const { epoch } of orders.watch()) {

@@ -46,14 +46,14 @@ async function play(
   return { pings, ends }
 }
 
-test('the keeper pings three times per lease, and at once if it is told to', async () => {
+test('lease keeper: the keeper pings three times per lease, and at once if it is told to', async () => {
   const { OK } = PingTxnStatus
   const times = ({ pings }: Played): number[] => pings.map(([atMs]) => Math.round(atMs / 1000))
   deepStrictEqual(times(await play([OK], { stopAtMs: 35_000 })), [10, 20, 30])
   deepStrictEqual(times(await play([OK], { pingNow: true, stopAtMs: 35_000 })), [0, 10, 20, 30])
 })
 
-test('a failed ping is repeated soon, for as long as the controller cannot be reached', async () => {
+test('lease keeper: a failed ping is repeated soon, for as long as the controller cannot be reached', async () => {
   const away = new ControllerError('unavailable', 'away')
   const { pings, ends } = await play([away, away, PingTxnStatus.DISCONNECTED, PingTxnStatus.OK])
   ok(pings[3]![0] < 10_200, `${pings[3]![0]} ms`)
@@ -64,7 +64,7 @@ test('a failed ping is repeated soon, for as long as the controller cannot be re
   deepStrictEqual(hopeless.ends, [])
 })
 
-test('pravega.md 47: pinging stops when an answer says that the transaction has ended or run out of time', async () => {
+test('lease keeper: pinging stops when a response says that the transaction has ended or run out of time (pravega.md 47)', async () => {
   const { COMMITTED, ABORTED, UNKNOWN, OK } = PingTxnStatus
   const cases: readonly (readonly [Answer, string])[] = [
     [COMMITTED, 'committed'],
@@ -83,7 +83,7 @@ test('pravega.md 47: pinging stops when an answer says that the transaction has 
   deepStrictEqual(limited.ends, [])
 })
 
-test('a lease that the server finds too long is halved until the server accepts it', async () => {
+test('lease keeper: a lease that the server finds too long is halved until the server accepts it', async () => {
   const { LEASE_TOO_LARGE, OK } = PingTxnStatus
   const { pings } = await play([LEASE_TOO_LARGE, LEASE_TOO_LARGE, OK], { stopAtMs: 14_000 })
   deepStrictEqual(
@@ -92,7 +92,7 @@ test('a lease that the server finds too long is halved until the server accepts 
   )
 })
 
-test('a keeper that is stopped during a ping ignores the answer', async () => {
+test('lease keeper: a keeper that is stopped during a ping ignores the answer', async () => {
   await simulate(1, async (world) => {
     let answer: ((status: PingTxnStatus['status']) => void) | undefined
     const ends: string[] = []
@@ -115,7 +115,7 @@ test('a keeper that is stopped during a ping ignores the answer', async () => {
   })
 })
 
-test("a program's fake timers do not stop the pings", async () => {
+test("lease keeper: an application's fake timers do not stop the pings", async () => {
   const pings: number[] = []
   let enough = (): void => undefined
   const pinged = new Promise<void>((resolve) => {

@@ -60,7 +60,7 @@ export class LeaseKeeper {
     }
   }
 
-  /** The answer to a ping tells whether the transaction has ended (pravega.md 47). */
+  /** A ping's response shows whether the transaction has ended (pravega.md 47). */
   #onStatus(status: PingTxnStatus['status']): void {
     switch (status) {
       case PingTxnStatus.OK:

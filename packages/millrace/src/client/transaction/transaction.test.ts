@@ -17,7 +17,7 @@ import { isMillraceError } from '../errors.ts'
 const UNKNOWN_ID = '00000000-0000-0007-0000-00000000ffff'
 
 test(
-  'events of a transaction can be read once it is committed, not before',
+  'transaction: events of a transaction can be read once it is committed, not before',
   withClient(async ({ orders, stored }) => {
     await orders.write(order(1))
     const transaction = await orders.transaction()
@@ -40,7 +40,7 @@ test(
 )
 
 test(
-  'the first transaction creates the stream, as the first write does',
+  'transaction: the first transaction creates the stream, as the first write does',
   withClient(async ({ store }) => {
     const made = store.stream<number>('shop/made', { key: null })
     const transaction = await made.transaction()
@@ -55,7 +55,7 @@ test(
 )
 
 test(
-  'a program that can begin no transaction, since too many are unfinished, is told so',
+  'transaction: reports the limit on unfinished transactions',
   withClient(async ({ orders, controller }) => {
     await orders.create()
     controller.before = (rpc) => {
@@ -68,7 +68,7 @@ test(
 )
 
 test(
-  'a transaction begins in the new stream if another program deletes the stream and creates it again at that moment',
+  'transaction: a transaction begins in the new stream if another application deletes the stream and recreates it at that moment',
   withClient(async ({ orders, controller }) => {
     await orders.create()
     controller.before = (rpc) => {
@@ -81,7 +81,7 @@ test(
 )
 
 test(
-  'events go to the segments of their keys, and events without a key to a segment chosen by the transaction id',
+  'transaction: events go to the segments of their keys, and events without a key to a segment chosen by the transaction id',
   withClient(async ({ store, controller, segments }) => {
     const numbers = store.stream<number>('shop/numbers', { key: null, create: { scaling: { segments: 4 } } })
     const transaction = await numbers.transaction()
@@ -101,7 +101,7 @@ test(
 )
 
 test(
-  'pravega.md 31: segments of transactions are located by their parent segment, which is looked up once',
+  'transaction: segments of transactions are located by their parent segment, which is looked up once (pravega.md 31)',
   withClient(async ({ orders, controller }) => {
     const asked: unknown[] = []
     controller.before = (rpc, request) => {
@@ -117,7 +117,7 @@ test(
 )
 
 test(
-  'a transaction is aborted when its block throws or ends without a commit',
+  'transaction: a transaction is aborted when its block throws or ends without a commit',
   withClient(async ({ orders, controller, store }) => {
     const { transactions } = controller
     const ids: string[] = []
@@ -144,7 +144,7 @@ test(
 )
 
 test(
-  'what another handle has committed takes no more events, also after a commit that came too late',
+  'transaction: what another handle has committed takes no more events, also after a commit that came too late',
   withClient(async ({ orders, world }) => {
     for (let delay = 0; delay < 5; delay += 0.2) {
       const transaction = await orders.transaction()
@@ -160,7 +160,7 @@ test(
 )
 
 test(
-  'a write that is refused because another handle has committed fails the commit, also if a ping has told that already',
+  'transaction: a write that is rejected because another handle has committed fails the commit, also if a ping has told that already',
   withClient(async ({ orders, world }) => {
     const transaction = await orders.transaction()
     await (await orders.openTransaction(transaction.id)).commit()
@@ -171,7 +171,7 @@ test(
 )
 
 test(
-  'after an abort that has come too late, no call says that the transaction is aborted',
+  'transaction: after an abort that has come too late, no call says that the transaction is aborted',
   withClient(async ({ orders }) => {
     const transaction = await orders.transaction()
     await transaction.write(order(1))
@@ -188,7 +188,7 @@ test(
 )
 
 test(
-  'pravega.md 48: commit resolves when the events can be read, not when the commit is recorded',
+  'transaction: commit resolves when the events can be read, not when the commit is recorded (pravega.md 48)',
   withClient(async ({ orders, controller, world, stored }) => {
     const { transactions } = controller
     transactions.held = true
@@ -214,7 +214,7 @@ test(
 )
 
 test(
-  'pravega.md 46: a transaction keeps its segments when the stream scales, and can still be committed',
+  'transaction: a transaction keeps its segments when the stream scales, and can still be committed (pravega.md 46)',
   withClient(async ({ orders, stored }) => {
     await orders.create()
     const transaction = await orders.transaction()
@@ -230,7 +230,7 @@ test(
 )
 
 test(
-  'write, flush and commit reject with txn-aborted after the server has aborted the transaction',
+  'transaction: write, flush and commit reject with txn-aborted after the server has aborted the transaction',
   withClient(async ({ orders, controller, world }) => {
     const { transactions } = controller
     const transaction = await orders.transaction()
@@ -263,7 +263,7 @@ test(
 )
 
 test(
-  'a transaction is not committed if one of its events failed',
+  'transaction: a transaction is not committed if one of its events failed',
   withClient(async ({ orders, controller, segments }) => {
     await using transaction = await orders.transaction()
     await transaction.write(order(1))
@@ -283,7 +283,7 @@ test(
 )
 
 test(
-  'a value that cannot be encoded does not stop the transaction',
+  'transaction: a value that cannot be encoded does not stop the transaction',
   withClient(async ({ orders, stored }) => {
     await using transaction = await orders.transaction()
     await rejects(transaction.write({ id: 1n, customer: 'ada' } as never), failsWith('encode'))
@@ -295,7 +295,7 @@ test(
 )
 
 test(
-  'writeAll waits for capacity, and flush for the events that writeAll has passed on',
+  'transaction: writeAll waits for capacity, and flush for the events that writeAll has passed on',
   withClient(async ({ orders, controller }) => {
     const transaction = await orders.transaction()
     const long = 'x'.repeat(1024 * 1024)
@@ -309,7 +309,7 @@ test(
 )
 
 test(
-  'a commit fails with an invalid value that was written just before it',
+  'transaction: a commit fails with an invalid value that was written just before it',
   withClient(async ({ orders, controller }) => {
     await using transaction = await orders.transaction()
     await Promise.all([
@@ -322,7 +322,7 @@ test(
 )
 
 test(
-  'a commit fails with a write that was refused for its arguments just before it, but not with one that the program has heard of',
+  'transaction: commit fails after a pending write with invalid arguments, but not after one that has already rejected',
   withClient(async ({ orders, stored }) => {
     await using transaction = await orders.transaction()
     await transaction.write(order(1))
@@ -330,7 +330,7 @@ test(
     for (const [write, expected] of [
       [() => transaction.write(order(2), { signal }), /enough/],
       [() => transaction.writeAll([order(2)], { signal }), /enough/],
-      [() => transaction.write(order(2), { kye: 'a' } as never), /no option 'kye'/],
+      [() => transaction.write(order(2), { kye: 'a' } as never), /Unknown option 'kye'/],
       [() => transaction.writeAll(2 as never), /expects an array/],
     ] as const)
       await Promise.all([rejects(write(), expected), rejects(transaction.commit(), expected)])
@@ -340,7 +340,7 @@ test(
 )
 
 test(
-  'a signal of null is none, as for fetch, and options of null are refused without harm',
+  'transaction: treats a null signal as none, as fetch does, and rejects null options harmlessly',
   withClient(async ({ orders, stored }) => {
     const options = { signal: null } as never
     await orders.write(order(1), options)
@@ -354,7 +354,7 @@ test(
 )
 
 test(
-  'nothing more is written while one of two commits goes on',
+  'transaction: nothing more is written while one of two commits continues',
   withClient(async ({ orders, stored }) => {
     const transaction = await orders.transaction()
     const writing = transaction.write(order(1))
@@ -370,7 +370,7 @@ test(
 )
 
 test(
-  'a transaction whose commit may have arrived is not called aborted before the controller says so',
+  'transaction: a transaction whose commit may have arrived is not called aborted before the controller says so',
   withClient(async ({ orders, controller, world }) => {
     const transaction = await orders.transaction()
     await transaction.write(order(1))
@@ -388,7 +388,7 @@ test(
 )
 
 test(
-  'a commit that is returned from the block of a transaction goes through, or its caller hears why not',
+  'transaction: a commit returned from the block succeeds, or rejects with the reason',
   withClient(async ({ orders, stored, controller }) => {
     let id = ''
     const write = async (value: Order): Promise<void> => {
@@ -404,7 +404,7 @@ test(
 )
 
 test(
-  'leaving a block waits for a commit although a later one was given up',
+  'transaction: leaving a block waits for a commit although a later one was aborted',
   withClient(async ({ orders, stored }) => {
     const write = async (): Promise<void> => {
       await using transaction = await orders.transaction()
@@ -419,7 +419,7 @@ test(
 )
 
 test(
-  'flush does not call events durable whose transaction was aborted',
+  'transaction: flush does not call events durable whose transaction was aborted',
   withClient(async ({ orders }) => {
     const transaction = await orders.transaction()
     await transaction.write(order(1))
@@ -429,7 +429,7 @@ test(
 )
 
 test(
-  'a long list may be emptied after the call of writeAll, and later writes come after it',
+  'transaction: a long list may be emptied after the call of writeAll, and later writes come after it',
   withClient(async ({ orders, stored }) => {
     const long = 'x'.repeat(1024 * 1024)
     const all = Array.from({ length: 40 }, (_, id) => ({ ...order(id), long }))
@@ -444,7 +444,7 @@ test(
 )
 
 test(
-  'a commit that does not await a writeAll waits for all its values, or fails with it',
+  'transaction: a commit that does not await a writeAll waits for all its values, or fails with it',
   withClient(async ({ orders, controller, stored }) => {
     const long = 'x'.repeat(1024 * 1024)
     const all = Array.from({ length: 40 }, (_, id) => ({ ...order(id), long }))
@@ -469,7 +469,7 @@ test(
   }),
 )
 
-test('every event is stored once although connections break and answers of the controller are lost', async () => {
+test('transaction: every event is stored once although connections break and answers of the controller are lost', async () => {
   for (let seed = 0; seed < 10; seed++) {
     await simulate(seed, (world) =>
       playClient(world, async ({ orders, stored, controller }) => {
@@ -496,7 +496,7 @@ test('every event is stored once although connections break and answers of the c
 })
 
 test(
-  'a commit whose answer was lost is not called refused when the right to repeat it is gone',
+  'transaction: a commit with a lost response is not reported as rejected if permission is revoked before the retry',
   withClient(async ({ orders, controller, stored }) => {
     const { service } = controller
     const refuse = async (): Promise<void> => {
@@ -520,7 +520,7 @@ test(
 )
 
 test(
-  'a full disk does not open a transaction again whose commit may still arrive',
+  'transaction: a full disk does not reopen a transaction whose commit may still arrive',
   withClient(async ({ orders, controller }) => {
     const transaction = await orders.transaction()
     await transaction.write(order(1))
@@ -535,7 +535,7 @@ test(
 )
 
 test(
-  'a transaction that was committed without an answer cannot be aborted, however often that is tried',
+  'transaction: a transaction that was committed without a response cannot be aborted, however often that is tried',
   withClient(async ({ orders, controller, world }) => {
     const transaction = await orders.transaction()
     await transaction.write(order(1))
@@ -568,7 +568,7 @@ function loseAnswers(
 }
 
 test(
-  'a commit without an answer rejects with unknown-outcome, and can be repeated by the id of the transaction',
+  'transaction: a commit without a response rejects with unknown-outcome, and can be repeated by the id of the transaction',
   withClient(async ({ orders, controller, world, other }) => {
     const { transactions } = controller
     const transaction = await orders.transaction({ leaseMs: 3000 })
@@ -619,7 +619,7 @@ test(
 )
 
 test(
-  'a commit that a full disk prevents says so, and leaves the transaction open',
+  'transaction: a commit that a full disk prevents says so, and leaves the transaction open',
   withClient(async ({ orders, controller, stored }) => {
     const transaction = await orders.transaction()
     await transaction.write(order(1))
@@ -644,7 +644,7 @@ test(
 )
 
 test(
-  'leaving the block of a transaction does not wait for a controller that is away',
+  'transaction: leaving the block of a transaction does not wait for a controller that is away',
   withClient(async ({ orders, controller, world, store }) => {
     const transaction = await orders.transaction()
     await transaction.write(order(1))
@@ -661,7 +661,7 @@ test(
 )
 
 test(
-  'leaving the block of a transaction on a full disk throws what the block threw',
+  'transaction: leaving the block of a transaction on a full disk throws what the block threw',
   withClient(async ({ orders, controller, store }) => {
     controller.before = (rpc) => {
       if (rpc === 'abortTransaction') throw new ControllerError('resource-exhausted', 'The disk is full')
@@ -680,7 +680,7 @@ test(
 )
 
 test(
-  'a commit rejects with unknown-outcome if the store is closed while the controller cannot be reached',
+  'transaction: a commit rejects with unknown-outcome if the store is closed while the controller cannot be reached',
   withClient(async ({ store, orders, controller, world }) => {
     const transaction = await orders.transaction()
     await transaction.write(order(1))
@@ -699,7 +699,7 @@ test(
 )
 
 test(
-  'a signal stops the wait for a commit, but not the commit',
+  'transaction: a signal stops the wait for a commit, but not the commit',
   withClient(async ({ orders, controller, world }) => {
     controller.transactions.held = true
     const transaction = await orders.transaction()
@@ -718,7 +718,7 @@ test(
 )
 
 test(
-  'pravega.md 45: openTransaction finds a transaction by its id, with the segments of its own epoch',
+  'transaction: openTransaction finds a transaction by its id, with the segments of its own epoch (pravega.md 45)',
   withClient(async ({ orders, other, controller, stored }) => {
     await orders.create()
     const first = await orders.transaction()
@@ -736,7 +736,7 @@ test(
 )
 
 test(
-  'openTransaction accepts a committed transaction, and rejects an aborted or unknown one',
+  'transaction: openTransaction accepts a committed transaction, and rejects an aborted or unknown one',
   withClient(async ({ orders, other, controller }) => {
     const { transactions } = controller
     const committed = await orders.transaction()
@@ -764,7 +764,7 @@ test(
 )
 
 test(
-  'closing a store leaves its transactions open, and another store can commit them',
+  'transaction: closing a store leaves its transactions open, and another store can commit them',
   withClient(async ({ store, orders, other, controller, world }) => {
     const { transactions } = controller
     const transaction = await orders.transaction({ leaseMs: 3000 })
@@ -786,7 +786,7 @@ test(
 )
 
 test(
-  'a commit whose stream was deleted says that the store no longer knows the transaction',
+  'transaction: a commit whose stream was deleted says that the store no longer knows the transaction',
   groupHarness(1, async ({ orders }) => {
     const transaction = await orders.transaction()
     await transaction.writeAll(numbered(0, 1))
@@ -796,7 +796,7 @@ test(
 )
 
 test(
-  'a commit that overtakes an abort does not leave out a write which that has refused',
+  'transaction: a commit that overtakes an abort does not omit a write that the abort rejected',
   withClient(async ({ orders, controller, world }) => {
     const transaction = await orders.transaction()
     await transaction.write(order(1))

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { parseControllerUri } from './controller-client.ts'
 
-test('a URI names one or several controllers', () => {
+test('controller uri: a URI names one or several controllers', () => {
   const addresses = [
     { host: 'a', port: 1 },
     { host: '::1', port: 2 },
@@ -14,7 +14,7 @@ test('a URI names one or several controllers', () => {
     deepStrictEqual(parseControllerUri(`${scheme}://a:1,[::1]:2`), { addresses, isSecure: true })
 })
 
-test('any other URI is refused by name', () => {
+test('controller uri: any other URI is rejected by name', () => {
   for (const uri of [
     'localhost:9090',
     'tcp://',

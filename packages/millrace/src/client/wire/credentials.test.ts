@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { AUTHORIZATION, serviceOf } from '../../protocol/controller/service.ts'
 import { withCredentials } from './credentials.ts'
 
-test('a token may have a line ending, and one with other odd characters is refused without being shown', async () => {
+test('credentials: a token may have a line ending, and one with other odd characters is rejected without being shown', async () => {
   const headers: unknown[] = []
   const service = serviceOf(async (_rpc, _request, { metadata }) => ({
     count: headers.push(metadata?.[AUTHORIZATION]),

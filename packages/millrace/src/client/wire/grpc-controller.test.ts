@@ -46,7 +46,7 @@ async function untilAnswered(client: ControllerClient): Promise<object> {
   }
 }
 
-test('a call leaves a connection that has fallen silent, and the next one uses a new connection', async (t) => {
+test('grpc client: a call leaves a connection that has fallen silent, and the next one uses a new connection', async (t) => {
   const { client, sockets } = await behindProxy(t, { silentFirst: false })
   deepStrictEqual(await untilAnswered(client), { exists: true })
   for (const socket of sockets) socket.unpipe().pause()
@@ -54,14 +54,14 @@ test('a call leaves a connection that has fallen silent, and the next one uses a
   deepStrictEqual(await untilAnswered(client), { exists: true })
 })
 
-test('so it does if the server says nothing from the start', async (t) => {
+test('grpc client: replaces a connection on which the server never responds', async (t) => {
   const { client } = await behindProxy(t, { silentFirst: true })
   const calls = [client.checkScopeExists({ scope: 'a' }), client.checkScopeExists({ scope: 'b' })]
   for (const call of calls) await rejects(call, { code: 'unavailable' })
   deepStrictEqual(await untilAnswered(client), { exists: true })
 })
 
-test('a call that the server has not begun can be repeated', async (t) => {
+test('grpc client: a call that the server has not started is retryable', async (t) => {
   const server = createHttp2Server().listen(0, '127.0.0.1')
   server.on('stream', (stream) =>
     stream.on('error', () => undefined).close(constants.NGHTTP2_ENHANCE_YOUR_CALM),

@@ -1,7 +1,6 @@
 /**
  * Calls the controller of an embedded server over `Host.network`. The first call connects, and so does the next one after the
- * connection broke. Calls that were waiting for an answer then reject with `unavailable`, and their callers decide whether to
- * retry.
+ * connection broke. Calls in flight then reject with `unavailable`, and their callers decide whether to retry.
  */
 import type { Address, Connection, Host } from '../../base/host.ts'
 import { untilAborted } from '../../base/waiting.ts'

@@ -9,7 +9,7 @@ import { Locations } from './locations.ts'
 const SEGMENT = 'shop/orders/0.#epoch.0'
 const HOME: Address = { host: 'store', port: 1 }
 
-test('those who look for a segment at the same time share one question, also if it fails', async () => {
+test('locations: concurrent lookups share one call, even if it fails', async () => {
   const answers = [deferred<Address>(), deferred<Address>()]
   let asked = 0
   const locations = new Locations(() => answers[asked++]!.promise)
@@ -23,7 +23,7 @@ test('those who look for a segment at the same time share one question, also if 
   deepStrictEqual(asked, 2)
 })
 
-test('if whoever has asked gives up, the others ask again', async () => {
+test('locations: other callers retry if the one that started the lookup aborts', async () => {
   const leaving = new AbortController()
   const locations = new Locations(
     (_, { signal }) =>
@@ -39,7 +39,7 @@ test('if whoever has asked gives up, the others ask again', async () => {
   deepStrictEqual(await Promise.all(others), [HOME, HOME])
 })
 
-test('a deleted segment is asked for again, and a transaction that ends leaves the place of its segment known', async () => {
+test('locations: evicts a deleted segment, but keeps the parent of a finished transaction segment', async () => {
   let asked = 0
   const locations = new Locations(async () => (asked++, HOME))
   const part = transactionSegmentName(SEGMENT, uuidOfHex('0'.repeat(32)))

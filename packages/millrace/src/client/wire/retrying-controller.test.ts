@@ -4,7 +4,7 @@ import { ControllerError, type ControllerErrorCode, serviceOf } from '../../prot
 import { simulate } from '../../testing/sim/simulate.ts'
 import { retryingController } from './retrying-controller.ts'
 
-test('a temporary error is tried again a few times, however long the controller was away before', async () => {
+test('controller retries: retries a transient error a few times, however long the controller was down before', async () => {
   await simulate(1, async (world) => {
     const { host } = world.node('client')
     const errors: ControllerErrorCode[] = []
@@ -25,7 +25,7 @@ test('a temporary error is tried again a few times, however long the controller 
     calls = 0
     await rejects(controller.createScope({ scope: 'shop' }), { code: 'internal' })
     strictEqual(calls, 6)
-    // Meanwhile somebody may have created the scope again, and written to it.
+    // Another client may have recreated the scope and written to it in the meantime.
     errors.splice(0, errors.length, 'unavailable')
     await rejects(controller.deleteScopeRecursive({ scope: 'shop' }), { code: 'unavailable' })
   })

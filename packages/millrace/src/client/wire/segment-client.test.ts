@@ -46,7 +46,7 @@ function failsWith(code: SegmentError['code'], message?: RegExp) {
     error instanceof SegmentError && error.code === code && (message?.test(error.message) ?? true)
 }
 
-test('all calls for a segment share one connection, from its creation to its deletion', async () => {
+test('segment client: all calls for a segment share one connection, from its creation to its deletion', async () => {
   const { store, calls, located } = await bench()
   strictEqual(await calls.createSegment(S), 'created')
   strictEqual(await calls.createSegment(S), 'exists')
@@ -70,7 +70,7 @@ test('all calls for a segment share one connection, from its creation to its del
   await calls.close()
 })
 
-test('an attribute is undefined until it is set, and changes only if it has the expected value', async () => {
+test('segment client: an attribute is undefined until it is set, and changes only if it has the expected value', async () => {
   const { calls } = await bench()
   await calls.createSegment(S)
   strictEqual(await calls.attribute(S, WRITER), undefined)
@@ -82,7 +82,7 @@ test('an attribute is undefined until it is set, and changes only if it has the 
   await calls.close()
 })
 
-test('tables check conditions, return undefined for missing keys, and are listed page by page', async () => {
+test('segment client: tables check conditions, return undefined for missing keys, and are listed page by page', async () => {
   const { calls } = await bench()
   const key = (name: string): Buffer => Buffer.from(name)
   strictEqual(await calls.createTable('t'), 'created')
@@ -122,7 +122,7 @@ test('tables check conditions, return undefined for missing keys, and are listed
   await calls.close()
 })
 
-test('a call whose connection breaks is sent again, after the segment has been located again', async () => {
+test('segment client: a call whose connection breaks is sent again, after the segment has been located again', async () => {
   const { store, calls, located } = await bench()
   await calls.createSegment(S)
   let breaks = 3
@@ -137,7 +137,7 @@ test('a call whose connection breaks is sent again, after the segment has been l
   await calls.close()
 })
 
-test('a conditional call whose answer is lost rejects with unknown-outcome, and is not sent again', async () => {
+test('segment client: a conditional call whose response is lost rejects with unknown-outcome, and is not sent again', async () => {
   const { store, calls } = await bench()
   await calls.createSegment(S)
   let seen = 0
@@ -156,7 +156,7 @@ test('a conditional call whose answer is lost rejects with unknown-outcome, and 
   await calls.close()
 })
 
-test('pravega.md 29: after wrong-host the segment is located again, and the call goes to the right store', async () => {
+test('segment client: after wrong-host the segment is located again, and the call goes to the right store (pravega.md 29)', async () => {
   const right: Address = { host: 'right.millrace', port: 1 }
   let asked = 0
   const { host, store, calls } = await bench({ locate: async () => (asked++ === 0 ? ADDRESS : right) })
@@ -174,7 +174,7 @@ test('pravega.md 29: after wrong-host the segment is located again, and the call
   await calls.close()
 })
 
-test('failures of the store become errors with a code', async () => {
+test('segment client: failures of the store become errors with a code', async () => {
   const { store, calls } = await bench()
   const answers: [Partial<AnyMessage> & { kind: 'error-message' }, SegmentError['code'], RegExp][] = [
     [{ kind: 'error-message', message: 'disk-full: no room left', errorCode: -1 }, 'disk-full', /: no room/],
@@ -200,7 +200,7 @@ test('failures of the store become errors with a code', async () => {
   await calls.close()
 })
 
-test('a store without a common version of the protocol is not asked again', async () => {
+test('segment client: a store without a common version of the protocol is not asked again', async () => {
   const { store, calls } = await bench()
   store.versions = { lowVersion: 17, highVersion: 20 }
   await rejects(calls.segmentState(S), failsWith('unsupported', /versions 17 to 20.*5 to 16/))
@@ -208,7 +208,7 @@ test('a store without a common version of the protocol is not asked again', asyn
   await calls.close()
 })
 
-test('invalid bytes from a store break the connection, but not the call', async () => {
+test('segment client: invalid bytes from a store break the connection, but not the call', async () => {
   const { store, calls } = await bench()
   store.create(S)
   let garbage = 1
@@ -222,7 +222,7 @@ test('invalid bytes from a store break the connection, but not the call', async 
   await calls.close()
 })
 
-test('an aborted call rejects at once with the reason of its signal', async () => {
+test('segment client: an aborted call rejects at once with the reason of its signal', async () => {
   const reason = new Error('no time')
   const { store, calls } = await bench()
   await rejects(calls.segmentState(S, { signal: AbortSignal.abort(reason) }), reason)
@@ -240,7 +240,7 @@ test('an aborted call rejects at once with the reason of its signal', async () =
   await calls.close()
 })
 
-test('closing rejects pending calls and all later ones', async () => {
+test('segment client: closing rejects pending calls and all later ones', async () => {
   const { store, calls } = await bench()
   store.create(S)
   store.intercept = (message) => {
@@ -251,7 +251,7 @@ test('closing rejects pending calls and all later ones', async () => {
   await rejects(calls.segmentState(S), failsWith('closed'))
 })
 
-test('closing gives up a connection that is being made, which would keep the process alive', async () => {
+test('segment client: close cancels a pending connect, which would keep the process alive', async () => {
   const real = nodeHost()
   const connecting = deferred<AbortSignal | undefined>()
   const connect: Network['connect'] = async (_address, { signal } = {}) => {
@@ -266,7 +266,7 @@ test('closing gives up a connection that is being made, which would keep the pro
   strictEqual(signal?.aborted, true)
 })
 
-test('a late reply to an aborted call is ignored', async () => {
+test('segment client: a late reply to an aborted call is ignored', async () => {
   const { store, calls } = await bench()
   store.create(S)
   const controller = new AbortController()
@@ -284,7 +284,7 @@ test('a late reply to an aborted call is ignored', async () => {
   await calls.close()
 })
 
-test('calls succeed although connections break and are refused', async () => {
+test('segment client: calls succeed although connections break and are rejected', async () => {
   for (let seed = 0; seed < 20; seed++) {
     await simulate(seed, async (world) => {
       world.network.conditions.breakChance = 0.02
@@ -309,7 +309,7 @@ test('calls succeed although connections break and are refused', async () => {
   }
 })
 
-test('a connection is not given up while a large request leaves it slowly', async () => {
+test('segment client: a connection does not time out while a large request is sent slowly', async () => {
   await simulate(1, async (world) => {
     const store = new FakeStore()
     const listener = await store.listen(world.node('store').host.network, { host: 'store', port: 1 })
@@ -372,18 +372,18 @@ async function lastsFor(
   return seconds
 }
 
-test('a silent connection is given up although the system still takes what is written to it', async () => {
+test('segment client: a silent connection times out although the kernel still accepts writes', async () => {
   ok((await lastsFor([])) <= 16)
 })
 
-test('a large event has time to arrive at a store that says nothing meanwhile', async () => {
+test('segment client: a large event has time to arrive at a store that says nothing meanwhile', async () => {
   for (const replies of [false, true]) {
     const seconds = await lastsFor([Buffer.alloc(8 * 1024 * 1024)], { replies })
     ok(seconds >= 80 && seconds < 120, `${seconds} s`)
   }
 })
 
-test('a connection over a link that was slow is soon given up once the link is fast', async () => {
+test('segment client: the timeout shrinks again once a slow link is fast', async () => {
   const large = Buffer.alloc(1024 * 1024)
   const pieces = Array.from({ length: 10 }, () => large)
   const slow = await lastsFor(pieces, { patience: 4 })
@@ -392,7 +392,7 @@ test('a connection over a link that was slow is soon given up once the link is f
   ok(fast <= 30, `${fast} s`)
 })
 
-test('pravega.md 28: an idle connection sends keep-alives, and breaks if the store does not return them', async () => {
+test('segment client: an idle connection sends keep-alives, and breaks if the store does not return them (pravega.md 28)', async () => {
   await simulate(1, async (world) => {
     const store = new FakeStore()
     const listener = await store.listen(world.node('store').host.network, { host: 'store', port: 1 })
@@ -415,7 +415,7 @@ test('pravega.md 28: an idle connection sends keep-alives, and breaks if the sto
     })
     const lost = rejects(
       reading,
-      (error) => error instanceof NetworkError && /Timed out connecting/.test(error.message),
+      (error) => error instanceof NetworkError && /stopped responding/.test(error.message),
     )
     await world.sleep(10 * 60_000)
     strictEqual(client.closed, false)

@@ -7,7 +7,7 @@ import { Tokens } from './tokens.ts'
 const SEGMENT = 'shop/orders/0.#epoch.0'
 const [REFUSED, ENDED] = [0, 1]
 
-test('while a new token is asked for, other connections show the one that has ended, and are not taken for strangers', async () => {
+test('tokens: other connections present the expired token during a renewal, instead of none', async () => {
   let asked = 0
   let isReachable = true
   const getDelegationToken = async (): Promise<{ delegationToken: string }> => {

@@ -68,7 +68,7 @@ function once(
 }
 
 test(
-  'an append is stored only if the segment ends at the expected offset',
+  'conditional writer: an append is stored only if the segment ends at the expected offset',
   inWorld(async ({ store, writer }) => {
     const one = writer()
     const other = writer()
@@ -81,7 +81,7 @@ test(
 )
 
 test(
-  'pravega.md 84: an append may have no condition',
+  'conditional writer: an append may have no condition (pravega.md 84)',
   inWorld(async ({ store, writer }) => {
     strictEqual(await writer().append({ event: event('a'), expectedOffset: 0 }), true)
     strictEqual(await writer().append({ event: event('b'), expectedOffset: ANYWHERE }), true)
@@ -90,7 +90,7 @@ test(
 )
 
 test(
-  'pravega.md 44: if the connection breaks after the event was stored, the append succeeds without a duplicate',
+  'conditional writer: if the connection breaks after the event was stored, the append succeeds without a duplicate (pravega.md 44)',
   inWorld(async ({ store, writer }) => {
     const one = writer()
     once(store, 'conditional-append', (message, peer) => {
@@ -105,7 +105,7 @@ test(
 )
 
 test(
-  'pravega.md 15: if the connection breaks after the condition failed, the append still fails',
+  'conditional writer: if the connection breaks after the condition failed, the append still fails (pravega.md 15)',
   inWorld(async ({ store, writer }) => {
     const one = writer()
     strictEqual(await one.append({ event: event('a'), expectedOffset: 0 }), true)
@@ -121,7 +121,7 @@ test(
 )
 
 test(
-  'if the connection breaks before the event has arrived, it is sent again',
+  'conditional writer: if the connection breaks before the event has arrived, it is sent again',
   inWorld(async ({ store, writer }) => {
     for (const kind of ['setup-append', 'conditional-append'] as const) {
       once(store, kind, (_, peer) => {
@@ -136,7 +136,7 @@ test(
 )
 
 test(
-  'pravega.md 29: if the segment has moved, its new store is looked up',
+  'conditional writer: if the segment has moved, its new store is looked up (pravega.md 29)',
   inWorld(async (bench) => {
     const { store, writer } = bench
     const one = writer()
@@ -156,7 +156,7 @@ test(
 )
 
 test(
-  'appends reject if the segment was deleted or sealed, or if the pool is closed',
+  'conditional writer: appends reject if the segment was deleted or sealed, or if the pool is closed',
   inWorld(async ({ store, pool, writer }) => {
     store.segments.delete(S)
     await rejects(writer().append({ event: event('a'), expectedOffset: 0 }), { code: 'no-such-segment' })
@@ -175,7 +175,7 @@ test(
 )
 
 test(
-  'a connection does not keep the writers that have used it',
+  'conditional writer: a connection does not keep the writers that have used it',
   inWorld(async (bench, world) => {
     setFlagsFromString('--expose-gc')
     const collectGarbage = runInNewContext('gc') as () => void

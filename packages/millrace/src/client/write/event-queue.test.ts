@@ -18,7 +18,7 @@ function eventsIn(data: Buffer): string[] {
   return events
 }
 
-test('events pushed before a send form one batch, numbered from 0', () => {
+test('event queue: events pushed before a send form one batch, numbered from 0', () => {
   const queue = new EventQueue(new SlabPool())
   const completion = new Completion()
   strictEqual(queue.pushText('a', 0.1, completion), 9)
@@ -34,7 +34,7 @@ test('events pushed before a send form one batch, numbered from 0', () => {
   strictEqual(queue.send().lastEventNumber, 3)
 })
 
-test('an acknowledgement settles only the completions of its events', async () => {
+test('event queue: an acknowledgement settles only the completions of its events', async () => {
   const queue = new EventQueue(new SlabPool())
   const [one, two] = [new Completion(), new Completion()]
   queue.pushText('a', 0, one)
@@ -51,7 +51,7 @@ test('an acknowledgement settles only the completions of its events', async () =
   strictEqual(queue.events, 0)
 })
 
-test('pravega.md 11: after a rewind the rest is sent again, even if the store has half a batch', () => {
+test('event queue: after a rewind the rest is sent again, even if the store has half a batch (pravega.md 11)', () => {
   const queue = new EventQueue(new SlabPool())
   const completion = new Completion()
   for (const text of ['a', 'bb', 'ccc']) queue.pushText(text, 0, completion)
@@ -67,7 +67,7 @@ test('pravega.md 11: after a rewind the rest is sent again, even if the store ha
   deepStrictEqual(eventsIn(queue.send().data), ['dddd'])
 })
 
-test('events move to another queue in order, with their hashes and completions', async () => {
+test('event queue: events move to another queue in order, with their hashes and completions', async () => {
   const slabs = new SlabPool()
   const from = new EventQueue(slabs)
   const to = new EventQueue(slabs)
@@ -95,7 +95,7 @@ test('events move to another queue in order, with their hashes and completions',
   await completion.done()
 })
 
-test('a queue that failed its events can be used again', async () => {
+test('event queue: a queue that failed its events can be used again', async () => {
   const queue = new EventQueue(new SlabPool())
   const [one, two, three] = [new Completion(), new Completion(), new Completion()]
   queue.pushText('a', 0, one)
@@ -110,7 +110,7 @@ test('a queue that failed its events can be used again', async () => {
   await three.done()
 })
 
-test('an event of 8 MiB gets its own batch, and large events do not share one beyond its limit', () => {
+test('event queue: an event of 8 MiB gets its own batch, and large events do not share one beyond its limit', () => {
   const queue = new EventQueue(new SlabPool())
   const completion = new Completion()
   queue.pushText('small', 0, completion)
@@ -122,7 +122,7 @@ test('an event of 8 MiB gets its own batch, and large events do not share one be
   ok(sizes.every((size, index) => index === 1 || size <= 512 * 1024))
 })
 
-test('a queue that never runs empty takes little memory for a few events', () => {
+test('event queue: a queue that never runs empty takes little memory for a few events', () => {
   const queue = new EventQueue(new SlabPool())
   const completion = new Completion()
   let largest = 0
@@ -135,7 +135,7 @@ test('a queue that never runs empty takes little memory for a few events', () =>
   ok(largest < 64 * 1024, `${largest} bytes for two events`)
 })
 
-test('a queue that never runs empty gives back the memory of a large event', () => {
+test('event queue: releases the memory of a large event even if the queue never empties', () => {
   const slabs = new SlabPool()
   const queue = new EventQueue(slabs)
   const completion = new Completion()
@@ -149,7 +149,7 @@ test('a queue that never runs empty gives back the memory of a large event', () 
   ok(slabs.pinnedBytes < 64 * 1024, `${slabs.pinnedBytes} bytes for one event`)
 })
 
-test('a queue that had many events takes little memory when it has few', () => {
+test('event queue: a queue that had many events takes little memory when it has few', () => {
   setFlagsFromString('--expose-gc')
   const collectGarbage = runInNewContext('gc') as () => void
   const usedHeap = (): number => {
@@ -169,7 +169,7 @@ test('a queue that had many events takes little memory when it has few', () => {
   ok(perQueue < 32 * 1024, `${perQueue} bytes`)
 })
 
-test('a slab is used again only when nothing pins it', () => {
+test('event queue: a slab is used again only when nothing pins it', () => {
   const slabs = new SlabPool()
   const queue = new EventQueue(slabs)
   const completion = new Completion()
@@ -187,7 +187,7 @@ test('a slab is used again only when nothing pins it', () => {
   strictEqual(third.bytes.length, slab.bytes.length)
 })
 
-test('events are stored once and in order, however pushes, sends, acknowledgements and rewinds are mixed', () => {
+test('event queue: events are stored once and in order, however pushes, sends, acknowledgements and rewinds are mixed', () => {
   const step = fc.oneof(
     {
       weight: 5,

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { routingKeyHash } from '../../protocol/hash.ts'
 import { KeyHashes } from './key-hashes.ts'
 
-test('a remembered hash is the one that was computed, for keys of every kind, few or many', () => {
+test('key hashes: cached hashes equal computed ones, for any kind and number of keys', () => {
   const hashes = new KeyHashes()
   for (const count of [10, 5000, 300_000, 10])
     for (let nth = 0; nth < 300_000; nth += 7) {

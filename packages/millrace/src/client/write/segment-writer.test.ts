@@ -110,7 +110,7 @@ function frames(store: FakeStore): number[] {
 }
 
 test(
-  'events of one turn are sent as one frame',
+  'segment writer: events of one event-loop iteration are sent as one frame',
   inWorld(async (world) => {
     const { store, write } = await bench(world)
     const segment = store.create(S)
@@ -122,7 +122,7 @@ test(
 )
 
 test(
-  'the first frame, which travels alone, has all events that wait, from several slabs',
+  'segment writer: the first frame, which travels alone, has all events that wait, from several slabs',
   inWorld(async (world) => {
     const { store, write, parts } = await bench(world)
     const segment = store.create(S)
@@ -136,7 +136,7 @@ test(
 )
 
 test(
-  'while frames are in flight, small events wait and share the next frame',
+  'segment writer: while frames are in flight, small events wait and share the next frame',
   inWorld(async (world) => {
     const { store, write } = await bench(world)
     const segment = store.create(S)
@@ -154,7 +154,7 @@ test(
 )
 
 test(
-  'pravega.md 13: an acknowledgement covers all events up to its number',
+  'segment writer: an acknowledgement covers all events up to its number (pravega.md 13)',
   inWorld(async (world) => {
     const { store, write } = await bench(world)
     const segment = store.create(S)
@@ -183,7 +183,7 @@ test(
 )
 
 test(
-  'pravega.md 11: an event whose acknowledgement was lost is not stored again',
+  'segment writer: an event whose acknowledgement was lost is not stored again (pravega.md 11)',
   inWorld(async (world) => {
     const { store, write } = await bench(world)
     const segment = store.create(S)
@@ -203,7 +203,7 @@ test(
 )
 
 test(
-  'writers with one source follow each other as one writer, and none repeats an event whose acknowledgement was lost',
+  'segment writer: writers with one source follow each other as one writer, and none repeats an event whose acknowledgement was lost',
   inWorld(async (world) => {
     const { store, parts } = await bench(world)
     const segment = store.create(S)
@@ -233,7 +233,7 @@ test(
 )
 
 test(
-  'an event that was given up and arrives late does not pass for one of the next writer with the same source',
+  'segment writer: an abandoned event that arrives late is not mistaken for one of the next writer with the same source',
   inWorld(async (world) => {
     const { store, parts } = await bench(world)
     const segment = store.create(S)
@@ -270,7 +270,7 @@ test(
 )
 
 test(
-  'pravega.md 14: after a failed append, the next one starts a new session',
+  'segment writer: after a failed append, the next one starts a new session (pravega.md 14)',
   inWorld(async (world) => {
     const { store, write } = await bench(world)
     const segment = store.create(S)
@@ -295,7 +295,7 @@ test(
 )
 
 test(
-  'pravega.md 18, 19: events that a sealed segment did not take stay in the queue',
+  'segment writer: events that a sealed segment did not take stay in the queue (pravega.md 18, 19)',
   inWorld(async (world) => {
     const { store, writer, write, ended } = await bench(world)
     const segment = store.create(S)
@@ -312,7 +312,7 @@ test(
 )
 
 test(
-  'pravega.md 20: a segment that does not exist counts as ended',
+  'segment writer: a segment that does not exist counts as ended (pravega.md 20)',
   inWorld(async (world) => {
     const { writer, write, ended } = await bench(world)
     void write('a')
@@ -322,7 +322,7 @@ test(
 )
 
 test(
-  'the writer leaves a connection on which the store acknowledges an event that was never sent',
+  'segment writer: the writer leaves a connection on which the store acknowledges an event that was never sent',
   inWorld(async (world) => {
     const { store, write } = await bench(world)
     const segment = store.create(S)
@@ -346,7 +346,7 @@ test(
 )
 
 test(
-  'at most one window of bytes is in flight',
+  'segment writer: at most one window of bytes is in flight',
   inWorld(async (world) => {
     const { store, write } = await bench(world)
     const segment = store.create(S)
@@ -370,7 +370,7 @@ test(
   }),
 )
 
-test('events are stored exactly once and in order, through broken connections and cut frames', async () => {
+test('segment writer: events are stored exactly once and in order, through broken connections and cut frames', async () => {
   for (let seed = 0; seed < 30; seed++) {
     await simulate(seed, async (world) => {
       const { conditions } = world.network
@@ -394,7 +394,7 @@ test('events are stored exactly once and in order, through broken connections an
 })
 
 test(
-  'a large event arrives over a slow link, though the store says nothing until then',
+  'segment writer: a large event arrives over a slow link, though the store says nothing until then',
   inWorld(async (world) => {
     const host = onSlowLink(world.node('client'), { bytesPerSecond: 20_000 })
     const { store, write } = await bench(world, { host })
@@ -406,7 +406,7 @@ test(
 )
 
 test(
-  'a writer reaches a store from which every answer takes four seconds',
+  'segment writer: a writer reaches a store from which every answer takes four seconds',
   inWorld(async (world) => {
     const host = onSlowLink(world.node('client'), { bytesPerSecond: 50_000, delayMs: 4000 })
     const { store, write } = await bench(world, { host })
@@ -418,7 +418,7 @@ test(
 )
 
 test(
-  'a writer soon finds the new store of its segment, however long the old one has been silent',
+  'segment writer: a writer soon finds the new store of its segment, however long the old one has been silent',
   inWorld(async (world) => {
     const { host } = world.node('client')
     const store = new FakeStore()
@@ -445,7 +445,7 @@ test(
 )
 
 test(
-  'a connection that is tried every second stays, though every answer takes longer than two',
+  'segment writer: a connection with 1 s keep-alives survives round trips of over 2 s',
   inWorld(async (world) => {
     const host = onSlowLink(world.node('client'), { bytesPerSecond: 50_000, delayMs: 2400 })
     const address = { host: 'store', port: 1 }
@@ -458,7 +458,7 @@ test(
 )
 
 test(
-  'a writer that is closed while it connects starts no session',
+  'segment writer: a writer that is closed while it connects starts no session',
   inWorld(async (world) => {
     const { writer, write, store, parts } = await bench(world)
     const writing = write('never sent')

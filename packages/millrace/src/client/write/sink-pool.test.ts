@@ -6,7 +6,7 @@ import { EventSink } from './event-sink.ts'
 import { SinkPool } from './sink-pool.ts'
 import { SlabPool } from './slabs.ts'
 
-test('a program that writes to thousands of streams in turn is the same writer of each every time', () => {
+test('sink pool: keeps one writer identity per stream while cycling through thousands of streams', () => {
   const pool = new SinkPool(new SimRandom('1'))
   const queue = new EventQueue(new SlabPool())
   const sources = new Map<string, string>()

@@ -4,7 +4,7 @@ import { SlabPool } from './slabs.ts'
 
 const MIB = 1024 * 1024
 
-test('slabs for events of every size are used again, and an idle pool keeps few of them', () => {
+test('slabs: slabs for events of every size are used again, and an idle pool keeps few of them', () => {
   const pool = new SlabPool()
   for (const bytes of [1, 100_000, MIB + 8, 8 * MIB + 8]) {
     const slab = pool.take(bytes)

@@ -76,7 +76,7 @@ function configOf(segments: number): StreamConfig {
 }
 
 test(
-  'keys go to the segments that Pravega chooses, also when they were pushed before the segments were known',
+  'stream writer: keys go to the segments that Pravega chooses, also when they were pushed before the segments were known',
   inWorld(async (world) => {
     const { create, write, events } = await bench(world)
     await create(4)
@@ -93,7 +93,7 @@ test(
 )
 
 test(
-  'a writer of a stream with many segments prepares only those that get events',
+  'stream writer: a writer of a stream with many segments prepares only those that get events',
   inWorld(async (world) => {
     const ids = mock.method(world.node('client').host.random, 'bytes')
     const { create, write } = await bench(world)
@@ -104,7 +104,7 @@ test(
 )
 
 test(
-  'a sink above its limit tells when there is capacity again',
+  'stream writer: a sink above its limit tells when there is capacity again',
   inWorld(async (world) => {
     const { create, sink, write } = await bench(world, { bytesMax: 1000 })
     await create(1)
@@ -123,7 +123,7 @@ test(
 )
 
 test(
-  'events for a missing or sealed stream fail, and later events ask for the stream again',
+  'stream writer: events for a missing or sealed stream fail, and later events ask for the stream again',
   inWorld(async (world) => {
     const { create, controller, write, sink, events } = await bench(world)
     await rejects(write('a', 'lost'), failsWith('stream-not-found'))
@@ -142,7 +142,7 @@ test(
 )
 
 test(
-  'a writer asks an unavailable controller until it answers',
+  'stream writer: a writer asks an unavailable controller until it answers',
   inWorld(async (world) => {
     const { create, controller, write, events } = await bench(world)
     await create(1)
@@ -157,7 +157,7 @@ test(
 )
 
 test(
-  'pravega.md 19: after a split, events continue in the successors of their segment, in order per key',
+  'stream writer: after a split, events continue in the successors of their segment, in order per key (pravega.md 19)',
   inWorld(async (world) => {
     const { create, controller, write, events, store } = await bench(world)
     await create(1)
@@ -181,7 +181,7 @@ test(
 )
 
 test(
-  'a writer that finds its segment sealed goes on with the newest segments, however often the stream has scaled',
+  'stream writer: a writer that finds its segment sealed continues with the newest segments, however often the stream has scaled',
   inWorld(async (world) => {
     const { create, controller, write, events, store } = await bench(world)
     await create(1)
@@ -203,7 +203,7 @@ test(
 )
 
 test(
-  'a writer asks for the new segments a few times when hundreds end at once',
+  'stream writer: a writer asks for the new segments a few times when hundreds end at once',
   inWorld(async (world) => {
     const { create, controller, write } = await bench(world)
     const ids = Array.from({ length: 200 }, (_, id) => BigInt(id))
@@ -219,7 +219,7 @@ test(
 )
 
 test(
-  'the end of thousands of segments at once does not stop the program',
+  'stream writer: thousands of segments ending at once do not stall the event loop',
   inWorld(async (world) => {
     const { create, controller, metadata, write } = await bench(world)
     const ids = Array.from({ length: 10_000 }, (_, id) => BigInt(id))
@@ -244,7 +244,7 @@ test(
 )
 
 test(
-  'closing fails the events of a segment whose successors do not fit',
+  'stream writer: closing fails the events of a segment whose successors do not fit',
   inWorld(async (world) => {
     const { create, controller, write, sink } = await bench(world)
     await create(1)
@@ -258,7 +258,7 @@ test(
   }),
 )
 
-test('events are stored exactly once and in order per key, while a stream splits and merges over a bad network', async () => {
+test('stream writer: events are stored exactly once and in order per key, while a stream splits and merges over a bad network', async () => {
   for (let seed = 0; seed < 25; seed++) {
     await simulate(seed, async (world) => {
       const { create, controller, write, store } = await bench(world)
@@ -293,7 +293,7 @@ test('events are stored exactly once and in order per key, while a stream splits
 })
 
 test(
-  'events in doubt are not sent again if nobody knows what their deleted segment had, and later ones go on',
+  'stream writer: does not resend events with an unknown outcome after their segment is deleted, and continues with later ones',
   inWorld(async (world) => {
     const { create, controller, write, events, store } = await bench(world)
     await create(1)
@@ -313,7 +313,7 @@ test(
 )
 
 test(
-  'an event that never reached its segment is sent to the next one, also if that segment had no writers and is deleted',
+  'stream writer: an event that never reached its segment is sent to the next one, also if that segment had no writers and is deleted',
   groupHarness(1, async ({ orders, ordersOf, world, client }) => {
     const other = ordersOf('two')
     await other.create()

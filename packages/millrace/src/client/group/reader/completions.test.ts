@@ -161,6 +161,6 @@ class Race {
   }
 }
 
-test('a group reads each segment once and in order, however late its readers hear that the stream has forgotten some or was replaced', async () => {
+test('completions: each segment is read once and in order, however late readers learn of forgotten segments or a recreated stream', async () => {
   for (let seed = 0; seed < 2000; seed++) await doesNotReject(new Race(seed).play(), `seed ${seed}`)
 })

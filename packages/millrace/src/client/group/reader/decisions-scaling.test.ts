@@ -165,17 +165,19 @@ function walk(kind: 'ours' | 'java' | 'mixed', options: { deaths: boolean; runs:
   )
 }
 
-test('pravega.md 34: while a stream scales, segments wait for all predecessors, and nothing is read twice', () =>
+test('decisions: while a stream scales, segments wait for all predecessors, and nothing is read twice (pravega.md 34)', () =>
   walk('ours', { deaths: false, runs: 120 }))
 
-test('readers that die repeat at most what was not recorded', () => walk('ours', { deaths: true, runs: 80 }))
+test('decisions: readers that die repeat at most what was not recorded', () =>
+  walk('ours', { deaths: true, runs: 80 }))
 
-test("this client's readers and Java's can share a group", () => walk('mixed', { deaths: true, runs: 120 }))
+test("decisions: this client's readers and Java's can share a group", () =>
+  walk('mixed', { deaths: true, runs: 120 }))
 
-test("Java's readers alone keep the same rules, so their model is right", () =>
+test('decisions: the model of Java readers keeps the same invariants on its own', () =>
   walk('java', { deaths: true, runs: 40 }))
 
-test('a segment that has ended is completed only after the reader has reported for a pending checkpoint', () => {
+test('decisions: a segment that has ended is completed only after the reader has reported for a pending checkpoint', () => {
   const game = new Game(1, 'ours')
   const anna = game.player(0)
   game.play(anna)
@@ -194,7 +196,7 @@ test('a segment that has ended is completed only after the reader has reported f
   deepStrictEqual(offsetsOf(game.state.segmentsOf(anna.reader)), { [low]: 0, [high]: 0 })
 })
 
-test('a merged segment is acquired when the last predecessor is completed, even if a Java reader completed the first', () => {
+test('decisions: a merged segment is acquired when the last predecessor is completed, even if a Java reader completed the first', () => {
   const game = new Game(2, 'mixed')
   const ours = game.player(0)
   game.play(ours)

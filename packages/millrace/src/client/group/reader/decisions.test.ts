@@ -17,7 +17,7 @@ import { markedReader } from './reader-id.ts'
 import type { Following } from './following.ts'
 import type { ReadingBounds } from './reading-bounds.ts'
 
-test('the first reader acquires all segments, and later ones get their share within seconds', () => {
+test('decisions: the first reader acquires all segments, and later ones get their share within seconds', () => {
   const state = newGroupState(9)
   const anna = new Player('anna')
   deepStrictEqual(anna.play(state, 0).kinds.slice(0, 2), ['add-reader', 'acquire-segment'])
@@ -29,7 +29,7 @@ test('the first reader acquires all segments, and later ones get their share wit
   deepStrictEqual(sharesOf(state), [3, 3, 3])
 })
 
-test('acknowledged positions are recorded within 5 s, without giving up the segment', () => {
+test('decisions: acknowledged positions are recorded within 5 s, without giving up the segment', () => {
   const state = newGroupState(2)
   const anna = new Player('anna')
   anna.play(state, 0)
@@ -46,7 +46,7 @@ test('acknowledged positions are recorded within 5 s, without giving up the segm
   deepStrictEqual(anna.play(state, 10_000).kinds, [])
 })
 
-test('while a checkpoint waits for a reader, the reader only reports', () => {
+test('decisions: while a checkpoint waits for a reader, the reader only reports', () => {
   const state = newGroupState(4)
   const anna = new Player('anna')
   anna.play(state, 0)
@@ -61,7 +61,7 @@ test('while a checkpoint waits for a reader, the reader only reports', () => {
   strictEqual(state.checkpoints.last?.size, 4)
 })
 
-test('positions are recorded after a silent checkpoint, because it does not record them', () => {
+test('decisions: positions are recorded after a silent checkpoint, because it does not record them', () => {
   const state = newGroupState(1)
   const anna = new Player('anna')
   anna.play(state, 0)
@@ -71,7 +71,7 @@ test('positions are recorded after a silent checkpoint, because it does not reco
   strictEqual(state.segmentsOf('anna')?.get(segmentOf(0)), 7)
 })
 
-test('a reader does not release the segment whose events its program is processing', () => {
+test('decisions: a reader does not release the segment whose events its application is processing', () => {
   const state = newGroupState(2)
   const anna = new Player('anna')
   anna.play(state, 0)
@@ -82,7 +82,7 @@ test('a reader does not release the segment whose events its program is processi
   deepStrictEqual([...anna.assignments.values()], [held])
 })
 
-test('a reader notices that it was removed, or replaced by another one with its id', () => {
+test('decisions: a reader notices that it was removed, or replaced by another one with its id', () => {
   const state = newGroupState(2)
   const anna = new Player('anna')
   anna.play(state, 0)
@@ -95,7 +95,7 @@ test('a reader notices that it was removed, or replaced by another one with its 
   strictEqual(anna.play(state, 400).last.kind, 'replaced')
 })
 
-test('a reader that was replaced at the same millisecond, by one with the same segments, notices it', () => {
+test('decisions: a reader that was replaced at the same millisecond, by one with the same segments, notices it', () => {
   const state = newGroupState(2)
   for (const wallMs of [0, 1_700_000_000_000]) {
     const [old, next] = [new Player('anna', { wallMs }), new Player('anna', { wallMs })]
@@ -107,7 +107,7 @@ test('a reader that was replaced at the same millisecond, by one with the same s
   }
 })
 
-test('a reader looks through the segments of its group once, however many of its own have ended', (t) => {
+test('decisions: scans the segments of the group once, however many of its own have ended', (t) => {
   const looks = [10, 100].map((count) => {
     const state = newGroupState(count)
     const anna = new Player('anna')
@@ -132,7 +132,7 @@ function replacedBy(names: readonly string[]): Following {
   return { kind: 'replaced', first: { id: segments.at(-1)!.id, segments, isForgotten: () => false } }
 }
 
-test('when a stream was created anew, its segments are added once, however many of the old ones have ended', () => {
+test('decisions: adds the segments of a recreated stream once, however many old ones have ended', () => {
   const count = 50
   const state = newGroupState(count)
   const added: string[] = []
@@ -150,7 +150,7 @@ test('when a stream was created anew, its segments are added once, however many 
   deepStrictEqual([...anna.assignments.keys()], names)
 })
 
-test('when many segments were merged into one, the group is told once which ones that follows', () => {
+test('decisions: lists the predecessors of a merged segment once', () => {
   const count = 300
   const state = newGroupState(count)
   const updates: GroupUpdate[] = []
@@ -168,7 +168,7 @@ test('when many segments were merged into one, the group is told once which ones
   strictEqual(state.unassigned.size + anna.assignments.size, 1)
 })
 
-test('a new stream does not wait for a segment of the old one that was completed in the same decision', () => {
+test('decisions: a new stream does not wait for a segment of the old one that was completed in the same decision', () => {
   const state = newGroupState(2)
   const anna = new Player('anna')
   anna.play(state, 0)
@@ -182,7 +182,7 @@ test('a new stream does not wait for a segment of the old one that was completed
   deepStrictEqual([...anna.assignments.keys()], [next])
 })
 
-test('a new stream does not wait for ever for segments of the old one that nobody has found in time', () => {
+test('decisions: a recreated stream does not wait forever for old segments that were never discovered', () => {
   const state = newGroupState(2)
   const anna = new Player('anna')
   anna.play(state, 0)
@@ -202,7 +202,7 @@ test('a new stream does not wait for ever for segments of the old one that nobod
   }
 })
 
-test('a reader that stops at a cut acquires only segments before it, and then leaves', () => {
+test('decisions: a reader that stops at a cut acquires only segments before it, and then leaves', () => {
   const state = newGroupState(4)
   const bounds: ReadingBounds = {
     limitOf: () => 100,
@@ -224,7 +224,7 @@ test('a reader that stops at a cut acquires only segments before it, and then le
   deepStrictEqual(new Player('bert', { bounds }).play(state, 200), { last: { kind: 'finished' }, kinds: [] })
 })
 
-test('a segment that has ended is completed once its successors are known, and they replace it', () => {
+test('decisions: a segment that has ended is completed once its successors are known, and they replace it', () => {
   const state = newGroupState(2)
   const anna = new Player('anna')
   anna.play(state, 0)
@@ -239,7 +239,7 @@ test('a segment that has ended is completed once its successors are known, and t
   deepStrictEqual(state.rangeOf('shop/orders/2.#epoch.1'), range)
 })
 
-test('however readers come and go, no update is illegal, no segment is lost, and in the end all have equal shares', () => {
+test('decisions: however readers come and go, no update is illegal, no segment is lost, and in the end all have equal shares', () => {
   const step = fc.oneof(
     {
       weight: 6,
@@ -322,7 +322,7 @@ function waitInVain(heartbeats: Heartbeats): void {
   for (let nowMs = 0; nowMs <= 30_000; nowMs += 3000) heartbeats.caughtUp(nowMs, nowMs)
 }
 
-test("a reader with nothing else to write sends a heartbeat every two seconds, unless only Java's readers would see it", () => {
+test("decisions: a reader with nothing else to write sends a heartbeat every two seconds, unless only Java's readers would see it", () => {
   const heartbeatsOf = ({ state, anna }: { state: GroupState; anna: Player }): number => {
     let count = 0
     for (let nowMs = 100; nowMs < 20_100; nowMs += 250) {
@@ -340,7 +340,7 @@ test("a reader with nothing else to write sends a heartbeat every two seconds, u
   ok(nextDueMs(alone.anna.timers, 20_100) > 20_100)
 })
 
-test('everything that a reader writes contains a heartbeat', () => {
+test('decisions: everything that a reader writes contains a heartbeat', () => {
   const { state, heartbeats, anna } = pair(markedReader('anna', 'here'), markedReader('bert'))
   for (let nowMs = 100; nowMs < 100_000; nowMs += 100) {
     heartbeats.caughtUp(nowMs, nowMs)
@@ -351,7 +351,7 @@ test('everything that a reader writes contains a heartbeat', () => {
   deepStrictEqual(state.readers, [anna.reader])
 })
 
-test('a dead reader is removed, and its segments are acquired', () => {
+test('decisions: a dead reader is removed, and its segments are acquired', () => {
   const { state, heartbeats, anna, bert } = pair(markedReader('anna', 'here'), markedReader('bert'))
   strictEqual(state.segmentsOf(bert.reader)?.size, 2)
   bert.assignments.get(segmentOf(0))?.ack(70)
@@ -374,7 +374,7 @@ test('a dead reader is removed, and its segments are acquired', () => {
   )
 })
 
-test('a reader reports for a checkpoint before it removes dead readers, which completes the checkpoint', () => {
+test('decisions: a reader reports for a checkpoint before it removes dead readers, which completes the checkpoint', () => {
   const { state, heartbeats, anna } = pair(markedReader('anna', 'here'), markedReader('bert'))
   state.apply({ kind: 'create-checkpoint', checkpoint: 'x' })
   waitInVain(heartbeats)
@@ -384,7 +384,7 @@ test('a reader reports for a checkpoint before it removes dead readers, which co
   deepStrictEqual([...(state.checkpoints.last?.values() ?? [])], [0, 0])
 })
 
-test('a reader that stops at a cut waits for one that may be dead and has something to read before the cut', () => {
+test('decisions: a reader that stops at a cut waits for one that may be dead and has something to read before the cut', () => {
   const state = newGroupState(1)
   const heartbeats = new Heartbeats(new KnownRuns())
   const bert = new Player(markedReader('bert'))

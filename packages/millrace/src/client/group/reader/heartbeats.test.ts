@@ -49,7 +49,7 @@ function lag(reader: string, distanceMs = 60_000): GroupUpdate {
   return { kind: 'update-distance-to-tail', reader, distanceMs, lastRead: new Map() }
 }
 
-test('a reader is silent after 7 s without an update of any kind', () => {
+test('heartbeats: a reader is silent after 7 s without an update of any kind', () => {
   const watcher = new Watcher()
   watcher.look(add(ANNA), add(BERT))
   const updates = (second: number): readonly GroupUpdate[] => {
@@ -60,7 +60,7 @@ test('a reader is silent after 7 s without an update of any kind', () => {
   deepStrictEqual(watcher.wait(120, updates), [[ANNA, 7]])
 })
 
-test("Java's readers are never taken for dead, and one whose process is known to live only after 5 minutes", () => {
+test('heartbeats: Java readers never time out, and a reader with a live process only after 5 minutes', () => {
   const watcher = new Watcher()
   const cleo = markedReader('cleo', 'sim.1.1')
   watcher.runs.states.set('sim.1.1', 'living')
@@ -80,7 +80,7 @@ test("Java's readers are never taken for dead, and one whose process is known to
   )
 })
 
-test('a heartbeat that the server has written for a reader keeps it in the group, and says nothing of the reader itself', () => {
+test('heartbeats: a server heartbeat keeps a reader in the group, but does not count as its own', () => {
   const watcher = new Watcher()
   watcher.look(add(ANNA), lag(ANNA, 60_001))
   const joinedMs = watcher.nowMs + 1000
@@ -95,7 +95,7 @@ test('a heartbeat that the server has written for a reader keeps it in the group
   strictEqual(watcher.heartbeats.aliveSince(ANNA, joinedMs), true)
 })
 
-test('while the server writes for a reader of a large group, it keeps its lease and writes every few seconds', () => {
+test('heartbeats: while the server writes for a reader of a large group, it keeps its lease and writes every few seconds', () => {
   const watcher = new Watcher()
   const others = Array.from({ length: 9 }, (_, index) => markedReader(`other ${index}`))
   watcher.look(add(ANNA), ...others.map(add), lag(ANNA, 60_001))
@@ -111,7 +111,7 @@ test('while the server writes for a reader of a large group, it keeps its lease 
   strictEqual(heartbeats.heardMs(ANNA), spokeMs + 3000)
 })
 
-test('a reader whose process is known to be gone is dead at once', () => {
+test('heartbeats: a reader whose process is known to be gone is dead at once', () => {
   const watcher = new Watcher()
   const cleo = markedReader('cleo', 'sim.1.1')
   watcher.look(add(cleo), add(BERT))
@@ -120,7 +120,7 @@ test('a reader whose process is known to be gone is dead at once', () => {
   deepStrictEqual(watcher.heartbeats.dead(watcher.state), [cleo])
 })
 
-test('the 5 minutes of a reader whose process lives start again after the machine was asleep', () => {
+test('heartbeats: the 5 minutes of a reader whose process lives start again after the machine was asleep', () => {
   const watcher = new Watcher()
   const cleo = markedReader('cleo', 'sim.1.1')
   watcher.runs.states.set('sim.1.1', 'living')
@@ -133,7 +133,7 @@ test('the 5 minutes of a reader whose process lives start again after the machin
   )
 })
 
-test('a reader that was alone has 7 s from when another one joins', () => {
+test('heartbeats: a reader that was alone has 7 s from when another one joins', () => {
   const watcher = new Watcher()
   watcher.look(add(ANNA), add('java'))
   strictEqual(needsHeartbeats(watcher.state, ANNA), false)
@@ -150,7 +150,7 @@ test('a reader that was alone has 7 s from when another one joins', () => {
   deepStrictEqual(watcher.heartbeats.dead(watcher.state), [ANNA])
 })
 
-test('a reader that was alone has 7 s from when a checkpoint begins', () => {
+test('heartbeats: a reader that was alone has 7 s from when a checkpoint begins', () => {
   const watcher = new Watcher()
   watcher.look(add(ANNA))
   watcher.wait(300)
@@ -164,7 +164,7 @@ test('a reader that was alone has 7 s from when a checkpoint begins', () => {
   )
 })
 
-test('the 7 s start again after a pause, and after missed updates', () => {
+test('heartbeats: the 7 s start again after a pause, and after missed updates', () => {
   const watcher = new Watcher()
   watcher.look(add(ANNA), add(BERT))
   watcher.wait(6)
@@ -180,7 +180,7 @@ test('the 7 s start again after a pause, and after missed updates', () => {
   ])
 })
 
-test('a full state does not reset the 7 s of known readers, and starts them for new ones', () => {
+test('heartbeats: a snapshot does not reset the 7 s of known readers, and starts them for new ones', () => {
   const watcher = new Watcher()
   watcher.look(add(ANNA), add(BERT))
   watcher.wait(4)
@@ -197,11 +197,11 @@ test('a full state does not reset the 7 s of known readers, and starts them for 
     [BERT, 7],
   ])
   other.look({ kind: 'remove-reader', reader: ANNA, owned: new Map() })
-  // Now nobody waits for bert.
+  // Now no heartbeats are expected of bert.
   deepStrictEqual(other.heartbeats.dead(other.state), [])
 })
 
-test('a heartbeat from a reader that was removed is ignored', () => {
+test('heartbeats: a heartbeat from a reader that was removed is ignored', () => {
   const watcher = new Watcher()
   watcher.look(add(ANNA), add(BERT))
   watcher.look({ kind: 'remove-reader', reader: ANNA, owned: new Map() }, lag(ANNA))
@@ -209,14 +209,14 @@ test('a heartbeat from a reader that was removed is ignored', () => {
   deepStrictEqual(watcher.wait(8), [])
 })
 
-test('no program can choose a marked id, and programs see ids without the mark', () => {
+test('heartbeats: applications cannot choose a marked id, and see ids without the marker', () => {
   strictEqual(shownReader(ANNA), 'anna')
   strictEqual(shownReader('anna'), 'anna')
   strictEqual(shownReader(markedReader('anna', 'sim.1.1')), 'anna')
   strictEqual(/^[A-Za-z0-9.-]+$/.test(ANNA), false)
 })
 
-test('after its own connection broke, a process gives the others 7 s to notice that theirs did, too', () => {
+test('heartbeats: after losing its own connection, a process gives others 7 s to reconnect too', () => {
   const watcher = new Watcher()
   watcher.look(add(ANNA), add(BERT))
   const updates = (): readonly GroupUpdate[] => [lag(BERT)]

@@ -7,7 +7,7 @@ import { StreamMetadata } from '../../metadata/metadata.ts'
 import { boundsAt } from './reading-bounds.ts'
 
 test(
-  'segments that a commit brings back after the cut are not before it, but segments that were truncated away are',
+  'reading bounds: segments that a commit brings back after the cut are not before it, but segments that were truncated are',
   groupHarness(1, async ({ orders, connectController, stateOf }) => {
     await orders.create()
     const transaction = await orders.transaction()
@@ -31,7 +31,7 @@ test(
 )
 
 test(
-  'a read to the tail gets all of a stream that was created again, though the group waits for lost segments of the old one',
+  'reading bounds: a read to the tail gets all of a stream that was recreated, though the group waits for lost segments of the old one',
   groupHarness(1, async ({ orders, stateOf }) => {
     await orders.create()
     await orders.scale(2)
@@ -39,7 +39,7 @@ test(
     await idsOf(orders.group('billing').reader({ until: 'head' }))
     await orders.scale(1)
     await orders.scale(2)
-    // Another reader has found what follows the second segment, and nobody yet what follows the first.
+    // Another reader has found the successors of the second segment. Those of the first are still unknown.
     const state = await stateOf('shop/billing')
     const [reader, segment] = ['java', 'shop/orders/2.#epoch.1']
     const successors = new Map([['shop/orders/4.#epoch.3', [segmentIdOf({ number: 3, epoch: 2 })]]])
@@ -56,7 +56,7 @@ test(
 )
 
 test(
-  'a segment at its end is before a cut that has passed it amid a merge, since what follows waits until it is completed',
+  'reading bounds: a segment at its end is before a cut that has passed it during a merge, since what follows waits until it is completed',
   groupHarness(1, async ({ orders, connectController, stateOf }) => {
     await orders.create()
     await orders.scale(3)

@@ -63,7 +63,7 @@ function add(group: GroupSynchronizer, reader: string): Promise<boolean> {
 }
 
 test(
-  'of several processes that write a first state, one succeeds and all use it',
+  'group state: of several processes that write a first state, one succeeds and all use it',
   inWorld(async ({ open, init, store }, world) => {
     const groups = ['a', 'b', 'c'].map((name) => open(world.node(name)))
     await Promise.all(groups.map((group) => group.fetch()))
@@ -76,7 +76,7 @@ test(
 )
 
 test(
-  'a process that may not write the first state waits until it can read that of another',
+  'group state: a process that loses the race for the first state waits until it can read the winning one',
   inWorld(async ({ open, init, store }, world) => {
     const [first, second] = [open(world.node('a')), open(world.node('b'))]
     await second.fetch()
@@ -97,7 +97,7 @@ test(
 )
 
 test(
-  'a process that listens need not ask for the changes of others before it writes',
+  'group state: a listening process writes without fetching first',
   inWorld(async ({ open, init, store }, world) => {
     const [one, other] = [open(world.node('a')), open(world.node('b'))]
     await one.initialize(init)
@@ -120,7 +120,7 @@ test(
 )
 
 test(
-  'concurrent changes are decided again until they are based on the latest state',
+  'group state: concurrent changes are decided again until they are based on the latest state',
   inWorld(async ({ open, init }, world) => {
     world.network.conditions.breakChance = 0.01
     const groups = ['a', 'b', 'c', 'd'].map((name) => open(world.node(name), 2000))
@@ -156,7 +156,7 @@ test(
 )
 
 test(
-  'after compactions have truncated the log, new and late processes still read the same state',
+  'group state: after compactions have truncated the log, new and late processes still read the same state',
   inWorld(async ({ open, init, store }, world) => {
     const writer = open(world.node('a'), 3000)
     const lagging = open(world.node('b'))
@@ -185,7 +185,7 @@ test(
 )
 
 test(
-  'a group that finishes while a compaction waits for its turn still knows which stream it has read',
+  'group state: a group that finishes while a compaction is queued still knows which stream it has read',
   inWorld(async ({ open, init }, world) => {
     const group = open(world.node('a'))
     await group.initialize(init)
@@ -206,7 +206,7 @@ test(
 )
 
 test(
-  'a large state is not written again before its changes take as much',
+  'group state: a large snapshot is not rewritten until the changes are as large',
   inWorld(async ({ open, init, store }, world) => {
     const group = open(world.node('a'), 100)
     await group.initialize(init)
@@ -218,7 +218,7 @@ test(
 )
 
 test(
-  'a group whose state is too large for one request goes on without compaction',
+  'group state: a group whose state is too large for one request continues without compaction',
   inWorld(async ({ open, init }, world) => {
     const group = open(world.node('a'), 100)
     await group.initialize(init)
@@ -234,7 +234,7 @@ test(
 )
 
 test(
-  'a state that has missed truncated changes stays as it is until the next full state has been read',
+  'group state: a state that has missed truncated changes stays as it is until the next snapshot has been read',
   inWorld(async ({ open, init }, world) => {
     const writer = open(world.node('a'))
     const lagging = open(world.node('b'))
@@ -253,7 +253,7 @@ test(
 )
 
 test(
-  'concurrent fetches are combined, and listeners are called for every change',
+  'group state: concurrent fetches are combined, and listeners are called forevery change',
   inWorld(async ({ open, init, store }, world) => {
     const one = open(world.node('a'))
     const other = open(world.node('b'))
@@ -278,7 +278,7 @@ test(
 )
 
 test(
-  'an invalid change is reported with its offset, and a deleted log means that the group is missing',
+  'group state: an invalid change is reported with its offset, and a deleted log means that the group is missing',
   inWorld(async ({ open, init, store }, world) => {
     const group = open(world.node('a'))
     await group.initialize(init)
