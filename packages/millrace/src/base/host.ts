@@ -114,26 +114,29 @@ export function showAddress(address: Address): string {
   return address.host.includes(':') ? `[${address.host}]:${address.port}` : `${address.host}:${address.port}`
 }
 
-/** Texts in PEM form, not paths. The authorities between this certificate and one that others know follow it in `cert`. */
+/** A TLS certificate and its private key, as PEM text (RFC 7468), not file paths. */
 export interface Certificate {
+  /** The certificate, followed by any intermediate CA certificates. */
   readonly cert: string
+  /** The certificate's private key. */
   readonly key: string
 }
 
+/** The TLS settings of a server. All values are PEM text (RFC 7468), not file paths. */
 export interface ServerTls extends Certificate {
-  /** Clients must have a certificate of one of these authorities. */
+  /** Enables mTLS: clients must present a certificate from one of these CAs. */
   readonly clientCa?: string | undefined
 }
 
-/** Texts in PEM form, not paths. */
+/** The TLS settings of a client. Certificates and keys are PEM text (RFC 7468), not file paths. */
 export interface ClientTls {
-  /** The authority, or several, that may have signed the certificate of the server. Unless given, those that Node trusts. */
+  /** The CA certificates to verify the server against. The default is the CAs that Node trusts. */
   readonly ca?: string | undefined
-  /** The certificate of this program, if the server asks for one. */
+  /** The client certificate, for a server that requires mTLS. */
   readonly cert?: string | undefined
   /** The private key of `cert`. */
   readonly key?: string | undefined
-  /** The name in the certificate of the server, if that is not the host of the address. */
+  /** The name to expect in the server's certificate. The default is the host of the address. */
   readonly serverName?: string | undefined
 }
 

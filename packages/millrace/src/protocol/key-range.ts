@@ -1,8 +1,10 @@
 /** Ranges of the key space. The hash of a routing key is a number in [0, 1); each segment holds the keys of one range. */
 
-/** From `low` up to, but not including, `high`. */
+/** A range of the key space. Each routing key hashes to a number in [0, 1), and each segment covers one range. */
 export interface KeyRange {
+  /** The lower bound, from 0. */
   readonly low: number
+  /** The upper bound, greater than `low` and at most 1. */
   readonly high: number
 }
 
