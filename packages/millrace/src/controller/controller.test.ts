@@ -55,7 +55,7 @@ function breakable(code: SegmentErrorCode): {
   }
 }
 
-test('calls that this version does not support fail with a clear message', async () => {
+test('controller: calls that this version does not support fail with a clear message', async () => {
   const { service, failures } = openController()
   const unserved: readonly RpcName[] = [
     'noteTimestampFromWriter',
@@ -78,9 +78,9 @@ test('calls that this version does not support fail with a clear message', async
   )
 })
 
-test('a late repetition creates no deleted stream again, however many transactions were committed meanwhile', async () => {
+test('controller: a late retry does not re-create a deleted stream, however many commits came in between', async () => {
   const { service } = openController()
-  // Long ids, so that fewer calls fill the memory for their answers.
+  // Long ids, so that fewer calls fill the response cache.
   const withId = (id: string): CallContext => ({ metadata: { [CALL_ID]: id.padEnd(2000, '-') } })
   await service.createScope({ scope: 'shop' })
   const create = (): Promise<object> => service.createStream(streamConfig('shop/orders'), withId('create'))
@@ -94,7 +94,7 @@ test('a late repetition creates no deleted stream again, however many transactio
   deepStrictEqual(await service.checkStreamExists(orders), { exists: false })
 })
 
-test('a call with the id of an earlier one about another stream is carried out', async () => {
+test('controller: a call that reuses the id of a call on another stream is executed', async () => {
   const { service } = openController()
   await service.createScope({ scope: 'shop' })
   for (const name of ['shop/carts', 'shop/orders'])
@@ -102,7 +102,7 @@ test('a call with the id of an earlier one about another stream is carried out',
   deepStrictEqual(await service.checkStreamExists(orders), { exists: true })
 })
 
-test('calls that only read are carried out each time, even with the id of an earlier one', async () => {
+test('controller: read-only calls are not deduplicated', async () => {
   const { service } = openController()
   const withId: CallContext = { metadata: { [CALL_ID]: 'list' } }
   await service.createScope({ scope: 'shop' })
@@ -110,7 +110,7 @@ test('calls that only read are carried out each time, even with the id of an ear
   deepStrictEqual((await service.listScopes({ continuationToken }, withId)).scopes, [])
 })
 
-test('pravega.md 38: failures of the store reach the caller with a code that says whether to retry', async () => {
+test('controller: failures of the store reach the caller with a code that says whether to retry (pravega.md 38)', async () => {
   for (const [segmentCode, code] of [
     ['closed', 'unavailable'],
     ['disk-full', 'resource-exhausted'],
@@ -129,7 +129,7 @@ test('pravega.md 38: failures of the store reach the caller with a code that say
   }
 })
 
-test('a stream whose creation failed on a full disk can be created later', async () => {
+test('controller: a stream whose creation failed on a full disk can be created later', async () => {
   const fake = new FakeSegments()
   let isFull = true
   const connection = fake.connect(({ name, segment }) =>
@@ -147,7 +147,7 @@ test('a stream whose creation failed on a full disk can be created later', async
   strictEqual(fake.segments.size, 2)
 })
 
-test('when a caller stops waiting, its call is finished all the same', async () => {
+test('controller: a started call completes even if its caller cancels', async () => {
   const fake = new FakeSegments()
   const gate = gated(fake.connect())
   const { service } = openController(fake, gate.segments)
@@ -165,7 +165,7 @@ test('when a caller stops waiting, its call is finished all the same', async () 
   deepStrictEqual(await Promise.all(abandoned), [{ status: 0 }])
 })
 
-test('calls that wait behind another one take nothing any more once their callers have gone', async () => {
+test('controller: queued calls are released when their callers cancel', async () => {
   const fake = new FakeSegments()
   const gate = gated(fake.connect())
   const { service, stats } = openController(fake, gate.segments)
@@ -176,7 +176,7 @@ test('calls that wait behind another one take nothing any more once their caller
   const deletions = callers.map(({ signal }, nth) =>
     service.deleteStream(orders, { signal, metadata: { [CALL_ID]: String(nth) } }),
   )
-  // Its client has repeated the call on another connection, and does so again.
+  // The client has retried the call on another connection, and retries again.
   const repeated = service.deleteStream(orders, { metadata: { [CALL_ID]: '7' } })
   await new Promise((resolve) => void setImmediate(resolve))
   strictEqual(stats().calls, 101)
@@ -189,7 +189,7 @@ test('calls that wait behind another one take nothing any more once their caller
   deepStrictEqual(await service.checkStreamExists(orders), { exists: true })
 })
 
-test('a closing controller refuses new calls and waits for current ones', async () => {
+test('controller: a closing controller refuses new calls and waits for current ones', async () => {
   const fake = new FakeSegments()
   const gate = gated(fake.connect())
   const { service, close } = openController(fake, gate.segments)
@@ -209,7 +209,7 @@ test('a closing controller refuses new calls and waits for current ones', async 
   await closing
 })
 
-test('a closing controller does not wait until a scope is deleted; the next one goes on without being asked', async () => {
+test('controller: closing does not wait for a scope deletion, and the next controller resumes it', async () => {
   const fake = new FakeSegments()
   const first = openController(fake)
   await first.service.createScope({ scope: 'shop' })
@@ -232,7 +232,7 @@ test('a closing controller does not wait until a scope is deleted; the next one 
   deepStrictEqual((await openController(fake).service.listScopes({})).scopes, ['_system'])
 })
 
-test('pravega.md 30, 37: locations and tokens are available while the store cannot be reached', async () => {
+test('controller: locations and tokens are available while the store cannot be reached (pravega.md 30, 37)', async () => {
   const store = breakable('closed')
   store.break()
   deepStrictEqual(await store.service.getURI({ streamInfo: orders, segmentId: 0n }), {
@@ -243,7 +243,7 @@ test('pravega.md 30, 37: locations and tokens are available while the store cann
   await rejects(store.service.checkScopeExists({ scope: 'shop' }), { code: 'unavailable' })
 })
 
-test('a controller whose preparation failed prepares again with the next call', async () => {
+test('controller: a failed initialization is retried by the next call', async () => {
   const fake = new FakeSegments()
   let isFull = true
   const connection = fake.connect(({ name, segment }) =>
@@ -258,7 +258,7 @@ test('a controller whose preparation failed prepares again with the next call', 
   deepStrictEqual(await service.createScope({ scope: 'shop' }), { status: 0 })
 })
 
-test('pravega.md 41, 65: gRPC returns an equal group, and ids and longs keep all their bits', async (t) => {
+test('controller: gRPC returns an equal group, and ids and longs keep all their bits (pravega.md 41, 65)', async (t) => {
   const { service } = openController()
   const server = await startGrpcServer({ service, address: { host: '127.0.0.1', port: 0 } })
   t.after(() => server.close())

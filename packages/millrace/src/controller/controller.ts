@@ -1,8 +1,8 @@
 /**
- * The controller implements Pravega's ControllerService. It keeps all metadata in tables of the segment store and only caches it
- * in memory, so it can stop at any moment: the next controller continues its work.
+ * The controller implements Pravega's ControllerService. All metadata lives in tables of the segment store and memory
+ * is only a cache, so the controller can crash at any point and the next one resumes its work.
  *
- * A store has one controller at a time. The lock on the directory of the store ensures that.
+ * The lock on the data directory ensures that a store has one controller at a time.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { Clock, Host } from '../base/host.ts'
@@ -69,13 +69,13 @@ export interface ControllerOptions extends Endpoints {
   readonly containers: number
   /** Reports failures that the caller did not cause, including those of background work. */
   readonly onFailure?: (failure: { rpc: RpcName | 'start'; error: unknown }) => void
-  /** The time of the store. If absent, that of the wall clock. */
+  /** Store time, which is monotonic. Default: the wall clock. */
   readonly time?: StoreTime
   /** If absent, the volume is never full. */
   readonly volume?: Volume
-  /** False if no container is damaged, so that no calls are needed to find that out. */
+  /** Returns false if no container is corrupt, which lets the controller skip its health probes. */
   readonly mayHaveCorruption?: () => boolean
-  /** Deletes the segments of a scope that clients have made without the controller. If absent, there are none. */
+  /** Deletes the segments that clients created in a scope without the controller. Omit it if there can be none. */
   readonly deleteAllIn?: (scope: string) => Promise<void>
   /** If absent, scopes may have any number of streams and transactions. */
   readonly memory?: ScopeMemory
@@ -89,26 +89,26 @@ export interface ControllerOptions extends Endpoints {
     readonly settings?: Partial<AutoScaleSettings> | undefined
     readonly onEvent?: (event: AutoScaleEvent) => void
   }
-  /** If absent, retention policies are only stored. */
+  /** If absent, retention policies are stored but not enforced. */
   readonly retention?: {
     readonly growth: GrowthSource
-    /** For new streams that have no policy of their own. */
+    /** The default policy for new streams. */
     readonly ofNew?: RetentionPolicy | undefined
-    /** What each of these scopes may have. */
+    /** Size limit in bytes, by scope. */
     readonly scopeSizes?: ReadonlyMap<string, number> | undefined
     readonly onEvent?: (event: RetentionEvent) => void
   }
 }
 
-/** What the calls to a controller take. Nothing is left when no client waits for anything, but the transactions that are open. */
+/** Current load of the controller. When it is idle, only open transactions are counted. */
 export interface ControllerStats {
-  /** Calls and background work that are under way. */
+  /** Calls and background tasks in flight. */
   readonly calls: number
-  /** Scopes, streams, groups and transactions that are being changed, or wait for it. */
+  /** Scopes, streams, groups and transactions with a running or queued change. */
   readonly changes: number
   /** Transactions that are not finished. */
   readonly transactions: number
-  /** Open transactions, whose leases may run out. */
+  /** Open transactions, whose leases can expire. */
   readonly leases: number
 }
 
@@ -116,22 +116,24 @@ export interface Controller {
   readonly service: ControllerService
   stats(): ControllerStats
   /**
-   * Continues the work of an earlier controller; otherwise the first call does this. Retries until the store can be reached.
-   * Resolves when the work has started or the controller is closed, and never rejects.
+   * Resumes the work of the previous controller, which the first call would otherwise trigger. Retries until the store
+   * is reachable. Resolves when the work has started or the controller is closed. Never rejects.
    */
   start(): Promise<void>
   /**
-   * Carries out what earlier controllers postponed because of damaged containers that are whole again. No writer should be served
-   * before that: it could still know a segment that the stream has left, and write events there that are lost or out of order. What
-   * fails is tried again later. Resolves after the first attempt, or after 10 s: on a full volume it may wait for clients that free
-   * room. Never rejects.
+   * Executes work that earlier controllers postponed for corrupt containers that have since been repaired. Do not serve
+   * writers before this resolves: a writer could append to a segment that the stream has already replaced, and those
+   * events would be lost or reordered.
+   *
+   * Failed work is retried later. Resolves after the first attempt, or after 10 s, because on a full disk the work may
+   * depend on clients freeing space. Never rejects.
    */
   catchUp(): Promise<void>
   /** Creates a segment of an open transaction, for its first writer. */
   createTransactionSegment(segment: string): Promise<void>
-  /** Leaves the rest of scopes that are being deleted to the next controller, so that calls under way end soon. */
+  /** Interrupts scope deletions so that in-flight calls end soon. The next controller resumes them. */
   interrupt(): void
-  /** Refuses new calls and resolves when current ones have ended. To abort those, close the segment calls first. */
+  /** Rejects new calls and resolves when in-flight calls have ended. To abort those, close `segments` first. */
   close(): Promise<void>
 }
 
@@ -159,9 +161,9 @@ export function createController(options: ControllerOptions): Controller {
   }
   const autoScaler = autoScalerOf(options, scopes, streams)
   const running = new Set<Promise<unknown>>()
-  const known = new ResponseCache()
-  /** Apart, since there may be hundreds in a second: all others would soon be forgotten. */
-  const knownCommits = new ResponseCache()
+  const responses = new ResponseCache()
+  /** A separate cache, because hundreds of commits per second would evict every other response. */
+  const commitResponses = new ResponseCache()
   let prepared: Promise<void> | undefined
   let caughtUp: Promise<void> | undefined
 
@@ -169,7 +171,7 @@ export function createController(options: ControllerOptions): Controller {
     if (caughtUp === undefined) {
       const tried = new AbortController()
       caughtUp = pause(host.clock, CATCH_UP_MS_MAX, tried.signal, { weak: true })
-      void untilDone(untilCarriedOut(() => streams.resume().finally(() => tried.abort())))
+      void track(retryWithBackoff(() => streams.resume().finally(() => tried.abort())))
     }
     return caughtUp
   }
@@ -184,16 +186,16 @@ export function createController(options: ControllerOptions): Controller {
   }
 
   async function prepareOnce(): Promise<void> {
-    const steps = [scopes.prepare(), catchUp(), whereSound(transactions.load())]
+    const steps = [scopes.prepare(), catchUp(), tolerateCorruption(transactions.load())]
     const done = await Promise.allSettled(steps)
     for (const each of done) if (each.status === 'rejected') throw each.reason
     transactions.resume()
-    // After a failure, the next start and the next call for the scope do the same.
-    untilDone(scopes.resume()).catch(() => undefined)
+    // After a failure, the next startup or the next call on the scope resumes the work.
+    track(scopes.resume()).catch(() => undefined)
   }
 
-  /** Closing waits for this work. */
-  function untilDone<T>(work: Promise<T>): Promise<T> {
+  /** Tracks the work so that `close` waits for it. */
+  function track<T>(work: Promise<T>): Promise<T> {
     running.add(work)
     const over = (): void => {
       running.delete(work)
@@ -202,25 +204,25 @@ export function createController(options: ControllerOptions): Controller {
     return work
   }
 
-  /** Damage in a table that only some streams need stops only what needs it. */
-  async function whereSound(work: Promise<void>): Promise<void> {
+  /** Reports corruption instead of failing startup, so that it affects only the streams that need the table. */
+  async function tolerateCorruption(work: Promise<void>): Promise<void> {
     try {
       await work
     } catch (error) {
-      const told = toControllerError(error)
-      if (!(told instanceof ControllerError) || told.code !== 'data-loss') throw error
-      onFailure({ rpc: 'start', error: told })
+      const mapped = toControllerError(error)
+      if (!(mapped instanceof ControllerError) || mapped.code !== 'data-loss') throw error
+      onFailure({ rpc: 'start', error: mapped })
     }
   }
 
   async function start(): Promise<void> {
     autoScaler?.start()
-    await untilCarriedOut(prepare)
+    await retryWithBackoff(prepare)
     retainer?.start()
   }
 
-  /** Repeats the work with growing pauses until it succeeds or the controller is closed. Never rejects. */
-  async function untilCarriedOut(work: () => Promise<void>): Promise<void> {
+  /** Retries with exponential backoff until the work succeeds or the controller is closed. Never rejects. */
+  async function retryWithBackoff(work: () => Promise<void>): Promise<void> {
     let delayMs = RETRY_MS_FIRST
     while (!closing.signal.aborted) {
       try {
@@ -241,15 +243,15 @@ export function createController(options: ControllerOptions): Controller {
       if (!WITHOUT_METADATA.has(rpc)) await prepare()
       return await callers.run(caller, () => callByName(calls, { rpc, request, context }))
     } catch (error) {
-      // Somebody may wait for the same call on another connection. They have to repeat it.
+      // A retry of this call may be waiting for it on another connection. Return a retryable error.
       if (signal?.aborted === true && error === signal.reason)
         throw new ControllerError('unavailable', 'The call was given up before it began')
-      const told = toControllerError(error)
-      if (!(told instanceof ControllerError) || NOT_CAUSED_BY_CALLER.has(told.code))
-        onFailure({ rpc, error: told })
-      throw told
+      const mapped = toControllerError(error)
+      if (!(mapped instanceof ControllerError) || NOT_CAUSED_BY_CALLER.has(mapped.code))
+        onFailure({ rpc, error: mapped })
+      throw mapped
     } finally {
-      // Timers and other work that the call leaves behind are not given up with it.
+      // Timers and background work started by the call must not be cancelled with it.
       caller.signal = undefined
     }
   }
@@ -258,14 +260,14 @@ export function createController(options: ControllerOptions): Controller {
     service: serviceOf(async (rpc, request, context) => {
       closing.signal.throwIfAborted()
       if (context.signal?.aborted === true) throw cancelled(context.signal)
-      const answers = rpc === 'commitTransaction' ? knownCommits : known
-      // A list is read page by page: with the same id for all pages, the first one would come for ever.
+      const cache = rpc === 'commitTransaction' ? commitResponses : responses
+      // Deduplicate only non-idempotent calls. A listing may reuse its id, and would get the first page forever.
       const id = NON_IDEMPOTENT.has(rpc) ? context.metadata?.[CALL_ID] : undefined
-      // Nobody gets the answer to another kind of call, or to one about another stream, group or scope.
+      // Include the RPC and its resource in the key, so that a reused id cannot return another call's response.
       const call = id === undefined ? undefined : [rpc, subjectOf(rpc, request), id].join(' ')
-      const answer = answers.answer(
+      const answer = cache.answer(
         call,
-        () => untilDone(serve(rpc, request, context)),
+        () => track(serve(rpc, request, context)),
         accountOf(context.identity),
       )
       return orCancelled(answer, context)
@@ -275,7 +277,7 @@ export function createController(options: ControllerOptions): Controller {
     catchUp,
     async createTransactionSegment(segment) {
       closing.signal.throwIfAborted()
-      await untilDone(prepare().then(() => transactions.createSegment(segment)))
+      await track(prepare().then(() => transactions.createSegment(segment)))
     },
     interrupt,
     async close() {
@@ -311,7 +313,7 @@ const RETRY_MS_FIRST = 100
 const RETRY_MS_MAX = 60_000
 const CATCH_UP_MS_MAX = 10_000
 
-/** Calls that need no metadata, and so are answered even if the store cannot be reached. */
+/** Calls that need no metadata, and so succeed even if the store is unreachable. */
 const WITHOUT_METADATA: ReadonlySet<string> = new Set([
   'getURI',
   'getDelegationToken',
@@ -350,9 +352,9 @@ function assemble(
   const { host, containers, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
   const time = options.time ?? wallTime(clock)
-  const doubtful = new StaleTables({ segments: options.segments, random, containers })
-  const paced = withThrottledWrites(options.segments, () => volume.isDiskFull)
-  const segments = withReplication(paced, { random, containers, doubtful, isReplicated: isSharedTable })
+  const stale = new StaleTables({ segments: options.segments, random, containers })
+  const throttled = withThrottledWrites(options.segments, () => volume.isDiskFull)
+  const segments = withReplication(throttled, { random, containers, stale, isReplicated: isSharedTable })
   const stored = { segments, random, containers }
   const cacheBytesMax = RECORD_CACHE_BYTES
   const limits = { ...TRANSACTION_LIMITS, ...options.transactions }
@@ -368,7 +370,7 @@ function assemble(
     postponed: new PostponedWork({ ...stored, clock }),
     subscribers: new Subscribers(stored, {
       cacheBytesMax: cacheBytesMax / 16,
-      doubtful,
+      stale,
       findAll: (stream) => scopes.subscribersOf(stream),
     }),
     volume,
@@ -421,7 +423,7 @@ function retainerOf(
   return new Retainer({ clock, growth, streams, retained, scopeSizes, onEvent })
 }
 
-/** The signal ends the wait for the answer, but not the work that the call has begun. */
+/** Aborting the signal stops the wait for the response, but not work that has already started. */
 async function orCancelled<T>(answer: Promise<T>, { signal, onAbandoned }: CallContext): Promise<T> {
   try {
     return await orAborted(answer, signal)

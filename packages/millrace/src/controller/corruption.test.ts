@@ -1,4 +1,4 @@
-/** Damaged containers: they stop the streams that have data in them, and nothing else. */
+/** A corrupt container blocks the streams that have data in it, and nothing else. */
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type SegmentCalls, SegmentError } from '../client/wire/segment-calls.ts'
@@ -42,7 +42,7 @@ function isIn(containers: readonly number[], segment: string): boolean {
   return containers.includes(containerOf(segment, CONTAINERS))
 }
 
-/** The next controller of this store. These containers are damaged; of the controller's own tables only the given ones are. */
+/** Restarts the controller with these containers corrupt. Of its own tables, only the given ones are affected. */
 function startWithout(
   fake: FakeSegments,
   containers: readonly number[],
@@ -50,9 +50,9 @@ function startWithout(
 ): ControllerFixture {
   const connection = fake.connect(({ segment }) => {
     const isSystem = segment.startsWith('_system/')
-    const isDamaged = isSystem ? tables.includes(segment) : isIn(containers, segment)
-    if (!isDamaged) return undefined
-    return { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+    const isCorrupt = isSystem ? tables.includes(segment) : isIn(containers, segment)
+    if (!isCorrupt) return undefined
+    return { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
   })
   return openController(fake, connection)
 }
@@ -67,12 +67,12 @@ const HALVES = [
   [0.5, 1],
 ] as const
 
-test('streams are created and scaled around a damaged container', async () => {
+test('corruption: streams are created and scaled around a corrupt container', async () => {
   const { fake } = await openOrders()
-  const damaged = Array.from({ length: CONTAINERS }, (_, container) => container)
+  const corrupt = Array.from({ length: CONTAINERS }, (_, container) => container)
     .filter((container) => ![...fake.segments.keys()].some((segment) => isIn([container], segment)))
     .slice(0, 8)
-  const fixture = startWithout(fake, damaged)
+  const fixture = startWithout(fake, corrupt)
   await scale(fixture, [0n], HALVES)
   await fixture.service.createStream(streamConfig('shop/wide', { scalingPolicy: fixed(20) }))
   for (const [stream, count] of [
@@ -82,21 +82,21 @@ test('streams are created and scaled around a damaged container', async () => {
     const { segmentRanges } = await fixture.service.getCurrentSegments(streamInfo(`shop/${stream}`))
     strictEqual(segmentRanges.length, count)
   }
-  ok([...fake.segments.keys()].every((segment) => !isIn(damaged, segment)))
+  ok([...fake.segments.keys()].every((segment) => !isIn(corrupt, segment)))
   strictEqual(fake.segments.size, 1 + 2 + 20 + 2)
   ok(POSTPONED_TABLES.every((table) => !fake.tables.has(table)))
   deepStrictEqual(fixture.failures, [])
 })
 
-test('whichever container is damaged, streams in the others obey their policies, commit and scale, and come and go', async () => {
+test('corruption: whichever container is corrupt, streams in the others support retention, commits, scaling, creation and deletion', async () => {
   const retentionPolicy = { retentionType: RetentionType.SIZE, retentionParam: 10n, retentionMax: 30n }
   const streams = ['a', 'b', 'c', 'd', 'e', 'f']
   for (const containers of [3, 4, CONTAINERS])
-    for (let damaged = 0; damaged < containers; damaged++)
-      await simulate(`${damaged} of ${containers}`, async (world) => {
+    for (let corrupt = 0; corrupt < containers; corrupt++)
+      await simulate(`${corrupt} of ${containers}`, async (world) => {
         const fake = new FakeSegments()
         fake.index = (_, { value }) => value
-        const isSound = (segment: string): boolean => containerOf(segment, containers) !== damaged
+        const isHealthy = (segment: string): boolean => containerOf(segment, containers) !== corrupt
         const start = async (segments: SegmentCalls): Promise<ControllerFixture> => {
           const retention = { growth: new GrownSegments() }
           const fixture = openController(fake, segments, {
@@ -125,11 +125,11 @@ test('whichever container is damaged, streams in the others obey their policies,
 
         const fixture = await start(
           fake.connect(({ segment }) =>
-            isSound(segment)
+            isHealthy(segment)
               ? undefined
               : {
                   carriedOut: false,
-                  error: new SegmentError('data-loss', segment, 'its container is damaged'),
+                  error: new SegmentError('data-loss', segment, 'its container is corrupt'),
                 },
           ),
         )
@@ -137,7 +137,7 @@ test('whichever container is damaged, streams in the others obey their policies,
         await world.sleep(120_000)
         for (const [i, stream] of streams.entries()) {
           const segment = `shop/${stream}/0.#epoch.0`
-          if (!isSound(segment)) continue
+          if (!isHealthy(segment)) continue
           strictEqual(fake.segments.get(segment)?.startOffset, i % 2 === 0 ? 70 : 90, stream)
           const info = streamInfo(`shop/${stream}`)
           const asked = request(await begin(fixture, { stream }), stream)
@@ -162,12 +162,12 @@ test('whichever container is damaged, streams in the others obey their policies,
       })
 })
 
-test('a new scope is created around a damaged container', async () => {
+test('corruption: a new scope is created around a corrupt container', async () => {
   const fake = new FakeSegments()
   let refusals = 5
   const connection = fake.connect(({ name, segment }) =>
     name === 'createTable' && segment.includes('/shop/') && refusals-- > 0
-      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
       : undefined,
   )
   const { service } = openController(fake, connection)
@@ -175,17 +175,17 @@ test('a new scope is created around a damaged container', async () => {
   deepStrictEqual(await service.createStream(streamConfig('shop/orders')), { status: 0 })
 })
 
-test('a stream with a segment in a damaged container can be scaled, truncated, sealed and deleted', async () => {
+test('corruption: a stream with a segment in a corrupt container can be scaled, truncated, sealed and deleted', async () => {
   const { fake } = await openOrders(4)
-  const damaged = [containerOf('shop/orders/1.#epoch.0', CONTAINERS)]
+  const corrupt = [containerOf('shop/orders/1.#epoch.0', CONTAINERS)]
   fake.append('shop/orders/1.#epoch.0', 100)
-  const fixture = startWithout(fake, damaged)
+  const fixture = startWithout(fake, corrupt)
   const { service } = fixture
   const steps = async (step: () => Promise<{ status: number }>, left: readonly string[]): Promise<void> => {
     deepStrictEqual((await step()).status, 0)
     deepStrictEqual(segmentsOf(fake), left)
   }
-  // What writers could not write any more, they write to the new segment.
+  // Writers send the rejected events to the new segment.
   await scale(fixture, [1n], [[0.25, 0.5]])
   deepStrictEqual(segmentsOf(fake), ['0.0', '1.0', '2.0', '3.0', '4.1'])
   const cut = cutOf({ 0: 0, 2: 0, 3: 0, '1.4': 0 })
@@ -193,19 +193,19 @@ test('a stream with a segment in a damaged container can be scaled, truncated, s
   await steps(() => service.sealStream(orders), ['(0.0)', '(2.0)', '(3.0)', '(4.1)', '1.0'])
   await steps(() => service.deleteStream(orders), ['1.0'])
   deepStrictEqual(await service.checkStreamExists(orders), { exists: false })
-  // The container is still damaged at the next start, and whole at the one after that.
-  await startWithout(fake, damaged).start()
+  // The container is still corrupt at the next startup, and repaired at the one after.
+  await startWithout(fake, corrupt).start()
   deepStrictEqual(segmentsOf(fake), ['1.0'])
   await openController(fake).start()
   deepStrictEqual(segmentsOf(fake), [])
   deepStrictEqual(postponed(fake), [])
 })
 
-test('while both tables of transactions are damaged, streams scale, but are not sealed: there may be commits to carry out', async () => {
+test('corruption: without either replica of the transactions table, streams scale but cannot be sealed', async () => {
   const { fake } = await openOrders()
   const connection = fake.connect(({ segment }) =>
     segment === TRANSACTIONS_TABLE || segment === secondCopyOf(TRANSACTIONS_TABLE, CONTAINERS)
-      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
       : undefined,
   )
   const fixture = openController(fake, connection)
@@ -220,7 +220,7 @@ test('while both tables of transactions are damaged, streams scale, but are not 
   await rejects(service.sealStream(orders), { code: 'data-loss' })
 })
 
-test('a commit that is left over from a deleted stream does not keep the next one of its name from anything', async () => {
+test('corruption: a leftover commit of a deleted stream does not block the next incarnation', async () => {
   const { fake } = await openOrders()
   const without = (
     isMissing: (call: FakeCall) => boolean,
@@ -240,10 +240,10 @@ test('a commit that is left over from a deleted stream does not keep the next on
   strictEqual(await commit(first, old), 'SUCCESS')
   await first.close()
   const tables = [TRANSACTIONS_TABLE, secondCopyOf(TRANSACTIONS_TABLE, CONTAINERS)]
-  const damaged = without(({ segment }) => tables.includes(segment), 'data-loss')
-  await damaged.service.deleteScopeRecursive({ scope: 'shop' })
-  await openOrders(1, damaged)
-  await damaged.close()
+  const corrupt = without(({ segment }) => tables.includes(segment), 'data-loss')
+  await corrupt.service.deleteScopeRecursive({ scope: 'shop' })
+  await openOrders(1, corrupt)
+  await corrupt.close()
   const whole = openController(fake)
   const next = await begin(whole)
   strictEqual(await commit(whole, next), 'SUCCESS')
@@ -254,13 +254,13 @@ test('a commit that is left over from a deleted stream does not keep the next on
   await whole.close()
 })
 
-test('a commit into a damaged container fails, and is finished when the container is whole, even if the stream was sealed', async () => {
+test('corruption: a commit into a corrupt container completes after the repair, even if the stream was sealed', async () => {
   const first = await openOrders(2)
   const { fake } = first
   const transactions = [await begin(first), await begin(first)]
   for (const { parts } of transactions) for (const part of parts) fake.append(part, 10)
-  const damaged = [containerOf('shop/orders/1.#epoch.0', CONTAINERS)]
-  const fixture = startWithout(fake, damaged)
+  const corrupt = [containerOf('shop/orders/1.#epoch.0', CONTAINERS)]
+  const fixture = startWithout(fake, corrupt)
   for (const transaction of transactions) strictEqual(await commit(fixture, transaction), 'SUCCESS')
   for (const transaction of transactions) await rejects(ended(fixture, transaction), { code: 'data-loss' })
   deepStrictEqual(await fixture.service.sealStream(orders), { status: 0 })
@@ -271,13 +271,13 @@ test('a commit into a damaged container fails, and is finished when the containe
   deepStrictEqual(segmentsOf(fake), ['(0.0)', '(1.0)'])
 })
 
-test('a stream whose record is damaged cannot be sealed while that prevents a commit, which is finished when the record is whole', async () => {
-  await simulate('damaged record', async (world) => {
+test('corruption: a corrupt stream record blocks a commit and the seal until it is repaired', async () => {
+  await simulate('corrupt record', async (world) => {
     const fake = new FakeSegments()
     let refusalsLeft = 0
     const connection = fake.connect(({ name, segment }) =>
       name === 'updateTable' && segment.includes('/members') && refusalsLeft-- > 0
-        ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+        ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
         : undefined,
     )
     const updateTable: typeof connection.updateTable = async (table, ...rest) => {
@@ -303,19 +303,19 @@ test('a stream whose record is damaged cannot be sealed while that prevents a co
   })
 })
 
-test('work that fails for another reason than damage stays postponed, and everything else goes on', async () => {
+test('corruption: postponed work that fails for another reason stays postponed and blocks nothing else', async () => {
   const first = await openOrders(2)
   const { fake } = first
   await first.service.createStream(streamConfig('shop/returns'))
   const old = await begin(first)
   for (const part of old.parts) fake.append(part, 10)
-  const damaged = startWithout(fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
-  await commit(damaged, old)
-  await scale(damaged, [1n], [[0.5, 1]])
-  await damaged.service.sealStream(orders)
-  await damaged.close()
+  const corrupt = startWithout(fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
+  await commit(corrupt, old)
+  await scale(corrupt, [1n], [[0.5, 1]])
+  await corrupt.service.sealStream(orders)
+  await corrupt.close()
   const waiting = postponed(fake)
-  // The container is whole again, but the volume is full.
+  // The container is repaired, but the disk is full.
   const full = openController(
     fake,
     fake.connect(({ name, segment }) =>
@@ -336,12 +336,12 @@ test('work that fails for another reason than damage stays postponed, and everyt
   deepStrictEqual(mergedInto(fake, '1.2', [old]), [0])
 })
 
-test('postponed work that fails is tried again until it succeeds, and a start waits for it only some seconds', async () => {
+test('corruption: failed postponed work is retried, and startup waits only a few seconds for it', async () => {
   await simulate('postponed', async (world) => {
     const { fake } = await openOrders(2)
-    const damaged = startWithout(fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
-    await scale(damaged, [1n], [[0.5, 1]])
-    await damaged.close()
+    const corrupt = startWithout(fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
+    await scale(corrupt, [1n], [[0.5, 1]])
+    await corrupt.close()
     let failures = 8
     const segments = fake.connect(({ name, segment }) =>
       name === 'sealSegment' && failures-- > 0
@@ -365,15 +365,15 @@ test('postponed work that fails is tried again until it succeeds, and a start wa
   })
 })
 
-test('postponed work on a segment that was deleted meanwhile is forgotten', async () => {
+test('corruption: postponed work on a segment that was deleted meanwhile is forgotten', async () => {
   const first = await openOrders(2)
   const { fake } = first
   const transaction = await begin(first)
   for (const part of transaction.parts) fake.append(part, 10)
-  const damaged = startWithout(fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
-  await commit(damaged, transaction)
-  await damaged.service.sealStream(orders)
-  await damaged.close()
+  const corrupt = startWithout(fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
+  await commit(corrupt, transaction)
+  await corrupt.service.sealStream(orders)
+  await corrupt.close()
   ok(postponed(fake).length > 0)
   fake.segments.delete('shop/orders/1.#epoch.0')
   const next = openController(fake)
@@ -383,31 +383,31 @@ test('postponed work on a segment that was deleted meanwhile is forgotten', asyn
   await next.close()
 })
 
-test('work is postponed even if the first table for it is damaged', async () => {
+test('corruption: work is postponed even if the first table for it is corrupt', async () => {
   const { fake } = await openOrders(2)
-  const damaged = [containerOf('shop/orders/1.#epoch.0', CONTAINERS)]
-  const fixture = startWithout(fake, damaged, POSTPONED_TABLES.slice(0, 2))
+  const corrupt = [containerOf('shop/orders/1.#epoch.0', CONTAINERS)]
+  const fixture = startWithout(fake, corrupt, POSTPONED_TABLES.slice(0, 2))
   await scale(fixture, [1n], [[0.5, 1]])
   strictEqual((await fixture.service.getCurrentSegments(orders)).segmentRanges.length, 2)
   await openController(fake).catchUp()
   deepStrictEqual(segmentsOf(fake), ['(1.0)', '0.0', '2.1'])
 })
 
-test('postponed work is carried out even if a table with it is damaged at the next start', async () => {
+test('corruption: postponed work is executed even if a table with it is corrupt at the next start', async () => {
   for (const table of [POSTPONED_TABLES[0]!, POSTPONED_TABLES.at(-1)!]) {
     const { fake } = await openOrders(2)
-    const damaged = startWithout(fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
-    await scale(damaged, [1n], [[0.5, 1]])
+    const corrupt = startWithout(fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
+    await scale(corrupt, [1n], [[0.5, 1]])
     await startWithout(fake, [], [table]).catchUp()
     deepStrictEqual(segmentsOf(fake), ['(1.0)', '0.0', '2.1'])
-    // The rest goes when that table is whole, too.
+    // The rest is removed once that table is repaired too.
     await openController(fake).catchUp()
     deepStrictEqual(postponed(fake), [])
   }
 })
 
-/** The tables that all streams of a scope need, or all scopes and all transactions, and the twin of each. */
-function twinsOf(fake: FakeSegments): readonly (readonly [string, string])[] {
+/** Both replicas of each table that a whole scope or the whole store depends on. */
+function replicasOf(fake: FakeSegments): readonly (readonly [string, string])[] {
   const tables = [...fake.tables.keys()].filter((name) =>
     /\/(scopes|transactions|shop\/members\.\w+)$/.test(name),
   )
@@ -415,27 +415,27 @@ function twinsOf(fake: FakeSegments): readonly (readonly [string, string])[] {
   return tables.map((table) => [table, secondCopyOf(table, CONTAINERS)])
 }
 
-test('while a table that many streams need is damaged, all goes on, and nothing of that is lost when the other one is damaged later', async () => {
+test('corruption: a replicated table survives the loss of one replica, and later of the other', async () => {
   for (const nth of [0, 1, 2])
-    for (const isTwinFirst of [false, true]) {
+    for (const isReplicaFirst of [false, true]) {
       const before = await openOrders()
       const { fake } = before
       await before.service.createScope({ scope: 'old' })
       const transaction = await begin(before)
       await before.close()
-      const twins = twinsOf(fake)[nth]!
-      const [first, second] = isTwinFirst ? twins.toReversed() : twins
-      const damaged = startWithout(fake, [], [first!])
-      const { service } = damaged
-      await scale(damaged, [0n], HALVES)
+      const replicas = replicasOf(fake)[nth]!
+      const [first, second] = isReplicaFirst ? replicas.toReversed() : replicas
+      const corrupt = startWithout(fake, [], [first!])
+      const { service } = corrupt
+      await scale(corrupt, [0n], HALVES)
       deepStrictEqual(await service.createStream(streamConfig('shop/returns')), { status: 0 })
-      const open = await begin(damaged)
-      strictEqual(await commit(damaged, transaction), 'SUCCESS')
+      const open = await begin(corrupt)
+      strictEqual(await commit(corrupt, transaction), 'SUCCESS')
       deepStrictEqual(await service.createScope({ scope: 'new' }), { status: 0 })
       deepStrictEqual(await service.deleteScope({ scope: 'old' }), { status: 0 })
-      deepStrictEqual(damaged.failures, [])
-      await damaged.close()
-      // Both are whole for a while.
+      deepStrictEqual(corrupt.failures, [])
+      await corrupt.close()
+      // Both are healthy for a while.
       const whole = openController(fake)
       await whole.start()
       await whole.close()
@@ -452,19 +452,19 @@ test('while a table that many streams need is damaged, all goes on, and nothing 
     }
 })
 
-test('a twin that has missed changes does not go on alone if the other one is damaged before it has them', async () => {
-  for (const isTwinFirst of [false, true])
+test('corruption: a stale replica does not take over when the other one becomes corrupt', async () => {
+  for (const isReplicaFirst of [false, true])
     for (const isAtStart of [false, true]) {
       const { fake } = await openOrders()
-      const twins = twinsOf(fake).find(([table]) => table.includes('members'))!
-      const [first, second] = isTwinFirst ? twins.toReversed() : twins
-      const damaged = isAtStart ? [first!] : []
-      const fixture = startWithout(fake, [], damaged)
+      const replicas = replicasOf(fake).find(([table]) => table.includes('members'))!
+      const [first, second] = isReplicaFirst ? replicas.toReversed() : replicas
+      const corrupt = isAtStart ? [first!] : []
+      const fixture = startWithout(fake, [], corrupt)
       await fixture.service.getCurrentSegments(orders)
-      damaged.push(first!)
+      corrupt.push(first!)
       await scale(fixture, [0n], HALVES)
       await fixture.close()
-      await rejects(startWithout(fake, [], [second!]).service.getCurrentSegments(orders), /damaged/)
+      await rejects(startWithout(fake, [], [second!]).service.getCurrentSegments(orders), /corrupt/)
       for (const tables of [[], [second!]]) {
         const { segmentRanges } = await startWithout(fake, [], tables).service.getCurrentSegments(orders)
         strictEqual(segmentRanges.length, 2)
@@ -472,13 +472,13 @@ test('a twin that has missed changes does not go on alone if the other one is da
     }
 })
 
-test('a commit that only one twin had at a crash is in both before the next controller carries it out', async () => {
-  const twin = secondCopyOf(TRANSACTIONS_TABLE, CONTAINERS)
+test('corruption: a commit that reached only one replica before a crash is copied before it is executed', async () => {
+  const replica = secondCopyOf(TRANSACTIONS_TABLE, CONTAINERS)
   const { fake, ...first } = await openOrders(2)
   const transaction = await begin(first)
   await first.close()
   for (const diesAt of [
-    ({ name, segment }: FakeCall) => name === 'updateTable' && segment === twin,
+    ({ name, segment }: FakeCall) => name === 'updateTable' && segment === replica,
     ({ name }: FakeCall) => name === 'mergeAll',
   ]) {
     let isDead = false
@@ -497,20 +497,20 @@ test('a commit that only one twin had at a crash is in both before the next cont
   await last.close()
 })
 
-test('a table that fails while the controller runs is replaced by its twin', async () => {
+test('corruption: a table that fails at runtime fails over to its second copy', async () => {
   for (const nth of [0, 1, 2])
     for (const which of [0, 1]) {
       const { fake } = await openOrders()
-      const failing = twinsOf(fake)[nth]![which]!
-      let isDamaged = false
+      const failing = replicasOf(fake)[nth]![which]!
+      let isCorrupt = false
       const connection = fake.connect(({ segment }) =>
-        isDamaged && segment === failing
-          ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+        isCorrupt && segment === failing
+          ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
           : undefined,
       )
       const fixture = openController(fake, connection)
       await fixture.service.getCurrentSegments(orders)
-      isDamaged = true
+      isCorrupt = true
       const created = ['a', 'b', 'c'].map((name) =>
         fixture.service.createStream(streamConfig(`shop/${name}`)),
       )
@@ -526,11 +526,11 @@ test('a table that fails while the controller runs is replaced by its twin', asy
     }
 })
 
-test('a change is not refused when only its copy finds no room, and the copy is made when there is some', async () => {
+test('corruption: a change succeeds if only its copy hits a full disk, and is copied once there is space', async () => {
   for (const nth of [0, 1, 2])
     for (const isLong of [false, true]) {
       const { fake } = await openOrders()
-      const [first, second] = twinsOf(fake)[nth]!
+      const [first, second] = replicasOf(fake)[nth]!
       let refusals = 0
       const connection = fake.connect(({ name, segment }) =>
         name === 'updateTable' && segment === second && refusals-- > 0
@@ -561,7 +561,7 @@ test('a change is not refused when only its copy finds no room, and the copy is 
     }
 })
 
-test('a commit that one twin has stored is not refused when the volume takes nothing more after that', async () => {
+test('corruption: a commit stored in one replica succeeds even if the disk then rejects all writes', async () => {
   const { fake } = await openOrders()
   let writesLeft = Infinity
   const connection = fake.connect(({ name, segment }) =>
@@ -579,12 +579,12 @@ test('a commit that one twin has stored is not refused when the volume takes not
   await next.close()
 })
 
-test('a change whose copy finds no room gets to the twin, although another one has just made both equal', async () => {
+test('corruption: a change whose copy hits a full disk reaches the follower despite a concurrent resync', async () => {
   const fake = new FakeSegments()
-  const [table, twin] = ['table', secondCopyOf('table', CONTAINERS)]
+  const [table, replica] = ['table', secondCopyOf('table', CONTAINERS)]
   let refusals = 0
   const calls = fake.connect(({ name, segment }) =>
-    name === 'updateTable' && segment === twin && refusals-- > 0
+    name === 'updateTable' && segment === replica && refusals-- > 0
       ? { carriedOut: false, error: new SegmentError('disk-full', segment, 'the volume has no room') }
       : undefined,
   )
@@ -599,30 +599,30 @@ test('a change whose copy finds no room gets to the twin, although another one h
       return calls.updateTable(name, updates)
     },
   }
-  const stored = { segments, random: new SimRandom('twins'), containers: CONTAINERS }
-  const twins = withReplication(segments, {
+  const stored = { segments, random: new SimRandom('replicas'), containers: CONTAINERS }
+  const replicas = withReplication(segments, {
     ...stored,
-    doubtful: new StaleTables(stored),
+    stale: new StaleTables(stored),
     isReplicated: (name) => name === table,
   })
   const put = (key: string): Promise<unknown> =>
-    twins.updateTable(table, [{ key: Buffer.from(key), value: Buffer.from(key), condition: 'absent' }])
-  await twins.createTable(table)
+    replicas.updateTable(table, [{ key: Buffer.from(key), value: Buffer.from(key), condition: 'absent' }])
+  await replicas.createTable(table)
   const late = put('late')
   refusals = 1
   await put('early')
   refusals = 1
   letGo()
   await late
-  deepStrictEqual([...fake.dump(twin).keys()].toSorted(), ['early', 'late'])
+  deepStrictEqual([...fake.dump(replica).keys()].toSorted(), ['early', 'late'])
 })
 
-test('a store from a version without twin tables gets them when it is opened', async () => {
+test('corruption: a store from a version without replicated tables gets second copies when opened', async () => {
   const first = await openOrders()
   await first.close()
   const { fake } = first
-  const tables = twinsOf(fake)
-  for (const [, twin] of tables) fake.tables.delete(twin)
+  const tables = replicasOf(fake)
+  for (const [, replica] of tables) fake.tables.delete(replica)
   const old = [...fake.tables].map(([name, entries]) => [name, new Map(entries)] as const)
   fake.tables.clear()
   // New objects, without attributes.
@@ -630,17 +630,17 @@ test('a store from a version without twin tables gets them when it is opened', a
   const opened = openController(fake)
   await opened.start()
   await opened.close()
-  const damaged = startWithout(
+  const corrupt = startWithout(
     fake,
     [],
     tables.map(([table]) => table),
   )
-  strictEqual((await damaged.service.getCurrentSegments(orders)).segmentRanges.length, 1)
-  deepStrictEqual(damaged.failures, [])
-  await damaged.close()
+  strictEqual((await corrupt.service.getCurrentSegments(orders)).segmentRanges.length, 1)
+  deepStrictEqual(corrupt.failures, [])
+  await corrupt.close()
 })
 
-test('while the list of finished transactions is damaged, transactions end and are remembered, and their streams can be sealed', async () => {
+test('corruption: with a corrupt index of finished transactions, outcomes are still stored and streams can be sealed', async () => {
   const first = await openOrders()
   const { fake } = first
   const early = await begin(first)
@@ -661,12 +661,12 @@ test('while the list of finished transactions is damaged, transactions end and a
   strictEqual(listed.response.length, 2)
 })
 
-test('a container with outcomes of transactions and a table of open ones is damaged: those can still be ended', async () => {
+test('corruption: open transactions can finish when one container holds both outcomes and a replica of their table', async () => {
   const fake = new FakeSegments()
-  const damaged = new Set<string>()
+  const corrupt = new Set<string>()
   const connection = fake.connect(({ segment }) =>
-    damaged.has(segment)
-      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+    corrupt.has(segment)
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
       : undefined,
   )
   const fixture = await openOrders(1, openController(fake, connection))
@@ -675,7 +675,7 @@ test('a container with outcomes of transactions and a table of open ones is dama
   strictEqual(await ended(fixture, early), 'COMMITTED')
   const [good, bad] = [await begin(fixture), await begin(fixture)]
   for (const table of fake.tables.keys())
-    if (table === TRANSACTIONS_TABLE || /finished-transactions\.\d+$/.test(table)) damaged.add(table)
+    if (table === TRANSACTIONS_TABLE || /finished-transactions\.\d+$/.test(table)) corrupt.add(table)
   strictEqual(await commit(fixture, good), 'SUCCESS')
   strictEqual(await abort(fixture, bad), 'SUCCESS')
   strictEqual(await ended(fixture, good), 'COMMITTED')
@@ -683,7 +683,7 @@ test('a container with outcomes of transactions and a table of open ones is dama
   await fixture.close()
 })
 
-test('while the numbers of deleted streams are damaged, new streams begin after all of them, and streams can be deleted', async () => {
+test('corruption: with corrupt tombstones, new streams start at the high-water mark and streams can be deleted', async () => {
   const first = await openOrders(3)
   const { fake } = first
   const end = async ({ service }: ControllerFixture, name: string): Promise<void> => {
@@ -696,28 +696,28 @@ test('while the numbers of deleted streams are damaged, new streams begin after 
   }
   await end(first, 'shop/orders')
   await first.close()
-  const damaged = startWithout(fake, [], [TOMBSTONES_TABLE])
-  deepStrictEqual(await create(damaged, 'shop/new'), 3n)
-  deepStrictEqual(await create(damaged, 'shop/orders'), 3n)
-  await end(damaged, 'shop/orders')
-  deepStrictEqual(await create(damaged, 'shop/orders'), 4n)
-  await end(damaged, 'shop/orders')
-  deepStrictEqual(damaged.failures, [])
-  await damaged.close()
-  // The tombstones are whole again, but do not know what was deleted meanwhile.
+  const corrupt = startWithout(fake, [], [TOMBSTONES_TABLE])
+  deepStrictEqual(await create(corrupt, 'shop/new'), 3n)
+  deepStrictEqual(await create(corrupt, 'shop/orders'), 3n)
+  await end(corrupt, 'shop/orders')
+  deepStrictEqual(await create(corrupt, 'shop/orders'), 4n)
+  await end(corrupt, 'shop/orders')
+  deepStrictEqual(corrupt.failures, [])
+  await corrupt.close()
+  // The tombstone table is repaired, but lacks the deletions made meanwhile.
   deepStrictEqual(await create(openController(fake), 'shop/orders'), 5n)
-  // The other table is needed only while the tombstones are damaged.
+  // The other table is needed only while the tombstones are corrupt.
   const other = startWithout(fake, [], [HIGHEST_TABLE])
   await create(other, 'shop/more')
   await end(other, 'shop/more')
 })
 
-test('while it is unknown who subscribes to a stream, that can be deleted and created again, and its groups still subscribe', async () => {
-  let damaged: RegExp | undefined
+test('corruption: a stream with a corrupt subscriber table can be re-created and keeps its subscribers', async () => {
+  let corrupt: RegExp | undefined
   const fake = new FakeSegments()
   const connection = fake.connect(({ segment }) => {
-    if (damaged?.test(segment) !== true) return undefined
-    return { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+    if (corrupt?.test(segment) !== true) return undefined
+    return { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
   })
   const { service } = openController(fake, connection)
   for (const scope of ['shop', 'office']) await service.createScope({ scope })
@@ -730,41 +730,41 @@ test('while it is unknown who subscribes to a stream, that can be deleted and cr
   ]
   for (const group of groups) await service.createReaderGroup(group)
   for (const table of [/\/\d+\/subscribers/, /next\/subscribers/]) {
-    damaged = table
+    corrupt = table
     await service.sealStream(orders)
     deepStrictEqual(await service.deleteStream(orders), { status: 0 })
     if (table.test('next/subscribers'))
       deepStrictEqual(await service.createStream(streamConfig('shop/orders')), { status: 0 })
-    damaged = undefined
+    corrupt = undefined
     await service.createStream(streamConfig('shop/orders'))
     const { subscribers } = await service.listSubscribers(orders)
     deepStrictEqual(subscribers, ['office/other', 'shop/one'])
   }
 })
 
-test('groups subscribe to a stream that is created again, although its container would have been a damaged one', async () => {
-  let damaged: readonly string[] = []
+test('corruption: a re-created stream avoids a corrupt container for its subscriber table', async () => {
+  let corrupt: readonly string[] = []
   const fake = new FakeSegments()
   const connection = fake.connect(({ segment }) => {
-    if (!damaged.some((end) => segment.endsWith(end))) return undefined
-    return { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+    if (!corrupt.some((end) => segment.endsWith(end))) return undefined
+    return { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
   })
   const fixture = await openOrders(1, openController(fake, connection))
   const { service } = fixture
   const group = groupConfig('shop/one', ['shop/orders'], { retentionType: GroupRetention.AUTOMATIC })
   await service.createReaderGroup(group)
   // The segment gets another number, too.
-  damaged = ['s/orders/1/subscribers', 'shop/orders/2.#epoch.0', 's/orders/3/subscribers']
+  corrupt = ['s/orders/1/subscribers', 'shop/orders/2.#epoch.0', 's/orders/3/subscribers']
   await service.sealStream(orders)
   await service.deleteStream(orders)
   await service.createStream(streamConfig('shop/orders'))
-  damaged = []
+  corrupt = []
   deepStrictEqual((await service.listSubscribers(orders)).subscribers, ['shop/one'])
   deepStrictEqual(segmentsOf(fake), ['3.0'])
   deepStrictEqual(fixture.failures, [])
 })
 
-test('a table of waiting subscribers that has missed changes is not believed when it is whole again', async () => {
+test('corruption: a stale table of waiting subscribers is not trusted after the repair', async () => {
   const unread = { retentionType: GroupRetention.AUTOMATIC }
   const group = groupConfig('shop/one', ['shop/orders'], unread)
   const named = { scope: 'shop', readerGroup: 'one', readerGroupId: group.readerGroupId, generation: 0n }
@@ -777,7 +777,7 @@ test('a table of waiting subscribers that has missed changes is not believed whe
     leave: ({ service }: ControllerFixture) => service.deleteReaderGroup(named),
   }
   const next = /next\/subscribers/
-  for (const [story, damagedAt, damaged, expected] of [
+  for (const [story, corruptAt, corrupt, expected] of [
     [['delete', 'create'], 0, next, ['shop/one']],
     // The search for its groups fails, too.
     [['delete', 'create'], 0, /\/orders\/\d\/subscribers|office\/members/, ['shop/one']],
@@ -791,11 +791,11 @@ test('a table of waiting subscribers that has missed changes is not believed whe
     let controller = openController(fake)
     for (const [at, step] of story.entries()) {
       const connection = fake.connect(({ segment }) =>
-        at === damagedAt && damaged.test(segment)
-          ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+        at === corruptAt && corrupt.test(segment)
+          ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
           : undefined,
       )
-      if (at === damagedAt || at === damagedAt + 1) controller = openController(fake, connection)
+      if (at === corruptAt || at === corruptAt + 1) controller = openController(fake, connection)
       await steps[step](controller)
     }
     const { subscribers } = await openController(fake).service.listSubscribers(orders)
@@ -805,12 +805,12 @@ test('a table of waiting subscribers that has missed changes is not believed whe
   }
 })
 
-test('while it is unknown who subscribes to a stream, changes of its subscribers are refused, and their groups stay as they are', async () => {
+test('corruption: with a corrupt subscriber table, subscription changes are refused and leave the groups unchanged', async () => {
   const fake = new FakeSegments()
-  let isDamaged = false
+  let isCorrupt = false
   const connection = fake.connect(({ segment }) =>
-    isDamaged && segment.endsWith('/subscribers')
-      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+    isCorrupt && segment.endsWith('/subscribers')
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
       : undefined,
   )
   const { service } = await openOrders(1, openController(fake, connection))
@@ -819,41 +819,41 @@ test('while it is unknown who subscribes to a stream, changes of its subscribers
   await service.createReaderGroup(group)
   const named = { scope: 'shop', readerGroup: 'one', readerGroupId: group.readerGroupId, generation: 0n }
   const before = await service.getReaderGroupConfig(named)
-  isDamaged = true
+  isCorrupt = true
   for (const change of [
     () => service.updateReaderGroup(group),
     () => service.updateReaderGroup(groupConfig('shop/one', ['shop/orders'])),
     () => service.deleteReaderGroup(named),
     () => service.createReaderGroup(groupConfig('shop/two', ['shop/orders'], unread)),
   ]) {
-    await rejects(change, /damaged/)
+    await rejects(change, /corrupt/)
     deepStrictEqual(await service.getReaderGroupConfig(named), before)
   }
   strictEqual((await service.createReaderGroup(groupConfig('shop/two', ['shop/orders']))).status, 0)
-  isDamaged = false
+  isCorrupt = false
   deepStrictEqual((await service.listSubscribers(orders)).subscribers, ['shop/one'])
 })
 
-test('a scope can be deleted although it is unknown who subscribes to its streams', async () => {
+test('corruption: a scope can be deleted despite corrupt subscriber tables', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect(({ segment }) =>
-    isDamaged && /\/\d+\/subscribers/.test(segment)
-      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+    isCorrupt && /\/\d+\/subscribers/.test(segment)
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
       : undefined,
   )
-  let isDamaged = false
+  let isCorrupt = false
   const fixture = await openOrders(1, openController(fake, connection))
   const { service } = fixture
   const unread = { retentionType: GroupRetention.AUTOMATIC }
   await service.createReaderGroup(groupConfig('shop/one', ['shop/orders'], unread))
-  isDamaged = true
+  isCorrupt = true
   deepStrictEqual(await service.deleteScopeRecursive({ scope: 'shop' }), { status: 0 })
   deepStrictEqual(await service.createScope({ scope: 'shop' }), { status: 0 })
   deepStrictEqual([...fake.segments.keys()], [])
   deepStrictEqual(fixture.failures, [])
 })
 
-test('a commit that a damaged container prevents makes nothing readable, and later transactions do not wait for it', async () => {
+test('corruption: a blocked commit exposes no events and does not block later transactions', async () => {
   const first = await openOrders(2)
   const { fake } = first
   const old = await begin(first)
@@ -870,7 +870,7 @@ test('a commit that a damaged container prevents makes nothing readable, and lat
   await fixture.close()
 })
 
-test('transactions that a damaged container refuses leave no work behind', async () => {
+test('corruption: transactions that a corrupt container refuses leave no work behind', async () => {
   const { fake } = await openOrders(2)
   const fixture = startWithout(fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
   await rejects(begin(fixture), { code: 'data-loss' })
@@ -879,54 +879,54 @@ test('transactions that a damaged container refuses leave no work behind', async
   await fixture.close()
 })
 
-/** A transaction on two segments, with events only for the first. The container of the second is damaged. */
-async function besideDamage(): Promise<{ fixture: ControllerFixture; sound: OpenTransaction }> {
+/** A transaction on two segments, with events only for the first. The container of the second is corrupt. */
+async function besideCorruption(): Promise<{ fixture: ControllerFixture; healthy: OpenTransaction }> {
   const first = await openOrders(2)
   const fixture = startWithout(first.fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])
-  const sound = await begin({ service: fixture.service })
-  await fixture.createTransactionSegment(sound.parts[0]!)
-  fixture.fake.append(sound.parts[0]!, 10)
-  return { fixture, sound }
+  const healthy = await begin({ service: fixture.service })
+  await fixture.createTransactionSegment(healthy.parts[0]!)
+  fixture.fake.append(healthy.parts[0]!, 10)
+  return { fixture, healthy }
 }
 
-test('a commit waits rather than bring back a damaged segment that a scale has replaced', async () => {
-  const { fixture, sound } = await besideDamage()
+test('corruption: a commit waits instead of reviving a corrupt segment that a scale has replaced', async () => {
+  const { fixture, healthy } = await besideCorruption()
   await scale(fixture, [1n], [[0.5, 1]])
   const before = await fixture.service.getCurrentSegments(orders)
-  await commit(fixture, sound)
-  await rejects(ended(fixture, sound), { code: 'data-loss' })
+  await commit(fixture, healthy)
+  await rejects(ended(fixture, healthy), { code: 'data-loss' })
   deepStrictEqual(await fixture.service.getCurrentSegments(orders), before)
   await fixture.close()
-  strictEqual(await ended(openController(fixture.fake), sound), 'COMMITTED')
+  strictEqual(await ended(openController(fixture.fake), healthy), 'COMMITTED')
 })
 
-test('a commit across a scale does not wait for a damaged segment that the stream still has', async () => {
-  const { fixture, sound } = await besideDamage()
+test('corruption: a commit across a scale does not wait for a corrupt segment that the stream still has', async () => {
+  const { fixture, healthy } = await besideCorruption()
   await scale(fixture, [0n], [[0, 0.5]])
-  await commit(fixture, sound)
-  strictEqual(await ended(fixture, sound), 'COMMITTED')
+  await commit(fixture, healthy)
+  strictEqual(await ended(fixture, healthy), 'COMMITTED')
 })
 
-test('finished transactions are listed beside a commit that waits for a damaged container', async () => {
+test('corruption: finished transactions are listed while a commit is blocked', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect(({ name, segment }) =>
     name === 'mergeAll' && segment === 'shop/orders/1.#epoch.0'
-      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
       : undefined,
   )
   const fixture = await openOrders(2, openController(fake, connection))
-  const [blocked, sound] = [await begin(fixture), await begin({ service: fixture.service })]
-  for (const transaction of [blocked, sound]) await commit(fixture, transaction)
-  strictEqual(await ended(fixture, sound), 'COMMITTED')
+  const [blocked, healthy] = [await begin(fixture), await begin({ service: fixture.service })]
+  for (const transaction of [blocked, healthy]) await commit(fixture, transaction)
+  strictEqual(await ended(fixture, healthy), 'COMMITTED')
   const { response } = await fixture.service.listCompletedTransactions({ streamInfo: orders })
   deepStrictEqual(
     response.map(({ txnId }) => txnId),
-    [sound.txnId],
+    [healthy.txnId],
   )
   await fixture.close()
 })
 
-test('so they are if that commit is of a transaction from before the start', async () => {
+test('corruption: finished transactions are listed while a commit from before the restart is blocked', async () => {
   const first = await openOrders(2)
   const old = await begin(first)
   const fixture = startWithout(first.fake, [containerOf('shop/orders/1.#epoch.0', CONTAINERS)])

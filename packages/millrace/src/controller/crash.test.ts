@@ -1,6 +1,6 @@
 /**
- * Every operation of the controller survives a crash at any of its calls to the store: the next controller finishes it. Every
- * operation also survives the loss of any answer to its writes.
+ * Every controller operation survives a crash at any of its calls to the store, because the next controller finishes
+ * it. Every operation also survives the loss of any write acknowledgement.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
@@ -98,7 +98,7 @@ async function givenScaledOrders(service: ControllerService, fake: FakeSegments)
   for (const name of ['0.#epoch.0', '2.#epoch.1']) fake.append(`shop/orders/${name}`, 100)
 }
 
-/** A stream that was scaled often and then truncated, so that the next truncation forgets pages of its past. */
+/** A stream that was scaled often and then truncated, so that the next truncation drops history pages. */
 async function givenLongPast(service: ControllerService, fake: FakeSegments): Promise<void> {
   await givenOrders(service)
   const connection = fake.connect()
@@ -378,7 +378,7 @@ const SCENARIOS: readonly Scenario[] = [
 ]
 
 for (const scenario of SCENARIOS) {
-  test(`${scenario.name} takes effect once if it is repeated after a crash at any call`, async () => {
+  test(`crash: ${scenario.name} takes effect once if it is retried after a crash at any call`, async () => {
     for (const { fake, what, transactions } of await cutOffs(scenario)) {
       const expected = scenario.repeated?.if(fake) === true ? scenario.repeated.status : SUCCESS
       const controller = openController(fake)
@@ -390,7 +390,7 @@ for (const scenario of SCENARIOS) {
     }
   })
 
-  test(`${scenario.name} is finished by the next calls after a crash, or never began`, async () => {
+  test(`crash: ${scenario.name} is finished by the next calls after a crash, or never began`, async () => {
     for (const { fake, what, transactions } of await cutOffs(scenario)) {
       const controller = openController(fake)
       const { service } = controller
@@ -406,19 +406,19 @@ for (const scenario of SCENARIOS) {
     }
   })
 
-  test(`${scenario.name} is finished after a crash even if nobody asks for it`, async () => {
+  test(`crash: ${scenario.name} is finished after a crash without a client request`, async () => {
     for (const { fake, what, transactions } of await cutOffs(scenario)) {
       const controller = openController(fake)
       await controller.start()
       for (const transaction of transactions) await ended(controller, transaction)
       while (controller.stats().calls > 0) await setImmediate()
       await controller.close()
-      // The copy of a last change is made up for when its entry is read.
-      checkAll(fake, undefined, what, { twinsMayLag: true })
+      // Reading an entry repairs a last change that was not copied.
+      checkAll(fake, undefined, what, { replicasMayLag: true })
     }
   })
 
-  test(`${scenario.name} succeeds even if the answer to any of its writes is lost`, async () => {
+  test(`crash: ${scenario.name} succeeds even if any write acknowledgement is lost`, async () => {
     for (let n = 1, isOver = false; !isOver; n++)
       for (const carriedOut of [true, false]) {
         const { fake, transactions } = await given(scenario)
@@ -484,23 +484,23 @@ function checkAll(
   fake: FakeSegments,
   segments: readonly string[] | undefined,
   what: string,
-  { twinsMayLag = false } = {},
+  { replicasMayLag = false } = {},
 ): void {
   const expected = new Map<string, { sealed: boolean }>()
   const subscribed = new Set<string>()
   const subscriptions = new Set<string>()
   const tables = new Set<string>()
-  const addTwins = (table: string): void => {
-    const twin = secondCopyOf(table, CONTAINERS)
-    if (!twinsMayLag) deepStrictEqual(fake.dump(twin), fake.dump(table), `${what}: ${twin}`)
-    tables.add(table).add(twin)
+  const addReplicas = (table: string): void => {
+    const replica = secondCopyOf(table, CONTAINERS)
+    if (!replicasMayLag) deepStrictEqual(fake.dump(replica), fake.dump(table), `${what}: ${replica}`)
+    tables.add(table).add(replica)
   }
-  addTwins('_system/_tables/scopes')
+  addReplicas('_system/_tables/scopes')
   const pages: string[] = []
   for (const [scope, { id, state }] of records(fake, '_system/_tables/scopes', '', SCOPE_CODEC)) {
     strictEqual(state.kind, 'active', what)
     const table = `_system/_tables/${scope}/members.${id}`
-    addTwins(table)
+    addReplicas(table)
     for (const [stream, record] of records(fake, table, 's/', STREAM_CODEC)) {
       ok(
         record.state.kind === 'active' || record.state.kind === 'sealed',

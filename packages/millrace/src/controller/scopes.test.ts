@@ -40,7 +40,7 @@ function streamPage(service: ControllerService, tag?: string): (token: string) =
   }
 }
 
-test('a scope is created once, and its name is checked', async () => {
+test('scopes: a scope is created once, and its name is checked', async () => {
   const { service } = openController()
   const create = async (scope: string): Promise<number> => (await service.createScope({ scope })).status
   strictEqual(await create('shop'), CreateScopeStatus.SUCCESS)
@@ -53,7 +53,7 @@ test('a scope is created once, and its name is checked', async () => {
   deepStrictEqual(await service.checkScopeExists({ scope: 'none' }), { exists: false })
 })
 
-test('the system scope always exists and cannot be deleted', async () => {
+test('scopes: the system scope always exists and cannot be deleted', async () => {
   const { service } = openController()
   deepStrictEqual((await service.listScopes({})).scopes, ['_system'])
   strictEqual((await service.createScope({ scope: '_system' })).status, CreateScopeStatus.SCOPE_EXISTS)
@@ -61,7 +61,7 @@ test('the system scope always exists and cannot be deleted', async () => {
   await rejects(service.deleteScopeRecursive({ scope: '_system' }), { code: 'permission-denied' })
 })
 
-test('an empty scope is deleted with its tables', async () => {
+test('scopes: an empty scope is deleted with its tables', async () => {
   const { service, fake } = openController()
   const remove = async (): Promise<number> => (await service.deleteScope({ scope: 'shop' })).status
   strictEqual(await remove(), DeleteScopeStatus.SCOPE_NOT_FOUND)
@@ -78,14 +78,14 @@ test('an empty scope is deleted with its tables', async () => {
   deepStrictEqual((await service.listScopes({})).scopes, ['_system'])
 })
 
-test('a scope that contains only a group is not empty', async () => {
+test('scopes: a scope that contains only a group is not empty', async () => {
   const { service } = openController()
   await service.createScope({ scope: 'shop' })
   await service.createReaderGroup(groupConfig('shop/billing', ['other/orders']))
   strictEqual((await service.deleteScope({ scope: 'shop' })).status, DeleteScopeStatus.SCOPE_NOT_EMPTY)
 })
 
-test('a scope that contains only a half-deleted stream is empty', async () => {
+test('scopes: a scope that contains only a half-deleted stream is empty', async () => {
   const { service, fake } = openController()
   await service.createScope({ scope: 'shop' })
   await service.createStream(streamConfig('shop/orders'))
@@ -103,7 +103,7 @@ test('a scope that contains only a half-deleted stream is empty', async () => {
   strictEqual(fake.segments.size, 0)
 })
 
-test('recursive deletion includes open streams and the subscriptions of groups', async () => {
+test('scopes: recursive deletion includes open streams and the subscriptions of groups', async () => {
   const { service, fake } = openController()
   for (const scope of ['shop', 'other']) await service.createScope({ scope })
   await service.createStream(streamConfig('other/kept'))
@@ -124,7 +124,7 @@ test('recursive deletion includes open streams and the subscriptions of groups',
   deepStrictEqual(await pages(streamPage(service)), [])
 })
 
-test('nothing can be created in a scope during its recursive deletion, and nothing remains', async () => {
+test('scopes: nothing can be created in a scope during its recursive deletion, and nothing remains', async () => {
   const { service, fake } = openController()
   await service.createScope({ scope: 'shop' })
   for (let i = 0; i < 5; i++) await service.createStream(streamConfig(`shop/s${i}`))
@@ -142,7 +142,7 @@ test('nothing can be created in a scope during its recursive deletion, and nothi
   strictEqual(fake.segments.size, 0)
 })
 
-test('pravega.md 39: listings of a missing scope say so in their status', async () => {
+test('scopes: listings of a missing scope say so in their status (pravega.md 39)', async () => {
   const { service } = openController()
   const scope = { scope: 'none' }
   const missing = ListInScopeStatus.SCOPE_NOT_FOUND
@@ -151,7 +151,7 @@ test('pravega.md 39: listings of a missing scope say so in their status', async 
   strictEqual((await service.listKeyValueTablesInScope({ scope })).status, missing)
 })
 
-test('a scope has no key-value tables yet', async () => {
+test('scopes: a scope has no key-value tables yet', async () => {
   const { service } = openController()
   await service.createScope({ scope: 'shop' })
   deepStrictEqual(await service.listKeyValueTablesInScope({ scope: { scope: 'shop' } }), {
@@ -161,7 +161,7 @@ test('a scope has no key-value tables yet', async () => {
   })
 })
 
-test('pravega.md 40: pages are sorted, end with an empty one, and contain each stream once while others come and go', async () => {
+test('scopes: pages are sorted, end with an empty one, and list each stream once despite concurrent changes (pravega.md 40)', async () => {
   const { service, fake } = openController()
   fake.pageEntries = 300
   await service.createScope({ scope: 'shop' })
@@ -190,7 +190,7 @@ test('pravega.md 40: pages are sorted, end with an empty one, and contain each s
   for (const name of names) ok(stayed.has(name) || name === 's1' || name === 's2', name)
 })
 
-test('streams are listed by their current tags', async () => {
+test('scopes: streams are listed by their current tags', async () => {
   const { service } = openController()
   await service.createScope({ scope: 'shop' })
   const create = (name: string, tag: string[]): Promise<unknown> =>
@@ -205,7 +205,7 @@ test('streams are listed by their current tags', async () => {
   deepStrictEqual(await pages(streamPage(service, 'none')), [])
 })
 
-test('a listing is correct after a write that took effect although it failed', async () => {
+test('scopes: a listing is correct after a write that took effect although it failed', async () => {
   const fake = new FakeSegments()
   let isFailing = false
   const connection = fake.connect(({ name, segment }) =>
@@ -225,7 +225,7 @@ test('a listing is correct after a write that took effect although it failed', a
   deepStrictEqual((await service.listScopes({})).scopes, ['_system', 'other', 'shop'])
 })
 
-test('scopes are listed page by page', async () => {
+test('scopes: scopes are listed page by page', async () => {
   const { service, fake } = openController()
   fake.pageEntries = 300
   const names = Array.from({ length: 1001 }, (_, i) => `scope${i}`)
@@ -241,7 +241,7 @@ test('scopes are listed page by page', async () => {
   deepStrictEqual(listed.flat(), ['_system', ...names].toSorted())
 })
 
-test('a controller that is interrupted leaves the rest of a scope to the next one, and serves other calls', async () => {
+test('scopes: an interrupted controller leaves a scope deletion to the next one and serves other calls', async () => {
   const fake = new FakeSegments()
   const first = openController(
     fake,
@@ -257,7 +257,7 @@ test('a controller that is interrupted leaves the rest of a scope to the next on
   strictEqual(fake.segments.size, 0)
 })
 
-test('a scope that fails at a start does not keep the interrupted deletion in another from being finished', async () => {
+test('scopes: a scope that fails at startup does not block resuming the deletion of another', async () => {
   const fake = new FakeSegments()
   const failing = (
     isMeant: (call: { name: string; segment: string }) => boolean,

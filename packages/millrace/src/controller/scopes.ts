@@ -18,12 +18,14 @@ import { Workflow } from './records/workflow.ts'
 export type ScopeState =
   | { readonly kind: 'creating' }
   | { readonly kind: 'active' }
-  /** With `withAll`, the content is deleted too; otherwise a scope that is not empty becomes active again. */
+  /** With `withAll` the deletion is recursive. Otherwise a non-empty scope returns to `active`. */
   | { readonly kind: 'deleting'; readonly withAll: boolean }
 
 export interface ScopeRecord {
   readonly state: ScopeState
-  /** Random part of the table name. It keeps late calls for a deleted scope away from a new one of the same name. */
+  /**
+   * Random part of the table name. Keeps delayed calls for a deleted scope from reaching a new one of the same name.
+   */
   readonly id: string
 }
 
@@ -31,8 +33,8 @@ export const SCOPE_CODEC: RecordCodec<ScopeRecord> = plainCodec('scope')
 
 export const SCOPES_TABLE = '_system/_tables/scopes'
 
-/** Each stream takes a dozen calls. A controller that closes waits for those that are under way. */
-const DELETED_AT_ONCE = 8
+/** Kept low, because deleting a stream takes a dozen calls and shutdown waits for those in flight. */
+const DELETE_CONCURRENCY = 8
 
 export class Scopes {
   readonly #segments: SegmentCalls
@@ -56,7 +58,7 @@ export class Scopes {
       transactions: Transactions
       /** Interrupts the deletion of scopes. */
       closing: AbortSignal
-      /** Deletes what is left of a scope after its streams and groups. */
+      /** Deletes the segments that remain in a scope after its streams and groups are gone. */
       deleteRest: (scope: string) => Promise<void>
     },
     groupsOf: (scopes: ScopeTables) => Groups,
@@ -75,12 +77,12 @@ export class Scopes {
       { records, queue },
       {
         hasWork: (record) => record.state.kind !== 'active',
-        carryOut: (key, record) => this.#carryOut(key.key, record),
+        execute: (key, record) => this.#execute(key.key, record),
         written: ({ key }, record) => {
           const isListed = record !== undefined && record.state.kind !== 'deleting'
-          this.#directory.note(SCOPES_TABLE, key, isListed ? [] : undefined)
+          this.#directory.update(SCOPES_TABLE, key, isListed ? [] : undefined)
         },
-        inDoubt: () => this.#directory.forget(SCOPES_TABLE),
+        invalidate: () => this.#directory.forget(SCOPES_TABLE),
       },
     )
   }
@@ -96,11 +98,11 @@ export class Scopes {
   }
 
   /**
-   * Finishes what was interrupted. Nobody may ask for it again: what is being deleted is in no listing, yet keeps its room, and half a group holds
-   * back retention.
+   * Resumes interrupted work. Clients may never trigger it: a half-deleted stream is not listed but still uses disk
+   * space, and a half-created or half-deleted group blocks retention.
    */
   async resume(): Promise<void> {
-    // The first use of a table gives its twin what that lacks.
+    // The first access to a replicated table resynchronizes its replicas.
     for await (const page of this.#records.list(SCOPES_TABLE, ''))
       for (const { key, record } of page)
         if (record.state.kind === 'active')
@@ -111,13 +113,13 @@ export class Scopes {
         await this.#attempt(members.finishAll(open, this.#closing))
   }
 
-  /** What fails in one scope stays for its next call, and does not keep the others waiting. */
+  /** A failure in one scope is left for that scope's next call and does not block the others. */
   async #attempt(work: Promise<unknown>): Promise<void> {
     await work.catch(() => undefined)
     this.#closing.throwIfAborted()
   }
 
-  /** Undefined if there is no such scope, or it is being deleted with its content. */
+  /** Undefined if the scope does not exist or is being deleted recursively. */
   async open(scope: string): Promise<ScopeTable | undefined> {
     const found = await this.#workflow.peek(keyOf(scope))
     if (found === undefined) return undefined
@@ -138,7 +140,7 @@ export class Scopes {
     return this.#directory.page(SCOPES_TABLE, { after })
   }
 
-  /** All scopes of users, in no order. */
+  /** All active scopes except the system scope, unordered. */
   async *everyScope(): AsyncGenerator<ScopeTable> {
     for await (const page of this.#records.list(SCOPES_TABLE, ''))
       for (const { key, record } of page)
@@ -170,7 +172,7 @@ export class Scopes {
         if (record === undefined)
           return { answer: interrupted?.state.kind === 'deleting' ? 'deleted' : 'missing' }
         const open = { scope, table: tableOf(scope, record.id) }
-        // Checked before the state changes, so that a scope in use never seems deleted.
+        // Check before changing the state, so that a scope in use never appears deleted.
         if (!withAll && !(await this.#isEmpty(open))) return { answer: 'not-empty' }
         return {
           next: { ...record, state: { kind: 'deleting', withAll } },
@@ -184,7 +186,7 @@ export class Scopes {
     return { state: { kind: 'creating' }, id: this.#random.bytes(8).toString('hex') }
   }
 
-  async #carryOut(scope: string, record: ScopeRecord): Promise<ScopeRecord | undefined> {
+  async #execute(scope: string, record: ScopeRecord): Promise<ScopeRecord | undefined> {
     const { state } = record
     const open = { scope, table: tableOf(scope, record.id) }
     switch (state.kind) {
@@ -194,7 +196,8 @@ export class Scopes {
         try {
           await this.#segments.createTable(open.table)
         } catch (error) {
-          if (isSegmentError(error, 'data-loss')) return this.#newScope() // Another name may lie in a container that is not damaged.
+          // A new id gives a new table name, which may hash to a healthy container.
+          if (isSegmentError(error, 'data-loss')) return this.#newScope()
           throw error
         }
         return { ...record, state: { kind: 'active' } }
@@ -224,19 +227,19 @@ export class Scopes {
   }
 
   /**
-   * Streams come first: a group cannot leave a stream of which a damaged table knows the subscribers. This may take minutes, so a controller
-   * that closes leaves the rest to the next one.
+   * Deletes streams before groups, because a group cannot unsubscribe from a stream whose subscriber table is corrupt.
+   * This can take minutes, so on shutdown the rest is left to the next controller.
    */
   async #deleteContent(open: ScopeTable): Promise<void> {
     const deleteAll = (streams: readonly string[]): Promise<void> => {
       this.#closing.throwIfAborted()
-      return inParallel(streams, DELETED_AT_ONCE, async (stream) => {
+      return inParallel(streams, DELETE_CONCURRENCY, async (stream) => {
         await this.#transactions.endStream(open, stream, { kind: 'delete', force: true })
       })
     }
     const some: string[] = []
     for await (const stream of this.#streams.everyName(open))
-      if (some.push(stream) === DELETED_AT_ONCE) await deleteAll(some.splice(0))
+      if (some.push(stream) === DELETE_CONCURRENCY) await deleteAll(some.splice(0))
     await deleteAll(some)
     for await (const group of this.#groups.list(open)) {
       this.#closing.throwIfAborted()
@@ -269,7 +272,7 @@ function tableOf(scope: string, id: string): string {
   return `_system/_tables/${scope}/members.${id}`
 }
 
-/** Whether all streams of a scope, or of the store, need the table. */
+/** Whether every stream of a scope, or of the store, depends on the table. Such tables are replicated. */
 export function isSharedTable(table: string): boolean {
   return [SCOPES_TABLE, TRANSACTIONS_TABLE].includes(table) || /\/members\.[0-9a-f]+$/.test(table)
 }

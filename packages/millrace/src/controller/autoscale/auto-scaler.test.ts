@@ -205,7 +205,7 @@ function newSegment(
 }
 
 function play(name: string, scenario: (scene: Scene) => Promise<void>): void {
-  test(name, async () => {
+  test(`auto-scaler: ${name}`, async () => {
     await simulate(name, (world) => scenario(new Scene(world)), { limitMs: 40 * DAY })
   })
 }
@@ -357,7 +357,7 @@ play('after a manual scale, decisions rely on the new segments within seconds', 
   deepStrictEqual(scene.reported('refused'), [])
 })
 
-play('a stream whose calls fail is retried after growing pauses, without delaying others', async (scene) => {
+play('a stream whose calls fail is retried with backoff, without delaying others', async (scene) => {
   const [bad, good] = [scene.stream('shop/bad'), scene.stream('shop/good')]
   scene.onCall = (call) => {
     if (call === 'describe shop/bad') throw new Error('out of reach')
@@ -375,7 +375,7 @@ play('a stream whose calls fail is retried after growing pauses, without delayin
   strictEqual(bad.segments.length, 2)
 })
 
-play('a refused scale is reported, and retried after growing pauses', async (scene) => {
+play('a refused scale is reported, and retried with backoff', async (scene) => {
   const orders = scene.stream('shop/orders')
   scene.onCall = (call) => {
     if (call === 'scale shop/orders') orders.isOpen = false
@@ -456,7 +456,7 @@ play('a hot key is left alone, and that is reported once', async (scene) => {
   ok(orders.segments.length <= 15, `${orders.segments.length} segments`)
   const reports = scene.reported('left-alone')
   strictEqual(reports.length, 1)
-  ok(reports[0]?.kind === 'left-alone' && /as the load of a single key does/.test(reports[0].detail))
+  ok(reports[0]?.kind === 'left-alone' && /suggests a single hot key/.test(reports[0].detail))
 })
 
 play('thousands of streams are checked with a limited number of concurrent calls', async (scene) => {
@@ -481,7 +481,7 @@ play(
     const crowd = Array.from({ length: 66_000 }, (_, i) => scene.stream(`other/s${i}`))
     const orders = scene.stream('shop/orders')
     scene.start()
-    // Their loads are forgotten to make room, but the streams stay watched for an hour.
+    // Their loads are evicted, but the streams stay watched for an hour.
     for (const some of [crowd.slice(0, 33_000), crowd.slice(33_000)]) {
       for (const { segments } of some)
         scene.loads.appended({ segment: segments[0]!.stored, eventCount: 1, length: 1 })
@@ -528,7 +528,7 @@ play(
   },
 )
 
-test('invalid settings are refused before any call is made', () => {
+test('auto-scaler: invalid settings are refused before any call is made', () => {
   const never = (): never => {
     throw new Error('Nothing is called')
   }

@@ -1,12 +1,11 @@
 /**
- * Splits and merges streams according to their load: polls the load that the segment store measures, decides (decide.ts),
- * and scales.
+ * Splits and merges segments by load: polls the segment store's measurements, decides (decide.ts), and scales.
  *
- * It polls every `pollMs` while there is traffic or one of its calls is under way. Otherwise it sleeps until the next
- * append, or until a stream can be merged. An idle process has no timer at all.
+ * It polls every `pollMs` while there is traffic or a call in flight. Otherwise it sleeps until the next append or
+ * until a stream can be merged. An idle process has no timer at all.
  *
- * At most one call per stream is under way, so a slow stream does not delay others. A stream whose call fails is retried
- * after growing pauses. Nothing is thrown: decisions and failures are reported as events.
+ * A stream has at most one call in flight, so a slow stream does not delay others. Failed calls are retried with
+ * backoff. Decisions and failures are reported as events, never thrown.
  */
 import type { Clock, Timer } from '../../base/host.ts'
 import { FairShare } from '../../base/fair-share.ts'
@@ -59,27 +58,27 @@ export interface AutoScalerParts {
   readonly onEvent?: (event: AutoScaleEvent) => void
 }
 
-/** When a description is read again. If it is outdated before that, the scale that relies on it is refused. */
+/** Cache lifetime of a description. If it goes stale earlier, a scale based on it is refused. */
 const DESCRIBED_MS_MAX = 15_000
-/** When the description of a stream that does not scale automatically is read again. */
+/** The same for a stream that does not auto-scale. */
 const FIXED_MS_MAX = 30_000
 
-/** What is checked in one turn of the event loop: each stream counts as its segments and some more, so there are 500 at most. */
-const SEGMENTS_PER_TURN = 5000
+/** Work per loop iteration. A stream counts as its segments plus a fixed cost, so at most 500 are checked. */
+const SEGMENTS_PER_ITERATION = 5000
 const SEGMENTS_PER_STREAM = 10
-/** A check goes through all segments, also the quiet ones. So streams with many more than auto-scaling would make are checked less often. */
+/** A check visits every segment, including idle ones, so very wide streams are checked less often. */
 const PAUSE_MS_PER_SEGMENT = 0.5
 
 /** After this time without traffic, the average rates over 2 s are down to zero. */
 const TRAFFIC_MS = 15_000
 
-/** Polling interval without traffic: the store forgets old loads when it is asked for them. */
+/** Polling interval without traffic. The store drops expired loads only when it is polled. */
 const FORGETTING_MS = 60_000
 
 /** How long the load history of a stream without traffic is kept. */
 const IDLE_MS_MAX = 3_600_000
 
-/** Streams watched at a time, including those that do not scale but have traffic. One scope gets a share of them. */
+/** Limit on watched streams, including fixed ones with traffic. Each scope gets a fair share. */
 const STREAMS_MAX = 64_000
 
 /** Remembered streams without traffic that are watched at a time. Others follow when these have been merged. */
@@ -114,8 +113,8 @@ export class AutoScaler {
   readonly #clock: Clock
   readonly #settings: AutoScaleSettings
   readonly #watched = new Map<string, WatchedStream>()
-  /** By scope. */
-  readonly #places = new FairShare<string>(STREAMS_MAX)
+  /** Watch slots, by scope. */
+  readonly #slots = new FairShare<string>(STREAMS_MAX)
   /** Starts when fewer than `CALL_CONCURRENCY` calls are running. */
   readonly #waiting = new Set<() => Promise<void>>()
   readonly #running = new Set<Promise<void>>()
@@ -177,7 +176,7 @@ export class AutoScaler {
     if (this.#isClosed) return
     const { nowMs, loads } = at
     let end = at.from
-    for (let left = SEGMENTS_PER_TURN; left > 0 && end < all.length; end++) {
+    for (let left = SEGMENTS_PER_ITERATION; left > 0 && end < all.length; end++) {
       const watched = all[end]!
       left -= SEGMENTS_PER_STREAM + (watched.history?.segments.length ?? 0)
       if (isIdle(watched, nowMs)) this.#forget(watched)
@@ -222,7 +221,7 @@ export class AutoScaler {
     const key = scopedName(name.scope, name.stream)
     const known = this.#watched.get(key)
     if (known !== undefined) return known
-    if (!this.#places.mayTakeMore(name.scope)) return undefined
+    if (!this.#slots.mayTakeMore(name.scope)) return undefined
     const watched: WatchedStream = {
       name,
       loads: new Map(),
@@ -237,12 +236,12 @@ export class AutoScaler {
       nextCheckMs: undefined,
     }
     this.#watched.set(key, watched)
-    this.#places.take(name.scope, 1)
+    this.#slots.take(name.scope, 1)
     return watched
   }
 
   #forget({ name: { scope, stream } }: WatchedStream): void {
-    if (this.#watched.delete(scopedName(scope, stream))) this.#places.take(scope, -1)
+    if (this.#watched.delete(scopedName(scope, stream))) this.#slots.take(scope, -1)
   }
 
   // A single stream.
@@ -252,13 +251,13 @@ export class AutoScaler {
     if (!isFresh(watched, nowMs, this.#settings)) {
       this.#run(watched, async () => {
         await this.#describe(watched)
-        await this.#carryOut(watched, this.#decide(watched))
+        await this.#execute(watched, this.#decide(watched))
       })
       return
     }
     const scale = this.#decide(watched)
     if (scale !== undefined || isToBeRemembered(watched))
-      this.#run(watched, () => this.#carryOut(watched, scale))
+      this.#run(watched, () => this.#execute(watched, scale))
   }
 
   async #describe(watched: WatchedStream): Promise<void> {
@@ -292,9 +291,9 @@ export class AutoScaler {
     return decision.scale
   }
 
-  async #carryOut(watched: WatchedStream, scale: PlannedScale | undefined): Promise<void> {
+  async #execute(watched: WatchedStream, scale: PlannedScale | undefined): Promise<void> {
     const { name } = watched
-    // Before the split: otherwise a crash right after it would leave a stream that is never merged.
+    // Remember it before the split. Otherwise a crash right after it would leave a stream that is never merged.
     if (!watched.isRemembered && (scale?.kind === 'split' || isToBeRemembered(watched))) {
       await this.#parts.remembered.add(name)
       watched.isRemembered = true

@@ -55,7 +55,7 @@ function assertNoFlapping(scales: readonly ScaleEvent[]): void {
     }
 }
 
-test('streams of any size follow the load of a day with few scales, and without flapping', () => {
+test('auto-scaling over a day: streams of any size follow the load of a day with few scales, and without flapping', () => {
   for (const segments of [0.4, 2, 5, 12]) {
     const stream = day(noisy(diurnal(segments * TARGET), `diurnal ${segments}`))
     assertNoFlapping(stream.scales)
@@ -66,21 +66,21 @@ test('streams of any size follow the load of a day with few scales, and without 
   }
 })
 
-test('steady load near the target, or near half of it, causes no scales', () => {
+test('auto-scaling over a day: steady load near the target, or near half of it, causes no scales', () => {
   const near = day(noisy(() => 0.95 * TARGET, 'near'))
   ok(near.scales.length <= 1, `${near.scales.length} scales`)
   const half = day(noisy(() => 0.5 * TARGET, 'half'))
   deepStrictEqual(half.scales, [])
 })
 
-test('neither a spike every ten minutes nor a rare single event causes a scale', () => {
+test('auto-scaling over a day: neither a spike every ten minutes nor a rare single event causes a scale', () => {
   const spikes = day((second) => (second % 600 < 2 ? 60 * TARGET : 1000))
   deepStrictEqual(spikes.scales, [])
   const trickle = day((second) => (second % 600 === 0 ? 1 : 0))
   deepStrictEqual(trickle.scales, [])
 })
 
-test('a hot key causes only a few scales, and the segments beside it are merged', () => {
+test('auto-scaling over a day: a hot key causes only a few scales, and the segments beside it are merged', () => {
   const stream = day(
     noisy(() => 3 * TARGET, 'hot key'),
     { spread: (rate) => withHotKey(rate, 0.3, 0.95) },
@@ -90,7 +90,7 @@ test('a hot key causes only a few scales, and the segments beside it are merged'
   strictEqual(stream.count, 3)
 })
 
-test('load that comes and goes every quarter of an hour is no longer followed after some hours', () => {
+test('auto-scaling over a day: stops following load that returns every 15 minutes after a few hours', () => {
   const stream = day((second) => (second % 900 < 450 ? 4 * TARGET : 0))
   // Twelve scales in the first hours, then a split and a merge every few hours. Without caution it would be 192.
   ok(stream.scales.length <= 24, `${stream.scales.length} scales`)

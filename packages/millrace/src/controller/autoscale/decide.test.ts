@@ -35,7 +35,7 @@ function splitEvenly(count: number): LoadModelOptions {
 
 // Splitting.
 
-test('load above the target causes a split within 5 to 10 s; the higher the load, the sooner', () => {
+test('scaling decision: load above the target causes a split within 5 to 10 s; the higher the load, the sooner', () => {
   const cases: [targets: number, afterSeconds: number, into: number][] = [
     [1.1, 9, 2],
     [1.2, 8, 2],
@@ -54,12 +54,12 @@ test('load above the target causes a split within 5 to 10 s; the higher the load
   }
 })
 
-test('load at the target or below causes no split', () => {
+test('scaling decision: load at the target or below causes no split', () => {
   for (const targets of [0.5, 0.95, 1])
     deepStrictEqual(model().run(10 * MINUTE, even(targets * TARGET)).scales, [])
 })
 
-test('bursts of one or two seconds cause no split, however large they are', () => {
+test('scaling decision: bursts of one or two seconds cause no split, however large they are', () => {
   for (const seconds of [1, 2])
     for (const targets of [2, 10, 1000])
       for (const background of [0, 0.5]) {
@@ -74,7 +74,7 @@ test('bursts of one or two seconds cause no split, however large they are', () =
       }
 })
 
-test('a single burst on an idle stream causes no split', () => {
+test('scaling decision: a single burst on an idle stream causes no split', () => {
   for (const seconds of [1, 2])
     for (const targets of [2, 30, 1000]) {
       const stream = model()
@@ -85,7 +85,7 @@ test('a single burst on an idle stream causes no split', () => {
     }
 })
 
-test('load that comes in batches is split according to its average', () => {
+test('scaling decision: load that comes in batches is split according to its average', () => {
   for (const everySeconds of [2, 5, 10]) {
     const batches = (range: KeyRange, second: number): number =>
       second % everySeconds === 0 ? everySeconds * even(3 * TARGET)(range) : 0
@@ -95,7 +95,7 @@ test('load that comes in batches is split according to its average', () => {
   }
 })
 
-test('the scale factor limits the parts of a split, but two are always possible', () => {
+test('scaling decision: the scale factor limits the parts of a split, but two are always possible', () => {
   for (const [scaleFactor, into] of [
     [0, 2],
     [1, 2],
@@ -108,7 +108,7 @@ test('the scale factor limits the parts of a split, but two are always possible'
   }
 })
 
-test('one scale splits all hot segments of a stream, and leaves the cold ones alone', () => {
+test('scaling decision: one scale splits all hot segments of a stream, and leaves the cold ones alone', () => {
   const loadOf: LoadOf = (range) => (range.low >= 0.5 ? 2 * TARGET : 100)
   const stream = model(splitEvenly(4)).run(7, loadOf)
   strictEqual(stream.scales.length, 1)
@@ -122,7 +122,7 @@ test('one scale splits all hot segments of a stream, and leaves the cold ones al
   ])
 })
 
-test('a policy in kilobytes counts 1024 bytes each, and ignores the number of events', () => {
+test('scaling decision: a policy in kilobytes counts 1024 bytes each, and ignores the number of events', () => {
   const policy = byEvents(1000, { scaleType: ScaleType.BY_RATE_IN_KBYTES_PER_SEC })
   const bytesPerSecond = 1500 * 1024
   const few = model({ policy, eventBytes: bytesPerSecond }).run(8, even(1))
@@ -132,25 +132,25 @@ test('a policy in kilobytes counts 1024 bytes each, and ignores the number of ev
   strictEqual(many.count, 1)
 })
 
-test('with a target of a few events per second, a split takes longer, to rule out chance', () => {
+test('scaling decision: with a target of a few events per second, a split takes longer to rule out noise', () => {
   const policy = byEvents(1)
   ok(model({ policy }).run(9, even(3)).scales.length === 0)
   strictEqual(model({ policy }).run(12, even(3)).count, 2)
 })
 
-test('a stream never has more segments than the cap, and that is reported once', () => {
+test('scaling decision: a stream never has more segments than the cap, and that is reported once', () => {
   const policy = byEvents(TARGET, { scaleFactor: 4 })
   const stream = model({ policy, settings: { segmentsMax: 10 } }).run(5 * MINUTE, even(100 * TARGET))
   strictEqual(stream.count, 10)
   strictEqual(stream.notes.length, 1)
   ok(
-    /^[\d,]+ events\/s for \d+ s, target 5,000: not split .* may have 10 segments$/.test(
+    /^[\d,]+ events\/s for \d+ s, target 5,000: split capped by the limit of 10 segments per stream$/.test(
       stream.notes[0]!.note,
     ),
   )
 })
 
-test('a split states its reason', () => {
+test('scaling decision: a split states its reason', () => {
   const one = model({ policy: byEvents(TARGET, { scaleFactor: 4 }) }).run(5, even(15_000))
   strictEqual(one.scales[0]?.detail, '13,769 events/s for 5 s, target 5,000: split in 3')
   const two = model(splitEvenly(2)).run(6, even(20_000))
@@ -162,7 +162,7 @@ test('a split states its reason', () => {
 
 // Merging.
 
-test('when load ends, one scale merges all segments within 60 s', () => {
+test('scaling decision: when load ends, one scale merges all segments within 60 s', () => {
   for (const segments of [2, 16, 200]) {
     const stream = model(splitEvenly(segments)).run(2 * MINUTE, even(segments * 0.9 * TARGET))
     deepStrictEqual(stream.scales, [])
@@ -172,7 +172,7 @@ test('when load ends, one scale merges all segments within 60 s', () => {
   }
 })
 
-test('a merge states its reason', () => {
+test('scaling decision: a merge states its reason', () => {
   const stream = model(splitEvenly(4)).run(MINUTE, even(1000))
   strictEqual(
     stream.scales[0]?.detail,
@@ -180,7 +180,7 @@ test('a merge states its reason', () => {
   )
 })
 
-test('neighbours are merged as long as their load adds up to at most half the target', () => {
+test('scaling decision: neighbours are merged as long as their load adds up to at most half the target', () => {
   const load = 10 * 0.2 * TARGET
   const stream = model(splitEvenly(10)).run(2 * MINUTE, even(load))
   strictEqual(stream.count, 5)
@@ -190,7 +190,7 @@ test('neighbours are merged as long as their load adds up to at most half the ta
   strictEqual(stream.scales.length, 1)
 })
 
-test('cold segments on both sides of a busy one are not merged with each other', () => {
+test('scaling decision: cold segments on both sides of a busy one are not merged with each other', () => {
   const loadOf: LoadOf = ({ low, high }) => (low <= 0.4 && 0.4 < high ? 0.8 * TARGET : 0)
   const stream = model(splitEvenly(5)).run(5 * MINUTE, loadOf)
   deepStrictEqual(stream.ranges, [
@@ -200,7 +200,7 @@ test('cold segments on both sides of a busy one are not merged with each other',
   ])
 })
 
-test('a merge leaves the minimum number of segments, with even ranges', () => {
+test('scaling decision: a merge leaves the minimum number of segments, with even ranges', () => {
   for (const [minNumSegments, ranges] of [
     [2, [0.5]],
     [3, [0.375, 0.625]],
@@ -215,7 +215,7 @@ test('a merge leaves the minimum number of segments, with even ranges', () => {
   }
 })
 
-test('segments are not merged for ten minutes after they were split', () => {
+test('scaling decision: segments are not merged for ten minutes after they were split', () => {
   const stream = model().run(20, even(2 * TARGET))
   strictEqual(stream.count, 2)
   const splitAtMs = stream.scales[0]!.atMs
@@ -225,7 +225,7 @@ test('segments are not merged for ten minutes after they were split', () => {
   ok(mergedAfterMs >= 600_000 && mergedAfterMs < 620_000, `${mergedAfterMs} ms`)
 })
 
-test('other segments of the stream are merged during that time', () => {
+test('scaling decision: other segments of the stream are merged during that time', () => {
   const loadOf: LoadOf = ({ low }) => (low >= 0.5 ? TARGET : 0)
   const stream = model(splitEvenly(8)).run(10, (range: KeyRange) =>
     range.low < 0.125 ? 2 * TARGET : loadOf(range),
@@ -238,7 +238,7 @@ test('other segments of the stream are merged during that time', () => {
   )
 })
 
-test('after a restart, merges wait for the hold-off and for enough measurements', () => {
+test('scaling decision: after a restart, merges wait for the hold-off and for enough measurements', () => {
   const stream = model().run(20, even(2 * TARGET))
   stream.restart()
   stream.run(5 * MINUTE, even(0))
@@ -251,7 +251,7 @@ test('after a restart, merges wait for the hold-off and for enough measurements'
   deepStrictEqual(busy.scales, [])
 })
 
-test('load that comes and goes makes the stream cautious, so that it is scaled less often', () => {
+test('scaling decision: intermittent load delays merges, so the stream scales less often', () => {
   const stream = model()
   const perHour: number[] = []
   for (let hour = 0; hour < 12; hour++) {
@@ -274,7 +274,7 @@ test('load that comes and goes makes the stream cautious, so that it is scaled l
 
 // Single keys.
 
-test('a hot key is left alone after three splits in two, and split again after 1, 2 and 4 hours', () => {
+test('scaling decision: a hot key is left alone after three splits in two, and split again after 1, 2 and 4 hours', () => {
   const stream = model().run(8 * HOUR, withHotKey(3 * TARGET, 0.3, 0.95))
   const splits = stream.scales
     .filter(({ kind }) => kind === 'split')
@@ -283,19 +283,19 @@ test('a hot key is left alone after three splits in two, and split again after 1
   strictEqual(stream.notes.length, 4)
   strictEqual(
     stream.notes[0]?.note,
-    '13,166 events/s on keys 0.25 to 0.375 stayed together in every split, as the load of a single key does: left alone for 60 min',
+    '13,166 events/s on keys 0.25 to 0.375 stayed together in every split, which suggests a single hot key: not split for 60 min',
   )
   // The cold segments beside it are merged.
   strictEqual(stream.count, 3)
 })
 
-test('a hot key is left alone after a single split into many segments', () => {
+test('scaling decision: a hot key is left alone after a single split into many segments', () => {
   const stream = model({ policy: byEvents(TARGET, { scaleFactor: 16 }) })
   stream.run(30 * MINUTE, withHotKey(10 * TARGET, 0.3, 0.95))
   deepStrictEqual(story(stream.scales), ['5 s: split to 10', '615 s: merge to 3'])
 })
 
-test('two hot keys are separated, and then both left alone', () => {
+test('scaling decision: two hot keys are separated, and then both left alone', () => {
   const loadOf = twoKeys(0.3, 0.6)
   const stream = model().run(5 * MINUTE, loadOf)
   strictEqual(stream.ranges.filter((range) => loadOf(range) > 0).length, 2)
@@ -303,7 +303,7 @@ test('two hot keys are separated, and then both left alone', () => {
   ok(stream.count <= 8, `${stream.count} segments`)
 })
 
-test('two hot keys that stay together in three splits are taken for one, until another split an hour later', () => {
+test('scaling decision: two hot keys that stay together in three splits count as one until the retry an hour later', () => {
   const loadOf = twoKeys(0.3, 0.35)
   const stream = model().run(HOUR, loadOf)
   strictEqual(stream.ranges.filter((range) => loadOf(range) > 0).length, 1)
@@ -318,7 +318,7 @@ function twoKeys(one: number, other: number): LoadOf {
   return (range) => withHotKey(2 * TARGET, one, 1)(range) + withHotKey(2 * TARGET, other, 1)(range)
 }
 
-test('skewed load is split where most of it is', () => {
+test('scaling decision: skewed load is split where most of it is', () => {
   // A tenth of the keys gets four fifths of the load.
   const loadOf: LoadOf = ({ low, high }) => {
     const inside = Math.max(0, Math.min(high, 0.6) - Math.max(low, 0.5))
@@ -330,18 +330,18 @@ test('skewed load is split where most of it is', () => {
   deepStrictEqual(stream.notes, [])
 })
 
-test('ranges are not split below their minimum width, however concentrated the load is', () => {
+test('scaling decision: ranges are not split below their minimum width, however concentrated the load is', () => {
   // In every range that starts at 0, the lower half has seven eighths of the load: each split divides it enough to seem useful.
   const loadOf: LoadOf = ({ low, high }) => 100 * TARGET * (high ** 0.2 - low ** 0.2)
   const stream = model({ policy: byEvents(TARGET, { scaleFactor: 100 }) }).run(5 * MINUTE, loadOf)
-  const reason = 'lie too close together to be split: left alone for 60 min'
+  const reason = 'are in a key range that is too narrow: not split for 60 min'
   ok(stream.notes.some(({ note }) => note.endsWith(reason)))
   ok(stream.ranges.every(({ low, high }) => high - low > 0.99e-6))
 })
 
 // Other policies.
 
-test('a changed policy takes effect within seconds, and a new unit starts a new history', () => {
+test('scaling decision: a changed policy takes effect within seconds, and a new unit starts a new history', () => {
   const stream = model().run(MINUTE, even(0.9 * TARGET))
   stream.policy = byEvents(TARGET / 2)
   stream.run(12, even(0.9 * TARGET))
@@ -353,7 +353,7 @@ test('a changed policy takes effect within seconds, and a new unit starts a new 
   strictEqual(stream.count, 4)
 })
 
-test('under random load and scales, segments cover each key exactly once and stay within all bounds', () => {
+test('scaling decision: under random load and scales, segments cover each key exactly once and stay within all bounds', () => {
   for (let seed = 0; seed < 60; seed++) {
     const random = new SimRandom(`decide ${seed}`)
     const minNumSegments = 1 + random.integer(4)
@@ -391,13 +391,15 @@ test('under random load and scales, segments cover each key exactly once and sta
 /** Scales the stream manually, to ranges of random widths. */
 function scaleManually(stream: LoadModel, random: SimRandom, segmentsMax: number): void {
   const count = stream.policy.minNumSegments + random.integer(segmentsMax - stream.policy.minNumSegments)
-  const borders = [...new Set(Array.from({ length: count - 1 }, () => random.ratio()))].filter((at) => at > 0)
-  const lows = [0, ...borders.toSorted((a, b) => a - b)]
+  const boundaries = [...new Set(Array.from({ length: count - 1 }, () => random.ratio()))].filter(
+    (at) => at > 0,
+  )
+  const lows = [0, ...boundaries.toSorted((a, b) => a - b)]
   const into = lows.map((low, i) => ({ low, high: lows[i + 1] ?? 1 }))
   stream.apply({ kind: 'split', seal: stream.sample().segments.map(({ id }) => id), into })
 }
 
-test('a decision about thousands of hot parts of one segment goes through them a few times only', () => {
+test('scaling decision: deciding on thousands of hot parts of one segment takes only a few passes', () => {
   const settings = autoScaleSettings({})
   const rates = { over2s: 2 * TARGET, over10s: 2 * TARGET, over60s: 2 * TARGET }
   const sampleOf = (nowMs: number, count: number): Sample => {

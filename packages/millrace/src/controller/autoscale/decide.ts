@@ -1,18 +1,16 @@
 /**
- * Decides whether a stream is scaled, and how. Pure functions of the stream's recent load (load-history.ts).
+ * Decides whether and how to scale a stream. Pure functions of its recent load (load-history.ts).
  *
- * **Split.** A segment that has been over its target for `sustainMs` is split into as many parts as its rate contains
- * targets: at least 2, and at most the scale factor of the policy. Other segments that are nearly due are split in the same
- * scale.
+ * **Split.** A segment that has been over its target for `sustainMs` is split into rate / target parts: at least 2, and
+ * at most the policy's scale factor. Other segments that are nearly due are split in the same scale.
  *
  * **Merge.** Neighbours whose peaks add up to at most half the target become one segment. When load ends, more of them
- * qualify every second, so the merge waits for a third of `coldMs` and then takes all of them in one scale. It leaves at
- * least the minimum of the policy, with ranges as even as possible.
+ * qualify every second, so the merge waits for a third of `coldMs` and then takes them all in one scale. It leaves at
+ * least the policy's minimum, with ranges as even as possible.
  *
- * **No flapping.** Merged segments must double their load before they are hot, and split ones halve it before they are cold.
- * Parts of a split are not merged for `holdOffMs`. If merged segments soon have to be split again, the merge was a mistake,
- * as with load that returns every quarter of an hour: that doubles the stream's caution, which delays the next merge, and
- * fades within hours.
+ * **Hysteresis.** A merged segment must double its load to become hot, and a split one halve it to become cold. The
+ * parts of a split are not merged for `holdOffMs`. If merged segments soon need splitting again, as with load that
+ * returns every 15 minutes, the stream's `caution` doubles. That delays the next merge, and decays within hours.
  */
 import { assert } from '../../base/assert.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
@@ -44,13 +42,13 @@ const NEARLY_DUE = 0.75
 /** How long load that comes in batches must keep the average over 60 s above the target. */
 const MINUTE_HOT_MS = 60_000
 
-/** Events that a hot segment must have had at least: with fewer, the rate may be high by chance. */
+/** Minimum number of events for a hot segment. With fewer, a high rate may be noise. */
 const EVENTS_MIN = 30
 
-/** Share of the target that merged segments may have together. */
+/** Maximum combined load of segments to merge, as a fraction of the target. */
 const COLD = 0.5
 
-/** Narrowest key range of a segment. Pravega's clients compute borders to about twelve digits only. */
+/** Narrowest key range of a segment. Pravega's clients compute boundaries to only about twelve digits. */
 const RANGE_MIN = 1e-6
 
 const CAUTION_MAX = 32
@@ -79,7 +77,7 @@ export function nextCheckMs(
     return history.mergeableSinceMs + mergeDelayMs(history, settings)
   let earliestMs = Infinity
   for (let i = 1; i < segments.length; i++) {
-    const pairMs = Math.max(mayMergeAtMs(segments[i - 1]!, settings), mayMergeAtMs(segments[i]!, settings))
+    const pairMs = Math.max(mergeableAtMs(segments[i - 1]!, settings), mergeableAtMs(segments[i]!, settings))
     earliestMs = Math.min(earliestMs, pairMs)
   }
   return Math.max(earliestMs, sample.nowMs + settings.pollMs)
@@ -108,9 +106,9 @@ function decideSplit(history: LoadHistory, sample: Sample, settings: AutoScaleSe
   const notes: string[] = []
   const changed = new Map<SegmentHistory, SegmentHistory>()
   const splits: (Candidate & { readonly pieces: number })[] = []
-  let room = settings.segmentsMax - segments.length
-  // Reported again only after there was room in between.
-  let isCapped = history.isCapped && room === 0
+  let headroom = settings.segmentsMax - segments.length
+  // Report the cap again only if the stream has been below it in between.
+  let isCapped = history.isCapped && headroom === 0
   for (const candidate of candidates) {
     const { segment, evidence } = candidate
     const piecesMax = piecesMaxOf(segment)
@@ -122,10 +120,10 @@ function decideSplit(history: LoadHistory, sample: Sample, settings: AutoScaleSe
       continue
     }
     const wanted = Math.min(piecesFor(candidate, sample), piecesMax)
-    const pieces = Math.min(wanted, room + 1)
+    const pieces = Math.min(wanted, headroom + 1)
     if (pieces < wanted) isCapped = true
     if (pieces < 2) continue
-    room -= pieces - 1
+    headroom -= pieces - 1
     changed.set(segment, { ...segment, evidence })
     splits.push({ ...candidate, pieces })
   }
@@ -162,7 +160,7 @@ function fastSplitProgress(
   { sustainMs, pollMs }: AutoScaleSettings,
 ): number {
   if (cappedRate <= policy.targetRate) return 0
-  // A few events per second may be chance; a few large ones are a load if the policy counts kilobytes.
+  // A few events per second may be noise, but a few large ones are real load if the policy counts kilobytes.
   const isByEvents = policy.scaleType === ScaleType.BY_RATE_IN_EVENTS_PER_SEC
   const certainty = isByEvents ? ((hotMs / 1000) * eventRate) / EVENTS_MIN : 1
   // Rounds to the nearest poll, since a timer may fire slightly early.
@@ -222,7 +220,7 @@ function mergeDelayMs(history: LoadHistory, { coldMs, holdOffMs }: AutoScaleSett
   return coldMs / 3 + (cautionAt(history, history.atMs, holdOffMs) - 1) * coldMs
 }
 
-function mayMergeAtMs(segment: SegmentHistory, { coldMs }: AutoScaleSettings): number {
+function mergeableAtMs(segment: SegmentHistory, { coldMs }: AutoScaleSettings): number {
   return Math.max(segment.noMergeBeforeMs, segment.sinceMs + coldMs)
 }
 
@@ -233,20 +231,20 @@ function coldGroups(
   settings: AutoScaleSettings,
 ): readonly (readonly SegmentHistory[])[] {
   const coldMax = COLD * sample.policy.targetRate
-  let spare = history.segments.length - segmentsMinOf(sample)
-  if (spare <= 0) return []
+  let surplus = history.segments.length - segmentsMinOf(sample)
+  if (surplus <= 0) return []
   const groups: (readonly SegmentHistory[])[] = []
   let run: SegmentHistory[] = []
   let sum = 0
   const close = (): void => {
-    const parts = evenParts(run, Math.max(1, run.length - spare))
-    spare -= run.length - parts.length
+    const parts = evenParts(run, Math.max(1, run.length - surplus))
+    surplus -= run.length - parts.length
     for (const part of parts) if (part.length > 1) groups.push(part)
     run = []
     sum = 0
   }
   for (const segment of history.segments) {
-    const isReady = mayMergeAtMs(segment, settings) <= sample.nowMs
+    const isReady = mergeableAtMs(segment, settings) <= sample.nowMs
     const peak = peakOf(segment)
     if (!isReady || sum + peak > coldMax) close()
     if (!isReady || peak > coldMax) continue
@@ -257,7 +255,7 @@ function coldGroups(
   return groups
 }
 
-/** Cuts the run into `count` parts that are as equally wide as the borders of its segments allow. */
+/** Divides the run into `count` parts that are as equal in width as the segment boundaries allow. */
 function evenParts(run: readonly SegmentHistory[], count: number): readonly (readonly SegmentHistory[])[] {
   const [first, last] = [run[0], run.at(-1)]
   if (first === undefined || last === undefined) return []
@@ -331,13 +329,13 @@ function whyLeftAlone(candidate: Candidate, sample: Sample, restMs: number): str
   const { segment, evidence } = candidate
   const load = `${formatRate(candidate.rate, sample.policy.scaleType)} on keys ${segment.low} to ${segment.high}`
   const why = isSingleKey(evidence)
-    ? 'stayed together in every split, as the load of a single key does'
-    : 'lie too close together to be split'
-  return `${load} ${why}: left alone for ${formatDuration(restMs)}`
+    ? 'stayed together in every split, which suggests a single hot key'
+    : 'are in a key range that is too narrow'
+  return `${load} ${why}: not split for ${formatDuration(restMs)}`
 }
 
 function whyCapped(hottest: Candidate, sample: Sample, { segmentsMax }: AutoScaleSettings): string {
   const { targetRate, scaleType } = sample.policy
   const load = `${formatRate(hottest.rate, scaleType)} for ${formatDuration(hottest.hotMs)}, target ${formatNumber(targetRate)}`
-  return `${load}: not split as far as that asks for, the stream may have ${formatNumber(segmentsMax)} segments`
+  return `${load}: split capped by the limit of ${formatNumber(segmentsMax)} segments per stream`
 }

@@ -1,4 +1,4 @@
-/** Formats numbers for people who read the log: `12,400 events/s`, `8 s`. */
+/** Formats numbers for the log: `12,400 events/s`, `8 s`. */
 import { type ScalingPolicy, ScaleType } from '../../protocol/controller/messages.ts'
 
 export function formatNumber(value: number): string {

@@ -1,17 +1,14 @@
 /**
- * The recent load of a stream's segments, as far as scaling decisions need it. `observe` is pure: it takes the history so
- * far and a new sample of the load, and returns the new history.
+ * The recent load of a stream's segments, as input for scaling decisions. `observe` is pure: it takes the history and a
+ * new sample, and returns the new history.
  *
  * Rates are in the unit of the stream's policy: events per second, or kilobytes (1024 bytes) per second.
- *
- * - `hotMs` tells how long a segment has been over its target. Bursts must count by their duration, not by their size, so it
- *   relies on `cappedRate`, an average over 2 s in which no moment counts for more than `BURST_TARGETS_MAX` targets. After a
- *   burst of 2 s, however large, that is over the target for less than 3 s. Time below the target counts down at double
- *   speed.
- * - `minuteHotMs` covers load that comes in batches some seconds apart, which `hotMs` never notices: it tells how long the
- *   average over 60 s has been over the target.
- * - `peaks` are the highest rates over 2 s, one for each sixth of `coldMs`, so that a merge can rely on the whole of that
- *   time.
+ * - `hotMs` is how long a segment has been over its target. Bursts must count by duration, not size, so it uses
+ *   `cappedRate`, a 2 s average whose input is capped at `BURST_TARGETS_MAX` times the target. After a 2 s burst of any
+ *   size, that average is over the target for less than 3 s. Time below the target counts down at double speed.
+ * - `minuteHotMs` is how long the 60 s average has been over the target. It catches load that comes in batches several
+ *   seconds apart, which `hotMs` misses.
+ * - `peaks` are the highest 2 s rates, one per sixth of `coldMs`, so that a merge can consider that whole period.
  */
 import type { Rates, SegmentLoad } from '../../protocol/segment-load.ts'
 import { type ScalingPolicy, ScaleType } from '../../protocol/controller/messages.ts'
@@ -23,7 +20,7 @@ export type Load = Omit<SegmentLoad, 'segment' | 'quietMs'>
 
 /** The segments of a stream and their load at one moment. */
 export interface Sample {
-  /** Time of the monotonic clock. */
+  /** On the monotonic clock. */
   readonly nowMs: number
   readonly policy: ScalingPolicy
   readonly segments: readonly DescribedSegment[]
@@ -33,7 +30,7 @@ export interface Sample {
 
 export interface SegmentHistory extends KeyRange {
   readonly id: bigint
-  /** Since when its load is known. */
+  /** When measurement of its load began. */
   readonly sinceMs: number
   readonly rates: Rates
   /** Events per second over 2 s, also if the policy counts kilobytes. */
@@ -61,7 +58,7 @@ export interface LoadHistory {
   readonly peakStartMs: number
   /** Sorted by key. */
   readonly segments: readonly SegmentHistory[]
-  /** Since when there have been segments to merge. */
+  /** When segments first became mergeable. */
   readonly mergeableSinceMs: number | undefined
   /** Factor that delays merges; doubles when a merge turns out to be a mistake (decide.ts). */
   readonly caution: number
@@ -209,15 +206,15 @@ function advance(history: SegmentHistory, step: Step): SegmentHistory {
   // If the load was not measured at the previous sample, its rate has risen from zero since measuring began.
   const isContinuous =
     load === undefined || (history.id === id && history.rates !== NO_RATES && load.ageMs >= step.elapsedMs)
-  const spanMs = isContinuous ? step.elapsedMs : load.ageMs
+  const durationMs = isContinuous ? step.elapsedMs : load.ageMs
   let { cappedRate, hotMs, minuteHotMs } = history
-  if (spanMs > 0) {
+  if (durationMs > 0) {
     // Inverts the formula of the average, to find the rate since the previous sample however long ago that was.
-    const decay = Math.exp(-spanMs / 1000 / FAST_SECONDS)
+    const decay = Math.exp(-durationMs / 1000 / FAST_SECONDS)
     const remainder = isContinuous ? history.rates.over2s * decay : 0
     const arrivalRate = Math.max(0, (rates.over2s - remainder) / (1 - decay))
     cappedRate += (1 - decay) * (Math.min(arrivalRate, BURST_TARGETS_MAX * target) - cappedRate)
-    const stepMs = Math.min(spanMs, step.stepMsMax)
+    const stepMs = Math.min(durationMs, step.stepMsMax)
     // The cap lets a segment that was hot for an hour cool down as fast as one that was hot for a moment.
     const capMs = 4 * step.stepMsMax
     hotMs = cappedRate > target ? hotMs + stepMs : Math.max(0, Math.min(hotMs, capMs) - 2 * stepMs)

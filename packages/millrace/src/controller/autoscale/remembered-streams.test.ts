@@ -18,7 +18,7 @@ async function listed(remembered: RememberedStreams): Promise<string[]> {
   return names.toSorted()
 }
 
-test('remembered streams are still listed by the next process, until they are removed', async () => {
+test('remembered streams: remembered streams are still listed by the next process, until they are removed', async () => {
   const fake = new FakeSegments()
   const before = open(fake)
   deepStrictEqual(await listed(before), [])
@@ -31,7 +31,7 @@ test('remembered streams are still listed by the next process, until they are re
   deepStrictEqual(await listed(after), [])
 })
 
-test('two processes can add and remove the same stream at once', async () => {
+test('remembered streams: two processes can add and remove the same stream at once', async () => {
   const fake = new FakeSegments()
   const [one, other] = [open(fake), open(fake)]
   const name = { scope: 'shop', stream: 'orders' }
@@ -42,7 +42,7 @@ test('two processes can add and remove the same stream at once', async () => {
   deepStrictEqual(await listed(one), ['shop/orders'])
 })
 
-test('when the store fails, adding a stream rejects, and the stream is not listed', async () => {
+test('remembered streams: when the store fails, adding a stream rejects, and the stream is not listed', async () => {
   const fake = new FakeSegments()
   const error = new SegmentError('closed', TABLE, 'closed')
   const cut = open(
@@ -53,20 +53,20 @@ test('when the store fails, adding a stream rejects, and the stream is not liste
   deepStrictEqual(await listed(open(fake)), [])
 })
 
-test('while the table is damaged, streams can be added and removed, and those added meanwhile are listed', async () => {
+test('remembered streams: while the table is corrupt, streams can be added and removed, and those added meanwhile are listed', async () => {
   const fake = new FakeSegments()
   await open(fake).add({ scope: 'shop', stream: 'before' })
-  const damaged = open(
+  const corrupt = open(
     fake,
     fake.connect(({ segment }) =>
       segment === TABLE
-        ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+        ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
         : undefined,
     ),
   )
-  for (const stream of ['a', 'b']) await damaged.add({ scope: 'shop', stream })
-  await damaged.remove({ scope: 'shop', stream: 'b' })
-  deepStrictEqual(await listed(damaged), ['shop/a'])
+  for (const stream of ['a', 'b']) await corrupt.add({ scope: 'shop', stream })
+  await corrupt.remove({ scope: 'shop', stream: 'b' })
+  deepStrictEqual(await listed(corrupt), ['shop/a'])
   const whole = open(fake)
   deepStrictEqual(await listed(whole), ['shop/a', 'shop/before'])
   await whole.remove({ scope: 'shop', stream: 'a' })

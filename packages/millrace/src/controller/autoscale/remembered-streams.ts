@@ -1,6 +1,6 @@
 /**
- * Remembers in a table which streams have more segments than their minimum, so that they are merged even after a restart. Without
- * traffic nothing else would draw attention to them, and there may be too many streams to check them all.
+ * An index of the streams that have more segments than their minimum, so that they are merged even after a restart.
+ * Without traffic nothing else would trigger a check, and there may be too many streams to scan.
  */
 import { assert } from '../../base/assert.ts'
 import type { Random } from '../../base/host.ts'
@@ -12,11 +12,11 @@ import { inHealthyTable, unlessCorrupt, withFallbacks } from '../records/fallbac
 import { retryDelayMs } from './settings.ts'
 
 export interface RememberedStreams {
-  /** Adding a stream twice has no further effect, nor has removing it twice. */
+  /** `add` and `remove` are idempotent. */
   add(name: StreamName): Promise<void>
   remove(name: StreamName): Promise<void>
   /**
-   * Pages of names in no order. Streams that are added or removed meanwhile may be missing or listed twice; those in a damaged
+   * Unordered pages of names. Streams added or removed concurrently may be missing or listed twice. Those in a corrupt
    * table are missing.
    */
   list(): AsyncIterable<readonly StreamName[]>
@@ -32,7 +32,7 @@ const CODEC: RecordCodec<object> = {
   fromJson: () => ({}),
 }
 
-/** Enough for some thousand names. */
+/** Enough for a few thousand names. */
 const CACHE_BYTES_MAX = 100_000
 
 export function rememberedStreams(stored: { segments: SegmentCalls; random: Random }): RememberedStreams {

@@ -53,7 +53,7 @@ function splitAges(history: History, nowMs: number): (number | undefined)[] {
   return describeStream(record(history), { nowMs, ...WITHIN }).segments.map(({ splitAgeMs }) => splitAgeMs)
 }
 
-test('a segment reports the time since the split that created it, unless that was long ago', () => {
+test('scalable streams: a segment reports the time since the split that created it, unless that was long ago', () => {
   const history = scaled(begin(2), MINUTE_MS, 0.5, 1, [
     { low: 0.5, high: 0.75 },
     { low: 0.75, high: 1 },
@@ -62,12 +62,12 @@ test('a segment reports the time since the split that created it, unless that wa
   deepStrictEqual(splitAges(history, 11 * MINUTE_MS), [undefined, undefined, undefined])
 })
 
-test('a merged segment does not count as split', () => {
+test('scalable streams: a merged segment does not count as split', () => {
   const history = scaled(begin(2), MINUTE_MS, 0, 1, [{ low: 0, high: 1 }])
   deepStrictEqual(splitAges(history, MINUTE_MS), [undefined])
 })
 
-test('a segment counts as split if a predecessor covered more keys', () => {
+test('scalable streams: a segment counts as split if a predecessor covered more keys', () => {
   const history = scaled(begin(2), MINUTE_MS, 0, 1, [
     { low: 0, high: 0.25 },
     { low: 0.25, high: 1 },
@@ -75,7 +75,7 @@ test('a segment counts as split if a predecessor covered more keys', () => {
   deepStrictEqual(splitAges(history, MINUTE_MS), [0, 0])
 })
 
-test('after the clock was set back, a split seems to have just happened', () => {
+test('scalable streams: after the clock was set back, a split seems to have just happened', () => {
   const history = scaled(begin(1), 1000 * MINUTE_MS, 0, 1, [
     { low: 0, high: 0.5 },
     { low: 0.5, high: 1 },
@@ -83,7 +83,7 @@ test('after the clock was set back, a split seems to have just happened', () => 
   deepStrictEqual(splitAges(history, MINUTE_MS), [0, 0])
 })
 
-test('segments that a commit replaced by equal ones keep the time of their split', () => {
+test('scalable streams: segments that a commit replaced by equal ones keep the time of their split', () => {
   const split = scaled(begin(1), MINUTE_MS, 0, 1, [
     { low: 0, high: 0.5 },
     { low: 0.5, high: 1 },
@@ -93,7 +93,7 @@ test('segments that a commit replaced by equal ones keep the time of their split
   deepStrictEqual(splitAges(again, 5 * MINUTE_MS), [4 * MINUTE_MS, 4 * MINUTE_MS])
 })
 
-test('a split counts although the segments that it sealed are in the pages of the past already', () => {
+test('scalable streams: a split counts even if the segments it sealed have moved to history pages', () => {
   const split = scaled(begin(500), MINUTE_MS, 0, 1, splitEvenly(1000))
   const { pages, rest } = splitPast(split, { kept: 100, page: 100 })
   ok(pages.length > 0)
@@ -102,7 +102,7 @@ test('a split counts although the segments that it sealed are in the pages of th
   deepStrictEqual(new Set(splitAges(paged, 2 * MINUTE_MS)), new Set([MINUTE_MS]))
 })
 
-test('in a wide stream, no look is taken at all pairs of segments', () => {
+test('scalable streams: describing a wide stream does not take quadratic time', () => {
   const count = 1000
   let looks = 0
   const history = scaled(begin(count), MINUTE_MS, 0, 1, splitEvenly(count))
@@ -119,7 +119,7 @@ test('in a wide stream, no look is taken at all pairs of segments', () => {
   ok(looks < 200 * count, `${looks} looks`)
 })
 
-test('only open streams with a scaling policy may scale', () => {
+test('scalable streams: only open streams with a scaling policy may scale', () => {
   const time = { nowMs: 0, ...WITHIN }
   const history = begin(2)
   const settings = record(history).settings
@@ -132,7 +132,7 @@ test('only open streams with a scaling policy may scale', () => {
   strictEqual(settings.scalingPolicy.scaleType, ScaleType.BY_RATE_IN_EVENTS_PER_SEC)
 })
 
-test("the controller's streams are described, scaled, or refused with a reason", async () => {
+test("scalable streams: the controller's streams are described, scaled, or refused with a reason", async () => {
   const history = begin(2)
   const asked: unknown[] = []
   const whole = record(history) as StreamRecord

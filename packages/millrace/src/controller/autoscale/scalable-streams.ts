@@ -1,4 +1,4 @@
-/** Streams as auto-scaling sees them: it can only describe and scale them. */
+/** The auto-scaler's view of streams: it can only describe and scale them. */
 import type { Clock } from '../../base/host.ts'
 import { type ScalingPolicy, ScaleType } from '../../protocol/controller/messages.ts'
 import { byKey, type KeyRange } from '../../protocol/key-range.ts'
@@ -84,7 +84,7 @@ export function describeStream(
   const ageOf = splitAges(record, time)
   return {
     policy: record.settings.scalingPolicy,
-    // The commit of an old transaction takes a moment, and the stream stays in use.
+    // A roll is brief, and the stream stays in use during it.
     isOpen: record.state.kind === 'active' || record.state.kind === 'rolling',
     segments: currentSegments(record).map((segment) => {
       const { id, low, high } = segment
@@ -127,7 +127,7 @@ function splitAges(
   }
 }
 
-/** Undefined if the epoch began longer ago. Pages of the past are needed only if the first epoch outside of them is recent. */
+/** Undefined if the epoch is older than `withinMs`. Needs history pages only if the record's first epoch is recent. */
 function recentAge(
   history: History,
   epoch: number,

@@ -2,7 +2,7 @@ import { deepStrictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { autoScaleSettings } from './settings.ts'
 
-test('missing settings take their defaults', () => {
+test('auto-scaling settings: missing settings take their defaults', () => {
   deepStrictEqual(autoScaleSettings({ holdOffMs: 30_000 }), {
     pollMs: 1000,
     sustainMs: 5000,
@@ -13,7 +13,7 @@ test('missing settings take their defaults', () => {
   })
 })
 
-test('settings out of bounds are refused with a message that names the bounds', () => {
+test('auto-scaling settings: settings out of bounds are refused with a message that names the bounds', () => {
   const cases: [given: object, message: RegExp][] = [
     [{ pollMs: 0 }, /^pollMs of auto-scaling is a whole number from 100 to 10000, not 0$/],
     [{ holdOffMs: -1 }, /holdOffMs .* from 0 to 2592000000, not -1/],
@@ -22,7 +22,7 @@ test('settings out of bounds are refused with a message that names the bounds', 
     [{ restMs: 'long' }, /restMs .* not long/],
     [{ sustainMs: Number.NaN }, /sustainMs .* not NaN/],
     [{ pollMs: 8000, sustainMs: 5000 }, /sustainMs .* is 5000, but .* 8000 ms \(pollMs\)/],
-    [{ holdOff: 1 }, /no setting 'holdOff'/],
+    [{ holdOff: 1 }, /^Unknown auto-scaling setting 'holdOff'. Valid settings: pollMs, /],
   ]
   for (const [given, message] of cases)
     throws(() => autoScaleSettings(given), { name: 'ControllerError', code: 'invalid-argument', message })

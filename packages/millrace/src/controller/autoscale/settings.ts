@@ -9,11 +9,11 @@ export interface AutoScaleSettings {
   readonly sustainMs: number
   /** How long neighbouring segments must be cold before they are merged. */
   readonly coldMs: number
-  /** How long the segments of a split are not merged. */
+  /** How long the parts of a split are exempt from merging. */
   readonly holdOffMs: number
-  /** How long a segment is not split again after splitting it was useless. */
+  /** How long to wait before splitting a segment again after a useless split. */
   readonly restMs: number
-  /** Most segments that a stream is split into. */
+  /** The maximum number of segments that auto-scaling gives a stream. */
   readonly segmentsMax: number
 }
 
@@ -33,7 +33,10 @@ const BOUNDS: Readonly<Record<keyof AutoScaleSettings, { default: number; min: n
 export function autoScaleSettings(given: Partial<AutoScaleSettings> = {}): AutoScaleSettings {
   for (const name of Object.keys(given))
     if (!(name in BOUNDS))
-      throw new ControllerError('invalid-argument', `Auto-scaling has no setting '${name}'`)
+      throw new ControllerError(
+        'invalid-argument',
+        `Unknown auto-scaling setting '${name}'. Valid settings: ${Object.keys(BOUNDS).join(', ')}`,
+      )
   const settings = {
     pollMs: setting(given, 'pollMs'),
     sustainMs: setting(given, 'sustainMs'),
@@ -62,7 +65,7 @@ function setting(given: Partial<AutoScaleSettings>, name: keyof AutoScaleSetting
   return value
 }
 
-/** Pause before a failed call is retried: 2 s after the first failure, doubling with each further one, up to 5 minutes. */
+/** Exponential backoff for failed calls, from 2 s up to 5 minutes. */
 export function retryDelayMs(failuresBefore: number): number {
   return Math.min(2000 * 2 ** failuresBefore, 300_000)
 }

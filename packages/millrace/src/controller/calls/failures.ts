@@ -1,12 +1,12 @@
-/** Translates errors of the segment store and the protocol into the errors that callers of the controller know. */
+/** Maps segment store and protocol errors to controller errors. */
 import { SegmentError, type SegmentErrorCode } from '../../client/wire/segment-calls.ts'
 import { ControllerError, type ControllerErrorCode } from '../../protocol/controller/service.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { NoTableError } from '../records/records.ts'
 
 /**
- * The code decides whether clients retry for minutes or give up at once. `internal` marks codes that the controller should
- * have handled where it made the call.
+ * The code decides whether clients retry for minutes or fail immediately. `internal` marks errors that the controller
+ * should have handled at the call site.
  */
 const CODES: Readonly<Record<SegmentErrorCode, ControllerErrorCode>> = {
   closed: 'unavailable',
@@ -26,7 +26,7 @@ const CODES: Readonly<Record<SegmentErrorCode, ControllerErrorCode>> = {
   unsupported: 'internal',
 }
 
-/** Returns any other error unchanged: it is a bug. */
+/** Any other error indicates a bug and is returned unchanged. */
 export function toControllerError(error: unknown): unknown {
   if (error instanceof SegmentError)
     return new ControllerError(

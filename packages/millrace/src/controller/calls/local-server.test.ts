@@ -39,7 +39,7 @@ async function serveWith(
   return { host, server, client }
 }
 
-test('calls keep their bigints, maps and metadata, and concurrent calls get their own answers', async (t) => {
+test('local server: calls preserve bigints, maps and metadata, and concurrent calls get their own responses', async (t) => {
   const metadata = { trace: '7' }
   const { client } = await serveWith(t, async (_rpc, request, context) => {
     deepStrictEqual([context.localAddress, context.metadata], [address, metadata])
@@ -58,7 +58,7 @@ test('calls keep their bigints, maps and metadata, and concurrent calls get thei
   )
 })
 
-test('an error keeps its code and message, and a bug has the code unknown', async (t) => {
+test('local server: an error keeps its code and message, and a bug has the code unknown', async (t) => {
   const { client } = await serveWith(t, async (rpc) => {
     if (rpc === 'scale') throw new TypeError('a bug')
     throw new ControllerError('not-found', 'no such stream')
@@ -67,7 +67,7 @@ test('an error keeps its code and message, and a bug has the code unknown', asyn
   await rejects(client.scale({} as never), { name: 'ControllerError', code: 'unknown', message: 'a bug' })
 })
 
-test('aborting a call ends that call, and closing the client ends all of its calls', async (t) => {
+test('local server: aborting a call ends that call, and closing the client ends all of its calls', async (t) => {
   const signals: AbortSignal[] = []
   let begun: (() => void) | undefined
   const { client } = await serveWith(t, async (_rpc, _request, { signal }) => {
@@ -99,7 +99,7 @@ test('aborting a call ends that call, and closing the client ends all of its cal
   await rejects(client.createScope({ scope: 'a' }), { code: 'unavailable' })
 })
 
-test('after the server restarts, the next call connects again', async (t) => {
+test('local server: after the server restarts, the next call connects again', async (t) => {
   const { host, server, client } = await serveWith(t, async () => ({ exists: true }))
   deepStrictEqual(await client.checkScopeExists({ scope: 'a' }), { exists: true })
   await server.close()
@@ -109,7 +109,7 @@ test('after the server restarts, the next call connects again', async (t) => {
   deepStrictEqual(await client.checkScopeExists({ scope: 'a' }), { exists: false })
 })
 
-test('frames are decoded from chunks of any size', () => {
+test('local server: frames are decoded from chunks of any size', () => {
   const frames: LocalFrame[] = [
     { id: 1, rpc: 'createScope', request: { scope: 'ä'.repeat(50), n: -(2n ** 63n) } },
     { id: 2, response: { cut: new Map([[1n, -1]]), absent: null } },
@@ -125,7 +125,7 @@ test('frames are decoded from chunks of any size', () => {
   strictEqual(new LocalFrameReader().push(Buffer.from([0, 0])).length, 0)
 })
 
-test('malformed bytes close their connection and no other', async (t) => {
+test('local server: malformed bytes close their connection and no other', async (t) => {
   const { host, client } = await serveWith(t, async () => ({ exists: true }))
   const connection = await host.network.connect(address)
   const closed = new Promise<void>((resolve) => {

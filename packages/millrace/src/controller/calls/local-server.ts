@@ -15,7 +15,7 @@ import {
 
 export interface LocalServer {
   readonly address: Address
-  /** Closes every connection. Calls under way continue, but their answers are dropped. */
+  /** Closes every connection. In-flight calls continue, but their responses are dropped. */
   close(): Promise<void>
 }
 
@@ -23,7 +23,7 @@ export async function startLocalServer(options: {
   readonly host: Host
   readonly service: ControllerService
   readonly address: Address
-  /** Finds out who calls. */
+  /** Authenticates the caller. */
   readonly identify?: Identify | undefined
 }): Promise<LocalServer> {
   const { host, address } = options

@@ -44,14 +44,14 @@ export function settingsOf(config: StreamConfig): StreamSettings {
   }
 }
 
-/** The configuration of a new group. It gets an id unless it has one; to clients, the zero UUID means that it has none. */
+/** The configuration of a new group, with a generated id if it has none. Clients send the zero UUID for "no id". */
 export function newGroupConfig(config: ReaderGroupConfiguration, random: Random): ReaderGroupConfiguration {
   checkGroupConfig(config)
   if (config.readerGroupId !== '' && parseGroupId(config.readerGroupId) !== UUID_ZERO) return config
   return { ...config, readerGroupId: showUuid(randomUuid(random)), generation: 0n }
 }
 
-/** An update gives the group the next generation. */
+/** An update increments the group's generation, which must not overflow. */
 export function checkGroupUpdate(config: ReaderGroupConfiguration): void {
   check(config.generation < 2n ** 63n - 1n, `There is no generation after ${config.generation}`)
   checkGroupConfig(config)

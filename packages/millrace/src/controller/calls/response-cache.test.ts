@@ -5,7 +5,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { RESPONSE_CACHE_BYTES } from '../limits.ts'
 import { ResponseCache } from './response-cache.ts'
 
-test('all copies of a call share one answer, and a call that failed is carried out again', async () => {
+test('response cache: duplicates share one response, and a failed call is executed again', async () => {
   const calls = new ResponseCache()
   const done = deferred<object>()
   let times = 0
@@ -24,7 +24,7 @@ test('all copies of a call share one answer, and a call that failed is carried o
   deepStrictEqual(await calls.answer('three', call), { status: 0 })
 })
 
-test('a refusal that clients take as final holds for late copies, too', async () => {
+test('response cache: a non-retryable error is returned to late duplicates too', async () => {
   const calls = new ResponseCache()
   for (const [code, isFinal] of [
     ['resource-exhausted', true],
@@ -43,7 +43,7 @@ test('a refusal that clients take as final holds for late copies, too', async ()
   }
 })
 
-test('answers take limited memory: the latest are kept', async () => {
+test('response cache: memory is bounded and the newest responses are kept', async () => {
   const calls = new ResponseCache()
   const answer = { text: 'x'.repeat(RESPONSE_CACHE_BYTES / 10) }
   let times = 0
@@ -58,7 +58,7 @@ test('answers take limited memory: the latest are kept', async () => {
   strictEqual(times, 16)
 })
 
-test('the calls of one user do not make it forget those of another, nor get their answers', async () => {
+test('response cache: one user can neither evict nor read the responses of another', async () => {
   const calls = new ResponseCache()
   const large = { text: 'x'.repeat(RESPONSE_CACHE_BYTES / 10) }
   await calls.answer('0', async () => ({ status: 0 }), 'bob')

@@ -1,20 +1,22 @@
 /**
- * Carries out each call once, although it may arrive several times: clients repeat a call if its answer does not come, and what they
- * gave up may arrive minutes later, when other programs have made new changes. All of these get the same answer, as long as there is
- * memory for it; after a restart nothing is known.
+ * Deduplicates calls by id. Clients retry a call when its response is lost, and an abandoned attempt may arrive minutes
+ * later, after other clients have made further changes. Every duplicate gets the original response for as long as it is
+ * cached. The cache does not survive a restart.
  */
 import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
 import { ControllerError, RETRYABLE_CODES } from '../../protocol/controller/service.ts'
 import { RESPONSE_CACHE_BYTES } from '../limits.ts'
 
-/** What an answer takes besides its text. */
+/** Memory overhead of an entry, in addition to its text. */
 const ANSWER_BYTES = 200
 
 type Outcome = { readonly answer: object } | Pick<ControllerError, 'code' | 'message'>
 
-/** The outcomes of one account's calls, the oldest first. */
+/** The outcomes of one principal's calls, oldest first. */
 interface Outcomes {
-  /** As texts: objects, and errors with their stacks, take several times as much, and nobody knows how much. */
+  /**
+   * Serialized, because objects and errors with stack traces take several times more memory, which is hard to measure.
+   */
   readonly texts: Map<string, string>
   bytes: number
 }
@@ -24,12 +26,12 @@ export class ResponseCache {
   readonly #byAccount = new Map<string | undefined, Outcomes>()
   #bytes = 0
 
-  /** Clients repeat a call after some errors, which are not kept. A call without an id is always carried out. */
+  /** Retryable errors are not cached. A call without an id is always executed. */
   async answer(id: string | undefined, call: () => Promise<object>, account?: string): Promise<object> {
     if (id === undefined) return call()
     const known = this.#byAccount.get(account)?.texts.get(id)
     if (known !== undefined) return answerOf(messageOfText(known) as Outcome)
-    // Nobody gets the answer to another user's call.
+    // Include the principal in the key, so that one user never gets another's response.
     const key = `${account} ${id}`
     const begun = this.#running.get(key)
     if (begun !== undefined) return begun
@@ -57,11 +59,11 @@ export class ResponseCache {
     own.texts.set(id, text)
     own.bytes += bytes
     this.#bytes += bytes
-    while (this.#bytes > RESPONSE_CACHE_BYTES) this.#forgetOne()
+    while (this.#bytes > RESPONSE_CACHE_BYTES) this.#evictOne()
   }
 
-  /** Of the account that has the most, so that nobody can make the controller carry out the late calls of others again. */
-  #forgetOne(): void {
+  /** Evicts from the principal using the most memory, so that one user cannot defeat deduplication for the others. */
+  #evictOne(): void {
     const [account, most] = [...this.#byAccount].reduce((one, other) =>
       other[1].bytes > one[1].bytes ? other : one,
     )

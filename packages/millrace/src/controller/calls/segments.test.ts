@@ -20,7 +20,7 @@ async function openOrders(segments: number): Promise<ControllerFixture> {
   return fixture
 }
 
-test('pravega.md 33: ranges cover all keys, and neighbours share their border bit by bit', async () => {
+test('segment queries: ranges cover all keys, and neighbours share their boundary bit by bit (pravega.md 33)', async () => {
   for (const count of [1, 2, 3, 6, 7, 10, 49, 1000]) {
     const { service } = await openOrders(count)
     const { segmentRanges } = await service.getCurrentSegments(orders)
@@ -31,13 +31,13 @@ test('pravega.md 33: ranges cover all keys, and neighbours share their border bi
   }
 })
 
-test('pravega.md 33: a new controller answers exactly the same ranges', async () => {
+test('segment queries: a new controller returns exactly the same ranges (pravega.md 33)', async () => {
   const { service, fake } = await openOrders(7)
   const later = openController(fake)
   deepStrictEqual(await later.service.getCurrentSegments(orders), await service.getCurrentSegments(orders))
 })
 
-test('pravega.md 34: open segments and those of a sealed stream have no successors', async () => {
+test('segment queries: open segments and those of a sealed stream have no successors (pravega.md 34)', async () => {
   const { service } = await openOrders(2)
   const nothing = { segments: [], delegationToken: '' }
   const request = { streamInfo: orders, segmentId: 1n }
@@ -47,7 +47,7 @@ test('pravega.md 34: open segments and those of a sealed stream have no successo
   deepStrictEqual(await service.getSegmentsImmediatlyFollowing(request), nothing)
 })
 
-test('pravega.md 35: the head does not depend on the timestamp and needs no call to the store', async () => {
+test('segment queries: the head does not depend on the timestamp and needs no call to the store (pravega.md 35)', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
   const { service } = openController(fake, connection)
@@ -65,7 +65,7 @@ test('pravega.md 35: the head does not depend on the timestamp and needs no call
   strictEqual(connection.calls.length, callsBefore)
 })
 
-test('pravega.md 36: a sealed stream has no current segments but keeps its epochs and head', async () => {
+test('segment queries: a sealed stream has no current segments but keeps its epochs and head (pravega.md 36)', async () => {
   const { service } = await openOrders(2)
   const epoch = await service.getEpochSegments({ streamInfo: orders, epoch: 0 })
   const head = await service.getSegments({ streamInfo: orders, timestamp: 0n })
@@ -76,7 +76,7 @@ test('pravega.md 36: a sealed stream has no current segments but keeps its epoch
   deepStrictEqual(await service.isSegmentValid({ streamInfo: orders, segmentId: 0n }), { response: false })
 })
 
-test('pravega.md 38: questions about a missing stream fail with NOT_FOUND', async () => {
+test('segment queries: queries on a missing stream fail with NOT_FOUND (pravega.md 38)', async () => {
   const { service, failures } = await openOrders(1)
   for (const streamInfo of [
     { scope: 'shop', stream: 'none' },
@@ -101,7 +101,7 @@ test('pravega.md 38: questions about a missing stream fail with NOT_FOUND', asyn
   deepStrictEqual(failures, [])
 })
 
-test('pravega.md 30, 31, 32: getURI needs only the name of the segment, which contains number and epoch', async () => {
+test('segment queries: getURI needs only the name of the segment, which contains number and epoch (pravega.md 30, 31, 32)', async () => {
   const asked: string[] = []
   const contexts: CallContext[] = []
   const fake = new FakeSegments()
@@ -135,14 +135,14 @@ test('pravega.md 30, 31, 32: getURI needs only the name of the segment, which co
   await rejects(service.getURI({ streamInfo: orders, segmentId: -1n }), { code: 'invalid-argument' })
 })
 
-test('pravega.md 37: the delegation token is always empty', async () => {
+test('segment queries: the delegation token is always empty (pravega.md 37)', async () => {
   const { service } = await openOrders(1)
   deepStrictEqual(await service.getDelegationToken({ ...orders, accessOperation: 5 }), {
     delegationToken: '',
   })
 })
 
-test('segments between two cuts include those that the cuts divide; an empty cut means head or tail', async () => {
+test('segment queries: segments between two cuts include those that the cuts divide; an empty cut means head or tail', async () => {
   const { service, fake } = await openOrders(3)
   for (const number of [0, 1, 2]) fake.append(`shop/orders/${number}.#epoch.0`, 100)
   const between = async (from: Map<bigint, number>, to: Map<bigint, number>): Promise<bigint[]> =>
@@ -155,11 +155,11 @@ test('segments between two cuts include those that the cuts divide; an empty cut
   await rejects(between(nothing, nothing), { code: 'invalid-argument' })
   await rejects(between(cutOf({ 0: 1 }), nothing), {
     code: 'invalid-argument',
-    message: /leaves out the keys/,
+    message: /does not cover the keys/,
   })
 })
 
-test('a cut is valid if its segments cover all keys once', async () => {
+test('segment queries: a cut is valid if its segments cover all keys once', async () => {
   const { service } = await openOrders(2)
   const isValid = async (cut: Map<bigint, number>): Promise<boolean> =>
     (await service.isStreamCutValid({ streamInfo: orders, cut })).response
@@ -170,7 +170,7 @@ test('a cut is valid if its segments cover all keys once', async () => {
   strictEqual(await isValid(new Map()), false)
 })
 
-test('the list of controllers has one address, at which the caller reaches this controller', async () => {
+test('segment queries: the list of controllers has one address, at which the caller reaches this controller', async () => {
   const { service } = openController()
   deepStrictEqual(await service.getControllerServerList({}), {
     nodeURI: [{ endpoint: 'controller.millrace', port: 9090 }],

@@ -47,7 +47,7 @@ type SegmentQueries = Pick<
 
 /** Addresses at which the caller reaches the servers. */
 export interface Endpoints {
-  /** The segment store that has the segment. */
+  /** The segment store that owns the segment. */
   readonly locate: (context: CallContext, segmentName: string) => NodeUri | Promise<NodeUri>
   /** This controller. */
   readonly self: (context: CallContext) => NodeUri
@@ -62,7 +62,7 @@ export function segmentQueries(
     return streams.describe(await scopes.open(scope), { scope, stream })
   }
 
-  /** Like `describe`, for questions about the past of the stream. */
+  /** Like `describe`, but loads the history pages that the query needs. */
   async function ask<T>({ scope, stream }: StreamInfo, question: (record: StreamRecord) => T): Promise<T> {
     const open = await scopes.open(scope)
     const record = await streams.describe(open, { scope, stream })
@@ -71,7 +71,7 @@ export function segmentQueries(
   }
 
   function successors(streamInfo: StreamInfo, segmentId: bigint, record: StreamRecord): SuccessorResponse {
-    // An empty answer would mean that the stream ends there.
+    // An empty response would mean that the stream ends here.
     if (findSegment(record, segmentId) === undefined && isForgotten(record, segmentId))
       throw new ControllerError(
         'out-of-range',

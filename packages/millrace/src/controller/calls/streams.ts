@@ -182,17 +182,17 @@ export function streamCalls(
 
     async updateSubscriberStreamCut({ subscriber, generation, readerGroupId, streamCut }) {
       const { streamInfo, cut } = streamCut
-      const noted = { name: subscriber, groupId: readerGroupId, generation, cut }
+      const report = { name: subscriber, groupId: readerGroupId, generation, cut }
       const [groupScope = ''] = subscriber.split('/')
-      const requireRoom = (): void => streams.requireForCut(groupScope)
+      const requireCapacity = (): void => streams.requireForCut(groupScope)
       return {
         status: subscriberStatus(
-          await withSubscribers(streamInfo, (all) => all.recordCut(noted, requireRoom), groupScope),
+          await withSubscribers(streamInfo, (all) => all.recordCut(report, requireCapacity), groupScope),
         ),
       }
     },
 
-    // There is no access control. Clients that get an empty token do not ask for another one.
+    // The response when access control is off. Clients that get an empty token do not request another.
     getDelegationToken: async () => ({ delegationToken: '' }),
   }
 }
@@ -207,7 +207,7 @@ function updateStatus(outcome: StreamOutcome): UpdateOutcome {
   return code === 'sealed' ? UpdateStreamStatus.STREAM_SEALED : UpdateStreamStatus.FAILURE
 }
 
-/** As in Pravega: its clients take `PRECONDITION_FAILED` for "not scaled" and `FAILURE` for an error. */
+/** As in Pravega, whose clients treat `PRECONDITION_FAILED` as "not scaled" and `FAILURE` as an error. */
 function refusedScale({ refused: { code, reason } }: Refused): ScaleResponse['status'] {
   switch (code) {
     case 'wrong-segments':

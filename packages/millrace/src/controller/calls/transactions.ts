@@ -78,7 +78,7 @@ function nameOf(request: { streamInfo: { scope: string; stream: string }; txnId:
   }
 }
 
-/** Unknown transactions and streams are a `FAILURE` too: Pravega never answers that they were not found. */
+/** Unknown transactions and streams are also a `FAILURE`, because Pravega never reports them as not found. */
 function statusOf(outcome: DecisionOutcome): TxnStatus['status'] {
   return outcome === 'done' ? TxnStatus.SUCCESS : TxnStatus.FAILURE
 }

@@ -1,14 +1,14 @@
-/** Calls that this version does not support. They are rejected: a client would take an empty answer for success. */
+/** Calls that this version does not support. They fail, because a client would take an empty response for success. */
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 
-function unserved(what: string): () => Promise<never> {
+function unimplemented(what: string): () => Promise<never> {
   return async () => {
     throw new ControllerError('unimplemented', `${what} not supported by this version`)
   }
 }
 
-const watermarks = unserved('Watermarks are')
-const tables = unserved('Key-value tables are')
+const watermarks = unimplemented('Watermarks are')
+const tables = unimplemented('Key-value tables are')
 
 export const unimplementedCalls: Pick<
   ControllerService,

@@ -56,7 +56,7 @@ export class Groups {
       { records, queue },
       {
         hasWork: (record) => record.state.kind !== 'active',
-        carryOut: (key, record) => this.#carryOut(key, record),
+        execute: (key, record) => this.#carryOut(key, record),
       },
     )
   }

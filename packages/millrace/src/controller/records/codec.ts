@@ -1,35 +1,37 @@
 /**
- * Encodes records as JSON values of table entries, `{"v":1,"w":"<write id>","r":<record>}` (docs/formats/metadata.md).
+ * Encodes records as JSON values of table entries: `{"v":1,"w":"<write id>","r":<record>}` (docs/formats/metadata.md).
  *
- * The segment store checksums what it stores, so a value with a known version is trusted without checking each field. Any other
- * value is damaged or comes from a newer release, and is reported as `data-loss`.
+ * The segment store checksums its data, so a value with a known version is trusted without validating each field. Any
+ * other value is corrupt or was written by a newer release, and is reported as `data-loss`.
  *
- * JSON has no bigints and no maps: they are written as `{"$n":"123"}` and `{"$m":[[id,offset],...]}`.
+ * JSON has no bigints or maps. They are encoded as `{"$n":"123"}` and `{"$m":[[id,offset],...]}`.
  */
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
 
 export interface RecordCodec<T> {
-  /** What a record describes, for error messages: `stream`. */
+  /** The kind of record, such as `stream`, for error messages. */
   readonly what: string
-  /** The version that is written. Raise it with every change that an older release would misread, and `VERSION` in identity.ts with it. */
+  /**
+   * The version to write. Increment it, and `VERSION` in identity.ts, for any change an older release would misread.
+   */
   readonly version: number
   /** Versions that can still be read. */
   readonly olderVersions?: readonly number[]
-  /** What the record has to leave of the limit. */
-  spareBytes?(record: T): number
+  /** Bytes to keep free below the size limit, so that later updates of the record still fit. */
+  headroomBytes?(record: T): number
   toJson(record: T): unknown
   fromJson(json: unknown, version: number): T
 }
 
-/** For records that JSON can hold as they are. */
+/** A codec for records that need no conversion. */
 export function plainCodec<T>(what: string): RecordCodec<T> {
   return { what, version: 1, toJson: (record) => record, fromJson: (json) => json as T }
 }
 
 export interface DecodedRecord<T> {
   readonly record: T
-  /** Random for each write, so that a writer recognizes its own value after an answer was lost. */
+  /** Random for each write, so that the writer can recognize its own value after a lost response. */
   readonly writeId: string
 }
 
@@ -42,7 +44,7 @@ export function encodeRecord<T>(
     JSON.stringify({ v: codec.version, w: writeId, r: codec.toJson(record) }, tagged),
     'utf8',
   )
-  const bytesMax = TABLE_VALUE_BYTES_MAX - (codec.spareBytes?.(record) ?? 0)
+  const bytesMax = TABLE_VALUE_BYTES_MAX - (codec.headroomBytes?.(record) ?? 0)
   if (value.length > bytesMax)
     throw new ControllerError(
       'invalid-argument',
@@ -79,7 +81,7 @@ function tagged(_key: string, value: unknown): unknown {
   return value
 }
 
-/** Done after parsing: as an argument of `JSON.parse`, this would make reading a long record five times slower. */
+/** A separate pass, because a `JSON.parse` reviver makes decoding a large record five times slower. */
 function untagged(json: unknown): unknown {
   if (typeof json !== 'object' || json === null) return json
   if (Array.isArray(json)) return json.map(untagged)

@@ -24,7 +24,7 @@ function openTable(options: { namesMax?: number } = {}): {
   return { directory: new Directory({ scan }, { namesMax: options.namesMax ?? 100_000 }), names, gate, scans }
 }
 
-test('names are sorted by code units, and cached after the first page', async () => {
+test('directory: names are sorted by code units, and cached after the first page', async () => {
   const { directory, names, scans } = openTable()
   for (const name of ['b', 'a', 'B', '_x', 'a-', '0']) names.set(name, [])
   deepStrictEqual(await directory.page('t', { after: '' }), ['0', 'B', '_x', 'a', 'a-', 'b'])
@@ -34,22 +34,22 @@ test('names are sorted by code units, and cached after the first page', async ()
   strictEqual(scans.count, 1)
 })
 
-test('writes that happen while the table is read are part of the listing', async () => {
+test('directory: writes that happen while the table is read are part of the listing', async () => {
   const { directory, names, gate } = openTable()
   names.set('stays', []).set('goes', []).set('changes', ['old'])
   const hold = deferred<void>()
   gate.promise = hold.promise
   const page = directory.page('t', { after: '' })
   const tagged = directory.page('t', { after: '', tag: 'new' })
-  directory.note('t', 'goes', undefined)
-  directory.note('t', 'comes', [])
-  directory.note('t', 'changes', ['new'])
+  directory.update('t', 'goes', undefined)
+  directory.update('t', 'comes', [])
+  directory.update('t', 'changes', ['new'])
   hold.resolve()
   deepStrictEqual(await page, ['changes', 'comes', 'stays'])
   deepStrictEqual(await tagged, ['changes'])
 })
 
-test('after a write whose outcome is unknown the table is read again', async () => {
+test('directory: after a write whose outcome is unknown the table is read again', async () => {
   const { directory, names, scans } = openTable()
   names.set('a', [])
   await directory.page('t', { after: '' })
@@ -59,7 +59,7 @@ test('after a write whose outcome is unknown the table is read again', async () 
   strictEqual(scans.count, 2)
 })
 
-test('a table with too many names for the cache is listed with the same pages', async () => {
+test('directory: a table with too many names for the cache is listed with the same pages', async () => {
   const all = Array.from({ length: 5500 }, (_, i) => `n${(i * 7919) % 5500}`)
   const small = openTable({ namesMax: 100 })
   const large = openTable()
@@ -78,14 +78,14 @@ test('a table with too many names for the cache is listed with the same pages', 
   strictEqual(large.scans.count, 1)
 })
 
-test('the cache drops the names of the least recently listed table', async () => {
+test('directory: the cache drops the names of the least recently listed table', async () => {
   const { directory, names, scans } = openTable({ namesMax: 10 })
   for (let i = 0; i < 4; i++) names.set(`n${i}`, [])
   for (const table of ['a', 'b', 'c', 'c', 'b', 'a']) await directory.page(table, { after: '' })
   strictEqual(scans.count, 4)
 })
 
-test('after a read that failed, the next listing reads the table again', async () => {
+test('directory: after a read that failed, the next listing reads the table again', async () => {
   let attempts = 0
   async function* scan(): AsyncGenerator<ListedName[]> {
     yield [{ name: 'a', tags: [] }]

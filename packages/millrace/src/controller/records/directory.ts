@@ -1,10 +1,9 @@
 /**
- * Lists names in alphabetical order, page by page. Hash tables return their entries in no order, so the names are sorted here.
- * A page starts after the last name of the previous one: a name that exists all the time is listed exactly once, whatever is
- * created and deleted meanwhile.
+ * Paginated, sorted listing of the names in a hash table. The continuation token is the last name of the previous page,
+ * so a name that exists throughout a listing appears exactly once, despite concurrent creates and deletes.
  *
- * The names of recently listed tables are cached, and updated with every write. A table with too many names for the cache is
- * read completely for each page, with only a few pages of names in memory.
+ * The names of recently listed tables are cached and updated on every write. A table that is too large for the cache is
+ * scanned in full for each page, holding only a few pages of names in memory.
  */
 import { firstIndexWhere } from '../../base/binary-search.ts'
 import { PAGE_NAMES } from '../limits.ts'
@@ -40,7 +39,7 @@ export class Directory {
     this.#listings.set(table, listing)
     try {
       if (await listing.loaded) {
-        this.#makeRoom()
+        this.#evict()
         return listing.page(request)
       }
     } catch (error) {
@@ -50,17 +49,17 @@ export class Directory {
     return this.#readThrough(table, request)
   }
 
-  /** Keeps the cache up to date after a write. Without `tags` the name was deleted. */
-  note(table: string, name: string, tags: readonly string[] | undefined): void {
-    this.#listings.get(table)?.note(name, tags)
+  /** Updates the cache after a write. Undefined `tags` means that the name was deleted. */
+  update(table: string, name: string, tags: readonly string[] | undefined): void {
+    this.#listings.get(table)?.update(name, tags)
   }
 
-  /** Drops the cached names of a table, after a write that may or may not have succeeded. */
+  /** Invalidates the cached names of a table, for example after a write with an unknown outcome. */
   forget(table: string): void {
     this.#listings.delete(table)
   }
 
-  #makeRoom(): void {
+  #evict(): void {
     let names = 0
     for (const listing of this.#listings.values()) names += listing.size
     for (const [table, listing] of this.#listings) {
@@ -77,7 +76,7 @@ export class Directory {
       names = names.slice(0, PAGE_NAMES)
     }
     for await (const page of this.#scan(table)) {
-      for (const { name, tags } of page) if (isAskedFor(name, tags, request)) names.push(name)
+      for (const { name, tags } of page) if (matches(name, tags, request)) names.push(name)
       if (names.length > PAGE_NAMES * 4) keepFirst()
     }
     keepFirst()
@@ -90,8 +89,8 @@ class Listing {
   /** Resolves with false if the table has too many names for the cache. */
   readonly loaded: Promise<boolean>
   readonly #tags = new Map<string, readonly string[]>()
-  /** Writes that happened while the table was being read: applied after that, since the read may have missed them. */
-  #notes: Map<string, readonly string[] | undefined> | undefined = new Map()
+  /** Writes made during the initial scan. They are applied afterwards, because the scan may have missed them. */
+  #pending: Map<string, readonly string[] | undefined> | undefined = new Map()
   #sorted: readonly string[] | undefined
   #isTooLong = false
 
@@ -103,10 +102,10 @@ class Listing {
     return this.#tags.size
   }
 
-  note(name: string, tags: readonly string[] | undefined): void {
+  update(name: string, tags: readonly string[] | undefined): void {
     if (this.#isTooLong) return
-    if (this.#notes !== undefined) {
-      this.#notes.set(name, tags)
+    if (this.#pending !== undefined) {
+      this.#pending.set(name, tags)
       return
     }
     const isNew = !this.#tags.has(name)
@@ -121,7 +120,7 @@ class Listing {
     const first = firstIndexWhere(sorted.length, (index) => sorted[index]! > request.after)
     for (let i = first; i < sorted.length; i++) {
       const name = sorted[i]!
-      if (isAskedFor(name, this.#tags.get(name) ?? [], request)) page.push(name)
+      if (matches(name, this.#tags.get(name) ?? [], request)) page.push(name)
       if (page.length === PAGE_NAMES) break
     }
     return page
@@ -133,16 +132,16 @@ class Listing {
       if (this.#tags.size <= namesMax) continue
       this.#isTooLong = true
       this.#tags.clear()
-      this.#notes = undefined
+      this.#pending = undefined
       return false
     }
-    const notes = this.#notes ?? new Map<string, readonly string[] | undefined>()
-    this.#notes = undefined
-    for (const [name, tags] of notes) this.note(name, tags)
+    const pending = this.#pending ?? new Map<string, readonly string[] | undefined>()
+    this.#pending = undefined
+    for (const [name, tags] of pending) this.update(name, tags)
     return true
   }
 }
 
-function isAskedFor(name: string, tags: readonly string[], { after, tag }: PageRequest): boolean {
+function matches(name: string, tags: readonly string[], { after, tag }: PageRequest): boolean {
   return name > after && (tag === undefined || tags.includes(tag))
 }

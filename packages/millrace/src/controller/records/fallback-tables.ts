@@ -1,29 +1,29 @@
-/** Tables that stand in for each other, so that one damaged container does not stop all streams. */
+/** Fallback tables in other containers, so that one corrupt container does not block every stream. */
 import { isSegmentError } from '../../client/wire/segment-calls.ts'
 import { containerOf } from '../../protocol/hash.ts'
 
-/** The table and seven more. They lie in several containers, and some of those may be damaged too. */
+/** The table and its seven fallbacks. Their names hash to several containers, any of which may be corrupt. */
 export function withFallbacks(table: string): readonly string[] {
   return ['', '-1', '-2', '-3', '-4', '-5', '-6', '-7'].map((suffix) => `${table}${suffix}`)
 }
 
-/** Does the work in the first table that is not damaged. */
+/** Runs `work` on the first table whose container is not corrupt. */
 export async function inHealthyTable<T>(
   tables: readonly string[],
   work: (table: string) => Promise<T>,
 ): Promise<T> {
-  let damage: unknown
+  let corruption: unknown
   for (const table of tables)
     try {
       return await work(table)
     } catch (error) {
       if (!isSegmentError(error, 'data-loss')) throw error
-      damage ??= error
+      corruption ??= error
     }
-  throw damage
+  throw corruption
 }
 
-/** Does the work in two containers of the store's `containers`, if so many are sound: one of them may be damaged later. */
+/** Runs `work` on tables in two different healthy containers, if there are two, so the data survives losing either. */
 export async function inTwoHealthyTables(
   tables: readonly string[],
   containers: number,
@@ -36,7 +36,7 @@ export async function inTwoHealthyTables(
   if (others.length > 0) await unlessCorrupt(inHealthyTable(others.toReversed(), work))
 }
 
-/** Undefined if the table is damaged. */
+/** Resolves with undefined if the call fails because of corruption. */
 export async function unlessCorrupt<T>(call: Promise<T>): Promise<T | undefined> {
   try {
     return await call

@@ -30,7 +30,7 @@ async function withTable(): Promise<FakeSegments> {
   return fake
 }
 
-test('a record is written only over the expected version, and then read from the cache', async () => {
+test('records: a record is written only over the expected version, and then read from the cache', async () => {
   const fake = await withTable()
   const connection = fake.connect()
   const records = recordsOver(connection)
@@ -47,7 +47,7 @@ test('a record is written only over the expected version, and then read from the
   strictEqual(connection.calls.length, before)
 })
 
-test('a write by another controller makes the next write here fail, and is read after that', async () => {
+test('records: a write by another controller makes the next write here fail, and is read after that', async () => {
   const fake = await withTable()
   const [here, there] = [recordsOver(fake.connect()), recordsOver(fake.connect())]
   const mine = await here.put(key, { text: 'mine' }, undefined)
@@ -57,7 +57,7 @@ test('a write by another controller makes the next write here fail, and is read 
   strictEqual(mine === undefined ? undefined : await here.remove(key, mine), false)
 })
 
-test('a read that a write has overtaken is not cached', async () => {
+test('records: a read that a write has overtaken is not cached', async () => {
   const fake = await withTable()
   const connection = fake.connect()
   const gate = deferred<void>()
@@ -80,7 +80,7 @@ test('a read that a write has overtaken is not cached', async () => {
   deepStrictEqual(await records.get(key), second)
 })
 
-test('concurrent reads of one record share one call to the store', async () => {
+test('records: concurrent reads of one record share one call to the store', async () => {
   const fake = await withTable()
   await recordsOver(fake.connect()).put(key, { text: 'one' }, undefined)
   const connection = fake.connect()
@@ -90,7 +90,7 @@ test('concurrent reads of one record share one call to the store', async () => {
   strictEqual(connection.calls.length, 1)
 })
 
-test('the cache is bounded, and drops the least recently used records', async () => {
+test('records: the cache is bounded, and drops the least recently used records', async () => {
   const fake = await withTable()
   const connection = fake.connect()
   const records = recordsOver(connection, 1000)
@@ -109,7 +109,7 @@ test('the cache is bounded, and drops the least recently used records', async ()
   strictEqual(await isCached('a'), false)
 })
 
-test('a record that takes most of the cache does not drop the others', async () => {
+test('records: a record that would fill most of the cache does not evict the others', async () => {
   const fake = await withTable()
   const connection = fake.connect()
   const records = recordsOver(connection, 1000)
@@ -122,7 +122,7 @@ test('a record that takes most of the cache does not drop the others', async () 
   strictEqual(connection.calls.length, before)
 })
 
-test('a record that is read while it is being removed is not cached', async () => {
+test('records: a record that is read while it is being removed is not cached', async () => {
   const fake = await withTable()
   const connection = fake.connect()
   const records = recordsOver({
@@ -138,7 +138,7 @@ test('a record that is read while it is being removed is not cached', async () =
   strictEqual(await records.get(key), undefined)
 })
 
-test('without a table, reads and lists find nothing, removals succeed and writes reject', async () => {
+test('records: without a table, reads and lists find nothing, removals succeed and writes reject', async () => {
   const records = recordsOver(new FakeSegments().connect())
   strictEqual(await records.get(key), undefined)
   strictEqual(await records.remove(key, { record: { text: '' }, version: 1 }), true)
@@ -146,7 +146,7 @@ test('without a table, reads and lists find nothing, removals succeed and writes
   await rejects(records.put(key, { text: 'one' }, undefined), NoTableError)
 })
 
-test('a record that is too large is refused before it is sent', async () => {
+test('records: a record that is too large is refused before it is sent', async () => {
   const fake = await withTable()
   const connection = fake.connect()
   await rejects(recordsOver(connection).put(key, { text: 'x'.repeat(2_000_000) }, undefined), {
@@ -156,7 +156,7 @@ test('a record that is too large is refused before it is sent', async () => {
   strictEqual(connection.calls.length, 0)
 })
 
-test('a damaged record and one of a later version are reported as data loss', async () => {
+test('records: a corrupt record and one of a later version are reported as data loss', async () => {
   const fake = await withTable()
   const connection = fake.connect()
   const store = (value: Buffer): Promise<unknown> =>

@@ -1,9 +1,9 @@
 /**
- * Stores records as entries of tables in the segment store, and caches the recently used ones.
+ * Stores records as table entries in the segment store, with an LRU cache.
  *
- * Writes compare and set: an entry changes only if it still has the version that the caller saw. The cache is never stale
- * while this controller is the only one that writes its tables, which holds as long as one controller runs per store. Should
- * a second one write anyway, the next write here fails on the version, which drops the cached record, and the caller starts over.
+ * Every write is a compare-and-set on the entry's version. The cache is never stale as long as a store has a single
+ * controller. If a second one does write, the next write here fails its version check and invalidates the cached
+ * record, and the caller retries.
  */
 import { assert } from '../../base/assert.ts'
 import type { Random } from '../../base/host.ts'
@@ -43,7 +43,7 @@ export class Records<T> {
   readonly #complete: (key: RecordKey, record: T) => Promise<T>
   readonly #cache: LruCache<string, StoredRecord<T> | 'absent'>
   readonly #cachesAbsence: (key: RecordKey) => boolean
-  /** Reads under way, shared by all callers. A write removes the read of its key, whose result may be outdated. */
+  /** In-flight reads, shared by all callers. A write removes the read of its key, because the result may be stale. */
   readonly #reads = new Map<string, Promise<StoredRecord<T> | undefined>>()
 
   constructor(
@@ -51,9 +51,9 @@ export class Records<T> {
     options: {
       codec: RecordCodec<T>
       cacheBytesMax: number
-      /** For the few entries that are read all the time, whether or not they exist. Names that clients make up would only fill the cache. */
+      /** Enables negative caching for a few hot keys. For client-chosen names it would only pollute the cache. */
       cachesAbsence?: (key: RecordKey) => boolean
-      /** Adds what a record of an earlier version lacks. */
+      /** Fills in fields that a record from an earlier version lacks. */
       complete?: (key: RecordKey, record: T) => Promise<T>
     },
   ) {
@@ -84,8 +84,8 @@ export class Records<T> {
   }
 
   /**
-   * Writes the record if the entry still has the version of `expected`, or is absent if that is undefined. Otherwise writes
-   * nothing and resolves with undefined. Rejects with `NoTableError` if the table does not exist.
+   * Compare-and-set: writes the record if the entry still has the version of `expected`, or is absent if `expected` is
+   * undefined. Resolves with undefined on a conflict. Rejects with `NoTableError` if the table does not exist.
    */
   async put(
     key: RecordKey,
@@ -95,7 +95,7 @@ export class Records<T> {
     const id = idOf(key)
     const writeId = this.#random.bytes(WRITE_ID_BYTES).toString('hex')
     const value = encodeRecord(this.#codec, { key: key.key, record, writeId })
-    // The cache keeps the previous record: until the write is answered, callers may see either.
+    // The cache keeps the previous record. Until the write is acknowledged, readers may see either version.
     this.#reads.delete(id)
     let stored: StoredRecord<T> | undefined
     try {
@@ -108,7 +108,7 @@ export class Records<T> {
     }
   }
 
-  /** Writes what `change` makes of the present record, unless that is the same. Creates the table if there is none. */
+  /** Read-modify-write, retried on conflict. Skips the write if nothing changes. Creates the table if needed. */
   async update(key: RecordKey, change: (record: T | undefined) => T | undefined): Promise<void> {
     for (;;) {
       const found = await this.get(key)
@@ -134,7 +134,7 @@ export class Records<T> {
     }
   }
 
-  /** The new version, or undefined if the entry is not the expected one. */
+  /** Resolves with the new version, or undefined on a conflict. */
   async #write(
     key: RecordKey,
     write: { value: Buffer; writeId: string; expected: StoredRecord<T> | undefined },
@@ -148,12 +148,12 @@ export class Records<T> {
     for (;;) {
       try {
         const [version] = await this.#segments.updateTable(key.table, [update])
-        assert(version !== undefined, 'An update is answered with a version')
+        assert(version !== undefined, 'A table update returns a version')
         return version
       } catch (error) {
         if (isSegmentError(error, 'no-such-segment'))
-          throw new NoTableError(`There is no table ${key.table}`, { cause: error })
-        // An earlier attempt whose answer was lost may have written the value: its write id tells.
+          throw new NoTableError(`Table ${key.table} does not exist`, { cause: error })
+        // An earlier attempt may have succeeded even though its response was lost. The write id shows whether it did.
         const isUnknown = isSegmentError(error, 'unknown-outcome')
         if (!isUnknown && !isSegmentError(error, 'bad-key-version') && !isSegmentError(error, 'no-such-key'))
           throw error
@@ -164,17 +164,17 @@ export class Records<T> {
     }
   }
 
-  /** Removes the entry if it still has the version of `expected`; false if it has another one. */
+  /** Removes the entry if it still has the version of `expected`. Resolves with false on a conflict. */
   async remove(key: RecordKey, expected: StoredRecord<T>): Promise<boolean> {
     try {
       return await this.#remove(key, expected)
     } finally {
-      // Last, since other callers may read the entry while it is being removed.
+      // Invalidate last, because a concurrent read may cache the entry while it is being removed.
       this.#forget(idOf(key))
     }
   }
 
-  /** Removes the entry, whatever its version. */
+  /** Removes the entry unconditionally. */
   async drop(key: RecordKey): Promise<void> {
     for (;;) {
       const found = await this.get(key)
@@ -182,7 +182,7 @@ export class Records<T> {
     }
   }
 
-  /** For a table that is deleted with entries, and may be created again. This goes through the whole cache. */
+  /** Invalidates the entries of a deleted table, which may be created again. Scans the whole cache. */
   forgetTable(table: string): void {
     const prefix = idOf({ table, key: '' })
     for (const id of this.#cache.keys()) if (id.startsWith(prefix)) this.#forget(id)
@@ -204,7 +204,7 @@ export class Records<T> {
     }
   }
 
-  /** Pages of all records whose key starts with `prefix`, in no order. They bypass the cache and lack what `complete` adds. */
+  /** Yields unordered pages of the records whose key starts with `prefix`. Bypasses the cache and `complete`. */
   async *list(
     table: string,
     prefix: string,
@@ -237,7 +237,7 @@ export class Records<T> {
   }
 }
 
-/** Repeats a call until its outcome is known. For calls that may safely be carried out twice. */
+/** Retries an idempotent call until its outcome is known. */
 export async function untilKnown<T>(call: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
@@ -248,13 +248,13 @@ export async function untilKnown<T>(call: () => Promise<T>): Promise<T> {
   }
 }
 
-const LISTED_AT_ONCE = 1000
+const PAGE_ENTRIES = 1000
 
-/** All entries of a table, in no order; none if there is no such table. */
+/** Yields all entries of a table, unordered. A missing table counts as empty. */
 export async function* pagesOf(segments: SegmentCalls, table: string): AsyncGenerator<readonly TableEntry[]> {
   let continuationToken: Buffer | undefined
   do {
-    const page = await unlessMissing(segments.listTable(table, { count: LISTED_AT_ONCE, continuationToken }))
+    const page = await unlessMissing(segments.listTable(table, { count: PAGE_ENTRIES, continuationToken }))
     if (page === undefined) return
     yield page.entries
     continuationToken = page.continuationToken

@@ -1,12 +1,14 @@
 /**
- * Keeps some tables twice, in two containers: all streams of a scope, or of the store, need them, and damage to one container must not
- * stop streams that lie in others. Callers see one table.
+ * Replicates selected tables across two containers. Every stream of a scope, or of the store, depends on these tables,
+ * and one corrupt container must not block streams in other containers. Callers see a single table.
  *
- * One of the twins leads: an entry is read and changed there, and then copied to the other one, before the call is answered. If a twin is
- * damaged, the other one goes on alone, and first raises its generation. So if both are whole at a later start, it is known which of
- * them lacks changes, and that one gets them before anything else is done. Until then it is a doubtful table, and does not go on alone. To know
- * that takes a third container, which is sound. If only the copy of a change finds no room, the leader goes on alone, too: a change that it has must
- * not be refused.
+ * One replica is the leader. A change is applied there and copied to the follower before it is acknowledged. If one
+ * replica is corrupt, the other increments its generation and continues alone. When both are readable at a later
+ * startup, the generations show which one is behind, and it is resynchronized before any other use. Until then it is
+ * listed as stale, which needs a third, healthy container, and cannot continue alone.
+ *
+ * The leader also continues alone if only the copy fails on a full disk, because a change that the leader has already
+ * applied must not be reported as rejected.
  */
 import type { Random } from '../../base/host.ts'
 import { LruCache } from '../../base/lru.ts'
@@ -24,13 +26,13 @@ import type { StaleTables } from './stale-tables.ts'
 import { pagesOf, untilKnown } from './records.ts'
 import { unlessCorrupt, withFallbacks } from './fallback-tables.ts'
 
-interface Twins {
+interface Replicas {
   readonly leader: string
-  /** Undefined if it is damaged or lacks changes. */
+  /** Undefined if the second replica is corrupt or behind. */
   readonly follower: string | undefined
 }
 
-type Pair = Twins & { readonly follower: string }
+type Pair = Replicas & { readonly follower: string }
 
 /** Without a value, the entry is removed. */
 interface Change {
@@ -39,32 +41,32 @@ interface Change {
   readonly condition: TableCondition
 }
 
-/** Some 150 bytes each. */
+/** About 150 bytes each. */
 const VERSIONS_MAX = 10_000
 
-/** An attribute. The table with the higher one leads; the other one gets the same when it has all entries. */
+/** A segment attribute. The replica with the higher generation leads, and the follower adopts it once in sync. */
 const GENERATION = 'table generation'
 const MISSING = -1
-/** Of a table that lacks entries. It never leads. */
+/** The generation of a replica that lacks entries. It never leads. */
 const INCOMPLETE = 0
-/** Also that of a table from an earlier version, which had no twin. */
+/** Also the implicit generation of a table written by a version without replication. */
 const FIRST = 1
 
 interface Options {
   readonly random: Random
   readonly isReplicated: (table: string) => boolean
-  readonly doubtful: StaleTables
+  readonly stale: StaleTables
   /** How many containers the store has. */
   readonly containers: number
 }
 
 /**
- * The same calls, which keep these tables twice. If a container fails during a change, that may be carried out twice: callers have to
- * recognize their own, as after an unknown outcome.
+ * Wraps `segments` so that the selected tables are replicated. If a container fails during a change, the change may be
+ * applied twice. Callers must recognize their own writes, as they do after an unknown outcome.
  */
 export function withReplication(segments: SegmentCalls, options: Options): SegmentCalls {
   const tables = new ReplicatedTables(segments, options)
-  /** The table that a listing has begun with. The other one has other versions. */
+  /** Pins each listing to the replica it started on, because the other replica has different entry versions. */
   const begun = new WeakMap<Buffer, string>()
   return {
     ...segments,
@@ -75,9 +77,9 @@ export function withReplication(segments: SegmentCalls, options: Options): Segme
     removeFromTable: (name, keys, wait) =>
       tables.change(name, keys, (table) => segments.removeFromTable(table, keys, wait)),
     readTable: (name, keys, wait) =>
-      tables.use(name, (twins) =>
-        // A crash may have cut off a change before it was copied. That is made up for before anybody acts on it.
-        isPair(twins) ? tables.copy(twins, keys) : segments.readTable(twins.leader, keys, wait),
+      tables.use(name, (replicas) =>
+        // Read repair: a crash may have left a change on the leader only. Copy it before the caller acts on it.
+        isPair(replicas) ? tables.copy(replicas, keys) : segments.readTable(replicas.leader, keys, wait),
       ),
     async listTable(name, page, wait) {
       const list = async (table: string): Promise<TablePage> => {
@@ -94,9 +96,9 @@ export function withReplication(segments: SegmentCalls, options: Options): Segme
 class ReplicatedTables {
   readonly #segments: SegmentCalls
   readonly #options: Options
-  /** By the name that callers use. */
-  readonly #open = new Map<string, Promise<Twins>>()
-  /** Of entries that were copied last. */
+  /** Keyed by the table name that callers use. */
+  readonly #open = new Map<string, Promise<Replicas>>()
+  /** The follower's versions of recently copied entries. */
   readonly #versions = new LruCache<string, Long>(VERSIONS_MAX)
 
   constructor(segments: SegmentCalls, options: Options) {
@@ -104,24 +106,24 @@ class ReplicatedTables {
     this.#options = options
   }
 
-  /** Does the work, again if a twin turns out to be damaged or has no room for a copy. */
-  async use<T>(name: string, work: (twins: Twins) => Promise<T>): Promise<T> {
+  /** Runs `work`, and retries it if a replica turns out to be corrupt or the disk is too full for the copy. */
+  async use<T>(name: string, work: (replicas: Replicas) => Promise<T>): Promise<T> {
     if (!this.#options.isReplicated(name)) return work({ leader: name, follower: undefined })
     for (;;) {
       const opened = this.#open.get(name) ?? this.#keep(name, this.#start(name))
-      const twins = await opened
+      const replicas = await opened
       try {
-        return await work(twins)
+        return await work(replicas)
       } catch (error) {
-        const { leader, follower } = twins
+        const { leader, follower } = replicas
         const isBehind = isSegmentError(error, 'disk-full') && error.segment === follower
         if (follower === undefined || !(isBehind || isSegmentError(error, 'data-loss'))) throw error
         if (this.#open.get(name) !== opened) continue
-        const [failed, sound] = error.segment === leader ? [leader, follower] : [follower, leader]
-        // There may be room again by now: then the follower gets what it lacks.
+        const [failed, healthy] = error.segment === leader ? [leader, follower] : [follower, leader]
+        // Space may have been freed by now, in which case the follower is resynchronized.
         const next = isBehind
-          ? this.#goOnAlone(sound).then(() => this.#start(name))
-          : this.#goOnWithout(failed, sound)
+          ? this.#continueAlone(healthy).then(() => this.#start(name))
+          : this.#failOver(failed, healthy)
         void this.#keep(name, next)
       }
     }
@@ -130,32 +132,33 @@ class ReplicatedTables {
   /** Entries without a value are removed. */
   change<T>(name: string, changes: readonly Change[], change: (table: string) => Promise<T>): Promise<T> {
     let made: { readonly table: string; readonly outcome: T } | undefined
-    return this.use(name, async (twins) => {
-      // Only its copy has failed. A full volume might refuse a second attempt, and the caller would think that nothing was changed.
-      if (made?.table === twins.leader) {
-        if (isPair(twins)) await this.copy(twins, keysOf(changes))
+    return this.use(name, async (replicas) => {
+      // Only the copy failed. Do not repeat the change: a full disk might reject it, and the caller would wrongly
+      // conclude that nothing had changed.
+      if (made?.table === replicas.leader) {
+        if (isPair(replicas)) await this.copy(replicas, keysOf(changes))
         return made.outcome
       }
-      if (!isPair(twins)) return change(twins.leader)
-      const present = this.#presentVersions(twins.follower, changes)
+      if (!isPair(replicas)) return change(replicas.leader)
+      const present = this.#presentVersions(replicas.follower, changes)
       let outcome: T
       try {
-        outcome = await change(twins.leader)
+        outcome = await change(replicas.leader)
       } catch (error) {
-        // The change may have been made.
-        await this.copy(twins, keysOf(changes))
+        // The change may have been applied despite the error.
+        await this.copy(replicas, keysOf(changes))
         throw error
       }
-      made = { table: twins.leader, outcome }
+      made = { table: replicas.leader, outcome }
       const copied = (await present).map((condition, i) => ({ ...changes[i]!, condition }))
-      if (!(await this.#replace(twins.follower, copied))) await this.copy(twins, keysOf(changes))
+      if (!(await this.#replace(replicas.follower, copied))) await this.copy(replicas, keysOf(changes))
       return outcome
     })
   }
 
   /**
-   * What the follower has for these keys, from memory or read while the leader is changed: each step waits for the disk. If it is wrong, the
-   * follower refuses the change.
+   * The follower's current versions of these keys. They come from the cache or are read in parallel with the leader's
+   * write, because every step waits for the disk. If a version is wrong, the follower rejects the copy.
    */
   #presentVersions(table: string, changes: readonly Change[]): Promise<readonly TableCondition[]> {
     const known = changes.map(
@@ -165,7 +168,7 @@ class ReplicatedTables {
     if (!known.includes(undefined)) return Promise.resolve(known as TableCondition[])
     const read = this.#segments.readTable(table, keysOf(changes))
     const versions = read.then((entries) => entries.map((entry) => entry?.version ?? 'absent'))
-    // It is awaited later, or not at all.
+    // Avoids an unhandled rejection if the caller never awaits it.
     versions.catch(() => undefined)
     return versions
   }
@@ -173,20 +176,20 @@ class ReplicatedTables {
   async create<T>(name: string, create: (table: string) => Promise<T>): Promise<T> {
     const outcome = await this.use(name, ({ leader }) => create(leader))
     if (outcome === 'created') this.#open.delete(name)
-    // Creates the other one.
+    // Opening the table again creates the follower.
     await this.use(name, async () => undefined)
     return outcome
   }
 
   async delete<T>(name: string, remove: (table: string) => Promise<T>): Promise<T> {
     const outcome = await this.use(name, ({ leader }) => remove(leader))
-    const twins = await this.#open.get(name)
-    if (twins?.follower !== undefined) await unlessCorrupt(this.#segments.deleteTable(twins.follower))
+    const replicas = await this.#open.get(name)
+    if (replicas?.follower !== undefined) await unlessCorrupt(this.#segments.deleteTable(replicas.follower))
     this.#open.delete(name)
     return outcome
   }
 
-  #keep(name: string, opened: Promise<Twins>): Promise<Twins> {
+  #keep(name: string, opened: Promise<Replicas>): Promise<Replicas> {
     this.#open.set(name, opened)
     opened.catch(() => {
       if (this.#open.get(name) === opened) this.#open.delete(name)
@@ -194,63 +197,63 @@ class ReplicatedTables {
     return opened
   }
 
-  async #start(name: string): Promise<Twins> {
+  async #start(name: string): Promise<Replicas> {
     const second = secondCopyOf(name, this.#options.containers)
-    // Undefined if it is damaged.
+    // A generation is undefined if its replica is corrupt.
     const [own, other] = await Promise.all([
       unlessCorrupt(this.#generation(name, FIRST)),
       unlessCorrupt(this.#generation(second, INCOMPLETE)),
     ])
     if (own === undefined || other === undefined) {
-      const [damaged, sound, generation] = own === undefined ? [name, second, other] : [second, name, own]
-      // Without a whole table, calls are refused because of the damage.
-      const isWhole = (generation ?? MISSING) >= FIRST && !(await this.#options.doubtful.has(sound))
-      return isWhole ? this.#goOnWithout(damaged, sound) : { leader: damaged, follower: undefined }
+      const [corrupt, healthy, generation] = own === undefined ? [name, second, other] : [second, name, own]
+      // Without an up-to-date replica, route calls to the corrupt one so that they fail with `data-loss`.
+      const isInSync = (generation ?? MISSING) >= FIRST && !(await this.#options.stale.has(healthy))
+      return isInSync ? this.#failOver(corrupt, healthy) : { leader: corrupt, follower: undefined }
     }
     const [leader, follower] = own >= other ? [name, second] : [second, name]
-    if (Math.max(own, other) < FIRST) return { leader, follower: undefined } // There is no such table yet.
-    const twins =
-      own === other ? { leader, follower } : await this.#align({ leader, follower }, Math.max(own, other))
-    if (isPair(twins)) for (const table of [leader, follower]) await this.#options.doubtful.remove(table)
-    return twins
+    if (Math.max(own, other) < FIRST) return { leader, follower: undefined } // The table does not exist yet.
+    const replicas =
+      own === other ? { leader, follower } : await this.#resync({ leader, follower }, Math.max(own, other))
+    if (isPair(replicas)) for (const table of [leader, follower]) await this.#options.stale.remove(table)
+    return replicas
   }
 
-  /** The generations tell which one lacks changes only while both can be read. */
-  async #goOnWithout(damaged: string, sound: string): Promise<Twins> {
-    await this.#options.doubtful.add(damaged)
-    return this.#goOnAlone(sound)
+  /** Marks the corrupt replica as stale, because generations can be compared only while both are readable. */
+  async #failOver(corrupt: string, healthy: string): Promise<Replicas> {
+    await this.#options.stale.add(corrupt)
+    return this.#continueAlone(healthy)
   }
 
-  async #goOnAlone(leader: string): Promise<Twins> {
-    // Random, so that two tables that were alone one after the other are not taken for equal.
+  async #continueAlone(leader: string): Promise<Replicas> {
+    // A random increment, so that two replicas that each ran alone do not end up with the same generation.
     const more = 1 + this.#options.random.bytes(4).readUInt32BE()
     await this.#setGeneration(leader, (await this.#generation(leader, FIRST)) + more)
     return { leader, follower: undefined }
   }
 
-  /** Gives the follower what it lacks. If that fails, for example on a full volume, the next start does it. */
-  async #align(twins: Pair, generation: number): Promise<Twins> {
-    const { leader, follower } = twins
+  /** Brings the follower up to date. If that fails, for example on a full disk, the next startup retries. */
+  async #resync(replicas: Pair, generation: number): Promise<Replicas> {
+    const { leader, follower } = replicas
     try {
       await this.#segments.createTable(follower)
       await this.#setGeneration(follower, INCOMPLETE)
       for (const table of [leader, follower])
-        for await (const entries of pagesOf(this.#segments, table)) await this.copy(twins, keysOf(entries))
+        for await (const entries of pagesOf(this.#segments, table)) await this.copy(replicas, keysOf(entries))
       await this.#setGeneration(follower, generation)
-      return twins
+      return replicas
     } catch (error) {
       if (isSegmentError(error, 'closed')) throw error
       return { leader, follower: undefined }
     }
   }
 
-  /** Copies what the leader has for these keys, and resolves with it. */
+  /** Copies the leader's entries for these keys to the follower, and resolves with them. */
   async copy(
     { leader, follower }: Pair,
     keys: readonly Buffer[],
   ): Promise<readonly (TableEntry | undefined)[]> {
     for (;;) {
-      // In this order: otherwise a concurrent call may have copied something newer in between.
+      // Read the follower first. Otherwise this could overwrite a newer value that a concurrent call has copied.
       const old = await this.#segments.readTable(follower, keys)
       const now = await this.#segments.readTable(leader, keys)
       const changes = keys.map(
@@ -267,7 +270,7 @@ class ReplicatedTables {
     }
   }
 
-  /** Resolves with false if an entry has another version: then somebody else has changed it, and perhaps to something newer. */
+  /** Resolves with false on a version conflict, because a concurrent call may have written a newer value. */
   async #replace(table: string, changes: readonly Change[]): Promise<boolean> {
     const updates = changes.flatMap(({ key, value, condition }) =>
       value === undefined ? [] : [{ key, value, condition }],
@@ -280,7 +283,7 @@ class ReplicatedTables {
       for (const [i, { key }] of updates.entries()) this.#versions.set(versionKey(table, key), versions[i]!)
       return true
     } catch (error) {
-      if (!AGAIN.some((code) => isSegmentError(error, code))) throw error
+      if (!RETRYABLE.some((code) => isSegmentError(error, code))) throw error
       return false
     }
   }
@@ -300,21 +303,21 @@ class ReplicatedTables {
   }
 }
 
-/** The first of the spare tables that lies in another container. */
+/** The name of the second replica: the first fallback table that hashes to another container. */
 export function secondCopyOf(table: string, containers: number): string {
-  const [, ...spares] = withFallbacks(table)
+  const [, ...fallbacks] = withFallbacks(table)
   const home = containerOf(table, containers)
-  return spares.find((spare) => containerOf(spare, containers) !== home) ?? spares[0]!
+  return fallbacks.find((fallback) => containerOf(fallback, containers) !== home) ?? fallbacks[0]!
 }
 
-const AGAIN = ['unknown-outcome', 'bad-key-version', 'no-such-key'] as const
+const RETRYABLE = ['unknown-outcome', 'bad-key-version', 'no-such-key'] as const
 
 function versionKey(table: string, key: Buffer): string {
   return `${table} ${key.toString('latin1')}`
 }
 
-function isPair(twins: Twins): twins is Pair {
-  return twins.follower !== undefined
+function isPair(replicas: Replicas): replicas is Pair {
+  return replicas.follower !== undefined
 }
 
 function keysOf(entries: readonly { readonly key: Buffer }[]): readonly Buffer[] {

@@ -1,6 +1,6 @@
 /**
- * Tables that have missed a change while their container was damaged. Once it is whole again they look sound, so their names are stored: whoever
- * needs one of them must not believe it.
+ * Tracks tables that missed a change while their container was corrupt. After the container is repaired such a table
+ * looks healthy, so its name is stored here to stop callers from trusting it.
  */
 import type { Random } from '../../base/host.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
@@ -10,14 +10,14 @@ import { inTwoHealthyTables, unlessCorrupt, withFallbacks } from './fallback-tab
 
 type Nothing = Record<string, never>
 
-const CODEC: RecordCodec<Nothing> = plainCodec('doubtful table')
+const CODEC: RecordCodec<Nothing> = plainCodec('stale table')
 
 const STALE_TABLES: readonly string[] = withFallbacks('_system/_tables/doubtful-tables')
 
 export class StaleTables {
   readonly #records: Records<Nothing>
   readonly #containers: number
-  /** Read once: there are none in a store that was never damaged. */
+  /** Loaded once. Empty unless the store has had corruption. */
   #names: Promise<Set<string>> | undefined
 
   constructor(stored: { segments: SegmentCalls; random: Random; containers: number }) {
@@ -37,7 +37,7 @@ export class StaleTables {
     names.add(name)
   }
 
-  /** A copy in a damaged container stays, and brings the doubt back until it is removed again. */
+  /** A copy of the entry in a corrupt container survives. After a repair it marks the table as stale again. */
   async remove(name: string): Promise<void> {
     const names = await this.#all()
     if (!names.has(name)) return

@@ -1,14 +1,14 @@
 /**
- * A full volume takes whatever the controller writes, on its reserve. A record that is replaced gives its room back only with the next checkpoint, so
- * hundreds of large ones at once would use it up, although nothing grows.
+ * On a full disk the controller's writes use the reserved space. Replacing a record frees the old value only at the
+ * next checkpoint, so hundreds of concurrent large writes would exhaust the reserve even though no data grows.
  */
 import { KeyedQueue } from '../../base/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 
-/** The records of most streams, groups and transactions are smaller. */
+/** Most stream, group and transaction records are smaller than this. */
 const SMALL_BYTES_MAX = 2048
 
-/** The same calls, which write large records one after the other while the volume is full. */
+/** Wraps `segments` so that large table updates are serialized while the disk is full. */
 export function withThrottledWrites(segments: SegmentCalls, isFull: () => boolean): SegmentCalls {
   const queue = new KeyedQueue()
   return {

@@ -1,9 +1,10 @@
 /**
- * Changes that take several steps and survive a crash between any two of them. A stream, for example, is created by writing a
- * record in state `creating`, then creating the segments, then writing the record in state `active`.
+ * Crash-safe multi-step changes. For example, creating a stream writes a record in state `creating`, creates the
+ * segments, and then writes the record in state `active`.
  *
- * The record always says which work is left, and the work may be repeated. If the process dies, the next call that reads or
- * changes the record finishes the work first. Calls on one record queue up; every write compares and sets.
+ * The record always determines the remaining work, and that work is idempotent. After a crash, the next call that reads
+ * or changes the record finishes the work first. Calls on one record are serialized, and every write is a
+ * compare-and-set.
  */
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { KeyedQueue } from '../../base/queues.ts'
@@ -11,19 +12,19 @@ import { CONFLICTS_MAX } from '../limits.ts'
 import { idOf, type RecordKey, type Records, type StoredRecord } from './records.ts'
 
 export interface WorkflowRules<T, K extends RecordKey> {
-  /** Whether the record is in a state whose work is not finished. */
+  /** Whether the record is in a transitional state with pending work. */
   hasWork(record: T): boolean
-  /** Whether `read` may return the record before its work is finished; by default it waits. */
+  /** Whether `read` may return the record while its work is pending. By default `read` waits. */
   isReadable?(record: T): boolean
-  /** Does the work of the record's state and returns the next record, undefined to remove it. Must be safe to repeat. */
-  carryOut(key: K, record: T): Promise<T | undefined>
-  /** Called after each successful write; without a record after its removal. */
+  /** Performs the pending work and returns the next record, or undefined to delete it. Must be idempotent. */
+  execute(key: K, record: T): Promise<T | undefined>
+  /** Called after each successful write. `record` is undefined after a delete. */
   written?(key: K, record: T | undefined): void
-  /** Called after a write that failed, or that another writer may have overtaken. */
-  inDoubt?(key: K): void
+  /** Called after a write that failed or lost a race, so the stored record is unknown. */
+  invalidate?(key: K): void
 }
 
-/** Either leaves the record alone and answers, or writes `next` and answers once its work is finished. */
+/** Either responds without a write, or writes `next` and responds once its work has finished. */
 export type Change<T, R> =
   | { readonly answer: R }
   | { readonly next: T; readonly answerFor: (finished: T | undefined) => R }
@@ -34,7 +35,7 @@ export class Workflow<T, K extends RecordKey> {
   readonly #records: RecordStore<T>
   readonly #queue: KeyedQueue
   readonly #rules: WorkflowRules<T, K>
-  /** Work under way in this process, by record. */
+  /** In-flight work by record id. */
   readonly #working = new Map<string, Promise<StoredRecord<T> | undefined>>()
 
   constructor(dependencies: { records: RecordStore<T>; queue: KeyedQueue }, rules: WorkflowRules<T, K>) {
@@ -43,7 +44,7 @@ export class Workflow<T, K extends RecordKey> {
     this.#rules = rules
   }
 
-  /** The record after its work is finished. Finishes work that a crash has interrupted. */
+  /** Returns the record once its pending work has finished, resuming work that a crash interrupted. */
   async read(key: K): Promise<T | undefined> {
     const id = idOf(key)
     for (;;) {
@@ -57,7 +58,10 @@ export class Workflow<T, K extends RecordKey> {
     }
   }
 
-  /** Finishes the work that listed records have left, as far as `read` does. What fails stays for the next call, and does not keep the others waiting. */
+  /**
+   * Finishes the pending work of the listed records, as `read` does. A failure is left for the next call on that record
+   * and does not block the others.
+   */
   async finishAll(
     pages: AsyncIterable<readonly { readonly key: string; readonly record: T }[]>,
     { keyOf, signal }: { readonly keyOf: (key: string) => K; readonly signal: AbortSignal },
@@ -69,14 +73,14 @@ export class Workflow<T, K extends RecordKey> {
       }
   }
 
-  /** The record as it is, even if its work is not finished. */
+  /** Returns the stored record without waiting for its pending work. */
   async peek(key: K): Promise<T | undefined> {
     return (await this.#records.get(key))?.record
   }
 
   /**
-   * Asks `decide` what to change and carries that out. `record` has no work left; if it had some when this call got its turn,
-   * `interrupted` is the record as it was then. `decide` is called again if another controller changes the record meanwhile.
+   * Applies the change that `decide` returns. `record` has no pending work. If it had some when this call reached the
+   * head of the queue, `interrupted` is the record at that time. `decide` runs again after a write conflict.
    */
   change<R>(
     key: K,
@@ -86,7 +90,7 @@ export class Workflow<T, K extends RecordKey> {
       const found = await this.#records.get(key)
       const interrupted = found !== undefined && this.#rules.hasWork(found.record) ? found.record : undefined
       for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
-        // A missing record has no work, and asking for it again would go to the store.
+        // A missing record has no pending work and is not cached, so skip a second read from the store.
         const stored = found === undefined && attempt === 0 ? undefined : await this.#finishWork(key)
         const change = await decide(stored?.record, interrupted)
         if (!('next' in change)) return change.answer
@@ -108,27 +112,27 @@ export class Workflow<T, K extends RecordKey> {
     return work
   }
 
-  /** Carries out the work of one state after the other until none is left. */
+  /** Advances the record from state to state until no work is pending. */
   async #settle(key: K): Promise<StoredRecord<T> | undefined> {
     for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
       const stored = await this.#records.get(key)
       if (stored === undefined || !this.#rules.hasWork(stored.record)) return stored
-      await this.#write(key, await this.#rules.carryOut(key, stored.record), stored)
+      await this.#write(key, await this.#rules.execute(key, stored.record), stored)
     }
     throw busy(key)
   }
 
-  /** False if the entry is no longer the expected one. */
+  /** Resolves with false on a version conflict. */
   async #write(key: K, next: T | undefined, expected: StoredRecord<T> | undefined): Promise<boolean> {
     try {
       let isWritten = true
       if (next !== undefined) isWritten = (await this.#records.put(key, next, expected)) !== undefined
       else if (expected !== undefined) isWritten = await this.#records.remove(key, expected)
       if (isWritten) this.#rules.written?.(key, next)
-      else this.#rules.inDoubt?.(key)
+      else this.#rules.invalidate?.(key)
       return isWritten
     } catch (error) {
-      this.#rules.inDoubt?.(key)
+      this.#rules.invalidate?.(key)
       throw error
     }
   }

@@ -8,7 +8,7 @@ import { eventAt } from './boundaries.ts'
 const EVENTS = Buffer.alloc(200)
 for (let offset = 0; offset < EVENTS.length; offset += 20) EVENTS.writeInt32BE(12, offset + 4)
 
-function borderOf(read: (offset: number) => Buffer): Promise<number> {
+function boundaryOf(read: (offset: number) => Buffer): Promise<number> {
   const segments: SegmentCalls = {
     ...new FakeSegments().connect(),
     readSegment: async (_, { offset }) => read(offset),
@@ -16,17 +16,17 @@ function borderOf(read: (offset: number) => Buffer): Promise<number> {
   return eventAt({ segments, nameOf: String }, { id: 0n, from: 20, offset: 135 })
 }
 
-test('events are followed though the store cuts its replies within their headers', async () => {
-  strictEqual(await borderOf((offset) => EVENTS.subarray(offset, offset + 3)), 120)
+test('event boundaries: finds events despite short reads inside their headers', async () => {
+  strictEqual(await boundaryOf((offset) => EVENTS.subarray(offset, offset + 3)), 120)
 })
 
-test('where bytes cannot be read, the last border before them counts', async () => {
+test('event boundaries: stops at the last boundary before unreadable bytes', async () => {
   for (const code of ['data-loss', 'truncated', 'no-such-segment'] as const) {
-    const border = await borderOf((offset) => {
+    const boundary = await boundaryOf((offset) => {
       if (offset >= 60) throw new SegmentError(code, 'segment', code)
       return EVENTS.subarray(offset, 60)
     })
-    strictEqual(border, 60)
+    strictEqual(boundary, 60)
   }
-  strictEqual(await borderOf((offset) => EVENTS.subarray(offset, 60)), 60)
+  strictEqual(await boundaryOf((offset) => EVENTS.subarray(offset, 60)), 60)
 })

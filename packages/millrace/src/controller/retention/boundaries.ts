@@ -1,4 +1,4 @@
-/** Finds where events begin. A stream that is truncated anywhere else cannot be read from its head. */
+/** Finds event boundaries. A stream that is truncated in the middle of an event cannot be read from its head. */
 import type { SearchedStream } from '../../client/read/time-cut.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { EVENT_HEADER_BYTES } from '../../client/write/event-queue.ts'
@@ -8,10 +8,10 @@ const READ_BYTES = 64 * 1024
 
 type Indexed = Pick<SearchedStream, 'segments' | 'nameOf'>
 
-/** Where a batch of events begins, at or before this offset. */
+/** The start of a batch of events at or before this offset. */
 export async function batchAt(stream: Indexed, id: bigint, offset: number): Promise<number> {
   const event = (await askIndex(stream, id, { about: 'offset', value: offset })) ?? 0
-  // The number is not exact, and can be that of the next batch.
+  // The event number is approximate and may belong to the next batch.
   for (const value of [event, event - 1]) {
     const start = await askIndex(stream, id, { about: 'event', value })
     if (start !== undefined && start <= offset) return start
@@ -19,27 +19,30 @@ export async function batchAt(stream: Indexed, id: bigint, offset: number): Prom
   return 0
 }
 
-/** Where the last event begins that begins at `offset` or before. One begins at `from`. Behind damage, it is the last one that can be found. */
+/**
+ * The last event boundary at or before `offset`. `from` must be a boundary. If corruption stops the scan, returns the
+ * last boundary found.
+ */
 export async function eventAt(
   stream: Indexed & { readonly segments: SegmentCalls },
   { id, from, offset }: { readonly id: bigint; readonly from: number; readonly offset: number },
 ): Promise<number> {
-  let border = Math.max(from, await batchAt(stream, id, offset))
-  let read = { offset: border, data: Buffer.alloc(0) as Buffer }
-  while (border + EVENT_HEADER_BYTES <= offset) {
-    if (border + EVENT_HEADER_BYTES > read.offset + read.data.length) {
-      const data = await unlessGone(headerAndMore(stream.segments, stream.nameOf(id), border))
+  let boundary = Math.max(from, await batchAt(stream, id, offset))
+  let read = { offset: boundary, data: Buffer.alloc(0) as Buffer }
+  while (boundary + EVENT_HEADER_BYTES <= offset) {
+    if (boundary + EVENT_HEADER_BYTES > read.offset + read.data.length) {
+      const data = await unlessGone(headerAndMore(stream.segments, stream.nameOf(id), boundary))
       if (data === undefined) break
-      read = { offset: border, data }
+      read = { offset: boundary, data }
     }
-    const next = border + EVENT_HEADER_BYTES + read.data.readUInt32BE(border - read.offset + 4)
+    const next = boundary + EVENT_HEADER_BYTES + read.data.readUInt32BE(boundary - read.offset + 4)
     if (next > offset) break
-    border = next
+    boundary = next
   }
-  return border
+  return boundary
 }
 
-/** A store cuts its replies anywhere. */
+/** Reads at least an event header, because the store may return a short read. */
 async function headerAndMore(
   segments: SegmentCalls,
   segment: string,
@@ -54,7 +57,7 @@ async function headerAndMore(
   return data
 }
 
-/** Undefined if nothing fits, or if it cannot be known because of damage. */
+/** Undefined if nothing matches, or if the segment is corrupt, deleted or truncated. */
 export function askIndex(
   { segments, nameOf }: Indexed,
   id: bigint,

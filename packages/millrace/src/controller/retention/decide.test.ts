@@ -108,15 +108,15 @@ const CASES: readonly Case[] = [
 ]
 
 for (const { name, min, max, read = [], place, isHeld = false } of CASES)
-  test(name, () => {
+  test(`retention decision: ${name}`, () => {
     const head = at(HEAD)
     const places = { head, min: at(min), max: max === undefined ? head : at(max) }
     const decision = decide({ ...places, read: byAll(read) })
-    deepStrictEqual(cutOfFrontier(decision.place), cutOfFrontier(at(place)))
+    deepStrictEqual(cutOfFrontier(decision.position), cutOfFrontier(at(place)))
     deepStrictEqual(decision.isHeld, isHeld)
   })
 
-test('policies mean what they mean to Pravega, however odd they are', () => {
+test('retention decision: interprets unusual policies as Pravega does', () => {
   const { TIME, SIZE } = RetentionType
   const none = 2n ** 63n - 1n
   const cases: [RetentionPolicy['retentionType'], bigint, bigint, Limits][] = [
@@ -131,7 +131,7 @@ test('policies mean what they mean to Pravega, however odd they are', () => {
     deepStrictEqual(limitsOf({ retentionType, retentionParam, retentionMax }), limits)
 })
 
-test('a stream is looked at again only when it may have crossed a limit', () => {
+test('retention decision: a stream is checked again only when it may have crossed a limit', () => {
   const day = 86_400_000
   const pause = pauseOf(day)
   const byTime: Limits = { by: 'time', min: day, max: 2 * day }
@@ -156,7 +156,7 @@ test('a stream is looked at again only when it may have crossed a limit', () => 
   for (const [limits, rest, next] of cases) deepStrictEqual(nextCheck(limits, rest), next)
 })
 
-test('a limit of time is exceeded by 10 s or a hundredth, with what the index does not know', () => {
+test('retention decision: a time limit is exceeded by at most 10 s or 1%, including index inaccuracy', () => {
   for (const seconds of [0, 1, 60, 999, 1001, 2000, 3600, 86_400]) {
     const ms = seconds * 1000
     ok(pauseOf(ms) >= 3000)

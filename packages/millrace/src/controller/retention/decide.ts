@@ -1,13 +1,12 @@
 /**
- * Decides where a stream is truncated, and when to look at it again. The rules are Pravega's, except that a subscriber counts which has not
- * reported yet how far it has read:
+ * Decides where to truncate a stream and when to check it again. The rules are Pravega's, except that a subscriber
+ * counts even before it has reported a position:
+ * - Events within the policy's minimum are kept.
+ * - Events between the minimum and the maximum are kept until all subscribers have read them.
+ * - Events beyond the maximum are deleted.
  *
- * - What is within the minimum of the policy stays.
- * - What is between minimum and maximum stays until all subscribers have read it.
- * - What is beyond the maximum goes.
- *
- * Positions are compared for each key. Where Pravega finds that a reader is ahead of a place for some keys and behind it for others, it goes
- * back to an earlier place.
+ * Positions are compared per key. Pravega instead falls back to an earlier position when a reader is ahead for some
+ * keys and behind for others.
  */
 import { type RetentionPolicy, RetentionType } from '../../protocol/controller/messages.ts'
 import { earlierOf, type Frontier, isBefore, laterOf } from '../stream/cut.ts'
@@ -22,8 +21,8 @@ export interface Limits {
 }
 
 /**
- * Pravega's controller accepts every policy. With 0 or less it keeps nothing, and a maximum below the minimum counts as the minimum. Clients that
- * know no maximum send 0.
+ * Pravega's controller accepts any policy. A value of 0 or less keeps nothing, and a maximum below the minimum counts
+ * as the minimum. Clients that do not support a maximum send 0.
  */
 export function limitsOf({ retentionType, retentionParam, retentionMax }: RetentionPolicy): Limits {
   const min = Math.max(0, Number(retentionParam))
@@ -36,16 +35,16 @@ const NO_MAXIMUM = 2n ** 63n - 1n
 export interface Positions {
   /** Where the stream begins. */
   readonly head: Frontier
-  /** The newest place after which the minimum is kept. */
+  /** The newest position that retains the minimum. */
   readonly min: Frontier
-  /** The newest place after which the maximum is kept; the head if there is none. */
+  /** The newest position that retains the maximum, or the head if there is no maximum. */
   readonly max: Frontier
   readonly read: ReadByAll
 }
 
 export interface Decision {
-  /** Where the stream is to begin from now on; the head if nothing is to be deleted. */
-  readonly place: Frontier
+  /** The new head. Equal to the current head if nothing is to be deleted. */
+  readonly position: Frontier
   /** Whether something is kept only because a subscriber has not read it. */
   readonly isHeld: boolean
   /** Whether subscribers have read something that stays only because it is within the minimum. */
@@ -54,24 +53,28 @@ export interface Decision {
 
 export function decide({ head, min, max, read }: Positions): Decision {
   const unread = read === 'no-subscribers' ? min : earlierOf(min, read === 'nothing' ? head : read)
-  const place = laterOf(head, laterOf(max, unread))
-  return { place, isHeld: isBefore(place, min), keepsRead: typeof read !== 'string' && isBefore(place, read) }
+  const position = laterOf(head, laterOf(max, unread))
+  return {
+    position,
+    isHeld: isBefore(position, min),
+    keepsRead: typeof read !== 'string' && isBefore(position, read),
+  }
 }
 
-/** When a stream may have crossed a limit again: some time after so many bytes have arrived, or whatever arrives if `bytes` is undefined. */
+/** When to check again: `inMs` after `bytes` more have been appended, or `inMs` from now if `bytes` is undefined. */
 export interface NextCheck {
   readonly bytes?: number
   readonly inMs: number
 }
 
 /** What is left after the decision. */
-export type Remainder = Omit<Decision, 'place'> &
+export type Remainder = Omit<Decision, 'position'> &
   /** `oldestAgeMs` is undefined if there are no events. */
   ({ readonly oldestAgeMs: number | undefined; readonly bytesPerMs?: number } | { readonly bytes: number })
 
 /**
- * A stream that is held crosses the maximum next, unless it is held for some keys only and has events of others that were read. Whoever reports that a
- * subscriber has read on has to look at once.
+ * A stream held by a subscriber crosses the maximum next, unless it is held for only some keys and has read events for
+ * others. When a subscriber advances, the caller must schedule an earlier check.
  */
 export function nextCheck(limits: Limits, rest: Remainder): NextCheck {
   const limit = rest.isHeld && !rest.keepsRead ? limits.max : limits.min
@@ -82,19 +85,21 @@ export function nextCheck(limits: Limits, rest: Remainder): NextCheck {
   return { inMs: Math.max(0, limit - rest.oldestAgeMs) + pauseMs }
 }
 
-/** A stream may exceed a limit by this part of it: truncating it with every event would cost more than the events. */
+/** The fraction by which a stream may exceed a limit. Truncating on every append would cost more than the appends. */
 const EXCESS = 1 / 100
 const EXCESS_MS_MIN = 10_000
-/** A stream that takes more than this in that time is truncated sooner: the volume may have been chosen for the limit. */
+/**
+ * A stream that grows by more than this in that time is truncated sooner, since the disk may be sized for the limit.
+ */
 const EXCESS_BYTES = 32 * 1024 * 1024
 const PAUSE_MS_MIN = 1000
 
-/** Whether a stream exceeds a limit of time for less long than others may. */
+/** Whether a stream grows fast enough to need a shorter truncation delay. */
 export function isFast(bytesPerMs: number): boolean {
   return bytesPerMs * EXCESS_MS_MIN > EXCESS_BYTES
 }
 
-/** How long after an event has crossed a limit of time the stream is truncated. The index does not know exactly how old events are. */
+/** The delay between an event's expiry and its truncation. Allows for the time index being approximate. */
 export function pauseOf(limitMs: number): number {
   const inexactMs = Math.max(1000, limitMs / 200)
   return Math.max(EXCESS_MS_MIN, limitMs * EXCESS) - inexactMs - 1000

@@ -19,7 +19,7 @@ import { CALL_CONCURRENCY } from '../limits.ts'
 
 const SEGMENT = 'shop/orders/0.#epoch.0'
 
-test('events stay, up to the maximum, if a group is created or begins again, or the limit is taken away, while retention is about to delete them', async () => {
+test('retention: keeps events up to the maximum if a group or policy changes just before a truncation', async () => {
   const cases = ['created', 'reset', 'unlimited'].flatMap((what) => [0n, 40n].map((max) => ({ what, max })))
   for (const { what, max } of cases)
     await simulate(what, async (world) => {
@@ -68,7 +68,7 @@ test('events stay, up to the maximum, if a group is created or begins again, or 
       const retentionPolicy = { retentionType: RetentionType.SIZE, retentionParam: 10n, retentionMax: max }
       await service.updateStream(streamConfig('shop/orders', { retentionPolicy }))
       await changed.promise
-      // Already with this look: a group could do the same to each of them.
+      // In the same check, because a group could do this during every one.
       for (const ms of [1, 60_000]) {
         await world.sleep(ms)
         strictEqual(fake.segments.get(SEGMENT)?.startOffset, max === 0n || what === 'unlimited' ? 0 : 60)
@@ -80,18 +80,18 @@ test('events stay, up to the maximum, if a group is created or begins again, or 
     })
 })
 
-test('while the table of its subscribers is damaged, a stream keeps its maximum if it has some, and its minimum if not', async () => {
+test('retention: with a corrupt subscriber table, keeps the maximum if there are subscribers and the minimum otherwise', async () => {
   for (const [retentionType, startOffset] of [
     [GroupRetention.NONE, 90],
     [GroupRetention.MANUAL, 70],
   ] as const)
-    await simulate('damaged', async (world) => {
+    await simulate('corrupt', async (world) => {
       const fake = new FakeSegments()
       fake.index = (_, { value }) => value
-      let isDamaged = false
+      let isCorrupt = false
       const segments = fake.connect(({ segment }) =>
-        isDamaged && segment.endsWith('/subscribers')
-          ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+        isCorrupt && segment.endsWith('/subscribers')
+          ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
           : undefined,
       )
       const { host } = world.node('a')
@@ -102,7 +102,7 @@ test('while the table of its subscribers is damaged, a stream keeps its maximum 
       await service.createStream(streamConfig('shop/orders'))
       await service.createReaderGroup(groupConfig('shop/billing', ['shop/orders'], { retentionType }))
       fake.append(SEGMENT, 100)
-      isDamaged = true
+      isCorrupt = true
       const retentionPolicy = { retentionType: RetentionType.SIZE, retentionParam: 10n, retentionMax: 30n }
       await service.updateStream(streamConfig('shop/orders', { retentionPolicy }))
       await world.sleep(60_000)
@@ -112,7 +112,7 @@ test('while the table of its subscribers is damaged, a stream keeps its maximum 
     })
 })
 
-test('a scope with a size loses the old events of its other streams, though one cannot be truncated', async () => {
+test('retention: a scope size limit truncates the other streams when one fails', async () => {
   await simulate('scope', async (world) => {
     const fake = new FakeSegments()
     // All events are equally old.
@@ -137,7 +137,7 @@ test('a scope with a size loses the old events of its other streams, though one 
       fake.append(`${stream}/0.#epoch.0`, 100)
     }
     await start()
-    // Until the second look.
+    // Until the second check.
     await world.sleep(1900)
     const whole = streams.filter((stream) => fake.segments.get(`${stream}/0.#epoch.0`)?.startOffset === 0)
     deepStrictEqual(whole, ['shop/s100'])
@@ -145,7 +145,7 @@ test('a scope with a size loses the old events of its other streams, though one 
   })
 })
 
-test('the index is asked about only some segments of a scope at a time', async () => {
+test('retention: limits concurrent index queries within a scope', async () => {
   await simulate('wide', async (world) => {
     const fake = new FakeSegments()
     fake.index = (_, { about, value }) => (about === 'arrival' ? 0 : Math.min(value, 100))

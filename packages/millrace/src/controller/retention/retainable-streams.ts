@@ -1,4 +1,4 @@
-/** Streams as retention sees them: it finds out what they keep, and truncates them. */
+/** Applies retention to streams: measures what they hold and truncates them. */
 import { greatestOf } from '../../base/extremes.ts'
 import { inParallel, mapInParallel } from '../../base/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
@@ -38,13 +38,15 @@ export interface EnforcementResult {
 }
 
 export interface RetainableStreams {
-  /** Deletes what the policy of the stream does not keep. Undefined if it has none that can be obeyed. */
+  /** Deletes what the stream's policy does not retain. Undefined if it has no enforceable policy. */
   enforce(name: StreamName, growth: { readonly bytesPerMs: number }): Promise<EnforcementResult | undefined>
-  /** Deletes the oldest events of a scope until it has at most `bytes`. Sealed streams keep theirs, and do not count. */
+  /** Deletes the oldest events of a scope until it holds about `bytes`. Sealed streams are not touched or counted. */
   enforceScope(scope: string, bytes: number): Promise<EnforcementResult>
-  /** Calls `forget` if the stream has no policy that can be obeyed. Meanwhile it cannot get one. */
+  /**
+   * Calls `forget` if the stream has no enforceable policy. Holds the stream's lock, so it cannot get one meanwhile.
+   */
   unlessRetained(name: StreamName, forget: () => Promise<void>): Promise<boolean>
-  /** All streams with a policy, page by page. This takes long in a large store. */
+  /** All streams with a policy, in pages. Slow in a large store. */
   everyRetained(): AsyncIterable<readonly StreamName[]>
 }
 
@@ -56,8 +58,8 @@ interface Controlled {
 }
 
 /**
- * `soonest` tells when to look again at what will be older by some time: the store may find out that more time has passed than it was
- * certain of.
+ * `soonest` converts an age still to be reached into the delay before the next check. That may be shorter, because
+ * store time can jump forward when an unverified clock step is confirmed.
  */
 export function retainableStreams(
   controlled: Controlled,
@@ -71,7 +73,9 @@ export function retainableStreams(
       if (open === undefined || !isRetained(record)) return undefined
       const retained = new RetainedStream(controlled, { open, stream, record })
       const limits = limitsOf(record.settings.retentionPolicy)
-      return limits.by === 'time' ? retained.obeyTime(limits, growth, soonest) : retained.obeySize(limits)
+      return limits.by === 'time'
+        ? retained.enforceTime(limits, growth, soonest)
+        : retained.enforceSize(limits)
     },
     async enforceScope(scope, bytes) {
       const open = await scopes.open(scope)
@@ -119,36 +123,36 @@ async function shrinkTogether(streams: readonly RetainedStream[], limit: number)
   const measured = await mapInParallel(streams, CALL_CONCURRENCY, (stream) => stream.measure())
   const { cuts, bytes } = await cutsKeeping(measured, limit)
   let truncated = false
-  // A stream that cannot be truncated must not keep the others from it.
+  // A failure on one stream must not stop the truncation of the others.
   const failures: unknown[] = []
   await inParallel([...streams.entries()], CALL_CONCURRENCY, async ([index, stream]) => {
     const outcome = await stream.truncateAt(cuts[index]!).catch((error: unknown) => failures.push(error))
     if (outcome === 'done') truncated = true
   })
-  const look = lookBySize({ by: 'size', min: limit, max: limit }, { ...NO_SUBSCRIBERS, bytes, truncated })
-  return failures.length === 0 ? look : { ...look, next: { inMs: AGAIN_MS }, failure: failures[0] }
+  const result = resultBySize({ by: 'size', min: limit, max: limit }, { ...NO_SUBSCRIBERS, bytes, truncated })
+  return failures.length === 0 ? result : { ...result, next: { inMs: AGAIN_MS }, failure: failures[0] }
 }
 
-function lookBySize(
+function resultBySize(
   limits: Limits,
-  left: Omit<Decision, 'place'> & { bytes: number; truncated: boolean },
+  left: Omit<Decision, 'position'> & { bytes: number; truncated: boolean },
 ): EnforcementResult {
   const next = nextCheck(limits, left)
   const { isHeld, truncated } = left
-  // While the clock stands still, the end of a segment is as far as one truncation gets.
+  // If the clock stood still, one truncation gets no further than the end of a segment, so another may be needed.
   const isDone = !truncated || next.bytes !== 0
   return { next: isDone ? next : { inMs: AGAIN_MS }, isHeld, truncated }
 }
 
-/** A stream during one look. What it does meanwhile counts the next time. */
+/** A snapshot of a stream for one retention check. Concurrent changes are picked up by the next check. */
 class RetainedStream {
   readonly #controlled: Controlled
   readonly #open: ScopeTable
   readonly #stream: string
   readonly #record: StreamRecord
-  /** Asks for segments and the index. */
+  /** Access to the stream's segments and their index. */
   readonly #searched: Pick<MeasuredStream, 'segments' | 'nameOf' | 'successors'>
-  /** Asked for once: there may be thousands of segments. */
+  /** Computed once, because there may be thousands of segments. */
   #successors: Promise<ReturnType<typeof successorsAhead>> | undefined
 
   constructor(controlled: Controlled, found: { open: ScopeTable; stream: string; record: StreamRecord }) {
@@ -164,7 +168,7 @@ class RetainedStream {
     }
   }
 
-  async obeyTime(
+  async enforceTime(
     limits: Limits,
     { bytesPerMs }: { readonly bytesPerMs: number },
     soonest: (inMs: number) => number,
@@ -174,29 +178,29 @@ class RetainedStream {
       const value = Math.min(ageMs, Number.MAX_SAFE_INTEGER)
       return (await cutSince(this.#searched, { head, since: { about: 'younger', value } })) ?? head
     }
-    const { decision, truncated } = await this.#obey(limits, since)
-    if (decision === undefined) return { ...LOOK_AGAIN, truncated }
+    const { decision, truncated } = await this.#enforce(limits, since)
+    if (decision === undefined) return { ...CHECK_AGAIN, truncated }
     const { isHeld } = decision
-    const ages = await this.#agesAfter(decision.place)
+    const ages = await this.#agesAfter(decision.position)
     if (ages.length === 0)
       return { next: nextCheck(limits, { ...decision, oldestAgeMs: undefined }), isHeld, truncated }
     const { inMs } = nextCheck(limits, { ...decision, oldestAgeMs: greatestOf(ages), bytesPerMs })
     return { next: { inMs: soonest(inMs) }, isHeld, truncated }
   }
 
-  async obeySize(limits: Limits): Promise<EnforcementResult> {
+  async enforceSize(limits: Limits): Promise<EnforcementResult> {
     const measured = await this.measure()
-    const { decision, truncated } = await this.#obey(limits, (bytes) => cutKeeping(measured, bytes))
-    if (decision === undefined) return { ...LOOK_AGAIN, truncated }
-    const bytes = await measured.bytesAfter(cutOf(decision.place))
-    return lookBySize(limits, { ...decision, bytes, truncated })
+    const { decision, truncated } = await this.#enforce(limits, (bytes) => cutKeeping(measured, bytes))
+    if (decision === undefined) return { ...CHECK_AGAIN, truncated }
+    const bytes = await measured.bytesAfter(cutOf(decision.position))
+    return resultBySize(limits, { ...decision, bytes, truncated })
   }
 
   /**
-   * Truncates at the place that the limits and the subscribers allow. `keeping` finds the newest place that keeps so much. No decision stands if a
-   * subscriber or a policy has come meanwhile that allows less.
+   * Truncates as far as the limits and the subscribers allow. `keeping` finds the newest position that retains a given
+   * amount. Returns no decision if a concurrent subscription or policy change allows less.
    */
-  async #obey(
+  async #enforce(
     limits: Limits,
     keeping: (limit: number) => Promise<Cut>,
     assumed?: 'nothing',
@@ -204,7 +208,7 @@ class RetainedStream {
     const min = await keeping(limits.min)
     const unchanged = await this.#ask((known) => {
       const head = headOf(known)
-      return isBefore(head, placeOf(known, min)) ? undefined : { place: head, ...NO_SUBSCRIBERS }
+      return isBefore(head, positionOf(known, min)) ? undefined : { position: head, ...NO_SUBSCRIBERS }
     })
     if (unchanged !== undefined) return { decision: unchanged, truncated: false }
     const read = assumed ?? (await this.#controlled.streams.readByAll(this.#open, this.#stream))
@@ -213,31 +217,35 @@ class RetainedStream {
       const head = headOf(known)
       const decision = decide({
         head,
-        min: placeOf(known, min),
-        max: max === undefined ? head : placeOf(known, max),
+        min: positionOf(known, min),
+        max: max === undefined ? head : positionOf(known, max),
         read: byAll,
       })
-      return { ...decision, place: withFinished(known, decision.place) }
+      return { ...decision, position: withFinished(known, decision.position) }
     }
     const settle = async (byAll: ReadByAll): Promise<{ decision: Decision; cut: Cut }> => {
       const decision = await this.#ask((known) => decideFor(known, byAll))
-      const cut = await this.#atBorders(cutOf(decision.place), [min, max])
-      return typeof byAll === 'string' || (await this.#isReachable(cut, decision.place))
+      const cut = await this.#alignToEvents(cutOf(decision.position), [min, max])
+      return typeof byAll === 'string' || (await this.#isReachable(cut, decision.position))
         ? { decision, cut }
         : settle('nothing')
     }
     const { decision, cut } = await settle(read)
-    // Until the stream is truncated, groups may subscribe or begin again, and it may get another policy.
+    // Check again under the lock, because groups may subscribe or be reset, and the policy may change.
     const isKept = (known: StreamRecord, byAll: ReadByAll): boolean =>
-      !haveSameRetention(known, this.#record) || isBefore(decideFor(known, byAll).place, placeOf(known, cut))
+      !haveSameRetention(known, this.#record) ||
+      isBefore(decideFor(known, byAll).position, positionOf(known, cut))
     const outcome = await this.truncateAt(cut, isKept)
     if (outcome !== 'kept') return { decision, truncated: outcome === 'done' }
-    // Groups could begin again at every look. What is beyond the maximum goes even if they have read nothing.
-    return { truncated: read !== 'nothing' && (await this.#obey(limits, keeping, 'nothing')).truncated }
+    // Groups could be reset during every check. Data beyond the maximum is deleted even if they have read nothing.
+    return { truncated: read !== 'nothing' && (await this.#enforce(limits, keeping, 'nothing')).truncated }
   }
 
-  /** Who may only read the stream can subscribe to it, and report any offset. Those of the `found` cuts come from the index. */
-  async #atBorders(cut: Cut, found: readonly (Cut | undefined)[]): Promise<Cut> {
+  /**
+   * Moves reported offsets back to event boundaries, because any client with read access can subscribe and report an
+   * arbitrary offset. Offsets from the `found` cuts come from the index and are trusted.
+   */
+  async #alignToEvents(cut: Cut, found: readonly (Cut | undefined)[]): Promise<Cut> {
     const head = await this.#ask((known) => cutOf(headOf(known)))
     const reported = [...cut].filter(
       ([id, offset]) => offset > 0 && ![head, ...found].some((one) => one?.get(id) === offset),
@@ -251,13 +259,14 @@ class RetainedStream {
   }
 
   /**
-   * They can also report a segment together with an unfinished one that it follows. From such a head, readers would get the events of a key in
-   * the wrong order. Or the `decided` place has only some keys of a segment: then its cut is later, and would be refused again and again.
+   * Detects reported cuts that are unsafe as a head. One that lists a segment with an unfinished predecessor would
+   * deliver a key's events out of order. If `decided` covers only some keys of a segment, its cut is later than the
+   * decision and would be refused every time.
    */
   async #isReachable(cut: Cut, decided: Frontier): Promise<boolean> {
     const overtaken = await this.#ask((known) => {
-      const place = frontierOf(known, cut)
-      return 'refused' in place || isBefore(decided, place) ? undefined : overtakenBy(known, place)
+      const position = frontierOf(known, cut)
+      return 'refused' in position || isBefore(decided, position) ? undefined : overtakenBy(known, position)
     })
     if (overtaken === undefined) return false
     const finished = await mapInParallel([...overtaken], CALL_CONCURRENCY, async (id) => {
@@ -267,12 +276,12 @@ class RetainedStream {
     return !finished.includes(false)
   }
 
-  /** `none` if the stream begins there already, or somebody has changed it meanwhile. */
+  /** `none` if the stream already begins there or was changed concurrently. */
   async truncateAt(
     cut: Cut,
     isKept?: (known: StreamRecord, byAll: ReadByAll) => boolean,
   ): Promise<'done' | 'none' | 'kept'> {
-    const isNew = await this.#ask((known) => isBefore(headOf(known), placeOf(known, cut)))
+    const isNew = await this.#ask((known) => isBefore(headOf(known), positionOf(known, cut)))
     if (!isNew) return 'none'
     const { streams, transactions } = this.#controlled
     const { scope } = this.#open
@@ -283,7 +292,7 @@ class RetainedStream {
       isKept,
     })
     if (outcome === 'done') return 'done'
-    // Somebody else has truncated, sealed or deleted the stream meanwhile. The next look finds out.
+    // The stream was truncated, sealed or deleted concurrently. The next check sees its new state.
     if (outcome === 'missing') return 'none'
     const { code, reason } = outcome.refused
     if (code === 'backwards-cut' || code === 'sealed') return 'none'
@@ -310,7 +319,7 @@ class RetainedStream {
       extents,
       bytesAfter: (cut) =>
         this.#ask((known) => {
-          const after = segmentsBetween(known, { from: placeOf(known, cut), to: tailFrontier(known) })
+          const after = segmentsBetween(known, { from: positionOf(known, cut), to: tailFrontier(known) })
           return after.reduce((sum, { id }) => {
             const { start, end } = extents.get(id) ?? NOTHING
             return sum + Math.max(0, end - Math.max(start, cut.get(id) ?? 0))
@@ -319,7 +328,7 @@ class RetainedStream {
     }
   }
 
-  /** What is damaged counts as far as it can still be read. */
+  /** A corrupt segment counts only as far as it is readable. */
   async #extentOf(id: bigint): Promise<Extent> {
     try {
       const name = this.#searched.nameOf(id)
@@ -331,11 +340,16 @@ class RetainedStream {
     }
   }
 
-  /** Segments that the place has passed for all keys have nothing left, but those that follow them may have old events. */
-  async #agesAfter(place: Frontier): Promise<readonly number[]> {
+  /**
+   * Includes all later segments: one that the position has passed has nothing left, but its successors may hold old
+   * events.
+   */
+  async #agesAfter(position: Frontier): Promise<readonly number[]> {
     const found: number[] = []
-    const offsets = cutOf(place)
-    const after = await this.#ask((known) => segmentsBetween(known, { from: place, to: tailFrontier(known) }))
+    const offsets = cutOf(position)
+    const after = await this.#ask((known) =>
+      segmentsBetween(known, { from: position, to: tailFrontier(known) }),
+    )
     await inParallel(after, CALL_CONCURRENCY, async ({ id }) => {
       const answer = await askIndex(this.#searched, id, { about: 'age', value: offsets.get(id) ?? 0 })
       if (answer !== undefined) found.push(answer)
@@ -350,14 +364,14 @@ class RetainedStream {
 
 const AGAIN_MS = 8000
 
-/** Of a decision in which subscribers have had no say. */
+/** For a decision that subscribers did not affect. */
 const NO_SUBSCRIBERS = { isHeld: false, keepsRead: false }
 
-const LOOK_AGAIN = { next: { inMs: AGAIN_MS }, isHeld: true }
+const CHECK_AGAIN = { next: { inMs: AGAIN_MS }, isHeld: true }
 
 const NOTHING: Extent = { start: 0, end: 0 }
 
-/** Only those that begin after the head. */
+/** A successor lookup limited to segments that begin after the head. */
 function successorsAhead(
   known: StreamRecord,
 ): (id: bigint) => { id: bigint; predecessors: readonly bigint[] }[] {
@@ -372,8 +386,8 @@ function successorsAhead(
       .map(({ segment, predecessors }) => ({ id: segment.id, predecessors }))
 }
 
-/** A place that the stream does not know, or has forgotten, is before everything that it has. */
-function placeOf(known: StreamRecord, cut: Cut): Frontier {
+/** An unknown or forgotten position maps to the head. */
+function positionOf(known: StreamRecord, cut: Cut): Frontier {
   const found = frontierOf(known, cut)
   return 'refused' in found ? headOf(known) : found
 }

@@ -6,10 +6,10 @@ import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
 import { RETAINED_STREAMS_TABLES, type RetainedStreams, retainedStreams } from './retained-streams.ts'
 
-function open(fake: FakeSegments, containers = 16, damaged?: number): RetainedStreams {
+function open(fake: FakeSegments, containers = 16, corrupt?: number): RetainedStreams {
   const segments = fake.connect(({ segment }) =>
-    containerOf(segment, containers) === damaged
-      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+    containerOf(segment, containers) === corrupt
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
       : undefined,
   )
   return retainedStreams({ segments, random: new SimRandom('retained'), containers })
@@ -22,7 +22,7 @@ async function listed(retained: RetainedStreams): Promise<Record<string, number 
   return Object.fromEntries(found)
 }
 
-test('streams with a policy, and that there are no others, are known to the next process, even if a container is damaged', async () => {
+test('retained streams: the index and its completeness survive a restart with a corrupt container', async () => {
   for (let containers = 2; containers <= 32; containers++) {
     const fake = new FakeSegments()
     const before = open(fake, containers)
@@ -31,8 +31,8 @@ test('streams with a policy, and that there are no others, are known to the next
     await before.add({ scope: 'shop', stream: 'a' })
     await before.remove({ scope: 'shop', stream: 'b' })
     await before.markComplete(7)
-    for (let damaged = -1; damaged < containers; damaged++) {
-      const after = open(fake, containers, damaged)
+    for (let corrupt = -1; corrupt < containers; corrupt++) {
+      const after = open(fake, containers, corrupt)
       deepStrictEqual(await listed(after), { a: undefined, c: 5, d: 5 })
       strictEqual(await after.isComplete(), true)
     }

@@ -1,6 +1,6 @@
 /**
- * Remembers in a table which streams have a retention policy, so that nobody has to look through all streams for them. That
- * is in two containers each, since one may be damaged.
+ * An index of the streams that have a retention policy, which avoids scanning all streams. Each entry is stored in two
+ * containers, so that it survives the corruption of one.
  */
 import type { Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
@@ -9,18 +9,18 @@ import { plainCodec } from '../records/codec.ts'
 import { Records } from '../records/records.ts'
 import { inTwoHealthyTables, unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
 
-/** A stream whose policy is obeyed from this time on; undefined: at once. */
+/** A stream whose policy is enforced from `fromMs` on, or immediately if that is undefined. */
 export interface RetainedStream extends StreamName {
   readonly fromMs?: number | undefined
 }
 
 export interface RetainedStreams {
-  /** Replaces what was known of the stream. */
+  /** Replaces any existing entry for the stream. */
   add(stream: RetainedStream): Promise<void>
   remove(name: StreamName): Promise<void>
   /** Pages in no order. A stream can be listed twice. */
   list(): AsyncIterable<readonly RetainedStream[]>
-  /** Whether a process has looked through all streams for policies that an earlier version has stored. */
+  /** Whether all streams have been scanned for policies stored by an earlier version. */
   isComplete(): Promise<boolean>
   markComplete(atMs: number): Promise<void>
 }
@@ -30,10 +30,10 @@ export const RETENTION_TIME_TABLES: readonly string[] = withFallbacks('_system/_
 
 const TIME_KEY = 'time'
 
-/** Enough for some hundred names. */
+/** Enough for a few hundred names. */
 const CACHE_BYTES_MAX = 100_000
 
-/** Earlier versions take it for the last time that they know. */
+/** Earlier versions read `knownMs` as the last known store time. */
 interface Completed {
   readonly knownMs: number
 }

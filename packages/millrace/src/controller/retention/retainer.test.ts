@@ -16,15 +16,15 @@ const DAY = 24 * HOUR
 
 const AT_REST: EnforcementResult = { next: { inMs: Infinity }, isHeld: false, truncated: false }
 
-/** Streams whose looks the test decides, and a retainer that can be restarted. */
+/** Streams with scripted check results, and a retainer that can be restarted. */
 class Scene {
   readonly world: World
   readonly clock: Clock
   readonly events: RetentionEvent[] = []
-  /** What a look finds, by the name of the stream. Streams without an entry have no policy. */
+  /** The result of a check, by stream name. Streams without an entry have no policy. */
   readonly finds = new Map<string, () => Promise<EnforcementResult>>()
-  readonly looks: { readonly stream: string; readonly atMs: number }[] = []
-  /** How fast streams grew when they were last looked at. */
+  readonly checks: { readonly stream: string; readonly atMs: number }[] = []
+  /** The growth rate of each stream at its last check. */
   readonly rates = new Map<string, number>()
   readonly remembered = new Map<string, RetainedStream>()
   isComplete = true
@@ -32,8 +32,8 @@ class Scene {
   retainer!: Retainer
   scopeSizes: ReadonlyMap<string, number> = new Map()
   wakeUps = 0
-  /** Whether looking through all streams fails. */
-  isDamaged = false
+  /** Whether the scan of all streams fails. */
+  isCorrupt = false
   searches = 0
   readonly #segments = new Map<string, Segment>()
 
@@ -67,11 +67,11 @@ class Scene {
       streams: {
         enforce: async (name, { bytesPerMs }) => {
           this.rates.set(name.stream, bytesPerMs)
-          this.looks.push({ stream: name.stream, atMs: this.world.nowMs })
+          this.checks.push({ stream: name.stream, atMs: this.world.nowMs })
           return this.finds.get(name.stream)?.()
         },
         enforceScope: async (scope, bytes) => {
-          this.looks.push({ stream: `${scope} ${bytes}`, atMs: this.world.nowMs })
+          this.checks.push({ stream: `${scope} ${bytes}`, atMs: this.world.nowMs })
           return { ...AT_REST, next: { bytes, inMs: 0 } }
         },
         unlessRetained: async ({ stream }, forget) => {
@@ -81,7 +81,7 @@ class Scene {
         },
         everyRetained: async function* (this: Scene) {
           this.searches++
-          if (this.isDamaged) throw new Error('a scope is damaged')
+          if (this.isCorrupt) throw new Error('a scope is corrupt')
           yield [...this.finds.keys()].map(nameOf)
         }.bind(this),
       },
@@ -100,9 +100,9 @@ class Scene {
     this.retainer.start()
   }
 
-  async add(stream: string, look: () => Promise<EnforcementResult>): Promise<void> {
+  async add(stream: string, check: () => Promise<EnforcementResult>): Promise<void> {
     await this.retainer.remember(nameOf(stream))
-    this.finds.set(stream, look)
+    this.finds.set(stream, check)
   }
 
   append(stream: string, bytes: number): void {
@@ -112,8 +112,8 @@ class Scene {
     this.growth.record(segment, bytes)
   }
 
-  looksAt(stream: string): readonly number[] {
-    return this.looks.filter((look) => look.stream === stream).map(({ atMs }) => Math.floor(atMs / SECOND))
+  checksAt(stream: string): readonly number[] {
+    return this.checks.filter((check) => check.stream === stream).map(({ atMs }) => Math.floor(atMs / SECOND))
   }
 }
 
@@ -122,12 +122,12 @@ function nameOf(stream: string): StreamName {
 }
 
 function play(name: string, scenario: (scene: Scene) => Promise<void>): void {
-  test(name, async () => {
+  test(`retainer: ${name}`, async () => {
     await simulate(name, (world) => scenario(new Scene(world)), { limitMs: 40 * DAY })
   })
 }
 
-play('a server without policies is not woken by time, and hardly by events', async (scene) => {
+play('without policies, sets no timer and rarely wakes for appends', async (scene) => {
   scene.start()
   await scene.world.sleep(DAY)
   strictEqual(scene.wakeUps, 0)
@@ -136,7 +136,7 @@ play('a server without policies is not woken by time, and hardly by events', asy
     await scene.world.sleep(SECOND)
   }
   ok(scene.wakeUps <= 13, `${scene.wakeUps} wake-ups`)
-  deepStrictEqual([scene.looks, scene.events, scene.searches], [[], [], 0])
+  deepStrictEqual([scene.checks, scene.events, scene.searches], [[], [], 0])
 })
 
 play(
@@ -151,37 +151,37 @@ play(
       scene.append('slow', 1_000_000)
       await scene.world.sleep(SECOND)
     }
-    deepStrictEqual([scene.looksAt('fast').length, scene.looksAt('slow').length], [2, 1])
+    deepStrictEqual([scene.checksAt('fast').length, scene.checksAt('slow').length], [2, 1])
     ok(scene.rates.get('fast')! > 9000, `${scene.rates.get('fast')} bytes a millisecond`)
   },
 )
 
-play('a stream is looked at when it may have crossed its limit, also after a restart', async (scene) => {
+play('a stream is checked when it may have crossed its limit, also after a restart', async (scene) => {
   scene.start()
   await scene.world.sleep(1)
   await scene.add('by-time', async () => ({ ...AT_REST, next: { inMs: HOUR } }))
   await scene.add('by-size', async () => ({ ...AT_REST, next: { bytes: 1000, inMs: 0 } }))
   await scene.add('empty', async () => ({ ...AT_REST, next: { bytes: 0, inMs: HOUR } }))
   await scene.world.sleep(2 * HOUR + 10 * SECOND)
-  deepStrictEqual(scene.looksAt('by-time'), [1, 3601, 7201])
-  deepStrictEqual([scene.looksAt('by-size'), scene.looksAt('empty')], [[1], [1]])
+  deepStrictEqual(scene.checksAt('by-time'), [1, 3601, 7201])
+  deepStrictEqual([scene.checksAt('by-size'), scene.checksAt('empty')], [[1], [1]])
   for (const stream of ['by-size', 'empty']) scene.append(stream, 600)
   await scene.world.sleep(10 * SECOND)
-  strictEqual(scene.looksAt('by-size').length, 1)
+  strictEqual(scene.checksAt('by-size').length, 1)
   scene.append('by-size', 600)
   await scene.world.sleep(10 * SECOND)
-  strictEqual(scene.looksAt('by-size').length, 2)
-  strictEqual(scene.looksAt('empty').length, 1)
+  strictEqual(scene.checksAt('by-size').length, 2)
+  strictEqual(scene.checksAt('empty').length, 1)
   await scene.world.sleep(HOUR)
-  strictEqual(scene.looksAt('empty').length, 2)
+  strictEqual(scene.checksAt('empty').length, 2)
   await scene.retainer.close()
-  scene.looks.length = 0
+  scene.checks.length = 0
   scene.start()
   await scene.world.sleep(SECOND)
-  strictEqual(scene.looks.length, 3)
+  strictEqual(scene.checks.length, 3)
 })
 
-play('a look knows how fast its stream grows', async (scene) => {
+play('a check receives the growth rate of its stream', async (scene) => {
   scene.start()
   await scene.world.sleep(1)
   for (const stream of ['busy', 'idle'])
@@ -195,33 +195,33 @@ play('a look knows how fast its stream grows', async (scene) => {
   strictEqual(scene.rates.get('idle'), 0)
 })
 
-play('a scope with a size is looked at when its streams have grown enough together', async (scene) => {
+play('a scope with a size limit is checked when its streams have grown enough in total', async (scene) => {
   scene.scopeSizes = new Map([['shop', 1000]])
   scene.start()
   await scene.world.sleep(10 * SECOND)
-  strictEqual(scene.looksAt('shop 1000').length, 1)
-  for (const [stream, looks] of [
+  strictEqual(scene.checksAt('shop 1000').length, 1)
+  for (const [stream, checks] of [
     ['clicks', 1],
     ['orders', 2],
   ] as const) {
     scene.append(stream, 600)
     await scene.world.sleep(10 * SECOND)
-    strictEqual(scene.looksAt('shop 1000').length, looks)
+    strictEqual(scene.checksAt('shop 1000').length, checks)
   }
 })
 
-play('a stream that a subscriber holds is looked at as soon as that has read on', async (scene) => {
+play('a stream held by a subscriber is checked when the subscriber advances', async (scene) => {
   scene.start()
   await scene.add('held', async () => ({ ...AT_REST, isHeld: true }))
   await scene.add('free', async () => AT_REST)
   await scene.world.sleep(DAY)
   for (const stream of ['held', 'free']) scene.retainer.onChange(nameOf(stream), 'subscribers')
   await scene.world.sleep(10 * SECOND)
-  deepStrictEqual([scene.looksAt('held').length, scene.looksAt('free').length], [2, 1])
+  deepStrictEqual([scene.checksAt('held').length, scene.checksAt('free').length], [2, 1])
 })
 
 play(
-  'reports of hundreds of subscribers cost a hundredth of the time, however long a look takes',
+  'reports of hundreds of subscribers cost a hundredth of the time, however long a check takes',
   async (scene) => {
     scene.start()
     await scene.add('held', async () => {
@@ -232,8 +232,8 @@ play(
       await scene.world.sleep(SECOND)
       scene.retainer.onChange(nameOf('held'), 'subscribers')
     }
-    const looks = scene.looksAt('held').length
-    ok(looks > 15 && looks < 20, `${looks} looks`)
+    const checks = scene.checksAt('held').length
+    ok(checks > 15 && checks < 20, `${checks} checks`)
   },
 )
 
@@ -245,22 +245,22 @@ play('streams that are deleted or lose their policy are forgotten', async (scene
   scene.retainer.onChange(nameOf('orders'), 'policy')
   await scene.world.sleep(10 * SECOND)
   strictEqual(scene.remembered.size, 0)
-  strictEqual(scene.looks.length, 2)
+  strictEqual(scene.checks.length, 2)
 })
 
-play('a stream that fails is tried again after growing pauses, and delays no other', async (scene) => {
+play('a failing stream is retried with backoff and delays no other', async (scene) => {
   scene.start()
   await scene.add('bad', async () => {
-    throw new Error('damaged')
+    throw new Error('corrupt')
   })
   await scene.add('good', async () => ({ ...AT_REST, next: { inMs: 10 * SECOND } }))
   await scene.world.sleep(300 * SECOND)
   const failures = scene.events.filter((event) => event.kind === 'failed' && event.name?.stream === 'bad')
   ok(failures.length >= 5 && failures.length <= 8, `${failures.length} failures`)
-  strictEqual(scene.looksAt('good').length, 30)
+  strictEqual(scene.checksAt('good').length, 30)
 })
 
-play('a hundred streams that wait for room do not keep the next one from making it', async (scene) => {
+play('a hundred checks that wait for disk space do not block the one that frees it', async (scene) => {
   scene.start()
   for (let n = 0; n < 100; n++) await scene.add(`full-${n}`, () => new Promise(() => undefined))
   await scene.add('old', async () => ({ ...AT_REST, truncated: true }))
@@ -268,7 +268,7 @@ play('a hundred streams that wait for room do not keep the next one from making 
   deepStrictEqual(scene.events, [{ kind: 'truncated', ...nameOf('old') }])
 })
 
-play('policies of an earlier version are named, and obeyed after a day', async (scene) => {
+play('policies from an earlier version are reported, and enforced after a day', async (scene) => {
   scene.isComplete = false
   for (const stream of ['old', 'older']) scene.finds.set(stream, async () => AT_REST)
   scene.start()
@@ -279,17 +279,17 @@ play('policies of an earlier version are named, and obeyed after a day', async (
   await scene.retainer.close()
   scene.start()
   await scene.world.sleep(22 * HOUR)
-  deepStrictEqual([scene.looks.length, scene.searches], [0, 1])
-  // Whoever sets a new policy means it.
+  deepStrictEqual([scene.checks.length, scene.searches], [0, 1])
+  // A newly set policy gets no grace period.
   await scene.retainer.remember(nameOf('older'))
   await scene.world.sleep(10 * SECOND)
-  deepStrictEqual([scene.looksAt('old').length, scene.looksAt('older').length], [0, 1])
+  deepStrictEqual([scene.checksAt('old').length, scene.checksAt('older').length], [0, 1])
   await scene.world.sleep(2 * HOUR)
-  deepStrictEqual([scene.looksAt('old').length, scene.looksAt('older').length], [1, 1])
+  deepStrictEqual([scene.checksAt('old').length, scene.checksAt('older').length], [1, 1])
   strictEqual(scene.events.length, 1)
 })
 
-play('a policy that an earlier version has stored in between is found with the next event', async (scene) => {
+play('a policy stored during a downgrade is found on the next append', async (scene) => {
   scene.start()
   scene.finds.set('orders', async () => AT_REST)
   scene.append('orders', 1)
@@ -300,20 +300,20 @@ play('a policy that an earlier version has stored in between is found with the n
     [[nameOf('orders')]],
   )
   await scene.world.sleep(DAY)
-  strictEqual(scene.looksAt('orders').length, 1)
+  strictEqual(scene.checksAt('orders').length, 1)
 })
 
-play('while a damaged scope hides old policies, other streams are looked at', async (scene) => {
+play('while a corrupt scope hides old policies, other streams are checked', async (scene) => {
   scene.isComplete = false
-  scene.isDamaged = true
+  scene.isCorrupt = true
   scene.start()
   await scene.world.sleep(1)
   await scene.add('orders', async () => ({ ...AT_REST, next: { bytes: 10, inMs: 0 } }))
   await scene.world.sleep(HOUR)
   scene.append('orders', 20)
   await scene.world.sleep(10 * SECOND)
-  strictEqual(scene.looksAt('orders').length, 2)
-  scene.isDamaged = false
+  strictEqual(scene.checksAt('orders').length, 2)
+  scene.isCorrupt = false
   await scene.world.sleep(300 * SECOND)
   ok(scene.isComplete)
 })

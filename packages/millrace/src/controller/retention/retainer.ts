@@ -1,12 +1,12 @@
 /**
- * Truncates streams as their retention policies say.
+ * Schedules the enforcement of retention policies.
  *
- * Each stream has a time at which it may have crossed a limit, or a number of bytes that have to arrive before (decide.ts). Nothing else
- * makes anybody look at it: the segment store notes which segments grow, and the controller tells of new policies and of what subscribers
- * have read. So what all this costs depends on the streams that are at their limits, and an idle process has hardly a timer.
+ * Each stream has a deadline or a growth threshold at which it may cross a limit (decide.ts). There is no polling: the
+ * segment store reports which segments grow, and the controller reports policy changes and subscriber progress. The
+ * cost therefore depends only on the streams that are at their limits, and an idle process has almost no timers.
  *
- * One look at a stream is under way at a time. If it fails, it is repeated after growing pauses, and harms no other stream. Nothing is
- * thrown: what happens is reported as events.
+ * A stream has at most one check in flight. A failed check is retried with backoff and does not affect other streams.
+ * Outcomes and failures are reported as events, never thrown.
  */
 import type { Clock, Timer } from '../../base/host.ts'
 import { pause } from '../../base/waiting.ts'
@@ -27,22 +27,22 @@ import { Deadlines, type Scheduled } from '../transaction/deadlines.ts'
 import type { EnforcementResult, RetainableStreams } from './retainable-streams.ts'
 import type { RetainedStreams } from './retained-streams.ts'
 
-/** What the segment store notes. */
+/** Segment growth, as tracked by the segment store. */
 export interface GrowthSource {
-  /** The segments that have grown since the last time. Before the first call none is noted. */
+  /** The segments that have grown since the last call. Tracking starts with the first call. */
   take(): readonly SegmentGrowth[]
   /** Calls back once, when there is something to take. Replaces an earlier callback. */
   onceGrown(callback: () => void): void
 }
 
-/** A stream with a policy, or a scope with a size. */
+/** A stream with a policy, or a scope with a size limit. */
 export type Retained = StreamName | { readonly scope: string; readonly stream?: undefined }
 
 export type RetentionEvent =
   | (Retained & { readonly kind: 'truncated' })
-  /** It will be tried again. Without a name, it was the list of streams with a policy. */
+  /** Will be retried. Without a name, the failure concerns the index of retained streams. */
   | { readonly kind: 'failed'; readonly name: Retained | undefined; readonly error: unknown }
-  /** An earlier version has stored the policies of these streams, and did not obey them. That begins at `fromMs`. */
+  /** An earlier version stored these streams' policies without enforcing them. Enforcement starts at `fromMs`. */
   | { readonly kind: 'found'; readonly streams: readonly StreamName[]; readonly fromMs: number }
 
 export interface RetainerParts {
@@ -50,50 +50,56 @@ export interface RetainerParts {
   readonly growth: GrowthSource
   readonly streams: RetainableStreams
   readonly retained: RetainedStreams
-  /** What each of these scopes may have. */
+  /** Size limit in bytes, by scope. */
   readonly scopeSizes: ReadonlyMap<string, number>
   readonly onEvent?: ((event: RetentionEvent) => void) | undefined
 }
 
-/** How long after the first append the streams that have grown are looked at. */
+/** Delay from the first append until growth is collected. */
 const GROWTH_MS = 8000
 
-/** Policies that an earlier version has stored are obeyed after this time, so that somebody can change them. */
-const NOTICE_MS = 24 * 3_600_000
+/** Grace period before policies stored by an earlier version are enforced, so that an operator can review them. */
+const GRACE_MS = 24 * 3_600_000
 
-/** After something has changed, and it may go on changing. */
+/** Delay after a change, to coalesce it with those that follow. */
 const SOON_MS = 1000
 
-/** After a subscriber has reported how far it has read. */
+/** Minimum delay after a subscriber reports its position. */
 const REPORTS_MS = 10_000
-/** With hundreds of subscribers and a thousand segments a look takes more than a second. Reports may cost a hundredth of the time. */
-const REPORTS_SHARE = 0.01
-/** A look can also take long because the disk is slow. */
+/**
+ * Fraction of time that checks triggered by reports may take. With hundreds of subscribers and a thousand segments, one
+ * check takes over a second.
+ */
+const REPORTS_FRACTION = 0.01
+/** Caps that delay, because a slow disk can also make a check slow. */
 const REPORTS_MS_MAX = 300_000
-/** After a start, all streams with a policy are looked at, one after such a pause. */
+/** Spacing between the initial checks of all retained streams after startup. */
 const START_PAUSE_MS = 5
 
-/** A look that takes longer makes room for others. On a full volume, a stream may wait for room that another one has to free. */
-const PATIENCE_MS = 10_000
+/**
+ * A check that runs longer releases its concurrency slot. On a full disk it may be waiting for space that another check
+ * has to free.
+ */
+const SLOT_TIMEOUT_MS = 10_000
 
 const FULL_MS_MAX = 30_000
 
 interface Watched extends Scheduled {
   readonly name: Retained
-  /** After how many more bytes it is to be looked at, `inMs` later. Undefined: whatever arrives. */
+  /** Check `inMs` after it has grown by `bytes`. Undefined if growth does not trigger a check. */
   growth: { readonly bytes: number; readonly inMs: number } | undefined
-  /** What has arrived since the last look began. */
+  /** Bytes appended since the last check began. */
   grownBytes: number
-  /** How fast it has grown lately. */
+  /** Recent growth rate. */
   bytesPerMs: number
   isHeld: boolean
   isBusy: boolean
-  /** Whether to look again at once after the look that is under way. */
+  /** Whether to check again soon after the check in flight. */
   isOutdated: boolean
-  /** Whether subscribers have reported during the look that is under way. */
+  /** Whether subscribers reported positions during the check in flight. */
   hasReports: boolean
-  /** How long the last look took. */
-  lookMs: number
+  /** Duration of the last check. */
+  checkMs: number
   failures: number
 }
 
@@ -101,11 +107,11 @@ export class Retainer {
   readonly #parts: RetainerParts
   readonly #watched = new Map<string, Watched>()
   readonly #deadlines: Deadlines<Watched>
-  /** Due, but too many others are being looked at. */
+  /** Due, but waiting for a concurrency slot. */
   readonly #due = new Set<Watched>()
   readonly #running = new Set<Promise<void>>()
   readonly #closing = new AbortController()
-  #looksAtOnce = 0
+  #checksInFlight = 0
   #timer: Timer | undefined
   /** When growth was last taken. */
   #takenMs = Number.NEGATIVE_INFINITY
@@ -114,7 +120,7 @@ export class Retainer {
     this.#parts = parts
     this.#deadlines = new Deadlines(parts.clock, (due) => {
       for (const watched of due) this.#due.add(watched)
-      this.#lookAtDue()
+      this.#checkDue()
     })
   }
 
@@ -122,7 +128,7 @@ export class Retainer {
     if (!this.#closing.signal.aborted) this.#run(this.#load())
   }
 
-  /** Waits for what is under way. To end it early, close the segment calls first. */
+  /** Waits for work in flight. To end it early, close the segment calls first. */
   async close(): Promise<void> {
     this.#closing.abort()
     this.#timer?.cancel()
@@ -132,40 +138,42 @@ export class Retainer {
     await Promise.all(this.#running)
   }
 
-  /** A stream is about to get another policy. It is remembered first, in case of a crash. */
+  /**
+   * Call before a stream gets a new policy. Indexing it first ensures that a crash cannot leave the policy unenforced.
+   */
   async remember({ scope, stream }: StreamName): Promise<void> {
     await this.#parts.retained.add({ scope, stream })
-    this.#lookSoon(this.#watch({ scope, stream }))
+    this.#checkSoon(this.#watch({ scope, stream }))
   }
 
-  /** What subscribers have read has changed, or the stream has another policy or has ended. */
+  /** Call when a subscriber's position or the policy has changed, or the stream was sealed or deleted. */
   onChange({ scope, stream }: StreamName, what: 'subscribers' | 'policy'): void {
     const watched = this.#watched.get(scopedName(scope, stream))
     if (watched === undefined) return
-    if (what === 'policy') this.#lookSoon(watched)
+    if (what === 'policy') this.#checkSoon(watched)
     else if (watched.isBusy) watched.hasReports = true
     // Hundreds of groups may report every few seconds.
-    else if (watched.isHeld) this.#lookIn(watched, afterReportsMs(watched))
+    else if (watched.isHeld) this.#checkIn(watched, afterReportsMs(watched))
   }
 
   // Finding streams.
 
   async #load(): Promise<void> {
     const { growth, retained } = this.#parts
-    // From now on, the store notes which segments grow.
+    // The first call starts growth tracking.
     growth.take()
     let isComplete = false
-    await this.#untilDone(async () => {
+    await this.#retryWithBackoff(async () => {
       isComplete = await retained.isComplete()
     })
-    for (const scope of this.#parts.scopeSizes.keys()) this.#lookSoon(this.#watch({ scope }))
-    await this.#untilDone(() => this.#watchRemembered())
+    for (const scope of this.#parts.scopeSizes.keys()) this.#checkSoon(this.#watch({ scope }))
+    await this.#retryWithBackoff(() => this.#watchRemembered())
     this.#awaitGrowth()
-    if (!isComplete) await this.#untilDone(() => this.#findOld())
+    if (!isComplete) await this.#retryWithBackoff(() => this.#findOld())
   }
 
-  /** Repeats the work with growing pauses until it succeeds or the controller is closed. */
-  async #untilDone(work: () => Promise<void>): Promise<void> {
+  /** Retries with exponential backoff until the work succeeds or the controller is closed. */
+  async #retryWithBackoff(work: () => Promise<void>): Promise<void> {
     for (let failures = 0; !this.#closing.signal.aborted; failures++)
       try {
         return await work()
@@ -179,36 +187,36 @@ export class Retainer {
     const { clock, retained } = this.#parts
     let delayMs = 0
     for await (const page of retained.list()) {
-      // A program that runs only for moments must not come to the same few streams each time.
+      // Rotate the start, so that a short-lived process does not check the same few streams every time.
       const first = Math.floor(clock.now()) % page.length
       for (const { scope, stream, fromMs = 0 } of [...page.slice(first), ...page.slice(0, first)]) {
         if (this.#closing.signal.aborted) return
         const watched = this.#watch({ scope, stream })
-        this.#lookIn(watched, Math.max(fromMs - clock.now(), (delayMs += START_PAUSE_MS)))
+        this.#checkIn(watched, Math.max(fromMs - clock.now(), (delayMs += START_PAUSE_MS)))
       }
     }
   }
 
-  /** Looks through all streams, once in the life of a store. */
+  /** Scans all streams for unindexed policies, once per store. */
   async #findOld(): Promise<void> {
     const { clock, retained, streams } = this.#parts
     let isEmpty = true
     for await (const page of streams.everyRetained()) {
       if (this.#closing.signal.aborted) return
       isEmpty = false
-      await this.#giveNotice(page)
+      await this.#startGracePeriod(page)
     }
-    // A store without streams has none of an earlier version, and need not remember that.
+    // An empty store has nothing from an earlier version, so skip the write.
     if (!isEmpty) await retained.markComplete(clock.now())
   }
 
-  /** The policies of streams that nobody has remembered are from an earlier version, which did not obey them. */
-  async #giveNotice(names: readonly StreamName[]): Promise<void> {
-    const fromMs = this.#parts.clock.now() + NOTICE_MS
+  /** Starts the grace period for unindexed policies. They come from an earlier version, which did not enforce them. */
+  async #startGracePeriod(names: readonly StreamName[]): Promise<void> {
+    const fromMs = this.#parts.clock.now() + GRACE_MS
     const found = names.filter(({ scope, stream }) => !this.#watched.has(scopedName(scope, stream)))
     for (const { scope, stream } of found) {
       await this.#parts.retained.add({ scope, stream, fromMs })
-      this.#lookIn(this.#watch({ scope, stream }), NOTICE_MS)
+      this.#checkIn(this.#watch({ scope, stream }), GRACE_MS)
     }
     if (found.length > 0) this.#report({ kind: 'found', streams: found, fromMs })
   }
@@ -226,7 +234,7 @@ export class Retainer {
       isBusy: false,
       isOutdated: false,
       hasReports: false,
-      lookMs: 0,
+      checkMs: 0,
       failures: 0,
       dueMs: 0,
       heapIndex: -1,
@@ -264,8 +272,8 @@ export class Retainer {
     for (const [watched, bytes] of grown) {
       const before = watched.bytesPerMs
       watched.bytesPerMs = bytes / (nowMs - this.#takenMs)
-      // The next look was planned for a slower stream, which may exceed its limit for longer.
-      if (isFast(watched.bytesPerMs) && !isFast(before)) this.#lookSoon(watched)
+      // The next check was scheduled for a slower stream, which may exceed its limit for longer.
+      if (isFast(watched.bytesPerMs) && !isFast(before)) this.#checkSoon(watched)
       this.#grow(watched, bytes)
     }
     this.#takenMs = nowMs
@@ -278,55 +286,55 @@ export class Retainer {
     const { growth } = watched
     if (growth === undefined || watched.grownBytes <= growth.bytes) return
     watched.growth = undefined
-    // The first bytes may have come that long ago.
-    this.#lookIn(watched, Math.max(0, growth.inMs - GROWTH_MS))
+    // The first bytes may have arrived up to `GROWTH_MS` ago.
+    this.#checkIn(watched, Math.max(0, growth.inMs - GROWTH_MS))
   }
 
-  /** An earlier version can have run in between, and stored policies that nobody has remembered. */
+  /** An earlier version may have run since the full scan and stored policies without indexing them. */
   async #examine(names: readonly StreamName[]): Promise<void> {
     for (const name of names)
       try {
         if (this.#closing.signal.aborted) return
         const isRetained = !(await this.#parts.streams.unlessRetained(name, async () => undefined))
-        if (isRetained) await this.#giveNotice([name])
+        if (isRetained) await this.#startGracePeriod([name])
       } catch (error) {
         this.#report({ kind: 'failed', name, error })
       }
   }
 
-  // Looking.
+  // Checks.
 
-  #lookSoon(watched: Watched): void {
+  #checkSoon(watched: Watched): void {
     if (watched.isBusy) watched.isOutdated = true
-    else this.#lookIn(watched, SOON_MS)
+    else this.#checkIn(watched, SOON_MS)
   }
 
-  /** Does not put off a look that is due earlier. */
-  #lookIn(watched: Watched, delayMs: number): void {
+  /** Never delays a check that is due earlier. */
+  #checkIn(watched: Watched, delayMs: number): void {
     if (this.#closing.signal.aborted || delayMs === Infinity || watched.isBusy) return
     const dueMs = this.#parts.clock.monotonicMs() + delayMs
     if (watched.heapIndex < 0 || dueMs < watched.dueMs) this.#deadlines.set(watched, dueMs)
   }
 
-  #lookAtDue(): void {
+  #checkDue(): void {
     for (const watched of this.#due) {
-      if (this.#looksAtOnce >= CALL_CONCURRENCY) return
+      if (this.#checksInFlight >= CALL_CONCURRENCY) return
       this.#due.delete(watched)
-      this.#looksAtOnce++
+      this.#checksInFlight++
       let isCounted = true
-      const makeRoom = (): void => {
+      const releaseSlot = (): void => {
         if (!isCounted) return
         isCounted = false
-        patience.cancel()
-        this.#looksAtOnce--
-        this.#lookAtDue()
+        timeout.cancel()
+        this.#checksInFlight--
+        this.#checkDue()
       }
-      const patience = this.#parts.clock.setTimer(PATIENCE_MS, makeRoom, { weak: true })
-      this.#run(this.#lookAt(watched).finally(makeRoom))
+      const timeout = this.#parts.clock.setTimer(SLOT_TIMEOUT_MS, releaseSlot, { weak: true })
+      this.#run(this.#check(watched).finally(releaseSlot))
     }
   }
 
-  async #lookAt(watched: Watched): Promise<void> {
+  async #check(watched: Watched): Promise<void> {
     const { name } = watched
     watched.isBusy = true
     watched.isOutdated = false
@@ -336,39 +344,40 @@ export class Retainer {
     watched.grownBytes = 0
     let delayMs = SOON_MS
     try {
-      delayMs = await this.#obey(watched)
+      delayMs = await this.#enforce(watched)
       watched.failures = 0
     } catch (error) {
       delayMs = retryDelayMs(watched.failures++)
-      // As soon as there is any room, the truncation makes more.
+      // Retry sooner on a full disk: once there is any space, the truncation frees more.
       if (isSegmentError(error, 'disk-full')) delayMs = Math.min(delayMs, FULL_MS_MAX)
       this.#report({ kind: 'failed', name, error })
     }
     watched.isBusy = false
-    watched.lookMs = this.#parts.clock.monotonicMs() - startMs
-    this.#lookIn(watched, watched.isOutdated ? Math.min(delayMs, SOON_MS) : delayMs)
-    if (watched.hasReports && watched.isHeld) this.#lookIn(watched, afterReportsMs(watched))
+    watched.checkMs = this.#parts.clock.monotonicMs() - startMs
+    this.#checkIn(watched, watched.isOutdated ? Math.min(delayMs, SOON_MS) : delayMs)
+    if (watched.hasReports && watched.isHeld) this.#checkIn(watched, afterReportsMs(watched))
   }
 
-  /** Resolves with the time until the next look. */
-  async #obey(watched: Watched): Promise<number> {
+  /** Resolves with the delay until the next check. */
+  async #enforce(watched: Watched): Promise<number> {
     const { streams, scopeSizes } = this.#parts
     const { name } = watched
-    let look: EnforcementResult | undefined
-    if (name.stream === undefined) look = await streams.enforceScope(name.scope, scopeSizes.get(name.scope)!)
-    else look = await streams.enforce(name, watched)
-    if (look === undefined) return (await this.#forget(name)) ? Infinity : SOON_MS
-    if (look.truncated) this.#report({ kind: 'truncated', ...name })
-    if (look.failure !== undefined) this.#report({ kind: 'failed', name, error: look.failure })
-    watched.isHeld = look.isHeld
-    const { bytes, inMs } = look.next
+    let result: EnforcementResult | undefined
+    if (name.stream === undefined)
+      result = await streams.enforceScope(name.scope, scopeSizes.get(name.scope)!)
+    else result = await streams.enforce(name, watched)
+    if (result === undefined) return (await this.#forget(name)) ? Infinity : SOON_MS
+    if (result.truncated) this.#report({ kind: 'truncated', ...name })
+    if (result.failure !== undefined) this.#report({ kind: 'failed', name, error: result.failure })
+    watched.isHeld = result.isHeld
+    const { bytes, inMs } = result.next
     if (bytes === undefined) return inMs
     if (watched.grownBytes > bytes) return Math.max(inMs, SOON_MS)
     watched.growth = { bytes, inMs }
     return Infinity
   }
 
-  /** False if the stream has got another policy meanwhile. */
+  /** False if the stream has been given a new policy meanwhile. */
   async #forget(name: Retained): Promise<boolean> {
     if (name.stream === undefined) return false
     const { streams, retained } = this.#parts
@@ -392,11 +401,11 @@ function keyOf({ scope, stream }: Retained): string {
   return stream === undefined ? scope : scopedName(scope, stream)
 }
 
-function afterReportsMs({ lookMs }: Watched): number {
-  return Math.max(REPORTS_MS, Math.min(lookMs / REPORTS_SHARE, REPORTS_MS_MAX))
+function afterReportsMs({ checkMs }: Watched): number {
+  return Math.max(REPORTS_MS, Math.min(checkMs / REPORTS_FRACTION, REPORTS_MS_MAX))
 }
 
-/** The stream of a segment that others than the system itself write to. */
+/** The stream of a user segment. Undefined for internal and transaction segments. */
 function streamOf(segment: string): StreamName | undefined {
   if (isTransactionSegment(segment)) return undefined
   try {

@@ -1,6 +1,6 @@
 /**
- * Measures the streams of a scope as if they were one, so that the oldest events of the scope can be found, whatever stream has them. A
- * segment is known by its own identifier, with the number of its stream in the bits below: V8 hashes only the lowest 64, and most streams have a segment 0.
+ * Treats the streams of a scope as one, to find the scope's oldest events. A combined segment id has the stream's index
+ * in its low bits, because V8 hashes only the low 64 bits of a bigint and most streams have a segment 0.
  */
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutKeeping, type Extent, type MeasuredStream } from './size-cut.ts'
@@ -8,9 +8,9 @@ import { cutKeeping, type Extent, type MeasuredStream } from './size-cut.ts'
 const INDEX_BITS = 32
 
 export interface ShrunkScope {
-  /** Where each stream is to begin, in their order. */
+  /** The new head of each stream, in input order. */
   readonly cuts: readonly Cut[]
-  /** What is left behind these places. */
+  /** Total bytes after the cuts. */
   readonly bytes: number
 }
 

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutKeeping, type MeasuredStream } from './size-cut.ts'
 
-test('a cut is found among more segments than a call can have arguments', async () => {
+test('size cut: a cut is found among more segments than a call can have arguments', async () => {
   const ids = Array.from({ length: 140_000 }, (_, id) => BigInt(id))
   const each = <T>(value: T): Map<bigint, T> => new Map(ids.map((id) => [id, value]))
   const bytesAfter = async (cut: Cut): Promise<number> =>

@@ -1,4 +1,4 @@
-/** Finds the newest place in a stream after which so many bytes are kept. */
+/** Finds the newest position in a stream that retains a given number of bytes. */
 import { greatestOf, leastOf } from '../../base/extremes.ts'
 import { inParallel, mapInParallel } from '../../base/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
@@ -13,27 +13,27 @@ export interface Extent {
 
 export interface MeasuredStream extends SearchedStream {
   readonly head: Cut
-  /** The ends of the segments that take events. */
+  /** The ends of the open segments. */
   readonly tail: Cut
   /** The segments between head and tail. */
   readonly extents: ReadonlyMap<bigint, Extent>
   bytesAfter(cut: Cut): Promise<number>
 }
 
-/** With less too much, a search by time is over. */
+/** The search by time stops once the excess is below this fraction. */
 const EXCESS_MAX = 1 / 200
 const MS_MIN = 1000
 
 /**
- * Keeps at least `bytes`; the head if there are not more. The place is the same moment in all segments. Within that moment, and where the
- * clock stood still, each segment gives up the same part.
+ * A cut that retains at least `bytes`, or the head if the stream is no larger. The cut is at the same time in all
+ * segments. Below the time resolution, or where the clock stood still, each segment loses the same fraction.
  */
 export async function cutKeeping(whole: MeasuredStream, bytes: number): Promise<Cut> {
   const { head, tail, extents } = whole
   if ((await whole.bytesAfter(head)) <= bytes) return head
   if (bytes === 0) return tail
   const filled = [...extents].flatMap(([id, { start, end }]) => (end > start ? [id] : []))
-  // A segment that follows others is reached only by time.
+  // A successor segment can be reached only through a search by time.
   const isSimple = filled.length === 1 && head.has(filled[0]!)
   const stream = isSimple ? whole : await withinReach(whole)
   const total = await stream.bytesAfter(head)
@@ -44,15 +44,15 @@ export async function cutKeeping(whole: MeasuredStream, bytes: number): Promise<
 }
 
 /**
- * The stream as if it ended at its damaged segments, which no search by time gets past. If what lies behind them counted, the newest events of all
- * other segments would go instead.
+ * The stream as if it ended at its corrupt segments, which a search by time cannot pass. If the data after them
+ * counted, the newest events of all other segments would be deleted in its place.
  */
 async function withinReach(stream: MeasuredStream): Promise<MeasuredStream> {
   const since = { about: 'time', value: Number.MAX_SAFE_INTEGER } as const
   const tail = (await cutSince(stream, { head: stream.head, since })) ?? stream.tail
-  const behind = await stream.bytesAfter(tail)
-  if (behind === 0) return stream
-  return { ...stream, tail, bytesAfter: async (cut) => (await stream.bytesAfter(cut)) - behind }
+  const unreachable = await stream.bytesAfter(tail)
+  if (unreachable === 0) return stream
+  return { ...stream, tail, bytesAfter: async (cut) => (await stream.bytesAfter(cut)) - unreachable }
 }
 
 interface Bounds {
@@ -68,7 +68,8 @@ async function searchByTime(
 ): Promise<Bounds> {
   const { head, tail, extents } = stream
   const { bytes, total } = wanted
-  // If every segment gave up the same part, that would be enough. The moment lies between the earliest and the latest of these places.
+  // Cutting the same fraction from every segment would meet the target. The wanted time therefore lies between the
+  // earliest and the latest of those positions.
   const part = 1 - bytes / total
   const times = await mapInParallel([...extents], SEGMENTS_AT_ONCE, async ([id, { start, end }]) =>
     end === start
@@ -98,7 +99,7 @@ async function searchByTime(
   return bounds
 }
 
-/** Goes on within the segments of the first place, at most to their ends. */
+/** Advances proportionally within the segments of `from`, at most to their ends. */
 async function advance(stream: MeasuredStream, { from, to }: Bounds, excess: number): Promise<Cut> {
   const shared = [...from].flatMap(([id, offset]) => {
     const length = (to.get(id) ?? stream.extents.get(id)?.end ?? offset) - offset

@@ -9,7 +9,7 @@ import type { RetentionEvent } from './retainer.ts'
 
 const HOUR = 3_600_000
 
-test('a store of an earlier version loses nothing in the first 24 hours, and its policies are named', async () => {
+test('retention upgrade: a store from an earlier version loses nothing in the first 24 hours, and its policies are reported', async () => {
   await simulate(
     'upgrade',
     async (world) => {
@@ -37,7 +37,7 @@ test('a store of an earlier version loses nothing in the first 24 hours, and its
       await world.sleep(HOUR)
       const found = events.flatMap((event) => (event.kind === 'found' ? event.streams : []))
       deepStrictEqual(new Set(found.map(({ stream }) => stream)), new Set(['a', 'b', 'd']))
-      // A policy that is set now is obeyed at once, but not one that only comes along with other changes.
+      // A policy set now is enforced immediately, unless it is only carried along by another change.
       const changed = { ...kept, retentionParam: 20n }
       await after.service.updateStream(streamConfig('shop/a', { retentionPolicy: changed }))
       await after.service.updateStream(

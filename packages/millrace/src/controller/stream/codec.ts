@@ -1,6 +1,6 @@
 /**
- * Stored form of stream records. A stream can have thousands of segments, so segments are stored as arrays without field names.
- * Pages of the past are entries of their own (records.ts); the record contains only their ids and bounds.
+ * Serialization of stream records. A stream can have thousands of segments, so they are stored as arrays without field
+ * names. History pages are separate entries (records.ts), and the record holds only their ids and bounds.
  */
 import { type PageBounds, PastContent, type PastPage } from './past-page.ts'
 import type { RecordCodec } from '../records/codec.ts'
@@ -17,12 +17,15 @@ type PageJson = readonly [id: string, createdFirst: number, sealedLast: number, 
 interface StreamJson extends Omit<StreamRecord, 'segments' | 'epochs' | 'past' | 'forgotten'> {
   readonly segments: readonly SegmentJson[]
   readonly epochs: readonly EpochJson[]
-  /** Absent if there are no pages. Only the id if the bounds are those of the previous page, and in all versions up to 3. */
+  /**
+   * Absent if there are no pages. An entry is a bare id if its bounds equal the previous page's, and in versions 1 to
+   * 3.
+   */
   readonly past?: readonly (PageJson | string)[]
   readonly forgotten?: Forgotten
 }
 
-/** Version 1 is older than scaling: streams had one epoch, without a cause. */
+/** Version 1 predates scaling: a stream had one epoch, without a cause. */
 interface StreamJson1 extends Omit<StreamJson, 'epochs'> {
   readonly epochs: readonly { readonly epoch: number; readonly startedAtMs: number }[]
 }
@@ -31,8 +34,8 @@ export const STREAM_CODEC: RecordCodec<StreamRecord> = {
   what: 'stream',
   version: 4,
   olderVersions: [1, 2, 3],
-  // The names of these states are longer, and a stream must always be able to end.
-  spareBytes: ({ state }) => (['sealing', 'sealed', 'deleting'].includes(state.kind) ? 0 : 16),
+  // These states have longer names. Reserve the bytes so that a stream can always be sealed and deleted.
+  headroomBytes: ({ state }) => (['sealing', 'sealed', 'deleting'].includes(state.kind) ? 0 : 16),
   toJson(record): StreamJson {
     const { forgotten, past, segments, epochs, ...rest } = record
     return {
@@ -65,7 +68,7 @@ interface PastJson {
 }
 
 export const PAST_CODEC: RecordCodec<PastContent> = {
-  what: 'past of a stream',
+  what: 'stream history page',
   version: 1,
   toJson: (page): PastJson => ({
     segments: [...page.segments({ createdBy: Infinity, sealedAfter: -1 })].map(segmentToJson),
@@ -77,7 +80,7 @@ export const PAST_CODEC: RecordCodec<PastContent> = {
   },
 }
 
-/** Of pages in records of earlier versions, until `StreamRecords` has read them. */
+/** Placeholder bounds for pages in records of earlier versions, until `StreamRecords` has read the pages. */
 export const ANY_BOUNDS: PageBounds = { createdFirst: 0, sealedLast: Infinity, epochsUntil: Infinity }
 
 function pageToJson(page: PastPage, index: number, past: readonly PastPage[]): PageJson | string {

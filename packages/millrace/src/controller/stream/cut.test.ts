@@ -37,7 +37,7 @@ function frontier(history: History, offsets: Record<string, number>): Frontier {
   return found
 }
 
-test('a frontier has the offsets of a cut and, for keys whose next segment waits, the end of the previous one', () => {
+test('cut: a frontier has the offsets of a cut and, for keys whose next segment waits, the end of the previous one', () => {
   const history = mergedAndSplit()
   const shape = (offsets: Record<string, number>): unknown[] =>
     frontier(history, offsets).map(({ low, high, id, offset }) => [
@@ -66,7 +66,7 @@ test('a frontier has the offsets of a cut and, for keys whose next segment waits
   ])
 })
 
-test('during a merge, a cut can name a finished segment together with one of its successors', () => {
+test('cut: during a merge, a cut can name a finished segment together with one of its successors', () => {
   const two = firstEpoch({ number: 0, count: 2, startedAtMs: 0 })
   const history = scaled(
     two,
@@ -94,16 +94,16 @@ test('during a merge, a cut can name a finished segment together with one of its
   ok(!isBefore(cut, cut))
 })
 
-test('a cut with missing keys, duplicate keys or contradictions is refused', () => {
+test('cut: a cut with missing keys, duplicate keys or contradictions is refused', () => {
   const history = mergedAndSplit()
   for (const [offsets, problem] of [
     [{}, /empty/],
-    [{ 0: 1 }, /leaves out the keys from 0.5 to 1/],
-    [{ 1: 1 }, /leaves out the keys from 0 to 0.5/],
-    [{ 0: 1, '1.2': 0 }, /share the keys from 0 to 0.5/],
-    [{ 0: 1, 1: 1, '2.3': 1 }, /share the keys/],
-    [{ 1: 1, '1.2': -1, '2.3': 5 }, /2.#epoch.1 is not reached, but 3.#epoch.2/],
-    [{ 1: 1, '2.4': -1 }, /leaves out the keys from 0 to 0.5/],
+    [{ 0: 1 }, /does not cover the keys from 0.5 to 1/],
+    [{ 1: 1 }, /does not cover the keys from 0 to 0.5/],
+    [{ 0: 1, '1.2': 0 }, /overlap on the keys from 0 to 0.5/],
+    [{ 0: 1, 1: 1, '2.3': 1 }, /overlap on the keys/],
+    [{ 1: 1, '1.2': -1, '2.3': 5 }, /2.#epoch.1 has not been reached, but its successor 3.#epoch.2/],
+    [{ 1: 1, '2.4': -1 }, /does not cover the keys from 0 to 0.5/],
     [{ '1.9': 0 }, /no segment 9.#epoch.1/],
     [{ '1.2': -2 }, /cannot be cut at -2/],
   ] as const) {
@@ -113,7 +113,7 @@ test('a cut with missing keys, duplicate keys or contradictions is refused', () 
   }
 })
 
-test('cuts are compared key by key', () => {
+test('cut: cuts are compared key by key', () => {
   const history = mergedAndSplit()
   const compare = (a: Record<string, number>, b: Record<string, number>): boolean[] => [
     isBefore(frontier(history, a), frontier(history, b)),
@@ -130,7 +130,7 @@ test('cuts are compared key by key', () => {
   deepStrictEqual(compare({ 0: 5, 1: 5 }, { 0: -1, 1: 5 }), [true, false])
 })
 
-test('the segments between two cuts include those that the cuts divide', () => {
+test('cut: the segments between two cuts include those that the cuts divide', () => {
   const history = mergedAndSplit()
   const between = (from: Record<string, number>, to: Record<string, number>): number[] =>
     segmentsBetween(history, { from: frontier(history, from), to: frontier(history, to) }).map(
@@ -143,7 +143,7 @@ test('the segments between two cuts include those that the cuts divide', () => {
   deepStrictEqual(between({ '1.2': 3 }, { '2.3': 0, '2.4': 0 }), [2, 3, 4])
 })
 
-test('questions about cuts take time in proportion to their size', () => {
+test('cut: operations on cuts take linear time', () => {
   // With work for each pair of segments, this would take many minutes.
   const count = 50_000
   const rescaled = [1, count].reduce<History>(
@@ -168,7 +168,7 @@ test('questions about cuts take time in proportion to their size', () => {
   strictEqual(segmentsBetween(rescaled, { from: cutAt(3, 1), to: tail }).length, count + 1)
 })
 
-test('cuts with thousands of waiting segments take no time for each epoch', () => {
+test('cut: the cost of thousands of waiting segments does not grow with the number of epochs', () => {
   const count = 1500
   let history = firstEpoch({ number: 0, count: 2 * count, startedAtMs: 0 })
   const pairs = currentSegments(history)
@@ -189,10 +189,10 @@ test('cuts with thousands of waiting segments take no time for each epoch', () =
   cut.set(replace([id!], pairs.at(-2)!.low, 1), -1)
   const found = frontierOf(history, cut)
   ok('refused' in found)
-  match(found.refused.reason, /is not reached, but one that follows it/)
+  match(found.refused.reason, /has not been reached, but the cut lists its successor/)
 })
 
-test('in any history, a reader from head to tail has only valid cuts, each after the previous one', () => {
+test('cut: in any history, a reader from head to tail has only valid cuts, each after the previous one', () => {
   fc.assert(
     fc.property(fc.infiniteStream(fc.nat()), (draws) => {
       const draw = (bound: number): number => (draws.next().value as number) % bound
@@ -225,7 +225,7 @@ test('in any history, a reader from head to tail has only valid cuts, each after
   )
 })
 
-test('of the places of two readers, the earlier and the later one for each key are places again', () => {
+test('cut: the per-key minimum and maximum of two reader positions are valid positions', () => {
   fc.assert(
     fc.property(fc.infiniteStream(fc.nat()), (draws) => {
       const draw = (bound: number): number => (draws.next().value as number) % bound

@@ -1,12 +1,13 @@
 /**
- * Compares stream cuts. A cut names segments with offsets. To compare cuts, each is turned into a frontier: for every key, the segment
- * and offset at which the cut divides the stream.
+ * Compares stream cuts. A cut lists segments with offsets. For comparison it is converted to a frontier, which gives
+ * for every key the segment and offset at which the cut divides the stream.
  *
- * The offset -1 has two meanings (pravega.md 82). Readers give it to a segment that they have read to its end, Pravega's controller to
- * one that waits for its predecessors. This is the only place that tells them apart. A frontier, and so every cut that is made of
- * one, has the first meaning only.
+ * The offset -1 is ambiguous (pravega.md 82). Readers use it for a segment they have read to the end, and Pravega's
+ * controller for a segment that is waiting for its predecessors. Only this file tells the two apart. In a frontier, and
+ * in any cut derived from one, -1 always means "read to the end".
  *
- * Pravega compares the highest epochs of the segments instead, which makes some cuts with waiting segments lie before themselves.
+ * Pravega compares the highest epochs of the segments instead, so some cuts with waiting segments sort before
+ * themselves.
  */
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { firstIndexWhere } from '../../base/binary-search.ts'
@@ -25,24 +26,24 @@ import type { StreamSegment } from './segment.ts'
 
 export interface FrontierPiece extends KeyRange {
   readonly id: bigint
-  /** `END` if the segment is read to its end. */
+  /** `END` if the segment has been read to the end. */
   readonly offset: number
 }
 
 export const END: number = Number.POSITIVE_INFINITY
 
-/** Pieces sorted by key that cover [0, 1] once. */
+/** Pieces sorted by key that cover [0, 1] exactly once. */
 export type Frontier = readonly FrontierPiece[]
 
-/** A segment of a cut, with all its keys. */
+/** A segment of a cut, with its full key range. */
 type CutSegment = FrontierPiece
 
-/** Stands for all forgotten segments, which are before every known one. */
+/** Represents all forgotten segments, which precede every known one. */
 const FORGOTTEN: CutSegment = { id: -1n, offset: 0, low: 0, high: 1 }
 
 /**
- * The frontier of a cut; refused if the stream has no such cut. What comes before a waiting segment has been read to its end, or is still being read. So
- * nobody has to go back further, through thousands of epochs.
+ * Converts a cut to a frontier, or refuses it if it is not valid for the stream. The predecessors of a waiting segment
+ * are either finished or still being read, so going back one step is enough, even with thousands of epochs.
  */
 export function frontierOf(history: History, cut: CutMap): Frontier | Refused {
   const named = dividedBy(history, cut)
@@ -52,15 +53,15 @@ export function frontierOf(history: History, cut: CutMap): Frontier | Refused {
   if (waiting === undefined) return frontier
   return refuse(
     'invalid-cut',
-    `Segment ${showSegmentId(waiting.id)} is not reached, but one that follows it is to be next`,
+    `Segment ${showSegmentId(waiting.id)} has not been reached, but the cut lists its successor as next`,
   )
 }
 
 /**
- * Of the segments that share a key, the latest reached one counts: a cut can name a segment together with one of its successors, since
- * another successor may still wait for other predecessors. Keys without a reached segment have the next waiting one, at -1.
- * Forgotten segments have all keys that no reached segment has. Nothing waits for them: only Pravega's controller names waiting segments, and it
- * forgets none.
+ * Assigns each key to a segment of the cut. Where segments overlap, the latest reached one wins: a cut can list a
+ * segment together with one successor while another successor still waits for other predecessors. A key without a
+ * reached segment goes to the next waiting segment, at -1, or else to the forgotten segments. No segment waits for a
+ * forgotten one, because only Pravega's controller lists waiting segments and it never forgets any.
  */
 function dividedBy(history: History, cut: CutMap): Frontier | Refused {
   if (cut.size === 0) return refuse('invalid-cut', 'The cut is empty')
@@ -78,25 +79,28 @@ function dividedBy(history: History, cut: CutMap): Frontier | Refused {
     named.push({ id, offset: offset === -1 ? END : offset, low, high })
   }
   const segments = named.toSorted(byKey)
-  // Most cuts name one segment for each key.
+  // Fast path: most cuts list exactly one segment for each key.
   const isNext = ({ low }: KeyRange, i: number): boolean => low === (segments[i - 1]?.high ?? 0)
   if (rest === undefined && segments.every(isNext) && segments.at(-1)?.high === 1) return segments
-  const borders = bordersOf(segments)
+  const boundaries = boundariesOf(segments)
   const waiting = waitingOf(segments)
   const reached = segments.filter(({ id }) => !waiting.has(id))
-  const latest = ownersOf(borders, reached.toSorted(byId).toReversed())
+  const latest = ownersOf(boundaries, reached.toSorted(byId).toReversed())
   const ahead = segments.filter(({ id }) => waiting.has(id)).map((segment) => ({ ...segment, offset: -1 }))
-  const next = ownersOf(borders, ahead.toSorted(byId))
+  const next = ownersOf(boundaries, ahead.toSorted(byId))
   const owners = latest.map((segment, i) => segment ?? next[i] ?? rest)
-  return problemOf(reached, { borders, latest, next, owners }) ?? piecesOf(borders, owners)
+  return problemOf(reached, { boundaries, latest, next, owners }) ?? piecesOf(boundaries, owners)
 }
 
-/** The cut in the form that readers can start with: no segment in it waits for others. */
+/** Converts a frontier to a cut that readers can start from, with no waiting segments. */
 export function cutOf(frontier: Frontier): CutMap {
   return new Map(frontier.map(({ id, offset }) => [id, offset === END ? -1 : offset]))
 }
 
-/** For comparing a cut with an earlier one from `cutOf`, where -1 means a segment's end. There this may have the length of the segment, which the history does not know. */
+/**
+ * Prepares `cut` for comparison with an earlier result of `cutOf`. Where that has -1 for the end of a segment, `cut`
+ * may have the segment's length, which the history does not know. Such offsets become -1.
+ */
 export function withEndsOf(earlier: CutMap | undefined, cut: CutMap): CutMap {
   return new Map([...cut].map(([id, offset]) => [id, offset >= 0 && earlier?.get(id) === -1 ? -1 : offset]))
 }
@@ -120,17 +124,20 @@ export function isBefore(a: Frontier, b: Frontier): boolean {
   return found
 }
 
-/** For each key the earlier of two places. Whoever reads on from there misses nothing that is after one of them. */
+/** The earlier of two positions, per key. A reader that starts there misses nothing after either of them. */
 export function earlierOf(a: Frontier, b: Frontier): Frontier {
   return chosen(a, b, isLess)
 }
 
-/** For each key the later of two places. */
+/** The later of two positions, per key. */
 export function laterOf(a: Frontier, b: Frontier): Frontier {
   return chosen(a, b, (one, other) => isLess(other, one))
 }
 
-/** The pieces of one frontier or the other. Where a segment has not ended in one of them, the other has no successor of only some keys. */
+/**
+ * Picks each piece from one frontier or the other. The result is consistent, because if a segment is unfinished in one
+ * frontier, the other cannot have a successor for only some of its keys.
+ */
 function chosen(
   a: Frontier,
   b: Frontier,
@@ -148,8 +155,9 @@ function chosen(
 }
 
 /**
- * For a frontier that was put together from two, before it becomes a cut. It may have a segment at its length, and a later one with some of its keys
- * at `END`: in a cut, that one would seem to wait. The earlier one is finished, so it gets `END`, too.
+ * Normalizes a frontier combined from two others before it becomes a cut. It may have one segment at its full length
+ * and an overlapping later segment at `END`, which in a cut would look like a waiting segment. The earlier segment is
+ * finished, so it is set to `END` too.
  */
 export function withFinished(history: History, frontier: Frontier): Frontier {
   const finished = new Set<bigint>()
@@ -168,8 +176,8 @@ function isLess(one: FrontierPiece, other: FrontierPiece): boolean {
 }
 
 /**
- * Segments that are at least partly between two frontiers, in the order of their ids. Those that `from` has read to their ends are not:
- * Java asks for the length of each, and truncation deletes them.
+ * Segments that lie at least partly between two frontiers, sorted by id. Excludes those that `from` has read to the
+ * end, because the Java client asks for the length of each result and truncation deletes such segments.
  */
 export function segmentsBetween(
   history: History,
@@ -195,8 +203,8 @@ export function segmentsBefore(
 }
 
 /**
- * Segments that a reader finishes before it comes to one of the frontier, although for some of their keys the frontier is still in them or
- * before them. No reader is at such a place, unless it is at their ends.
+ * Segments that a reader must finish before it reaches a segment of the frontier, although for some of their keys the
+ * frontier is still in or before them. A reader can be at such a position only if it is at their ends.
  */
 export function overtakenBy(history: History, frontier: Frontier): ReadonlySet<bigint> {
   const named = new Set(frontier.map(({ id }) => id))
@@ -222,8 +230,8 @@ export function epochsOf(frontier: Frontier): { readonly first: number; readonly
 }
 
 /**
- * Segments at -1 that have not been reached: the cut divides an earlier segment that has some of their keys, or one that has some is
- * not reached itself.
+ * Segments at -1 that have not been reached, because they overlap an earlier segment that is partly read or is itself
+ * waiting.
  */
 function waitingOf(segments: readonly CutSegment[]): ReadonlySet<bigint> {
   const waiting = new Set<bigint>()
@@ -240,7 +248,7 @@ function isWaiting({ offset }: FrontierPiece): boolean {
   return offset === -1
 }
 
-/** The cut that names, in place of each waiting segment, those that had its keys before and are read to their ends. */
+/** The cut in which each waiting segment is replaced by its predecessors, read to the end. */
 function withPredecessors(history: History, frontier: Frontier): CutMap {
   const cut = new Map(cutOf(frontier.filter((piece) => !isWaiting(piece))))
   const waiting = frontier.filter(isWaiting)
@@ -255,70 +263,79 @@ function withPredecessors(history: History, frontier: Frontier): CutMap {
 }
 
 interface Division {
-  /** Ascending; between two of them, no segment of the cut begins or ends. */
-  readonly borders: readonly number[]
-  /** The latest reached segment, and the next one that waits, between each border and the following one. */
+  /** Ascending. No segment of the cut begins or ends between two adjacent boundaries. */
+  readonly boundaries: readonly number[]
+  /** For each interval between boundaries, the latest reached segment and the next waiting one. */
   readonly latest: readonly (CutSegment | undefined)[]
   readonly next: readonly (CutSegment | undefined)[]
-  /** The segment that counts there; undefined if the cut names none. */
+  /** The segment that owns each interval, or undefined if the cut has none there. */
   readonly owners: readonly (CutSegment | undefined)[]
 }
 
 function problemOf(
   reached: readonly CutSegment[],
-  { borders, latest, next, owners }: Division,
+  { boundaries, latest, next, owners }: Division,
 ): Refused | undefined {
   for (const [i, later] of next.entries()) {
     const earlier = latest[i]
     if (later === undefined || earlier === undefined || later.id > earlier.id) continue
-    const ids = `${showSegmentId(later.id)} is not reached, but ${showSegmentId(earlier.id)}`
-    return refuse('invalid-cut', `Segment ${ids}, which follows it, is`)
+    const ids = `${showSegmentId(later.id)} has not been reached, but its successor ${showSegmentId(earlier.id)}`
+    return refuse('invalid-cut', `Segment ${ids} has`)
   }
   const counting = new Set(latest)
   const hidden = reached.find((segment) => segment.offset !== END && !counting.has(segment))
   if (hidden !== undefined)
-    return refuse('invalid-cut', `Segments of the cut share the keys from ${hidden.low} to ${hidden.high}`)
+    return refuse(
+      'invalid-cut',
+      `Segments of the cut overlap on the keys from ${hidden.low} to ${hidden.high}`,
+    )
   const gap = owners.indexOf(undefined)
   if (gap < 0) return undefined
-  return refuse('invalid-cut', `The cut leaves out the keys from ${borders[gap]} to ${borders[gap + 1]}`)
+  return refuse(
+    'invalid-cut',
+    `The cut does not cover the keys from ${boundaries[gap]} to ${boundaries[gap + 1]}`,
+  )
 }
 
-/** Joins neighbouring keys of one segment. Keys without an owner are left out. */
-function piecesOf(borders: readonly number[], owners: readonly (CutSegment | undefined)[]): Frontier {
+/** Coalesces adjacent intervals of the same segment. Intervals without an owner are omitted. */
+function piecesOf(boundaries: readonly number[], owners: readonly (CutSegment | undefined)[]): Frontier {
   const pieces: FrontierPiece[] = []
   for (const [i, owner] of owners.entries()) {
     if (owner === undefined) continue
     const { id, offset } = owner
     const last = pieces.at(-1)
-    const low = last?.id === id && last.high === borders[i] ? pieces.pop()!.low : borders[i]!
-    pieces.push({ id, offset, low, high: borders[i + 1]! })
+    const low = last?.id === id && last.high === boundaries[i] ? pieces.pop()!.low : boundaries[i]!
+    pieces.push({ id, offset, low, high: boundaries[i + 1]! })
   }
   return pieces
 }
 
-/** Where the ranges begin and end, from 0 to 1. */
-function bordersOf(ranges: readonly KeyRange[]): readonly number[] {
+/** The distinct endpoints of the ranges, sorted from 0 to 1. */
+function boundariesOf(ranges: readonly KeyRange[]): readonly number[] {
   const ends = new Float64Array(ranges.length * 2 + 1).fill(1)
   for (let i = 0; i < ranges.length; i++) {
     ends[i * 2] = ranges[i]!.low
     ends[i * 2 + 1] = ranges[i]!.high
   }
   let last = 0
-  const borders = [last]
+  const boundaries = [last]
   for (const end of ends.sort()) {
-    if (end !== last) borders.push(end)
+    if (end !== last) boundaries.push(end)
     last = end
   }
-  return borders
+  return boundaries
 }
 
-/** For the keys between each border and the following one, the first of the segments that has them. */
-function ownersOf(borders: readonly number[], segments: readonly CutSegment[]): (CutSegment | undefined)[] {
-  const owners = Array.from<CutSegment | undefined>({ length: borders.length - 1 })
+/** For each interval between boundaries, the first of the segments that covers it. */
+function ownersOf(
+  boundaries: readonly number[],
+  segments: readonly CutSegment[],
+): (CutSegment | undefined)[] {
+  const owners = Array.from<CutSegment | undefined>({ length: boundaries.length - 1 })
   const free = new Indexes(owners.length)
   for (const segment of segments) {
-    const first = firstIndexWhere(borders.length, (i) => borders[i]! >= segment.low)
-    for (let i = free.from(first); borders[i]! < segment.high; i = free.from(i)) {
+    const first = firstIndexWhere(boundaries.length, (i) => boundaries[i]! >= segment.low)
+    for (let i = free.from(first); boundaries[i]! < segment.high; i = free.from(i)) {
       owners[i] = segment
       free.remove(i)
     }
@@ -327,8 +344,8 @@ function ownersOf(borders: readonly number[], segments: readonly CutSegment[]): 
 }
 
 /**
- * Ids of the segments that share keys with a piece to which they have this relation. The segments are sorted so that a piece that lacks
- * the relation to one of them lacks it to all later ones.
+ * Ids of the segments that overlap a piece for which `isRelated` holds. The segments must be sorted so that once the
+ * predicate fails for a piece, it also fails for all later segments.
  */
 function overlapping(
   segments: readonly StreamSegment[],
@@ -346,9 +363,9 @@ function overlapping(
   return found
 }
 
-/** A set of keys that grows. */
+/** An append-only set of key ranges. */
 class Keys {
-  /** Sorted; none overlap. */
+  /** Sorted and disjoint. */
   readonly #ranges: KeyRange[] = []
 
   hasSome({ low, high }: KeyRange): boolean {
@@ -370,9 +387,9 @@ class Keys {
   }
 }
 
-/** Indexes of a list, of which some are removed. It takes nearly constant time to find the next one that is left. */
+/** List indexes with removal. Path compression finds the next remaining index in nearly constant time. */
 class Indexes {
-  /** For each index itself or, once it is removed, a later one. */
+  /** Maps a remaining index to itself, and a removed index to a later one. */
   readonly #next: Uint32Array
 
   constructor(count: number) {
@@ -380,7 +397,7 @@ class Indexes {
     for (let index = 0; index <= count; index++) this.#next[index] = index
   }
 
-  /** The first index that is left from this one on; the length of the list if there is none. */
+  /** The first remaining index at or after `index`, or the length of the list if there is none. */
   from(index: number): number {
     let first = index
     while (this.#next[first]! !== first) {

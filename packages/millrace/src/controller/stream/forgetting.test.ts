@@ -33,7 +33,7 @@ const DAYS = 365
 /** Each day. */
 const SCALES = 40
 
-test('a stream that scales and is truncated all the time has records as small after a year as after some days', async () => {
+test('history pruning: the record of a stream that keeps scaling and truncating stays small for a year', async () => {
   const fake = new FakeSegments()
   const records = new StreamRecords(
     { segments: fake.connect(), random: nodeHost().random, containers: CONTAINERS },
@@ -95,7 +95,7 @@ test('a stream that scales and is truncated all the time has records as small af
   strictEqual(currentEpoch(record), DAYS * (SCALES + 2))
 })
 
-test('a history that forgets answers like one that never does, as far as the stream still has the events', () => {
+test('history pruning: a pruned history matches the full one for all retained events', () => {
   let forgot = 0
   fc.assert(
     fc.property(fc.infiniteStream(fc.nat()), (draws) => {

@@ -1,21 +1,22 @@
 /**
- * Forgets the oldest pages of the past once truncation has passed everything in them. Otherwise the history of a stream that scales
- * and is truncated for years would grow without end.
+ * Drops the oldest history pages once truncation has passed everything in them. Otherwise the history of a stream that
+ * scales and is truncated for years would grow without bound.
  *
- * A reader that was away while the stream was truncated finds the way to the present from successor to successor (pravega.md 81). No
- * summary could replace the segments in between, since each answer depends on which of them the reader's group still has. So the
- * last pages stay although truncation has passed them. Our readers that were away for longer find that way from the first known epoch on.
+ * A reader that was offline during a truncation catches up by following successors (pravega.md 81). The segments in
+ * between cannot be summarized, because each step depends on which of them the reader's group still holds. The newest
+ * pages are therefore kept even after truncation has passed them. Millrace readers that were offline for longer resume
+ * from the first known epoch.
  */
 import type { Frontier } from './cut.ts'
 import { currentEpoch, findSegment, firstKnownEpoch, firstNumber, type History } from './history.ts'
 import type { PastPage } from './past-page.ts'
 
-/** Each page has hundreds of segments. A stream of few segments that scales every minute fills eight in more than a day. */
+/** A page holds hundreds of segments. A small stream that scales every minute needs over a day to fill eight. */
 const PAGES_KEPT = 8
 
 /**
- * `head` is where the stream begins: what was before it is deleted. Epochs from `inUseSince` on stay. Returns the ids of the pages
- * that the history no longer has.
+ * `head` is the start of the stream, before which all data is already deleted. Epochs from `inUseSince` on are kept.
+ * Returns the new history and the ids of the dropped pages.
  */
 export function forgetPassed(
   history: History,
@@ -28,8 +29,8 @@ export function forgetPassed(
   const { past } = history
   if (past.length <= pagesKept) return { history, pages: [] }
   let until = Math.min(inUseSince, currentEpoch(history))
-  // Readers ask what follows each segment of the head, even those that they have read to their ends. All later segments were created
-  // when one of these was sealed, or after that.
+  // Readers ask for the successors of every head segment, even of those they have finished. All later segments were
+  // created when one of these was sealed, or afterwards.
   for (const { id } of head) {
     const { sealedIn = Infinity } = findSegment(history, id) ?? {}
     until = Math.min(until, sealedIn - 1)
@@ -43,7 +44,7 @@ export function forgetPassed(
   return { history: { ...history, forgotten, past: past.slice(count) }, pages: leaving.map(({ id }) => id) }
 }
 
-/** The first epoch from which on nothing of the page is needed. */
+/** The first epoch that needs nothing from the page. */
 function neededUntil({ sealedLast, epochsUntil }: PastPage): number {
   return Math.max(sealedLast, epochsUntil)
 }

@@ -14,7 +14,7 @@ import {
   successorsSince,
 } from './history.ts'
 
-test('pravega.md 32: segment ids have the epoch above the number, and numbers grow over epochs', () => {
+test('history: segment ids have the epoch above the number, and numbers grow over epochs (pravega.md 32)', () => {
   const one = firstEpoch({ number: 4, count: 1, startedAtMs: 0 })
   const history = scaled(
     one,
@@ -31,7 +31,7 @@ test('pravega.md 32: segment ids have the epoch above the number, and numbers gr
   strictEqual(nextSegmentNumber(history), 7)
 })
 
-test('pravega.md 33: any number of equal ranges covers all keys with shared borders', () => {
+test('history: any number of equal ranges covers all keys with shared boundaries (pravega.md 33)', () => {
   for (let count = 1; count <= 300; count++) {
     const ranges = splitEvenly(count)
     strictEqual(ranges[0]?.low, 0)
@@ -40,7 +40,7 @@ test('pravega.md 33: any number of equal ranges covers all keys with shared bord
   }
 })
 
-test('an epoch has the segments that were open in it, whatever happened later', () => {
+test('history: an epoch has the segments that were open in it, whatever happened later', () => {
   const one = firstEpoch({ number: 0, count: 2, startedAtMs: 0 })
   const history = scaled(
     one,
@@ -61,7 +61,7 @@ test('an epoch has the segments that were open in it, whatever happened later', 
   )
 })
 
-test('pravega.md 34: successors are found with all their predecessors, and open segments have none', () => {
+test('history: successors are found with all their predecessors, and open segments have none (pravega.md 34)', () => {
   const two = firstEpoch({ number: 0, count: 2, startedAtMs: 0 })
   const history = scaled(
     scaled(two, [0, 1], [[0, 1]]),
@@ -86,7 +86,7 @@ test('pravega.md 34: successors are found with all their predecessors, and open 
   deepStrictEqual(successors(99n), [])
 })
 
-test('the successors of all segments of a wide stream are found without looking through all for each', () => {
+test('history: finding the successors of all segments of a wide stream does not take quadratic time', () => {
   const count = 1000
   const wide = firstEpoch({ number: 0, count, startedAtMs: 0 })
   const ids = wide.segments.map(({ id }) => id)
@@ -104,7 +104,7 @@ test('the successors of all segments of a wide stream are found without looking 
   ok(looks < 20 * count, `${looks} looks`)
 })
 
-test('the successors of many segments are the same as those of each, and found in one pass in whatever order they were sealed', () => {
+test('history: bulk successor lookup matches single lookups and takes one pass in any seal order', () => {
   const random = new SimRandom('scales')
   let history = firstEpoch({ number: 0, count: 30, startedAtMs: 0 })
   for (let scales = 0; scales < 100; scales++) history = drawScale(history, (bound) => random.integer(bound))
@@ -123,7 +123,7 @@ test('the successors of many segments are the same as those of each, and found i
   strictEqual(passes, 2)
 })
 
-test('a segment that follows thousands has the list of them only once in memory', () => {
+test('history: a successor of thousands of segments holds its predecessor list only once', () => {
   const wide = firstEpoch({ number: 0, count: 1000, startedAtMs: 0 })
   const ids = wide.segments.map(({ id }) => id)
   const began = { startedAtMs: 1, cause: 'manual' } as const
@@ -132,7 +132,7 @@ test('a segment that follows thousands has the list of them only once in memory'
   deepStrictEqual([...lists], [ids])
 })
 
-test('every pair of overlapping ranges is visited once', () => {
+test('history: every pair of overlapping ranges is visited once', () => {
   const as = [
     [0, 1],
     [0, 0.2],

@@ -1,9 +1,11 @@
 /**
- * The segments that a stream has had, except those that it has forgotten (forgetting.ts). Each one stores the epoch that created it
- * and the epoch that sealed it; the segments of an epoch and the successors of a segment are computed from these.
+ * All segments that a stream has had, except the forgotten ones (forgetting.ts). Each segment stores the epochs that
+ * created and sealed it. The segments of an epoch and the successors of a segment are derived from those.
  *
- * Invariants: (1) The segments of every epoch cover the keys [0, 1] without gaps or overlaps; neighbours share a border bit by
- * bit. (2) Segment ids are unique. If the ranges of two segments overlap, the one with the greater id is later.
+ * Invariants:
+ * - The segments of every epoch cover the keys [0, 1] without gaps or overlaps. Neighbours have bit-identical
+ *   boundaries.
+ * - Segment ids are unique. Of two segments with overlapping ranges, the one with the greater id is later.
  */
 import { assert } from '../../base/assert.ts'
 import { firstIndexWhere } from '../../base/binary-search.ts'
@@ -13,13 +15,13 @@ import { type Epoch, newSegment, type StreamSegment } from './segment.ts'
 
 export interface History {
   /**
-   * Undefined while `past` is empty and the stream knows everything since its creation, unless damage gave segments other numbers
+   * Undefined while `past` is empty and the full history is known, unless corruption forced segments to be renumbered
    * (`renumbered`).
    */
   readonly forgotten: Forgotten | undefined
   /**
-   * Sealed segments and earlier epochs, the oldest ones. If there are many, even the last scale may be among them. What needs them throws
-   * `UnreadPages`, unless `StreamRecords.ask` calls it.
+   * Pages with the oldest sealed segments and epochs. In a very wide stream they may include the latest scale. A query
+   * that needs a page throws `UnreadPages`, so run it through `StreamRecords.ask`.
    */
   readonly past: readonly PastPage[]
   /** All other segments, in the order of creation. */
@@ -30,7 +32,8 @@ export interface History {
 
 export interface Forgotten {
   /**
-   * The first epoch that is still known; 0 if all are. Segments that were sealed by then are forgotten, even if a page still has them.
+   * The first known epoch, or 0 if all are known. Segments sealed in or before it count as forgotten, even if a page
+   * still holds them.
    */
   readonly before: number
   /** Number of the first segment that the stream ever had. */
@@ -117,7 +120,7 @@ export function firstKnownEpoch({ forgotten }: History): number {
   return forgotten?.before ?? 0
 }
 
-/** For a segment that is not known: whether the stream may have had it before the first known epoch. */
+/** For an unknown segment: whether it may have existed before the first known epoch. */
 export function isForgotten({ forgotten }: History, id: bigint): boolean {
   if (forgotten === undefined) return false
   return Number(id >> 32n) < forgotten.before && Number(id & 0xffff_ffffn) >= forgotten.firstNumber
@@ -131,7 +134,7 @@ export function findEpoch(history: History, epoch: number): Epoch | undefined {
   return page && contentsOf([page])[0]?.epochs.find((known) => known.epoch === epoch)
 }
 
-/** Sorted by key; undefined if there has been no such epoch, or if it is forgotten. */
+/** Sorted by key. Undefined if the epoch never existed or is forgotten. */
 export function segmentsOfEpoch(history: History, epoch: number): readonly StreamSegment[] | undefined {
   if (!Number.isInteger(epoch) || epoch < firstKnownEpoch(history) || epoch > currentEpoch(history))
     return undefined
@@ -169,7 +172,7 @@ export function everySegment(history: History): Iterable<StreamSegment> {
   return segmentsBetweenEpochs(history, { first: 0, last: currentEpoch(history) })
 }
 
-/** By id, for lists of segments that were searched before. A cut may name all segments of a stream. */
+/** Index by id, cached per segment list, because a cut may look up every segment of a stream. */
 const indexes = new WeakMap<readonly StreamSegment[], ReadonlyMap<bigint, StreamSegment>>()
 
 export function findSegment(history: History, id: bigint): StreamSegment | undefined {
@@ -189,15 +192,15 @@ function findPastSegment(history: History, id: bigint): StreamSegment | undefine
   return undefined
 }
 
-/** Number of the first segment. It tells the stream from deleted streams of the same name, whose segments had other numbers. */
+/** Number of the first segment. It identifies this incarnation among streams of the same name. */
 export function firstNumber(history: History): number {
   if (history.forgotten !== undefined) return history.forgotten.firstNumber
   return history.segments.reduce((first, { number }) => Math.min(first, number), Infinity)
 }
 
 /**
- * Pairs each segment of an earlier epoch with the current segment of the same number and range, which can take its events.
- * Undefined if any segment has changed since.
+ * Pairs each segment of an earlier epoch with the current segment of the same number and range, which can accept its
+ * events. Undefined if any segment has changed since.
  */
 export function sameSegmentsNow(
   history: History,
@@ -215,7 +218,7 @@ export function sameSegmentsNow(
 
 function existingSegments(history: History, epoch: number): readonly StreamSegment[] {
   const segments = segmentsOfEpoch(history, epoch)
-  assert(segments !== undefined, `The stream knows no epoch ${epoch}`)
+  assert(segments !== undefined, `The stream has no epoch ${epoch}`)
   return segments
 }
 
@@ -233,8 +236,8 @@ export function successorsOf(history: History, id: bigint): readonly Successor[]
 }
 
 /**
- * Like `successorsOf`, for whoever asks for many segments of the epochs from `first` on. The history is gone through once, in whatever order they
- * were sealed.
+ * Like `successorsOf`, for bulk lookups in the epochs from `first` on. Scans the history only once, regardless of the
+ * order of the lookups.
  */
 export function successorsSince(history: History, first: number): (id: bigint) => readonly Successor[] {
   const all = [...segmentsBetweenEpochs(history, { first, last: currentEpoch(history) })].toSorted(byKey)
@@ -263,16 +266,16 @@ function successorsIn(
   })
 }
 
-/** The segments before an epoch and in it, sorted by key. Those that are in both may be left out. */
+/** The segments before and in an epoch, sorted by key. Those that are in both may be omitted. */
 interface EpochChange {
   readonly epoch: number
   readonly before: readonly StreamSegment[]
   readonly after: readonly StreamSegment[]
-  /** Each of them once: it may follow thousands of segments, and is asked for with each. */
+  /** Memoized, because one successor may have thousands of predecessors and is looked up for each. */
   readonly successors: Map<StreamSegment, Successor>
 }
 
-/** The last change that was asked for: after a scale, each reader asks for the successors of each segment. */
+/** Caches the last epoch change, because after a scale every reader asks for the successors of its segments. */
 const changes = new WeakMap<readonly StreamSegment[], EpochChange>()
 
 function changeOf(history: History, epoch: number): EpochChange {
@@ -285,7 +288,7 @@ function changeOf(history: History, epoch: number): EpochChange {
   return change
 }
 
-/** Those segments of one epoch, sorted by key, that share keys with the range. */
+/** The segments that overlap the range. `segments` must belong to one epoch and be sorted by key. */
 export function overlapping(
   segments: readonly StreamSegment[],
   { low, high }: KeyRange,
@@ -295,7 +298,7 @@ export function overlapping(
   return segments.slice(first, end)
 }
 
-/** Greater than the number of every segment so far: the latest scale gave the greatest ones, and these are still open. */
+/** Greater than every segment number so far. The latest scale assigned the greatest ones, and those are still open. */
 export function nextSegmentNumber({ segments }: History): number {
   return segments.reduce((last, { number }) => Math.max(last, number), -1) + 1
 }

@@ -89,7 +89,7 @@ function works(record: StreamRecord): string[][] {
   return workOf(record).map((stage) => stage.map(show))
 }
 
-test('events change active and sealed streams as expected', () => {
+test('stream lifecycle: events change active and sealed streams as expected', () => {
   const configure = (minNumSegments: number, scaleType?: 2): StreamEvent => {
     return { kind: 'configure', settings: settings(minNumSegments, scaleType), nowMs: 2000 }
   }
@@ -119,17 +119,17 @@ test('events change active and sealed streams as expected', () => {
   }
 })
 
-test('creation creates the segments, then what belongs to the stream', () => {
+test('stream lifecycle: creation creates the segments, then what belongs to the stream', () => {
   const record = born({ firstNumber: 5 })
   deepStrictEqual(works(record), [
     ['create-segment 5.0', 'create-segment 6.0'],
-    ['create-mark', 'welcome-subscribers'],
+    ['create-mark', 'attach-subscribers'],
   ])
   deepStrictEqual(works(born({ segments: 1, hasMark: false })), [['create-segment 0.0'], []])
   strictEqual(afterWork(record)?.state.kind, 'active')
 })
 
-test('truncation moves the head at once, truncates segments and then deletes obsolete ones', () => {
+test('stream lifecycle: truncation moves the head at once, truncates segments and then deletes obsolete ones', () => {
   const history = scaled(
     scaled(born(), [0, 1], [[0, 1]]),
     [2],
@@ -152,7 +152,7 @@ test('truncation moves the head at once, truncates segments and then deletes obs
   deepStrictEqual(after === undefined ? undefined : cutOfFrontier(headOf(after)), cut)
 })
 
-test('truncation keeps segments that the cut has not reached', () => {
+test('stream lifecycle: truncation keeps segments that the cut has not reached', () => {
   const history = scaled(born(), [0, 1], [[0, 1]])
   const record: StreamRecord = { ...born(), ...history, state: { kind: 'active' } }
   const change = changeStream(record, truncation(cutOf({ 1: 9, '1.2': -1 })))
@@ -160,11 +160,11 @@ test('truncation keeps segments that the cut has not reached', () => {
   deepStrictEqual(works(change.record), [['truncate-segment 1.0 9'], ['delete-segment 0.0']])
   const truncated = { ...record, truncatedAt: cutOf({ 1: 9, '1.2': -1 }) }
   strictEqual(outcome(truncated, truncation(cutOf({ 0: 9, 1: 8 }))), 'backwards-cut')
-  // Nobody knows any more where the first segment has ended.
+  // The length of the first segment is no longer known.
   strictEqual(outcome(truncated, truncation(cutOf({ 0: 9, 1: 9 }))), 'same')
 })
 
-test('truncation deletes a segment that the cut has at its end, but never one that still takes events', () => {
+test('stream lifecycle: truncation deletes a segment that the cut has at its end, but never an open one', () => {
   const history = scaled(born(), [0, 1], [[0, 1]])
   const record: StreamRecord = { ...born(), ...history, state: { kind: 'active' } }
   const change = changeStream(record, truncation(cutOf({ 0: -1, 1: 9 })))
@@ -173,7 +173,7 @@ test('truncation deletes a segment that the cut has at its end, but never one th
   strictEqual(outcome(record, truncation(cutOf({ '1.2': -1 }))), 'invalid-cut')
 })
 
-test('sealing seals only open segments; deletion leaves a tombstone, then deletes all segments', () => {
+test('stream lifecycle: sealing seals only open segments; deletion leaves a tombstone, then deletes all segments', () => {
   const record: StreamRecord = {
     ...born(),
     ...scaled(
@@ -189,13 +189,13 @@ test('sealing seals only open segments; deletion leaves a tombstone, then delete
   deepStrictEqual(works(record), [['seal-segment 0.0', 'seal-segment 2.1', 'seal-segment 3.1']])
   deepStrictEqual(works({ ...record, state: { kind: 'deleting' } }), [
     ['put-tombstone 4'],
-    ['dismiss-subscribers', 'delete-mark'],
+    ['detach-subscribers', 'delete-mark'],
     ['delete-segment 0.0', 'delete-segment 1.0', 'delete-segment 2.1', 'delete-segment 3.1'],
   ])
   strictEqual(afterWork({ ...record, state: { kind: 'deleting' } }), undefined)
 })
 
-test('a scale adds its epoch at once and creates segments before it seals others', () => {
+test('stream lifecycle: a scale adds its epoch at once and creates segments before it seals others', () => {
   const change = changeStream(inState('active'), {
     kind: 'scale',
     seal: [1n],
@@ -215,7 +215,7 @@ test('a scale adds its epoch at once and creates segments before it seals others
   strictEqual(after === undefined ? undefined : hasWork(after), false)
 })
 
-test('pravega.md 46: a roll merges into a first new epoch, then replaces the current epoch by a second one', () => {
+test('stream lifecycle: a roll merges into a first new epoch, then replaces the current epoch by a second one (pravega.md 46)', () => {
   const history = scaled(born(), [0, 1], [[0, 1]])
   const record: StreamRecord = { ...born(), ...history, state: { kind: 'active' } }
   const change = changeStream(record, { kind: 'roll', epoch: 0, transactions: ['a', 'b'], nowMs: 5000 })
@@ -296,7 +296,7 @@ function someScale(record: StreamRecord, { at, size }: { at: number; size: numbe
   return { seal: sealed.map(({ id }) => id), into }
 }
 
-test('any sequence of events keeps the invariants of the history, the diagram of states and the stored form', () => {
+test('stream lifecycle: any sequence of events keeps the invariants of the history, the diagram of states and the stored form', () => {
   const arrows: Readonly<Record<StreamState['kind'], readonly StreamState['kind'][]>> = {
     creating: ['active'],
     active: ['active', 'truncating', 'scaling', 'rolling', 'sealing', 'deleting'],
@@ -356,7 +356,7 @@ function encode(record: StreamRecord): Buffer {
   return encodeRecord(STREAM_CODEC, { key: 'k', record, writeId: 'w' })
 }
 
-/** Asserts that each epoch covers all keys once, with shared borders, and that ids are unique. */
+/** Asserts that each epoch covers all keys once, with shared boundaries, and that ids are unique. */
 function checkEpochs(record: StreamRecord): void {
   const ids = [...everySegment(record)].map(({ id }) => id)
   strictEqual(new Set(ids).size, ids.length)

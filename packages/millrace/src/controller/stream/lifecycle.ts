@@ -1,21 +1,21 @@
 /**
- * The state machine of a stream, without any effects: how events change the record, and which work each state requires.
+ * The pure state machine of a stream: how events change the record, and which work each state requires.
  *
  *     (nothing) --create--> creating --> active --seal--> sealing --> sealed --delete--> deleting --> (nothing)
  *                                        active --truncate--> truncating --> active
  *                                        active --scale, configure--> scaling --> active
  *                                        active --roll--> rolling --> rolled --> active
  *
- * Arrows without a name are taken when the work of a state is done (`afterWork`). The work follows from the record alone and can
- * be repeated, so after a crash the next call for the stream finishes it.
- * A change of the configuration needs `scaling` only if it asks for another number of segments.
+ * An unlabelled transition happens when the work of a state is done (`afterWork`). The work is idempotent and derived
+ * from the record alone, so after a crash the next call on the stream finishes it. A configuration change goes through
+ * `scaling` only if it requires a different number of segments.
  *
- * A scale adds its epoch to the history first, then creates the new segments, and seals the old ones last. Clients that find a
- * segment sealed therefore always find its successors.
+ * A scale adds its epoch to the history, then creates the new segments, and seals the old ones last. A client that
+ * finds a segment sealed therefore always finds its successors.
  *
- * A roll commits transactions that were opened before the stream scaled. It duplicates the segments of their epoch, merges the
- * transactions into the duplicates and seals these. Only then does the history get both epochs, and the current segments are
- * sealed in favour of their own duplicates. Readers and writers wait only for this second, short part.
+ * A roll commits transactions that were opened before the stream scaled. It duplicates the segments of their epoch,
+ * merges the transactions into the duplicates and seals them. It then adds both epochs to the history and replaces the
+ * current segments with their own duplicates. Readers and writers wait only for this short second phase.
  */
 import { assert, unreachable } from '../../base/assert.ts'
 import type { CutMap, RetentionPolicy, ScalingPolicy } from '../../protocol/controller/messages.ts'
@@ -67,8 +67,8 @@ export type StreamState =
   | { readonly kind: 'creating' }
   | { readonly kind: 'active' }
   /**
-   * The stream begins at `cut` already. `obsolete` are the segments that are entirely before it, `pages` those of the past that the
-   * history has forgotten.
+   * The stream already begins at `cut`. `obsolete` lists the segments entirely before it, and `pages` the history pages
+   * that were dropped.
    */
   | {
       readonly kind: 'truncating'
@@ -86,7 +86,7 @@ export type StreamState =
   | { readonly kind: 'sealed' }
   | { readonly kind: 'deleting' }
 
-/** Ids of segments or, if there are too many for the record, the earliest epoch in which one of them was created. */
+/** Segment ids or, if there are too many for the record, the earliest epoch that created one of them. */
 export type Obsolete = readonly bigint[] | { readonly sinceEpoch: number }
 
 /** Transactions of one epoch, in the order of their commits. Ids are 32 hexadecimal digits. */
@@ -101,9 +101,9 @@ export interface StreamRecord extends History {
   readonly settings: StreamSettings
   /** Whether it has a mark stream, which holds its watermarks. Mark streams have none. */
   readonly hasMark: boolean
-  /** Where the stream begins; undefined if it begins with its first epoch, and while it is being truncated. */
+  /** The head of the stream. Undefined if it was never truncated, and during a truncation. */
   readonly truncatedAt: CutMap | undefined
-  /** Only in records of versions that had no table for them. Whatever is done with the stream, they move there first. */
+  /** Only in records from versions without subscriber tables. They are migrated before any other work on the stream. */
   readonly subscribers?: readonly Subscriber[]
 }
 
@@ -113,13 +113,13 @@ export type StreamEnd = ({ readonly kind: 'seal' } | { readonly kind: 'delete'; 
 
 export type StreamEvent = StreamEnd | (StreamUpdate & IncarnationGuard)
 
-/** Which stream a call is about: the one that existed when it was made, not one that another program has created since. */
+/** Pins a call to one incarnation of a stream, so that it cannot affect a stream re-created under the same name. */
 export interface IncarnationGuard {
-  /** A segment of it has this number. Those of later streams of the same name have greater ones. */
+  /** The number of any segment of that incarnation. Later incarnations have only greater numbers. */
   readonly segmentNumber?: number | undefined
 }
 
-/** With `keepsScaling`, the stream keeps its scaling policy and its segments, whatever the settings say; with `keepsRetention`, its retention. */
+/** `keepsScaling` preserves the scaling policy and segments despite `settings`, and `keepsRetention` the retention. */
 interface Configuration {
   readonly settings: StreamSettings
   readonly keepsScaling?: boolean
@@ -145,7 +145,7 @@ export interface Scale extends ScaleRequest {
   readonly detail?: string | undefined
 }
 
-/** The next record; the same object if nothing changes. */
+/** The next record, which is the same object if nothing changes. */
 export type StreamChange = { readonly record: StreamRecord } | Refused
 
 export type SegmentWork =
@@ -164,19 +164,19 @@ export interface Merge {
 
 export type StreamWork =
   | SegmentWork
-  | { readonly kind: 'create-mark' | 'delete-mark' | 'welcome-subscribers' | 'dismiss-subscribers' }
+  | { readonly kind: 'create-mark' | 'delete-mark' | 'attach-subscribers' | 'detach-subscribers' }
   | { readonly kind: 'move-subscribers'; readonly subscribers: readonly Subscriber[] }
   | { readonly kind: 'remove-pages'; readonly pages: readonly string[] }
   /** `nextNumber` is for the first segment of the next stream of this name. */
   | { readonly kind: 'put-tombstone'; readonly nextNumber: number }
 
-export function newStream(birth: {
+export function newStream(options: {
   settings: StreamSettings
   firstNumber: number
   hasMark: boolean
   nowMs: number
 }): StreamRecord {
-  const { settings, firstNumber, hasMark, nowMs } = birth
+  const { settings, firstNumber, hasMark, nowMs } = options
   const count = settings.scalingPolicy.minNumSegments
   return {
     state: { kind: 'creating' },
@@ -211,12 +211,12 @@ export function hasWork(record: StreamRecord): boolean {
   )
 }
 
-/** Whether readers can use the record although work remains: until a roll has merged, the segments stay the same. */
+/** Whether readers can use the record despite pending work. The segments do not change until a roll has merged. */
 export function isReadable(record: StreamRecord): boolean {
   return record.state.kind === 'rolling'
 }
 
-/** Applies an event to a record without remaining work. */
+/** Applies an event to a record without pending work. */
 export function changeStream(record: StreamRecord, event: StreamEvent): StreamChange {
   switch (event.kind) {
     case 'configure':
@@ -242,7 +242,7 @@ export function changeStream(record: StreamRecord, event: StreamEvent): StreamCh
   }
 }
 
-/** Stages run one after the other; the work inside a stage can be done in any order. */
+/** The pending work in stages. Stages run sequentially, and the work within a stage in any order. */
 export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[] {
   const { state, subscribers } = record
   if (subscribers !== undefined) return [[{ kind: 'move-subscribers', subscribers }]]
@@ -253,11 +253,11 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
     case 'creating':
       return [
         each('create-segment', currentSegments(record)),
-        record.hasMark ? [{ kind: 'create-mark' }, { kind: 'welcome-subscribers' }] : [],
+        record.hasMark ? [{ kind: 'create-mark' }, { kind: 'attach-subscribers' }] : [],
       ]
     case 'truncating':
       return [
-        // Offset 0 leaves the whole segment. Those at -1 were read to their ends, and are among the obsolete ones below.
+        // Offset 0 keeps the whole segment. Segments at -1 are fully read and are deleted as obsolete below.
         [...state.cut]
           .filter(([, offset]) => offset > 0)
           .map(([id, offset]) => ({ kind: 'truncate-segment', id, offset }) as const),
@@ -290,9 +290,9 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
       return [each('seal-segment', currentSegments(record))]
     case 'deleting':
       return [
-        // Comes first: once any segment is deleted, no later stream of the same name may use its number.
+        // The tombstone comes first: once a segment is deleted, a later incarnation must not reuse its number.
         [{ kind: 'put-tombstone', nextNumber: nextSegmentNumber(record) }],
-        [{ kind: 'dismiss-subscribers' }, ...(record.hasMark ? [{ kind: 'delete-mark' } as const] : [])],
+        [{ kind: 'detach-subscribers' }, ...(record.hasMark ? [{ kind: 'delete-mark' } as const] : [])],
         each('delete-segment', [...everySegment(record)]),
       ]
     default:
@@ -301,8 +301,9 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
 }
 
 /**
- * Gives segments that a damaged container does not take other numbers, and with them other containers: no client knows them yet. The
- * copies of a roll have to stay where the original is. Undefined if there is nothing to change.
+ * Renumbers new segments that hash to a corrupt container, which moves them to other containers. This is safe because
+ * no client knows them yet. The duplicates of a roll must stay in the container of their original. Returns undefined if
+ * there is nothing to change.
  */
 export function renumbered(record: StreamRecord, blocked: readonly SegmentWork[]): StreamRecord | undefined {
   if (record.state.kind !== 'creating' && record.state.kind !== 'scaling') return undefined
@@ -312,7 +313,7 @@ export function renumbered(record: StreamRecord, blocked: readonly SegmentWork[]
   const segments = record.segments.map((segment) =>
     ids.has(segment.id) ? newSegment({ ...segment, number: number++ }) : segment,
   )
-  // The table of its subscribers has the first number, and was chosen since it is not damaged.
+  // Preserve the first number. It names the subscriber table, and was chosen to put that in a healthy container.
   const forgotten = record.forgotten ?? { before: 0, firstNumber: firstNumber(record) }
   return { ...record, forgotten, segments }
 }
@@ -365,7 +366,7 @@ function sealedBy(record: StreamRecord, epoch: number): readonly StreamSegment[]
   return (segmentsOfEpoch(record, epoch - 1) ?? []).filter(({ sealedIn }) => sealedIn === epoch)
 }
 
-/** If the policy requires another number of segments, the key space is divided anew, as in Pravega. */
+/** If the policy requires a different number of segments, the key space is repartitioned evenly, as in Pravega. */
 function configure(record: StreamRecord, event: Configuration & { nowMs: number }): StreamChange {
   if (record.state.kind === 'sealed')
     return refuse('sealed', 'The configuration of a sealed stream cannot change')
@@ -406,23 +407,17 @@ function truncate(
   if ('refused' in to) return to
   const open = to.find(({ id, offset }) => offset === END && findSegment(record, id)?.sealedIn === undefined)
   if (open !== undefined)
-    return refuse(
-      'invalid-cut',
-      `Segment ${showSegmentId(open.id)} still takes events, so that its end is not known`,
-    )
+    return refuse('invalid-cut', `Segment ${showSegmentId(open.id)} is still open, so its end is unknown`)
   if (isBefore(to, from)) return refuse('backwards-cut', 'The stream begins after this cut')
   if (!isBefore(from, to)) return { record }
   const head = cutOf(to)
-  // A segment that the cut passes over would be deleted, and nobody would get from the head to those that follow it.
+  // A skipped segment would be deleted, leaving its successors unreachable from the head.
   const skipped = [...overtakenBy(record, to)].find((id) => !head.has(id))
   if (skipped !== undefined)
-    return refuse(
-      'invalid-cut',
-      `The cut passes over segment ${showSegmentId(skipped)} for only some of its keys`,
-    )
+    return refuse('invalid-cut', `The cut skips segment ${showSegmentId(skipped)} for only some of its keys`)
   const passed = withoutDivided(segmentsBetween(record, { from, to }), to)
   const obsolete = passed.length <= OBSOLETE_IDS_MAX ? passed : { sinceEpoch: epochsOf(from).first }
-  // What this truncation passes is still to be deleted, so only what earlier ones have passed is forgotten.
+  // The segments that this truncation passes have yet to be deleted, so forget only what earlier ones passed.
   const { history, pages } = forgetPassed(record, { head: from, inUseSince, pagesKept })
   const state = {
     kind: 'truncating',
@@ -444,7 +439,7 @@ function obsoleteIds(record: StreamRecord, obsolete: Obsolete): readonly bigint[
   return withoutDivided(segmentsBefore(record, { sinceEpoch: obsolete.sinceEpoch, to }), to)
 }
 
-/** The ids of the segments of which nothing is after the frontier. */
+/** The ids of the segments that have no data after the frontier. */
 function withoutDivided(segments: readonly StreamSegment[], frontier: Frontier): readonly bigint[] {
   const divided = new Set(frontier.filter(({ offset }) => offset !== END).map(({ id }) => id))
   return segments.flatMap(({ id }) => (divided.has(id) ? [] : [id]))

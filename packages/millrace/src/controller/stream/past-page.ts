@@ -1,8 +1,8 @@
 /**
- * Pages of the past of a stream: the segments that were sealed first, and the earliest epochs. They never change, so they are stored
- * apart from the record, which is written with every change (records.ts). A stream can have hundreds of pages, and few questions need
- * any. So the record has only their bounds, and a question that needs the content of some of them throws `UnreadPages`: it is asked again
- * when they are read.
+ * History pages hold the oldest sealed segments and epochs of a stream. They are immutable, so they are stored apart
+ * from the record, which is rewritten on every change (records.ts). A stream can have hundreds of pages and few queries
+ * need any, so the record holds only their bounds. A query that needs their content throws `UnreadPages` and is retried
+ * once they are loaded.
  */
 import { assert } from '../../base/assert.ts'
 import { firstIndexWhere } from '../../base/binary-search.ts'
@@ -19,7 +19,7 @@ export interface PageBounds {
 export interface PastPage extends PageBounds {
   /** Part of the key under which the page is stored. */
   readonly id: string
-  /** Undefined until a question needs it. */
+  /** Loaded on demand. */
   readonly content?: PastContent
 }
 
@@ -33,7 +33,7 @@ export class UnreadPages extends Error {
   readonly pages: readonly PastPage[]
 
   constructor(pages: readonly PastPage[]) {
-    super(`${pages.length} pages of the past of a stream are needed`)
+    super(`${pages.length} stream history pages must be loaded first`)
     this.pages = pages
   }
 }

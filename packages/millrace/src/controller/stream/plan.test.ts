@@ -28,7 +28,7 @@ function plan(
   return 'refused' in planned ? planned.refused.code : planned.into
 }
 
-test('a scale can split, merge and divide unevenly, if the new ranges cover the same keys', () => {
+test('scale plan: a scale can split, merge and divide unevenly, if the new ranges cover the same keys', () => {
   const four = history(4)
   for (const [seal, into] of [
     [[0n], ranges([0, 0.1], [0.1, 0.25])],
@@ -42,7 +42,7 @@ test('a scale can split, merge and divide unevenly, if the new ranges cover the 
   deepStrictEqual(plan(four, [1n, 0n, 1n], ranges([0.25, 0.5], [0, 0.25])), ranges([0, 0.25], [0.25, 0.5]))
 })
 
-test('impossible scales are refused with a code', () => {
+test('scale plan: impossible scales are refused with a code', () => {
   const four = history(4)
   const past = scaled(four, [0], [[0, 0.25]])
   const cases: readonly (readonly [History, readonly bigint[], KeyRange[], number, RefusalCode])[] = [
@@ -76,7 +76,7 @@ test('impossible scales are refused with a code', () => {
     strictEqual(plan(of, seal, into, minSegments), refusal, JSON.stringify([seal.map(String), into]))
 })
 
-test('a stream that has used all its segment numbers cannot scale', () => {
+test('scale plan: a stream that has used all its segment numbers cannot scale', () => {
   const last = { number: 2 ** 31 - 3, epoch: 0, low: 0, high: 1 }
   const used: History = { ...history(1), segments: [newSegment(last)] }
   const { id } = used.segments[0]!
@@ -84,7 +84,7 @@ test('a stream that has used all its segment numbers cannot scale', () => {
   deepStrictEqual(plan(used, [id], ranges([0, 1])), ranges([0, 1]))
 })
 
-test('pravega.md 33: borders with rounding errors are replaced by the existing ones', () => {
+test('scale plan: boundaries with rounding errors are replaced by the existing ones (pravega.md 33)', () => {
   for (let count = 2; count <= 200; count++) {
     const of = history(count)
     const chunk = 1 / count
@@ -100,7 +100,7 @@ test('pravega.md 33: borders with rounding errors are replaced by the existing o
   }
 })
 
-test('ranges that fit are kept to the last bit, however narrow they are', () => {
+test('scale plan: ranges that fit are kept to the last bit, however narrow they are', () => {
   const narrow = ranges([0, 0.9999999999999999], [0.9999999999999999, 1])
   const one = history(1)
   deepStrictEqual(plan(one, [0n], narrow), narrow)
@@ -126,7 +126,7 @@ test('ranges that fit are kept to the last bit, however narrow they are', () => 
   )
 })
 
-test('two new borders that differ only by rounding become equal', () => {
+test('scale plan: two new boundaries that differ only by rounding become equal', () => {
   const third = 1 / 3
   const into = ranges([0, third], [third + 1e-16, 2 * third - 1e-12], [2 * third, 1 - 1e-15])
   const planned = plan(history(1), [0n], into) as readonly KeyRange[]
@@ -135,7 +135,7 @@ test('two new borders that differ only by rounding become equal', () => {
   strictEqual(planned[2]?.high, 1)
 })
 
-test('after any accepted scales, the current segments cover all keys once, with shared borders', () => {
+test('scale plan: after any accepted scales, the current segments cover all keys once, with shared boundaries', () => {
   const step = fc.record({
     from: fc.nat(),
     count: fc.integer({ min: 1, max: 3 }),
@@ -148,10 +148,10 @@ test('after any accepted scales, the current segments cover all keys once, with 
         const open = currentSegments(of)
         const sealed = open.slice(from % open.length).slice(0, count)
         const [low, high] = [sealed[0]!.low, sealed.at(-1)!.high]
-        const borders = [...new Set([low, ...cuts.map((at) => low + at * (high - low)), high])].toSorted(
+        const boundaries = [...new Set([low, ...cuts.map((at) => low + at * (high - low)), high])].toSorted(
           (a, b) => a - b,
         )
-        const into = borders.slice(1).map((border, i) => ({ low: borders[i]!, high: border }))
+        const into = boundaries.slice(1).map((boundary, i) => ({ low: boundaries[i]!, high: boundary }))
         const planned = planScale(of, { seal: sealed.map(({ id }) => id), into }, 1)
         // The range became too small to split.
         if ('refused' in planned) continue

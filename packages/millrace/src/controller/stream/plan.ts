@@ -24,7 +24,7 @@ export function planScale(history: History, request: ScaleRequest, minSegments: 
   if (sealed.length < seal.size)
     return refuse(
       'wrong-segments',
-      `Of the ${seal.size} segments to seal ${seal.size - sealed.length} are not open`,
+      `${seal.size - sealed.length} of the ${seal.size} segments to seal are not open`,
     )
   const into = fitted(request.into, sealed)
   const problem = rangeProblem(into, sealed)
@@ -47,25 +47,26 @@ function checkCount(
   if (count < minSegments)
     return refuse(
       'below-minimum',
-      `The policy asks for at least ${minSegments} segments, the scale leaves ${count}`,
+      `The policy requires at least ${minSegments} segments, but the scale would leave ${count}`,
     )
   if (count > SEGMENTS_MAX)
     return refuse(
       'too-many-segments',
-      `A stream has at most ${SEGMENTS_MAX} segments at a time, the scale makes it ${count}`,
+      `A stream has at most ${SEGMENTS_MAX} segments at a time, but the scale would leave ${count}`,
     )
   const epoch = history.epochs.at(-1)?.epoch ?? 0
   if (nextSegmentNumber(history) + into.length > INT32_MAX || epoch === INT32_MAX)
-    return refuse('out-of-numbers', 'The stream has used up the numbers of segments, 2^31')
+    return refuse('out-of-numbers', 'The stream has used all 2^31 segment numbers')
   return undefined
 }
 
 /** Both lists are sorted by key. */
 function rangeProblem(into: readonly KeyRange[], sealed: readonly KeyRange[]): string | undefined {
   if (sealed.length === 0) return 'The scale names no segment to seal'
-  for (const { low, high } of into) if (!(low < high)) return `The keys from ${low} to ${high} are no range`
+  for (const { low, high } of into)
+    if (!(low < high)) return `The keys from ${low} to ${high} are not a valid range`
   if (coverSame(into, sealed)) return undefined
-  return `The new segments are to have the keys ${show(joined(into))}, those to be sealed have ${show(joined(sealed))}`
+  return `The new segments cover the keys ${show(joined(into))}, but the segments to seal cover ${show(joined(sealed))}`
 }
 
 function show(blocks: readonly KeyRange[]): string {

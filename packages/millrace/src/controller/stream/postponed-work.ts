@@ -1,7 +1,7 @@
 /**
- * Work on segments in damaged containers. Such a container answers no request, but it may be whole again after a restart: when its
- * file was put back, or when only an error in the program had ended it. Whatever a stream needs there is stored here and carried
- * out by the next controller. Until then the stream goes on without it.
+ * A durable queue of work on segments in corrupt containers. Such a container rejects every request, but may recover
+ * after a restart if its file is restored or if a software fault took it offline. The stream continues without the
+ * work, and the next controller executes it.
  */
 import { inParallel } from '../../base/queues.ts'
 import type { Clock, Random } from '../../base/host.ts'
@@ -24,7 +24,7 @@ const CODEC: RecordCodec<Postponed> = plainCodec('postponed work')
 
 export const POSTPONED_TABLES: readonly string[] = withFallbacks('_system/_tables/postponed-work')
 
-/** The order in which the work on one segment is carried out. */
+/** The order in which the work on one segment is executed. */
 const KINDS: readonly SegmentWork['kind'][] = [
   'create-segment',
   'merge-transactions',
@@ -45,7 +45,7 @@ export class PostponedWork {
     this.#records = new Records(dependencies, { codec: CODEC, cacheBytesMax: 0 })
   }
 
-  /** Can be repeated: that stores nothing more. */
+  /** Idempotent. */
   async add({ scope, stream }: StreamName, settings: StreamSettings, work: SegmentWork): Promise<void> {
     const key = keyOf({ scope, stream }, work)
     const { rolloverSizeBytes } = settings
@@ -57,13 +57,13 @@ export class PostponedWork {
   }
 
   /**
-   * Tries everything that is stored. Work may be carried out twice, which does no harm. After a failure, the rest of the work on that
-   * segment is left too: events cannot be merged into a segment once it is sealed. What damage prevents stays for the next controller;
-   * after any other failure this rejects at the end.
+   * Attempts all stored work, which is idempotent. After a failure the remaining work on that segment is skipped to
+   * preserve the order, since events cannot be merged into a sealed segment. Work blocked by corruption is left for the
+   * next controller. Any other failure rejects at the end.
    */
-  async resume(carryOut: (postponed: Postponed) => Promise<void>): Promise<void> {
+  async resume(execute: (postponed: Postponed) => Promise<void>): Promise<void> {
     const failures: unknown[] = []
-    const unlessCorrupt = (error: unknown): void => {
+    const recordFailure = (error: unknown): void => {
       if (!isSegmentError(error, 'data-loss')) failures.push(error)
     }
     const bySegment = new Map<string, Waiting[]>()
@@ -77,7 +77,7 @@ export class PostponedWork {
             waiting.push({ key: { table, key }, stored })
           }
       } catch (error) {
-        unlessCorrupt(error)
+        recordFailure(error)
       }
     await inParallel([...bySegment.values()], CALL_CONCURRENCY, async (waiting) => {
       waiting.sort(({ stored: { record: a } }, { stored: { record: b } }) => {
@@ -85,11 +85,11 @@ export class PostponedWork {
       })
       try {
         for (const { key, stored } of waiting) {
-          await carryOut(stored.record)
+          await execute(stored.record)
           await this.#records.remove(key, stored)
         }
       } catch (error) {
-        unlessCorrupt(error)
+        recordFailure(error)
       }
     })
     if (failures.length > 0) throw failures[0]

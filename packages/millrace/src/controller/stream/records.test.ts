@@ -59,11 +59,11 @@ async function openOrders(): Promise<Stream> {
   return { fake, key: { table, key: 's/orders' }, records: recordsOver(fake) }
 }
 
-/** The next controller, while the containers of these tables are damaged. */
+/** Restarts the controller with the containers of these tables corrupt. */
 function startWithout({ fake }: Stream, tables: readonly string[]): ControllerFixture {
   const connection = fake.connect(({ segment }) =>
     tables.includes(segment)
-      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
       : undefined,
   )
   return openController(fake, connection)
@@ -89,7 +89,7 @@ function entryBytes({ fake, key }: Stream): number {
   return fake.dump(key.table).get(key.key)!.length
 }
 
-test('old segments move from the record to pages and can still be found', async () => {
+test('stream records: old segments move from the record to pages and can still be found', async () => {
   const stream = await openOrders()
   const record = await scaleOften(stream, 3000)
   ok(record.past.length > 3)
@@ -115,7 +115,7 @@ test('old segments move from the record to pages and can still be found', async 
   })
 })
 
-test('a segment that is open for thousands of epochs is found in each of them', async () => {
+test('stream records: a segment that is open for thousands of epochs is found in each of them', async () => {
   const stream = await openOrders()
   const { service } = openController(stream.fake)
   await service.updateStream(streamConfig('shop/orders', { scalingPolicy: fixed(2) }))
@@ -141,7 +141,7 @@ test('a segment that is open for thousands of epochs is found in each of them', 
   }
 })
 
-test('a page is written before the record, again if the answer is lost, and never overwritten by other writes', async () => {
+test('stream records: a page is written before the record, retried after a lost response, and never overwritten', async () => {
   const stream = await openOrders()
   await scaleOften(stream, 250)
   const connection = stream.fake.connect(({ name, segment }) =>
@@ -171,7 +171,7 @@ test('a page is written before the record, again if the answer is lost, and neve
   strictEqual((await recordsOver(stream.fake).get(stream.key))?.record.createdAtMs, 1)
 })
 
-test('a page whose record could not be written is written again, or removed with the stream', async () => {
+test('stream records: a page whose record could not be written is written again, or removed with the stream', async () => {
   const stream = await openOrders()
   const failing = stream.fake.connect(({ name, segment }) =>
     name === 'updateTable' && segment === stream.key.table
@@ -198,7 +198,7 @@ test('a page whose record could not be written is written again, or removed with
   deepStrictEqual(pages(), [])
 })
 
-test('a missing page is reported as data loss, with its name', async () => {
+test('stream records: a missing page is reported as data loss, with its name', async () => {
   const stream = await openOrders()
   await scaleOften(stream, 1000)
   const [key] = [...stream.fake.dump(HISTORIES_TABLE).keys()]
@@ -209,11 +209,11 @@ test('a missing page is reported as data loss, with its name', async () => {
   strictEqual((await service.getCurrentSegments(orders)).segmentRanges.length, 2)
   await rejects(service.getEpochSegments({ streamInfo: orders, epoch: 0 }), {
     code: 'data-loss',
-    message: `There is no entry ${key} of the stream's past`,
+    message: `Stream history page ${key} is missing`,
   })
 })
 
-test('a record of an earlier version, which has only the ids of its pages, is read and written as one of this version', async () => {
+test('stream records: a record of an earlier version, which has only the ids of its pages, is read and written as one of this version', async () => {
   const stream = await openOrders()
   await scaleOften(stream, 1000)
   const { table, key } = stream.key
@@ -231,7 +231,7 @@ test('a record of an earlier version, which has only the ids of its pages, is re
   deepStrictEqual((JSON.parse(stream.fake.dump(table).get(key)!) as typeof stored).r, stored.r)
 })
 
-test('a stream with a long past needs no page of it to serve writers, scale and take transactions', async () => {
+test('stream records: writes, scales and transactions need no history pages', async () => {
   const stream = await openOrders()
   const last = currentSegments(await scaleOften(stream, 1000)).map(({ id }) => id)
   const { service } = startWithout(stream, HISTORIES_TABLES)
@@ -263,7 +263,7 @@ test('a stream with a long past needs no page of it to serve writers, scale and 
   )
 })
 
-test('while a table of pages is damaged, a stream with a long past is read from its head, truncated and deleted', async () => {
+test('stream records: with one corrupt page table, a stream with a long history can be read, truncated and deleted', async () => {
   for (const table of [HISTORIES_TABLES[0]!, HISTORIES_TABLES.at(-1)!]) {
     const stream = await openOrders()
     const last = currentSegments(await scaleOften(stream, 1000)).map(({ id }) => id)
@@ -291,7 +291,7 @@ test('while a table of pages is damaged, a stream with a long past is read from 
   }
 })
 
-test('a stream is deleted, and its name used again, even if no page of its past can be read', async () => {
+test('stream records: a stream can be deleted and re-created even if no history page is readable', async () => {
   const stream = await openOrders()
   await scaleOften(stream, 1000)
   const { service } = startWithout(stream, HISTORIES_TABLES)
@@ -300,7 +300,7 @@ test('a stream is deleted, and its name used again, even if no page of its past 
   deepStrictEqual(await service.createStream(streamConfig('shop/orders')), { status: 0 })
 })
 
-test('a question is answered while a truncation removes pages of the past', async () => {
+test('stream records: a query succeeds while a truncation removes history pages', async () => {
   const stream = await openOrders()
   const { record } = (await stream.records.get(stream.key))!
   await scaleOften(stream, 1000)
@@ -326,7 +326,7 @@ test('a question is answered while a truncation removes pages of the past', asyn
   ok(removed)
 })
 
-test('a stream with the largest record that is taken can be sealed and deleted', async () => {
+test('stream records: a stream with the largest allowed record can be sealed and deleted', async () => {
   const stream = await openOrders()
   const { records, key, fake } = stream
   const stored = (await records.get(key))!
@@ -341,7 +341,7 @@ test('a stream with the largest record that is taken can be sealed and deleted',
   deepStrictEqual(await service.deleteStream(orders), { status: DeleteStreamStatus.SUCCESS })
 })
 
-test('a stream with the most segments can replace all of them in one scale', async () => {
+test('stream records: a stream with the most segments can replace all of them in one scale', async () => {
   const stream = await openOrders()
   const { service, failures } = openController(stream.fake)
   for (let i = 0; i < 2; i++) {
@@ -356,7 +356,7 @@ test('a stream with the most segments can replace all of them in one scale', asy
   deepStrictEqual(failures, [])
 })
 
-test('truncation forgets old epochs once they have no open transaction, and says so when a client asks for them', async () => {
+test('stream records: truncation forgets old epochs once they have no open transaction, and says so when a client asks for them', async () => {
   const stream = await openOrders()
   const controller = openController(stream.fake)
   const transaction = await begin(controller)
@@ -401,7 +401,7 @@ test('truncation forgets old epochs once they have no open transaction, and says
   deepStrictEqual(failures, [])
 })
 
-test('a stream that scaled 100,000 times works and is deleted completely', async () => {
+test('stream records: a stream that scaled 100,000 times works and is deleted completely', async () => {
   const stream = await openOrders()
   const { fake } = stream
   const record = await scaleOften(stream, 100_000, splitEvenly(1))

@@ -1,9 +1,10 @@
 /**
- * Reads and writes stream records. A record is one table value and is written with every change, so it must stay small: of many sealed
- * segments the oldest ones move to pages, which are entries of their own and never change. A page is written before the record
- * that refers to it. If the record then fails to be written, the next attempt takes the same segments out of it. The id of a page
- * follows from its content, so it is the same page again, and never overwrites another one. Pages are read when a question needs them
- * (`ask`): clients that only write never do.
+ * Reads and writes stream records. A record is one table value that is rewritten on every change, so it must stay
+ * small. The oldest sealed segments therefore move to history pages, which are separate, immutable entries.
+ *
+ * A page is written before the record that refers to it. Page ids are content hashes, so a retry after a failed record
+ * write produces the same page and never overwrites another. Pages are loaded on demand (`ask`), and writers never need
+ * them.
  */
 import { inParallel } from '../../base/queues.ts'
 import type { Random } from '../../base/host.ts'
@@ -52,7 +53,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     return this.#records.get(key)
   }
 
-  /** Answers a question about a stream. Once the pages of the past that it needs are read, it is asked again from the start. */
+  /** Runs a query on a stream record. If the query needs history pages, loads them and runs it again. */
   async ask<T>(
     key: RecordKey,
     record: StreamRecord,
@@ -99,20 +100,20 @@ export class StreamRecords implements RecordStore<StreamRecord> {
 
   async remove(key: RecordKey, expected: StoredRecord<StreamRecord>): Promise<boolean> {
     const { record } = expected
-    // The last change may have written a page, and then failed.
+    // The last change may have written a page and then failed, leaving an orphan.
     const { pages } = splitPast(record, { ...this.limits, kept: 0 })
     await this.removePages(key, [...record.past.map(({ id }) => id), ...pages.map(pageId)])
     return this.#records.remove(key, expected)
   }
 
-  /** Can be repeated. */
+  /** Idempotent. */
   async removePages(key: RecordKey, ids: readonly string[]): Promise<void> {
     const keys = ids.map((id) => ({ key: Buffer.from(pageKey(key, id)), condition: 'any' as const }))
     for (const table of HISTORIES_TABLES)
       for (let i = 0; i < keys.length; i += PAGES_REMOVED) {
         const some = keys.slice(i, i + PAGES_REMOVED)
         const removed = untilKnown(() => this.#segments.removeFromTable(table, some))
-        // Pages in a damaged container may stay: nothing needs them any more.
+        // Pages in a corrupt container can be left behind, since nothing needs them any more.
         await unlessCorrupt(unlessMissing(removed))
       }
   }
@@ -121,7 +122,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     return this.#records.list(table, prefix)
   }
 
-  /** Moves old segments to pages, and leaves out the content of pages, which has a cache of its own. */
+  /** Moves old segments to pages. Strips the page content, which has its own cache. */
   async #withPast(key: RecordKey, record: StreamRecord): Promise<StreamRecord> {
     const { pages, rest } = splitPast(record, this.limits)
     const added = pages.map((content) => pageOf(pageId(content), content))
@@ -132,13 +133,13 @@ export class StreamRecords implements RecordStore<StreamRecord> {
         )
     } catch (error) {
       if (!isSegmentError(error, 'data-loss')) throw error
-      // While no pages can be written, the segments stay in the record. It has room for thousands.
+      // While pages cannot be written, the segments stay in the record, which can hold thousands.
       return { ...record, past: record.past.map(withoutContent) }
     }
     return { ...record, ...rest, past: [...record.past, ...added].map(withoutContent) }
   }
 
-  /** Records of earlier versions have neither the bounds of their pages nor, with pages, always the first number. */
+  /** Records from earlier versions lack page bounds and, if they have pages, may lack the first number. */
   async #complete(key: RecordKey, record: StreamRecord): Promise<StreamRecord> {
     if (record.past.every(({ sealedLast }) => sealedLast !== ANY_BOUNDS.sealedLast)) return record
     const read = await this.#read(key, record, record.past)
@@ -153,7 +154,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     return { ...record, forgotten, past: past.map(withoutContent) }
   }
 
-  /** By id; without those that do not exist. */
+  /** Page content by id. Missing pages are omitted. */
   async #read(
     key: RecordKey,
     { state }: StreamRecord,
@@ -162,7 +163,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     const contents = new Map<string, PastContent>()
     await inParallel(pages, CALL_CONCURRENCY, async ({ id }) => {
       const reading = this.#readPage(pageKey(key, id))
-      // A stream can be deleted without them. Segments that only they know stay.
+      // A stream can be deleted despite corrupt pages. Segments listed only in those pages are leaked.
       const content = await (state.kind === 'deleting' ? unlessCorrupt(reading) : reading)
       if (content !== undefined) contents.set(id, content)
     })
@@ -170,20 +171,20 @@ export class StreamRecords implements RecordStore<StreamRecord> {
   }
 
   async #readPage(key: string): Promise<PastContent | undefined> {
-    let damage: unknown
+    let corruption: unknown
     for (const table of HISTORIES_TABLES)
       try {
         const found = await this.#pages.get({ table, key })
         if (found !== undefined) return found.record
       } catch (error) {
         if (!isSegmentError(error, 'data-loss')) throw error
-        damage ??= error
+        corruption ??= error
       }
-    if (damage !== undefined) throw damage
+    if (corruption !== undefined) throw corruption
     return undefined
   }
 
-  /** The present record, if a truncation or deletion has removed the page since the earlier one was read. */
+  /** Rereads the record, in case a concurrent truncation or deletion removed the missing page. */
   async #without(key: RecordKey, { id }: PastPage): Promise<StreamRecord> {
     const now = (await this.get(key))?.record
     if (now === undefined || now.state.kind === 'deleting')
@@ -200,7 +201,7 @@ function withoutContent({ id, createdFirst, sealedLast, epochsUntil }: PastPage)
 }
 
 function missingPage(key: RecordKey, id: string): ControllerError {
-  return new ControllerError('data-loss', `There is no entry ${pageKey(key, id)} of the stream's past`)
+  return new ControllerError('data-loss', `Stream history page ${pageKey(key, id)} is missing`)
 }
 
 /** 48 bits of a hash. */
@@ -218,13 +219,13 @@ function pageKey(key: RecordKey, id: string): string {
 }
 
 interface PageLimits {
-  /** How many of its sealed segments a record keeps at least. */
+  /** The minimum number of sealed segments that stay in the record. */
   readonly kept: number
   /** Segments in a page. */
   readonly page: number
 }
 
-/** How much of its past a stream keeps where. Only tests have others than `HISTORY_LIMITS`. */
+/** How a stream's history is split between record and pages. Only tests override `HISTORY_LIMITS`. */
 export interface HistoryLimits extends PageLimits {
   /** See `forgetPassed`. */
   readonly pagesKept?: number
@@ -233,8 +234,8 @@ export interface HistoryLimits extends PageLimits {
 const HISTORY_LIMITS: HistoryLimits = { kept: 256, page: 512 }
 
 /**
- * Takes old segments and epochs out of the history. `pages` is empty while the history is short. What is in a page depends only on what
- * was before it.
+ * Splits old segments and epochs off into pages. `pages` is empty while the history is short. A page depends only on
+ * the history that precedes it, so a retry produces the same page.
  */
 export function splitPast(
   history: History,

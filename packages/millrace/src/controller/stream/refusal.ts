@@ -1,8 +1,8 @@
-/** Answer to a request that leaves the stream unchanged. */
+/** The result of a rejected request. The stream is unchanged. */
 export interface Refused {
   readonly refused: {
     readonly code: RefusalCode
-    /** A sentence for people. */
+    /** Human-readable. */
     readonly reason: string
   }
 }
@@ -13,7 +13,7 @@ export type RefusalCode =
   | 'invalid-cut'
   /** The cut is before one that was accepted earlier. */
   | 'backwards-cut'
-  /** A subscriber keeps events before the cut. */
+  /** The retention policy or a subscriber still needs events before the cut. */
   | 'kept'
   | 'no-such-subscriber'
   | 'other-generation'

@@ -109,7 +109,7 @@ function segmentsOf(fake: FakeSegments): string[] {
     })
 }
 
-test('a scale creates the new segments, then seals the old ones', async () => {
+test('scale: a scale creates the new segments, then seals the old ones', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
   const fixture = openController(fake, connection)
@@ -140,7 +140,7 @@ test('a scale creates the new segments, then seals the old ones', async () => {
       .filter(isChange)
       .map(({ name, segment }) => `${name} ${segment.replace(/members.*/, '')}`),
     [
-      // Each of the twin tables.
+      // Once for each replica.
       'updateTable _system/_tables/shop/',
       'updateTable _system/_tables/shop/',
       'createSegment shop/orders/2.#epoch.1',
@@ -159,7 +159,7 @@ test('a scale creates the new segments, then seals the old ones', async () => {
   )
 })
 
-test('after splits and merges, a new controller has the same epochs and segments', async () => {
+test('scale: after splits and merges, a new controller has the same epochs and segments', async () => {
   const fixture = await openOrders(1, { minimum: 1 })
   for (const [seal, into, after] of [
     [
@@ -209,7 +209,7 @@ test('after splits and merges, a new controller has the same epochs and segments
   ok(epochs.every(({ startedAtMs }) => startedAtMs > 1_700_000_000_000))
 })
 
-test('pravega.md 19, 34: once a segment is sealed, even concurrent reads find all its successors', async () => {
+test('scale: once a segment is sealed, even concurrent reads find all its successors (pravega.md 19, 34)', async () => {
   const fake = new FakeSegments()
   await openOrders(2, { fake, minimum: 1 })
   const gate = deferred<void>()
@@ -246,7 +246,7 @@ test('pravega.md 19, 34: once a segment is sealed, even concurrent reads find al
   deepStrictEqual(await following(fixture, (1n << 32n) | 3n), [])
 })
 
-test('a read waits for the running scale, not for those in the queue', async () => {
+test('scale: a read waits for the running scale, not for those in the queue', async () => {
   const fake = new FakeSegments()
   await openOrders(1, { fake, minimum: 1 })
   const gates = [deferred<void>(), deferred<void>()]
@@ -274,7 +274,7 @@ test('a read waits for the running scale, not for those in the queue', async () 
   strictEqual((await second).status, ScaleResponse.STARTED)
 })
 
-test('a scale that waits for another one is checked against its result', async () => {
+test('scale: a scale that waits for another one is checked against its result', async () => {
   const fixture = await openOrders(2, { minimum: 1 })
   const [one, same, other] = await Promise.all([
     scale(
@@ -314,7 +314,7 @@ test('a scale that waits for another one is checked against its result', async (
   })
 })
 
-test('several streams scale at once', async () => {
+test('scale: several streams scale at once', async () => {
   const fixture = await openOrders(1)
   const names = ['a', 'b', 'c', 'd']
   for (const name of names) await fixture.service.createStream(streamConfig(`shop/${name}`))
@@ -337,7 +337,7 @@ test('several streams scale at once', async () => {
   )
 })
 
-test('pravega.md 74: impossible scales are refused as in Pravega and change nothing', async () => {
+test('scale: impossible scales are refused as in Pravega and change nothing (pravega.md 74)', async () => {
   const fixture = await openOrders(4)
   const before = stored(fixture.fake)
   const halves: Bounds = [
@@ -374,7 +374,7 @@ test('pravega.md 74: impossible scales are refused as in Pravega and change noth
   deepStrictEqual(fixture.failures, [])
 })
 
-test('sealed and missing streams cannot scale', async () => {
+test('scale: sealed and missing streams cannot scale', async () => {
   const fixture = await openOrders(1)
   await fixture.service.sealStream(orders)
   strictEqual((await scale(fixture, ['0.0'], [[0, 1]])).status, ScaleResponse.FAILURE)
@@ -386,17 +386,17 @@ test('sealed and missing streams cannot scale', async () => {
   deepStrictEqual(fixture.failures, [])
 })
 
-test('a scale to more segments than allowed is an invalid argument', async () => {
+test('scale: a scale to more segments than allowed is an invalid argument', async () => {
   const fixture = await openOrders(1)
-  const borders = Array.from({ length: 10_002 }, (_, i) => i / 10_001)
-  const into = borders.slice(1).map((high, i) => [borders[i]!, high] as const)
+  const boundaries = Array.from({ length: 10_002 }, (_, i) => i / 10_001)
+  const into = boundaries.slice(1).map((high, i) => [boundaries[i]!, high] as const)
   await rejects(scale(fixture, ['0.0'], into), {
     code: 'invalid-argument',
-    message: 'A stream has at most 10000 segments at a time, the scale makes it 10001',
+    message: 'A stream has at most 10000 segments at a time, but the scale would leave 10001',
   })
 })
 
-test('pravega.md 64: checkScale expects the epoch before the scale', async () => {
+test('scale: checkScale expects the epoch before the scale (pravega.md 64)', async () => {
   const fixture = await openOrders(1)
   const check = async (epoch: number): Promise<number> =>
     (await fixture.service.checkScale({ streamInfo: orders, epoch })).status
@@ -415,7 +415,7 @@ test('pravega.md 64: checkScale expects the epoch before the scale', async () =>
   await rejects(check(-1), { code: 'invalid-argument' })
 })
 
-test('pravega.md 74: a policy with another number of segments scales the stream', async () => {
+test('scale: a policy with another number of segments scales the stream (pravega.md 74)', async () => {
   const fixture = await openOrders(1)
   const update = async (minNumSegments: number, scaleType: 0 | 2 = 0): Promise<void> => {
     const scalingPolicy = { scaleType, targetRate: 5, scaleFactor: 2, minNumSegments }
@@ -447,7 +447,7 @@ test('pravega.md 74: a policy with another number of segments scales the stream'
   )
 })
 
-test('an update that is not about scaling leaves segments and policy alone, even if a scale came before it', async () => {
+test('scale: an update that is not about scaling leaves segments and policy alone, even if a scale came before it', async () => {
   const fixture = await openOrders(1)
   const { service } = fixture
   const stale = streamConfig('shop/orders', { scalingPolicy: fixed(1), tags: { tag: ['new'] } })
@@ -462,7 +462,7 @@ test('an update that is not about scaling leaves segments and policy alone, even
   strictEqual((await current(fixture)).length, 1)
 })
 
-test('pravega.md 35, 36: a scale does not move the head, and sealing keeps all epochs', async () => {
+test('scale: a scale does not move the head, and sealing keeps all epochs (pravega.md 35, 36)', async () => {
   const fixture = await openOrders(1)
   const { service, fake } = fixture
   fake.append('shop/orders/0.#epoch.0', 100)
@@ -493,7 +493,7 @@ test('pravega.md 35, 36: a scale does not move the head, and sealing keeps all e
   )
 })
 
-test('truncation after a scale deletes sealed segments but keeps those that the cut has not reached', async () => {
+test('scale: truncation after a scale deletes sealed segments but keeps those that the cut has not reached', async () => {
   const fixture = await openOrders(2)
   const { service, fake } = fixture
   fake.append('shop/orders/0.#epoch.0', 100)
@@ -516,7 +516,7 @@ test('truncation after a scale deletes sealed segments but keeps those that the 
   deepStrictEqual(segmentsOf(fake), ['1.0', '2.1', '3.1'])
 })
 
-test('pravega.md 42: a stream that is created again uses higher segment numbers, even after scales', async () => {
+test('scale: a stream that is created again uses higher segment numbers, even after scales (pravega.md 42)', async () => {
   const fixture = await openOrders(1)
   const { service, fake } = fixture
   await scale(
@@ -534,7 +534,7 @@ test('pravega.md 42: a stream that is created again uses higher segment numbers,
   deepStrictEqual(await current(fixture), ['3.0'])
 })
 
-test('a record of version 1 is read, and written again as the current version', async () => {
+test('scale: a record of version 1 is read, and written again as the current version', async () => {
   const fixture = await openOrders(2)
   const { fake } = fixture
   const table = [...fake.tables.keys()].find((name) => name.startsWith('_system/_tables/shop/'))!

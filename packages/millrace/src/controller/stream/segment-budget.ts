@@ -1,46 +1,47 @@
 /**
- * Decides whether a scope may grow, in memory and on the volume. All growth is measured in segments: a group, a transaction or tags count as some.
+ * Decides whether a scope has the memory and disk space to grow. All growth is measured in segments: a group, a
+ * transaction or tags count as an equivalent number.
  *
- * Memory is kept for segments that are about to be created. It counts as memory of their scope until they are there: otherwise hundreds of
- * changes could begin before the segments of the first one are counted.
+ * Memory is reserved for segments that are about to be created, and charged to their scope until they exist. Otherwise
+ * hundreds of changes could start before the segments of the first are counted.
  *
- * What is in memory is on the volume, too. A full one takes whatever the controller writes, since nothing could be deleted otherwise. So here is
- * where growth is kept from using up its reserve.
+ * The same state also takes disk space. A full disk still accepts the controller's writes, because nothing could be
+ * deleted otherwise. This class therefore keeps growth from using up the reserved space.
  */
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { codedMessage } from '../../protocol/wire/coded-message.ts'
 import { NEW_SEGMENT_BYTES } from '../limits.ts'
 
-/** What scopes may have in memory (segment-store/state/state-memory.ts). */
+/** Per-scope memory quota (segment-store/state/state-memory.ts). */
 export interface ScopeMemory {
   add(scope: string, bytes: number): void
-  /** Why nothing more may be added; undefined if it may. */
+  /** The reason why the scope cannot grow, or undefined if it can. */
   shortage(scope: string): string | undefined
 }
 
 export interface Volume {
   readonly isDiskFull: boolean
-  /** Another program may have taken room while the store was quiet. Resolves when `mayGrow` knows of that. */
+  /** Refreshes the free space that `mayGrow` uses. Another process may have used some while the store was idle. */
   measure(): Promise<void>
-  /** Whether so many more bytes leave room for groups to read on, and for deletions. */
+  /** Whether writing this many bytes leaves enough space for group positions and deletions. */
   mayGrow(bytes: number): boolean
-  /** Whether groups can still store how far they have read. */
+  /** Whether groups can still store their positions. */
   readonly takesSmallChanges: boolean
 }
 
 export type Reserve = (segments: number) => void
 
-/** What a new segment writes at most, with its share of the record that is stored in two steps and two twins. */
+/** Upper bound on the bytes written per new segment, including its part of the record (two steps, two replicas). */
 const WRITTEN_PER_SEGMENT = 4096
 
-/** Segments of several changes. More follows that nobody has reserved, such as the first state of a group. */
-const AT_ONCE_ON_FULL_VOLUME = 100
+/** Limit on the segments of concurrent changes. They cause unreserved writes too, such as a group's initial state. */
+const FULL_DISK_SEGMENTS_MAX = 100
 
 export class SegmentBudget {
   readonly #memory: ScopeMemory
   readonly #volume: Volume
   #reservedByAll = 0
-  /** By streams that get segments: gives back what one of these has reserved. */
+  /** By stream with segments being created: a function that releases the reservation for one segment. */
   readonly #reserved = new Map<string, () => void>()
 
   constructor(memory: ScopeMemory, volume: Volume) {
@@ -48,10 +49,12 @@ export class SegmentBudget {
     this.#volume = volume
   }
 
-  /** For what a group has read. Retention may free room once it is known, so this may take what is kept from new segments. */
+  /**
+   * Checks capacity for a group's position. That may let retention free space, so it can use space denied to segments.
+   */
   requireForCut(scope: string): void {
     this.#requireMemory(scope)
-    if (!this.#volume.takesSmallChanges) throw noRoom()
+    if (!this.#volume.takesSmallChanges) throw diskFull()
   }
 
   #requireMemory(scope: string): void {
@@ -60,13 +63,13 @@ export class SegmentBudget {
     throw new ControllerError('resource-exhausted', codedMessage('memory-full', shortage))
   }
 
-  #requireRoom(segments: number): void {
+  #requireDiskSpace(segments: number): void {
     const all = this.#reservedByAll + segments
-    const areMany = this.#volume.isDiskFull && this.#reservedByAll > 0 && all > AT_ONCE_ON_FULL_VOLUME
-    if (areMany || !this.#volume.mayGrow(all * WRITTEN_PER_SEGMENT)) throw noRoom()
+    const areMany = this.#volume.isDiskFull && this.#reservedByAll > 0 && all > FULL_DISK_SEGMENTS_MAX
+    if (areMany || !this.#volume.mayGrow(all * WRITTEN_PER_SEGMENT)) throw diskFull()
   }
 
-  /** What `grow` reserves for the segments that it creates is given back as they are there, or at its end. */
+  /** Runs `grow`. What it reserves is released as each segment is created, and at the latest when it ends. */
   async reserveWhile<R>(
     { scope, id }: { readonly scope: string; readonly id: string },
     grow: (reserve: Reserve) => Promise<R>,
@@ -78,30 +81,30 @@ export class SegmentBudget {
       this.#reservedByAll += segments - reserved
       reserved = segments
     }
-    const giveBack = (): void => count(Math.max(0, reserved - 1))
+    const release = (): void => count(Math.max(0, reserved - 1))
     try {
       return await grow((segments) => {
         count(0)
         this.#requireMemory(scope)
-        this.#requireRoom(segments)
+        this.#requireDiskSpace(segments)
         count(segments)
-        this.#reserved.set(id, giveBack)
+        this.#reserved.set(id, release)
       })
     } finally {
       count(0)
-      if (this.#reserved.get(id) === giveBack) this.#reserved.delete(id)
+      if (this.#reserved.get(id) === release) this.#reserved.delete(id)
     }
   }
 
-  /** One of the segments is there. */
+  /** Releases the reservation for one segment, which now exists. */
   recordCreated(id: string): void {
     this.#reserved.get(id)?.()
   }
 }
 
-function noRoom(): ControllerError {
+function diskFull(): ControllerError {
   return new ControllerError(
     'resource-exhausted',
-    'The disk of the store has no room for this. Truncate streams to make some',
+    'Not enough free disk space for this change. Truncate or delete streams to free space',
   )
 }

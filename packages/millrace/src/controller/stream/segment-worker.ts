@@ -1,4 +1,4 @@
-/** Carries out in the segment store what the record of a stream requires. Everything can be repeated after a crash. */
+/** Performs the segment store operations that a stream record requires. All are idempotent. */
 import { inParallel } from '../../base/queues.ts'
 import { unreachable } from '../../base/assert.ts'
 import {
@@ -56,7 +56,10 @@ export class SegmentWorker {
     await this.#segments.mergeAll({ target, sources: partsOf(stream, from, transactions) })
   }
 
-  /** The offset was checked, but a client may have replaced the segment since. That must not keep the stream from being deleted. */
+  /**
+   * The offset was validated, but a client may have replaced the segment since. That must not block deleting the
+   * stream.
+   */
   async #truncate(segment: string, offset: number): Promise<void> {
     try {
       await this.#segments.truncateSegment(segment, offset)
@@ -65,7 +68,7 @@ export class SegmentWorker {
     }
   }
 
-  /** Deletes the events that cannot be merged. Nothing else would ever happen to the stream. */
+  /** Drops transactions that can never be merged, because they would otherwise block the stream forever. */
   async #mergeOrDrop(
     stream: StreamName,
     settings: Pick<StreamSettings, 'rolloverSizeBytes'>,
@@ -85,20 +88,20 @@ export class SegmentWorker {
       }
   }
 
-  /** Rejects if a damaged container has one of these segments, also if that is sealed or truncated away. */
+  /** Rejects if any of these segments is in a corrupt container, even a sealed or truncated one. */
   async requireHealthy(
     { scope, stream }: StreamName,
     segments: readonly { readonly id: bigint }[],
   ): Promise<void> {
     await inParallel(segments, CALL_CONCURRENCY, async ({ id }) => {
-      // Not its length: a damaged container still tells that of a sealed segment.
+      // Probe an attribute, because a corrupt container still reports the length of a sealed segment.
       await unlessMissing(this.#segments.attribute(segmentNameOfId(scope, stream, id), CREATION_TIME))
     })
   }
 
   /**
-   * Whether all segments that the transactions had beside these segments are merged. Asks for at least one beside each that was
-   * written to, so that a damaged container is noticed.
+   * Whether all transaction segments of these parent segments have been merged. Probes at least one for each parent
+   * that was written to, so that a corrupt container is noticed.
    */
   async areMerged(
     stream: StreamName,
@@ -137,8 +140,8 @@ export class SegmentWorker {
 }
 
 /**
- * Whether a merge will always fail, because a client has sealed or deleted a segment by a request to the segment store, or has shortened or replaced
- * what it has written in a transaction.
+ * Whether a merge can never succeed, because a client sealed or deleted a segment directly in the segment store, or
+ * truncated or replaced its transaction data.
  */
 export function isUnmergeable(error: unknown): boolean {
   return (['sealed', 'no-such-segment', 'invalid'] as const).some((code) => isSegmentError(error, code))

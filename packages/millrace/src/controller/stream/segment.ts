@@ -1,4 +1,4 @@
-/** Segments and epochs, of which the history of a stream consists. */
+/** Segments and epochs, the building blocks of a stream's history. */
 import { assert } from '../../base/assert.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import { segmentIdOf } from '../../protocol/names.ts'
@@ -18,7 +18,7 @@ export type EpochCause =
   | 'created'
   /** A client requested the scale. */
   | 'manual'
-  /** The load of the segments. */
+  /** Auto-scaling. */
   | 'load'
   /** A new policy requires another number of segments. */
   | 'policy'
@@ -29,12 +29,12 @@ export interface Epoch {
   readonly epoch: number
   readonly startedAtMs: number
   readonly cause: EpochCause
-  /** A line for people, for example about the load. */
+  /** Human-readable, for example the load that triggered the scale. */
   readonly detail?: string | undefined
 }
 
 export function newSegment(segment: KeyRange & { number: number; epoch: number }): StreamSegment {
   const { number, epoch, low, high } = segment
-  assert(low >= 0 && low < high && high <= 1, `Keys ${low} to ${high} are no range`)
+  assert(low >= 0 && low < high && high <= 1, `Keys ${low} to ${high} are not a valid range`)
   return { id: segmentIdOf({ number, epoch }), number, epoch, low, high, sealedIn: undefined }
 }

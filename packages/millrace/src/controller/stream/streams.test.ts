@@ -51,7 +51,7 @@ async function listedStreams({ service }: ControllerFixture): Promise<string[]> 
   return streams.map(({ stream }) => stream)
 }
 
-test('pravega.md 71: a new stream has its segments in the store and answers its configuration as it was sent', async () => {
+test('streams: a new stream has its segments in the store and returns its configuration unchanged (pravega.md 71)', async () => {
   const { service, fake } = await openShop()
   const config = streamConfig('shop/orders', {
     scalingPolicy: {
@@ -78,7 +78,7 @@ test('pravega.md 71: a new stream has its segments in the store and answers its 
   deepStrictEqual(await openController(fake).service.getStreamConfiguration(orders), config)
 })
 
-test('createStream has a status for each reason not to create', async () => {
+test('streams: createStream has a status for each reason not to create', async () => {
   const { service } = await openOrders()
   const create = async (name: string): Promise<number> =>
     (await service.createStream(streamConfig(name))).status
@@ -92,7 +92,7 @@ test('createStream has a status for each reason not to create', async () => {
     strictEqual(await create(name), CreateStreamStatus.INVALID_STREAM_NAME, name)
 })
 
-test('impossible policies are invalid arguments and leave nothing behind', async () => {
+test('streams: impossible policies are invalid arguments and leave nothing behind', async () => {
   const fixture = await openShop()
   const byRate = {
     scaleType: ScaleType.BY_RATE_IN_KBYTES_PER_SEC,
@@ -119,7 +119,7 @@ test('impossible policies are invalid arguments and leave nothing behind', async
   deepStrictEqual(fixture.failures, [])
 })
 
-test('the record of a stream with the most segments fits into a table value, even during truncation', async () => {
+test('streams: the record of a stream with the most segments fits into a table value, even during truncation', async () => {
   const { service, fake } = await openOrders(10_000)
   const { segmentRanges } = await service.getCurrentSegments(orders)
   strictEqual(segmentRanges.length, 10_000)
@@ -135,7 +135,7 @@ test('the record of a stream with the most segments fits into a table value, eve
   deepStrictEqual(await service.sealStream(orders), { status: UpdateStreamStatus.SUCCESS })
 })
 
-test('pravega.md 78: of sixteen clients that create the same stream, one succeeds and the others learn that it exists', async () => {
+test('streams: of sixteen clients that create the same stream, one succeeds and the others learn that it exists (pravega.md 78)', async () => {
   const fixture = await openShop()
   const answers = await Promise.all(
     Array.from({ length: 16 }, () =>
@@ -150,7 +150,7 @@ test('pravega.md 78: of sixteen clients that create the same stream, one succeed
   deepStrictEqual(await currentNumbers(fixture), [0, 1, 2, 3])
 })
 
-test('of several controllers that create the same stream, one succeeds', async () => {
+test('streams: of several controllers that create the same stream, one succeeds', async () => {
   const first = await openShop()
   const controllers = [first, ...Array.from({ length: 7 }, () => openController(first.fake))]
   for (const { service } of controllers) await service.checkScopeExists({ scope: 'shop' })
@@ -161,7 +161,7 @@ test('of several controllers that create the same stream, one succeeds', async (
   for (const fixture of controllers) deepStrictEqual(await currentNumbers(fixture), [0])
 })
 
-test('pravega.md 41: every stream has a listed mark stream of one segment, which stays open when the stream is sealed', async () => {
+test('streams: every stream has a listed mark stream of one segment, which stays open when the stream is sealed (pravega.md 41)', async () => {
   const fixture = await openOrders(3)
   deepStrictEqual(await listedStreams(fixture), ['_MARKorders', 'orders'])
   await fixture.service.sealStream(orders)
@@ -170,7 +170,7 @@ test('pravega.md 41: every stream has a listed mark stream of one segment, which
   strictEqual(fixture.fake.segments.get('shop/_MARKorders/0.#epoch.0')?.sealed, false)
 })
 
-test('sealed streams that have the names a new stream and a new group need are replaced', async () => {
+test('streams: sealed streams that occupy the internal names of a new stream or group are replaced', async () => {
   const { service } = await openShop()
   for (const name of ['shop/_MARKorders', 'shop/_RGbilling']) {
     await service.createStream(streamConfig(name))
@@ -187,7 +187,7 @@ test('sealed streams that have the names a new stream and a new group need are r
   }
 })
 
-test('pravega.md 42: a stream that is created again uses higher segment numbers', async () => {
+test('streams: a stream that is created again uses higher segment numbers (pravega.md 42)', async () => {
   const fixture = await openOrders(3)
   const { service } = fixture
   const recreate = async (segments: number): Promise<void> => {
@@ -211,7 +211,7 @@ test('pravega.md 42: a stream that is created again uses higher segment numbers'
   ])
 })
 
-test('pravega.md 42: segment numbers grow even if the scope was deleted and created again', async () => {
+test('streams: segment numbers grow even if the scope was deleted and created again (pravega.md 42)', async () => {
   const fixture = await openOrders(3)
   const { service } = fixture
   await service.deleteScopeRecursive({ scope: 'shop' })
@@ -220,7 +220,7 @@ test('pravega.md 42: segment numbers grow even if the scope was deleted and crea
   deepStrictEqual(await currentNumbers(fixture), [3])
 })
 
-test('pravega.md 79: a configuration is replaced as a whole', async () => {
+test('streams: a configuration is replaced as a whole (pravega.md 79)', async () => {
   const { service } = await openOrders(2)
   const config = streamConfig('shop/orders', {
     scalingPolicy: {
@@ -242,7 +242,7 @@ test('pravega.md 79: a configuration is replaced as a whole', async () => {
   })
 })
 
-test('truncation moves the head of the stream and truncates its segments', async () => {
+test('streams: truncation moves the head of the stream and truncates its segments', async () => {
   const { service, fake } = await openOrders(2)
   fake.append('shop/orders/0.#epoch.0', 100)
   fake.append('shop/orders/1.#epoch.0', 200)
@@ -259,7 +259,7 @@ test('truncation moves the head of the stream and truncates its segments', async
   })
 })
 
-test('pravega.md 77: truncating backwards or after sealing fails and does not move the head', async () => {
+test('streams: truncating backwards or after sealing fails and does not move the head (pravega.md 77)', async () => {
   const { service, fake } = await openOrders(2)
   fake.append('shop/orders/0.#epoch.0', 100)
   fake.append('shop/orders/1.#epoch.0', 100)
@@ -279,7 +279,7 @@ test('pravega.md 77: truncating backwards or after sealing fails and does not mo
   strictEqual(fake.segments.get('shop/orders/0.#epoch.0')?.startOffset, 50)
 })
 
-test('sealing seals all segments, can be repeated, and prevents updates', async () => {
+test('streams: sealing seals all segments, can be repeated, and prevents updates', async () => {
   const { service, fake } = await openOrders(3)
   for (let i = 0; i < 2; i++)
     deepStrictEqual(await service.sealStream(orders), { status: UpdateStreamStatus.SUCCESS })
@@ -289,7 +289,7 @@ test('sealing seals all segments, can be repeated, and prevents updates', async 
   })
 })
 
-test('several controllers can change one stream without losing a change', async () => {
+test('streams: several controllers can change one stream without losing a change', async () => {
   const first = await openOrders(8)
   const controllers = [first, ...Array.from({ length: 7 }, () => openController(first.fake))]
   for (const { service } of controllers) await service.getCurrentSegments(orders)
@@ -306,14 +306,14 @@ test('several controllers can change one stream without losing a change', async 
   strictEqual(segmentRanges.length, 16)
 })
 
-test('a stream with a missing segment can be sealed and deleted', async () => {
+test('streams: a stream with a missing segment can be sealed and deleted', async () => {
   const { service, fake } = await openOrders(2)
   fake.segments.delete('shop/orders/0.#epoch.0')
   deepStrictEqual(await service.sealStream(orders), { status: UpdateStreamStatus.SUCCESS })
   deepStrictEqual(await service.deleteStream(orders), { status: DeleteStreamStatus.SUCCESS })
 })
 
-test('pravega.md 70: deletion needs a sealed stream, and includes its mark stream, tags and segments', async () => {
+test('streams: deletion needs a sealed stream, and includes its mark stream, tags and segments (pravega.md 70)', async () => {
   const fixture = await openShop()
   const { service, fake } = fixture
   await service.createStream(streamConfig('shop/orders', { tags: { tag: ['t'] } }))
@@ -330,7 +330,7 @@ test('pravega.md 70: deletion needs a sealed stream, and includes its mark strea
   deepStrictEqual(await service.deleteStream(orders), { status: DeleteStreamStatus.STREAM_NOT_FOUND })
 })
 
-test('pravega.md 69: sealing and deleting a mark stream that was deleted with its stream answers STREAM_NOT_FOUND', async () => {
+test('streams: sealing and deleting a mark stream that was deleted with its stream answers STREAM_NOT_FOUND (pravega.md 69)', async () => {
   const { service } = await openOrders()
   const mark = streamInfo('shop/_MARKorders')
   await service.sealStream(orders)
@@ -339,7 +339,7 @@ test('pravega.md 69: sealing and deleting a mark stream that was deleted with it
   deepStrictEqual(await service.deleteStream(mark), { status: DeleteStreamStatus.STREAM_NOT_FOUND })
 })
 
-test('pravega.md 69: the mark stream can be sealed and deleted before its stream', async () => {
+test('streams: the mark stream can be sealed and deleted before its stream (pravega.md 69)', async () => {
   const { service } = await openOrders()
   const mark = streamInfo('shop/_MARKorders')
   for (const info of [mark, orders]) {
@@ -349,7 +349,7 @@ test('pravega.md 69: the mark stream can be sealed and deleted before its stream
   deepStrictEqual(await service.deleteScope({ scope: 'shop' }), { status: 0 })
 })
 
-test('a call that waits while its stream is deleted and created again spares the new stream', async () => {
+test('streams: a call queued while its stream is deleted and re-created does not affect the new stream', async () => {
   const gate = deferred<void>()
   const fake = new FakeSegments()
   const connection = fake.connect()
@@ -405,7 +405,7 @@ test('a call that waits while its stream is deleted and created again spares the
   await fixture.close()
 })
 
-test('a cut beyond the end of a segment is refused, also if a scale is just creating that', async () => {
+test('streams: a cut beyond the end of a segment is refused, even while a scale is creating the segment', async () => {
   const { service } = openController()
   const info = streamInfo('shop/orders')
   await service.createScope({ scope: 'shop' })
@@ -423,7 +423,7 @@ test('a cut beyond the end of a segment is refused, also if a scale is just crea
   )
 })
 
-test('a stream can be deleted although a segment has become shorter while it was truncated', async () => {
+test('streams: a stream can be deleted although a segment has become shorter while it was truncated', async () => {
   const fake = new FakeSegments()
   const segment = 'shop/orders/0.#epoch.0'
   const shorten = ({ name }: { name: string }): undefined => {
@@ -440,7 +440,7 @@ test('a stream can be deleted although a segment has become shorter while it was
   strictEqual(fake.segments.has(segment), false)
 })
 
-test('a segment that a client has deleted does not keep the others from being truncated', async () => {
+test('streams: a segment that a client has deleted does not keep the others from being truncated', async () => {
   const { service, fake } = openController()
   await service.createScope({ scope: 'shop' })
   await service.createStream(streamConfig('shop/orders', { scalingPolicy: fixed(2) }))
@@ -451,7 +451,7 @@ test('a segment that a client has deleted does not keep the others from being tr
   strictEqual(fake.segments.get('shop/orders/1.#epoch.0')?.startOffset, 50)
 })
 
-test('a new stream and its mark stream each read their twin records and their tombstone once, and nothing else', async () => {
+test('streams: creating a stream and its mark stream reads only their two replicas and their tombstones, once each', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
   const { service } = openController(fake, connection, { mayHaveCorruption: () => false })

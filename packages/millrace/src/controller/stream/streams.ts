@@ -1,4 +1,4 @@
-/** Creates, changes and lists streams. The record of a stream is in the table of its scope and says what remains to be done. */
+/** Creates, changes and lists streams. A stream's record, stored in its scope's table, determines its pending work. */
 import type { Clock } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'
@@ -67,11 +67,13 @@ export type StreamOutcome = 'done' | 'missing' | Refused
 
 /** Transactions that are committed together. */
 export interface Commit extends Roll {
-  /** Those of them that may have events for a segment. */
+  /** The transactions that may have events for a segment. */
   readonly writtenTo: (id: bigint) => readonly string[]
-  /** Whether work in damaged containers is postponed. Otherwise the commit rejects `data-loss`, and is to be repeated. */
+  /**
+   * If true, work in corrupt containers is postponed. Otherwise the commit fails with `data-loss` and must be retried.
+   */
   readonly isEnding: boolean
-  /** Whether nobody will be able to read the stream. */
+  /** Whether the stream is being deleted, so the events will never be read. */
   readonly isDeleting: boolean
 }
 
@@ -84,9 +86,9 @@ export interface Scaled {
 
 type StreamDecision<R> = Change<StreamRecord, R> | Promise<Change<StreamRecord, R>>
 
-/** Hears of what matters for retention. */
+/** Notifies retention of relevant changes. */
 export interface RetentionHooks {
-  /** Called before a stream gets another retention policy, while nothing else changes it. */
+  /** Called under the stream's lock, before its retention policy changes. */
   remember(name: StreamName): Promise<void>
   onChange(name: StreamName, what: 'subscribers' | 'policy'): void
 }
@@ -120,7 +122,7 @@ export class Streams {
     /** See `ControllerOptions`. */
     mayHaveCorruption?: (() => boolean) | undefined
     memory: ScopeMemory
-    /** Undefined if nobody obeys retention policies. */
+    /** Undefined if retention policies are not enforced. */
     retention?: RetentionHooks | undefined
   }) {
     const { segments, clock, queue, records, tombstones } = dependencies
@@ -144,26 +146,26 @@ export class Streams {
       {
         hasWork,
         isReadable,
-        carryOut: (key, record) => this.#carryOut(key, record),
+        execute: (key, record) => this.#execute(key, record),
         written: (key, record) => {
           const isListed = record !== undefined && record.state.kind !== 'deleting'
-          this.#directory.note(key.table, key.stream, isListed ? record.settings.tags : undefined)
+          this.#directory.update(key.table, key.stream, isListed ? record.settings.tags : undefined)
           if (record?.settings.retentionPolicy === undefined || record.state.kind === 'sealed')
             this.#retention?.onChange(key, 'policy')
         },
-        inDoubt: (key) => this.#directory.forget(key.table),
+        invalidate: (key) => this.#directory.forget(key.table),
       },
     )
   }
 
-  /** The record as it is, even if work remains to be done. */
+  /** Returns the stored record without waiting for its pending work. */
   peek(scope: ScopeTable, stream: string): Promise<StreamRecord | undefined> {
     return this.#workflow.peek(keyOf(scope, stream))
   }
 
   /**
-   * The record after all remaining work is done; undefined if there is no such stream. Questions about its past go through `ask`, or they
-   * fail once the stream has scaled often.
+   * Returns the record once its pending work is done, or undefined if there is no such stream. Run history queries
+   * through `ask`, or they will fail once the stream has history pages.
    */
   read(scope: ScopeTable, stream: string): Promise<StreamRecord | undefined> {
     return this.#workflow.read(keyOf(scope, stream))
@@ -180,7 +182,7 @@ export class Streams {
     return record
   }
 
-  /** Answers a question about a stream, for which pages of its past may have to be read. */
+  /** Runs a query on a stream, loading history pages as needed. */
   ask<T>(
     scope: ScopeTable,
     stream: string,
@@ -194,18 +196,21 @@ export class Streams {
     return this.#directory.page(scope.table, request)
   }
 
-  /** Throws if a group of this scope may not note a larger cut than it has. */
+  /** Throws if there is no capacity for a group of this scope to store a larger cut. */
   requireForCut(scope: string): void {
     this.#budget.requireForCut(scope)
   }
 
-  /** A full volume takes no new streams, and so needs no new scopes. */
+  /** A full disk accepts no new streams, so new scopes are rejected too. */
   refuseIfFull(what: 'scope' | 'stream'): void {
     if (this.#volume.isDiskFull)
-      throw new ControllerError('resource-exhausted', `The store has no room for another ${what}`)
+      throw new ControllerError(
+        'resource-exhausted',
+        `Cannot create a ${what}: the disk is full. Truncate or delete streams to free space`,
+      )
   }
 
-  /** For other things that grow in a scope, measured in segments. See `SegmentBudget`. */
+  /** Reserves capacity for other growth in a scope, measured in segments. See `SegmentBudget`. */
   reserveWhile<R>(key: RecordKey & { scope: string }, grow: (reserve: Reserve) => Promise<R>): Promise<R> {
     return this.#budget.reserveWhile({ scope: key.scope, id: idOf(key) }, grow)
   }
@@ -214,7 +219,7 @@ export class Streams {
     scope: ScopeTable,
     stream: string,
     settings: StreamSettings,
-    /** Of something that is being created. It had to have memory before it began. */
+    /** True if the stream is part of a larger creation that has already reserved memory for it. */
     { isPart = false }: { readonly isPart?: boolean } = {},
   ): Promise<'created' | 'exists'> {
     return this.#grow<'created' | 'exists'>(scope, stream, async (reserve, record) => {
@@ -225,7 +230,7 @@ export class Streams {
       const firstNumber =
         isInternalName(stream) || !this.#mayHaveCorruption()
           ? unused
-          : await this.#subscribers.soundNumber(keyOf(scope, stream), unused)
+          : await this.#subscribers.healthyNumber(keyOf(scope, stream), unused)
       if (firstNumber + settings.scalingPolicy.minNumSegments > INT32_MAX)
         throw new ControllerError(
           'out-of-range',
@@ -244,8 +249,8 @@ export class Streams {
   }
 
   /**
-   * Creates a stream of one segment for the system itself, unless it exists. Clients may have created a stream of that name before,
-   * as old ones do for their reader groups (pravega.md 68). If it is sealed, nobody can use it, and it is replaced.
+   * Creates an internal single-segment stream unless it exists. Old clients create such streams themselves for their
+   * reader groups (pravega.md 68). If the existing stream is sealed it is unusable, and is replaced.
    */
   async createInternal(
     scope: ScopeTable,
@@ -266,14 +271,14 @@ export class Streams {
       rolloverSizeBytes,
     }
     const create = (): Promise<string> => this.create(scope, stream, settings, { isPart: true })
-    // Most are new, and are spared a read.
+    // Try to create first. Most are new, so this saves a read.
     if ((await create()) === 'created') return
     const found = await this.read(scope, stream)
     if (found?.state.kind === 'sealed') await this.end(scope, stream, { kind: 'delete', force: true })
     await create()
   }
 
-  /** Changes a stream and resolves when the change is carried out. */
+  /** Changes a stream and resolves when the change is complete. */
   apply(
     scope: ScopeTable,
     stream: string,
@@ -283,8 +288,8 @@ export class Streams {
   }
 
   /**
-   * `inUseSince` returns the first epoch that has unfinished transactions. It is called when no other change is running, and so is
-   * `isKept`: whether the policy, or subscribers that have read so far, keep events before the cut.
+   * `inUseSince` returns the first epoch with unfinished transactions. `isKept` returns whether the policy or a
+   * subscriber still needs events before the cut. Both are called under the stream's lock.
    */
   truncate(
     scope: ScopeTable,
@@ -303,7 +308,7 @@ export class Streams {
       pagesKept: this.#records.limits.pagesKept,
     })
     const problemOf = async (record: StreamRecord): Promise<Refused | undefined> => {
-      // Only now: a scale that was waiting may have created the segments that the cut names.
+      // Validate under the lock, because a queued scale may have created the segments that the cut names.
       if (record.state.kind === 'sealed' || 'refused' in frontierOf(record, event.cut)) return undefined
       const head = cutOf(headOf(record))
       const moved = new Map(
@@ -313,12 +318,12 @@ export class Streams {
       if (beyond !== undefined) return beyond
       const subscribers = this.#subscribers.of(keyOf(scope, stream), record)
       if (isKept?.(record, await subscribers.readByAll(this.#clock)) !== true) return undefined
-      return refuse('kept', 'What is before the cut is to be kept')
+      return refuse('kept', 'Events before the cut must be retained')
     }
     return this.#change(scope, stream, eventNow, problemOf)
   }
 
-  /** Call `endStream` of `Transactions` instead, unless the stream cannot have transactions: the segments of open ones would never be deleted. */
+  /** Use `Transactions.endStream` if the stream can have transactions, or the segments of open ones will leak. */
   end(scope: ScopeTable, stream: string, event: StreamEnd): Promise<StreamOutcome> {
     return this.#change(scope, stream, () => event)
   }
@@ -338,17 +343,18 @@ export class Streams {
       const change = (await problemOf?.(record)) ?? changeStream(record, event)
       if ('refused' in change) return { answer: change }
       if (change.record === record) return { answer: 'done' }
-      // Whoever is short of memory must still be able to seal, truncate and delete, and to limit what is kept.
+      // Reserve only for growth. A scope that is out of memory must still be able to seal, truncate, delete and change
+      // its retention.
       const created = change.record.state.kind === 'scaling' ? currentSegments(change.record).length : 0
       const tagged = tagsAsSegments(change.record.settings, record.settings)
       if (created + tagged > 0) reserve(created + tagged)
-      if (getsOtherRetention(record, change.record))
+      if (changesRetention(record, change.record))
         await this.#retention?.remember({ scope: scope.scope, stream })
-      // A look that came before the change was written has seen the old policy.
+      // Notify retention again after the write, because a check that ran before it saw the old policy.
       return {
         next: change.record,
         answerFor: () => {
-          if (getsOtherRetention(record, change.record))
+          if (changesRetention(record, change.record))
             this.#retention?.onChange(keyOf(scope, stream), 'policy')
           return 'done'
         },
@@ -356,7 +362,7 @@ export class Streams {
     })
   }
 
-  /** `decide` may need pages of the past: then it is called again. */
+  /** `decide` runs again if it needs history pages that are not loaded. */
   #decide<R>(
     key: StreamKey,
     decide: (record?: StreamRecord, interrupted?: StreamRecord) => StreamDecision<R>,
@@ -367,7 +373,7 @@ export class Streams {
     })
   }
 
-  /** Decides about a change that may create segments, for which it reserves memory. */
+  /** Like `#decide`, for a change that may create segments and must reserve capacity for them. */
   #grow<R>(
     scope: ScopeTable,
     stream: string,
@@ -386,7 +392,7 @@ export class Streams {
     return this.#records.ask(key, record, (known) => this.#subscribers.of(key, known).readByAll(this.#clock))
   }
 
-  /** False if there is no such stream. Rejects if its subscribers cannot be changed, since their table is damaged. */
+  /** False if there is no such stream. Rejects if its subscriber table is corrupt. */
   async takesSubscribers(scope: ScopeTable, stream: string): Promise<boolean> {
     const record = await this.read(scope, stream)
     if (record !== undefined) await this.#subscribers.of(keyOf(scope, stream), record).requireHealthy()
@@ -394,8 +400,8 @@ export class Streams {
   }
 
   /**
-   * Uses the subscribers of a stream, which exists until `use` is done. If there is no such stream, these are the groups that wait for the next
-   * one of this name. `groupScope` is that of the group which is changed, if any.
+   * Runs `use` on the subscribers of a stream, which cannot be deleted meanwhile. If there is no such stream, these are
+   * the groups waiting for its next incarnation. `groupScope` is the scope of the group being changed, if any.
    */
   async subscribers<T>(
     scope: ScopeTable,
@@ -404,7 +410,8 @@ export class Streams {
   ): Promise<T> {
     const key = keyOf(scope, stream)
     const all = `${idOf(key)}${SUBSCRIBERS_SUFFIX}`
-    // Whoever may read can ask for thousands of these. Those of a scope take one place among all, and all take one in the queue of the stream.
+    // A client with read access can issue thousands of these. Nested queues give each scope one slot among subscriber
+    // calls, and all subscriber calls one slot in the stream's queue.
     const result = await this.#queue.run(`${all}/${groupScope}`, () =>
       this.#queue.run(all, () =>
         this.hold(scope, stream, (record) => use(this.#subscribers.of(key, record), record !== undefined)),
@@ -414,7 +421,7 @@ export class Streams {
     return result
   }
 
-  /** Nothing else changes the stream while `use` runs. The record is undefined if there is no such stream. */
+  /** Runs `use` under the stream's lock. The record is undefined if there is no such stream. */
   hold<T>(
     scope: ScopeTable,
     stream: string,
@@ -423,7 +430,7 @@ export class Streams {
     return this.#decide<T>(keyOf(scope, stream), async (record) => ({ answer: await use(record) }))
   }
 
-  /** Concurrent scales run one after the other; each is checked against the segments that the previous one left. */
+  /** Concurrent scales are serialized, and each is validated against the result of the previous one. */
   scale(
     scope: ScopeTable,
     stream: string,
@@ -446,9 +453,9 @@ export class Streams {
   }
 
   /**
-   * Merges the events of transactions of one epoch, in the given order. Can be repeated. If the stream has scaled since that
-   * epoch, the merge is a roll (see lifecycle.ts), which has to wait while its scope has no memory for the copies of the segments. `take` returns the
-   * transactions; it is called when no other change of the stream is running.
+   * Merges transactions of one epoch into the stream, in the given order. Idempotent. If the stream has scaled since
+   * that epoch the merge is a roll (see lifecycle.ts), which has to wait until the scope has memory for the duplicate
+   * segments. `take` returns the transactions and is called under the stream's lock.
    */
   commit(
     scope: ScopeTable,
@@ -461,7 +468,7 @@ export class Streams {
       const commit = take()
       if (commit === undefined) return { answer: 'none' }
       const { epoch, transactions, writtenTo, isEnding, isDeleting } = commit
-      // They are of an earlier stream of this name. It was deleted while the table of transactions was damaged.
+      // They belong to an earlier incarnation, which was deleted while the transactions table was corrupt.
       if (epoch > currentEpoch(record)) return { answer: 'missing' }
       const same = sameSegmentsNow(record, epoch)
       if (record.state.kind !== 'sealed' && same !== undefined) {
@@ -475,14 +482,14 @@ export class Streams {
         try {
           if (isEnding) await this.#postpone(key, record, await this.#doAll(merges, merge))
           else {
-            // If damage prevented one of them, the others would make a part of a transaction readable.
+            // Probe first: if corruption blocked one merge, the others would expose a partial transaction.
             if (merges.length > 1 && this.#mayHaveCorruption())
               await this.#segments.requireHealthy(key, merges)
             await inParallel(merges, CALL_CONCURRENCY, merge)
           }
           return { answer: 'merged' }
         } catch (error) {
-          // A roll has segments of its own, and passes over what can never be merged.
+          // Fall back to a roll, which creates its own segments and drops what can never be merged.
           if (!isUnmergeable(error)) throw error
         }
       }
@@ -496,10 +503,10 @@ export class Streams {
       const change = changeStream(record, { epoch, transactions, kind: 'roll', nowMs: this.#clock.now() })
       if (isDeleting || 'refused' in change) return { answer: 'sealed' }
       const current = new Set(currentSegments(record).map(({ number }) => number))
-      // A copy lies in the container of its original. That of a damaged segment would stop the readers that have left it behind.
+      // A duplicate is in the container of its original. A corrupt one would block readers that are already past it.
       const replaced = segments.filter(({ number }) => !current.has(number))
       if (!isEnding && this.#mayHaveCorruption()) await this.#segments.requireHealthy(key, replaced)
-      // Once begun, the roll comes before all other changes, also those that would make the record smaller.
+      // Check the size now. A started roll precedes all other changes, including those that would shrink the record.
       this.#records.requireFit(key, afterWork(change.record)!)
       reserve(segments.length + current.size)
       return { next: change.record, answerFor: () => 'merged' }
@@ -530,7 +537,7 @@ export class Streams {
     await this.#postpone(key, record, await this.#doAll(works, drop))
   }
 
-  /** Carries out what earlier controllers postponed because of damaged containers. Can be repeated after a failure. */
+  /** Executes work that earlier controllers postponed because of corrupt containers. Safe to retry. */
   resume(): Promise<void> {
     // If the segment was deleted since then, nothing is left to do.
     return this.#postponed.resume(({ stream, settings, work }) =>
@@ -552,7 +559,7 @@ export class Streams {
       for (const { key } of page) yield key.slice(STREAM_PREFIX.length)
   }
 
-  /** All streams in the scope, in no order, as they are now. */
+  /** All stream records in the scope, unordered, without waiting for pending work. */
   async *everyRecord(
     scope: ScopeTable,
   ): AsyncGenerator<readonly { readonly stream: string; readonly record: StreamRecord }[]> {
@@ -565,7 +572,7 @@ export class Streams {
     this.#directory.forget(scope.table)
   }
 
-  async #carryOut(key: StreamKey, record: StreamRecord): Promise<StreamRecord | undefined> {
+  async #execute(key: StreamKey, record: StreamRecord): Promise<StreamRecord | undefined> {
     for (const stage of await this.#records.ask(key, record, workOf)) {
       const blocked = await this.#doAll(stage, (work) => this.#do(key, record, work))
       const elsewhere = renumbered(record, blocked)
@@ -575,15 +582,15 @@ export class Streams {
     return this.#records.ask(key, record, afterWork)
   }
 
-  /** Resolves with the work that damaged containers prevent. */
+  /** Resolves with the work that was blocked by corrupt containers. */
   async #doAll<W extends StreamWork>(
     works: readonly W[],
-    carryOut: (work: W) => Promise<void>,
+    execute: (work: W) => Promise<void>,
   ): Promise<readonly SegmentWork[]> {
     const blocked: SegmentWork[] = []
     await inParallel(works, CALL_CONCURRENCY, async (work) => {
       try {
-        await carryOut(work)
+        await execute(work)
       } catch (error) {
         if (!isSegmentError(error, 'data-loss') || !('id' in work)) throw error
         blocked.push(work)
@@ -606,9 +613,9 @@ export class Streams {
       case 'delete-mark':
         await this.end({ scope, table }, markStreamOf(stream), { kind: 'delete', force: true })
         return
-      case 'welcome-subscribers':
+      case 'attach-subscribers':
         return next().moveTo(present())
-      case 'dismiss-subscribers':
+      case 'detach-subscribers':
         return present().moveTo(next())
       case 'move-subscribers':
         for (const each of work.subscribers) await present().adopt(each)
@@ -624,7 +631,7 @@ export class Streams {
   }
 }
 
-function getsOtherRetention(before: StreamRecord, after: StreamRecord): boolean {
+function changesRetention(before: StreamRecord, after: StreamRecord): boolean {
   return after.settings.retentionPolicy !== undefined && !haveSameRetention(before, after)
 }
 
@@ -643,7 +650,7 @@ function keyOf({ scope, table }: ScopeTable, stream: string): StreamKey {
   return { table, key: STREAM_PREFIX + stream, scope, stream }
 }
 
-/** What tags take more than before. They count as they are stored: a character may take six bytes. */
+/** The growth of the tags, measured in segments. Uses their stored size, where a character can take six bytes. */
 function tagsAsSegments(settings: StreamSettings, before?: StreamSettings): number {
   const bytesOf = (tags: readonly string[] = []): number => Buffer.byteLength(JSON.stringify(tags))
   return Math.ceil(Math.max(0, bytesOf(settings.tags) - bytesOf(before?.tags)) / TEXT_BYTES_PER_SEGMENT)

@@ -27,12 +27,12 @@ function newSubscribers(segments: SegmentCalls = new FakeSegments().connect()): 
   const stream = firstEpoch({ number: 0, count: 2, startedAtMs: 0 })
   return new Subscribers(stored, {
     cacheBytesMax: 1000,
-    doubtful: new StaleTables(stored),
+    stale: new StaleTables(stored),
     findAll: async () => [],
   }).of({ table: 't', key: 's/orders', ...orders }, stream)
 }
 
-test('each generation of a subscriber begins where its group starts, and so does a new group of the same name', async () => {
+test('subscribers: each generation of a subscriber begins where its group starts, and so does a new group of the same name', async () => {
   const subscribers = newSubscribers()
   const noted = async (groupId: string, generation: bigint, offset: number): Promise<string> => {
     const cut = cutOf({ 0: offset, 1: offset })
@@ -54,7 +54,7 @@ test('each generation of a subscriber begins where its group starts, and so does
   deepStrictEqual(await subscribers.names(), [])
 })
 
-test('a group that subscribes while somebody gets the answer that there are none is there afterwards', async () => {
+test('subscribers: a subscription is not hidden by a concurrent read that finds none', async () => {
   const segments = new FakeSegments().connect()
   const answered = deferred<void>()
   const subscribers = newSubscribers({
@@ -71,7 +71,7 @@ test('a group that subscribes while somebody gets the answer that there are none
   deepStrictEqual([await asked, await subscribers.names()], [[], ['a/b']])
 })
 
-test('a stream scales, however many groups have reported where they are in it', async () => {
+test('subscribers: a stream scales however many groups have reported their positions', async () => {
   const { service, fake } = openController()
   await service.createScope({ scope: 'shop' })
   await service.createStream(streamConfig('shop/orders', { scalingPolicy: fixed(1000) }))
@@ -100,7 +100,7 @@ test('a stream scales, however many groups have reported where they are in it', 
   strictEqual(status, ScaleResponse.STARTED)
 })
 
-test('a volume that has room only for deletions takes no wide cut of a group, unless it replaces one', async () => {
+test('subscribers: a disk with space only for deletions rejects a wide cut unless it replaces one', async () => {
   const volume = {
     isDiskFull: false,
     measure: () => Promise.resolve(),
@@ -125,7 +125,7 @@ test('a volume that has room only for deletions takes no wide cut of a group, un
   deepStrictEqual(await note('shop/early', 2), { status: 0 })
 })
 
-test('subscribers in the record of an earlier version move to a table of their own', async () => {
+test('subscribers: subscribers in the record of an earlier version move to a table of their own', async () => {
   const { service, fake } = openController()
   await service.createScope({ scope: 'shop' })
   await service.createStream(streamConfig('shop/orders'))

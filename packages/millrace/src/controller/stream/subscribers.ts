@@ -1,6 +1,6 @@
 /**
- * The reader groups whose unread events retention must keep, and how far each of them has read. A cut can name thousands of segments,
- * so the subscribers of a stream have a table of their own. In the record of the stream they would leave no room for more segments.
+ * Subscribers are the reader groups whose unread events retention must keep. This stores them with their positions. A
+ * cut can list thousands of segments and would crowd the stream record, so each stream has a subscriber table.
  */
 import { assert } from '../../base/assert.ts'
 import type { Clock, Random } from '../../base/host.ts'
@@ -26,22 +26,22 @@ export interface Subscriber {
   readonly cut: CutMap | undefined
 }
 
-/** For each key, how far all subscribers of a stream have read. One that has never reported it has read nothing. */
+/** The minimum position of all subscribers, per key. A subscriber that has never reported one has read nothing. */
 export type ReadByAll = Frontier | 'nothing' | 'no-subscribers'
 
-/** Wider cuts take so long that others have a turn after each. */
-const SEGMENTS_PER_TURN = 100
-/** What a subscriber takes with a cut of so many segments was there when its group was created. */
+/** Wider cuts are slow to compare, so the event loop gets an iteration after each. */
+const SEGMENTS_PER_ITERATION = 100
+/** Capacity for a cut of this many segments was reserved when the group was created. */
 const SEGMENTS_WITH_GROUP = 16
 
-type NotedCut = Subscriber & { readonly cut: CutMap }
+type ReportedCut = Subscriber & { readonly cut: CutMap }
 
 export const SUBSCRIBER_CODEC: RecordCodec<Subscriber> = plainCodec('subscriber')
 
 export interface SubscribersOptions {
   readonly cacheBytesMax: number
-  readonly doubtful: StaleTables
-  /** Finds out from the records of all groups which of them subscribe to streams of this name. That may take long. */
+  readonly stale: StaleTables
+  /** Finds the subscribers of a stream by scanning the records of all groups. Slow. */
   readonly findAll: (stream: StreamName) => Promise<readonly Subscriber[]>
 }
 
@@ -51,7 +51,7 @@ export class Subscribers {
   readonly #records: Records<Subscriber>
   readonly #findAll: SubscribersOptions['findAll']
   readonly #known: KnownTables
-  readonly #doubtful: StaleTables
+  readonly #stale: StaleTables
 
   constructor(stored: { segments: SegmentCalls; random: Random }, options: SubscribersOptions) {
     const { cacheBytesMax, findAll } = options
@@ -59,28 +59,28 @@ export class Subscribers {
     this.#records = new Records(stored, { codec: SUBSCRIBER_CODEC, cacheBytesMax })
     this.#findAll = findAll
     this.#known = new KnownTables(cacheBytesMax)
-    this.#doubtful = options.doubtful
+    this.#stale = options.stale
   }
 
   /**
-   * `stream` must not end while its subscribers are in use. If it is undefined, these are the groups that wait for the next stream of this
-   * name, since theirs was deleted.
+   * `stream` must not be deleted while its subscribers are in use. If it is undefined, returns the groups whose stream
+   * was deleted and that wait for its next incarnation.
    */
   of(key: RecordKey & StreamName, stream: History | undefined): StreamSubscribers {
     const parts = {
       segments: this.#segments,
       records: this.#records,
       known: this.#known,
-      doubtful: this.#doubtful,
+      stale: this.#stale,
     }
     return new StreamSubscribers({ ...parts, key, stream, findAll: () => this.#findAll(key) })
   }
 
   /**
-   * The first number from this one on with which a new stream has a sound table for its subscribers. In a damaged one, its groups could
-   * never say what they have read.
+   * The first segment number from `number` on that puts a new stream's subscriber table in a healthy container. With a
+   * corrupt table, groups could never report their positions.
    */
-  async soundNumber(key: RecordKey, number: number): Promise<number> {
+  async healthyNumber(key: RecordKey, number: number): Promise<number> {
     for (let tried = number; tried < number + NUMBERS_TRIED; tried++)
       if (await unlessCorrupt(requireHealthy(this.#segments, tableOf(key, tried)).then(() => true)))
         return tried
@@ -88,10 +88,10 @@ export class Subscribers {
   }
 }
 
-/** Attempts to find a table that is not in a damaged container. */
+/** Attempts to find a table in a healthy container. */
 const NUMBERS_TRIED = 8
 
-/** Which tables have no subscribers, as most: retention asks for those of each stream again and again. */
+/** Caches which subscriber tables are empty. Most are, and retention checks them repeatedly. */
 class KnownTables {
   readonly #isEmpty: LruCache<string, boolean>
   #changes = 0
@@ -104,13 +104,13 @@ class KnownTables {
     return this.#isEmpty.get(table)
   }
 
-  /** Returns what `add` needs to know whether any table has changed meanwhile. */
-  look(): number {
+  /** A change counter. `add` uses it to discard a result that may be stale. */
+  version(): number {
     return this.#changes
   }
 
-  add(table: string, isEmpty: boolean, look: number): void {
-    if (look === this.#changes) this.#isEmpty.set(table, isEmpty, 2 * table.length)
+  add(table: string, isEmpty: boolean, version: number): void {
+    if (version === this.#changes) this.#isEmpty.set(table, isEmpty, 2 * table.length)
   }
 
   async whileChanged<T>(table: string, change: Promise<T>): Promise<T> {
@@ -128,7 +128,7 @@ export class StreamSubscribers {
   readonly #segments: SegmentCalls
   readonly #records: Records<Subscriber>
   readonly #known: KnownTables
-  readonly #doubtful: StaleTables
+  readonly #stale: StaleTables
   readonly #findAll: () => Promise<readonly Subscriber[]>
   readonly #stream: History | undefined
   readonly #table: string
@@ -137,7 +137,7 @@ export class StreamSubscribers {
     segments: SegmentCalls
     records: Records<Subscriber>
     known: KnownTables
-    doubtful: StaleTables
+    stale: StaleTables
     findAll: () => Promise<readonly Subscriber[]>
     key: RecordKey
     stream: History | undefined
@@ -146,23 +146,23 @@ export class StreamSubscribers {
     this.#segments = parts.segments
     this.#records = parts.records
     this.#known = parts.known
-    this.#doubtful = parts.doubtful
+    this.#stale = parts.stale
     this.#findAll = parts.findAll
     this.#stream = stream
-    // A stream that is deleted and created again has other numbers.
+    // The first number keeps the tables of different incarnations apart.
     this.#table = tableOf(key, stream === undefined ? 'next' : firstNumber(stream))
   }
 
-  /** One after the other: the cuts of all of them may take more memory than there is. */
+  /** Streams the subscribers, because all their cuts together may not fit in memory. */
   async *#each(): AsyncGenerator<Subscriber> {
     if (this.#known.isEmpty(this.#table) === true) return
-    const look = this.#known.look()
+    const version = this.#known.version()
     let isEmpty = true
     for await (const page of this.#records.list(this.#table, '')) {
       isEmpty = false
       for (const { record } of page) yield record
     }
-    if (isEmpty && !(await this.#doubtful.has(this.#table))) this.#known.add(this.#table, true, look)
+    if (isEmpty && !(await this.#stale.has(this.#table))) this.#known.add(this.#table, true, version)
   }
 
   async #withoutCuts(): Promise<readonly Subscriber[]> {
@@ -171,21 +171,24 @@ export class StreamSubscribers {
     return all
   }
 
-  /** Without their table, any subscriber may have read nothing. Retention has to go on even so, or the stream fills the volume. */
+  /**
+   * If the table is unreliable, assumes that subscribers have read nothing. Retention must continue even then, or the
+   * stream would fill the disk.
+   */
   async readByAll(clock: Pick<Clock, 'defer'>): Promise<ReadByAll> {
     const read = await this.#ifReliable(() => this.#earliest(clock))
     return read ?? ((await this.#hasNoGroups()) ? 'no-subscribers' : 'nothing')
   }
 
-  /** Undefined if the table is damaged, or has missed a change while it was. */
+  /** Undefined if the table is corrupt or stale. */
   async #ifReliable<T>(read: () => Promise<T>): Promise<T | undefined> {
-    return (await this.#doubtful.has(this.#table)) ? undefined : unlessCorrupt(read())
+    return (await this.#stale.has(this.#table)) ? undefined : unlessCorrupt(read())
   }
 
   async #hasNoGroups(): Promise<boolean> {
-    const look = this.#known.look()
+    const version = this.#known.version()
     const isEmpty = this.#known.isEmpty(this.#table) ?? (await unlessCorrupt(this.#findAll()))?.length === 0
-    this.#known.add(this.#table, isEmpty, look)
+    this.#known.add(this.#table, isEmpty, version)
     return isEmpty
   }
 
@@ -195,12 +198,12 @@ export class StreamSubscribers {
       const read = this.#frontierOf(cut)
       if (read === undefined) return 'nothing'
       earliest = earliest === undefined ? read : earlierOf(earliest, read)
-      if (earliest.length > SEGMENTS_PER_TURN) await nextLoopIteration(clock)
+      if (earliest.length > SEGMENTS_PER_ITERATION) await nextLoopIteration(clock)
     }
     return earliest ?? 'no-subscribers'
   }
 
-  /** Rejects if their table is damaged. */
+  /** Rejects if the subscriber table is corrupt. */
   requireHealthy(): Promise<void> {
     return requireHealthy(this.#segments, this.#table)
   }
@@ -210,8 +213,8 @@ export class StreamSubscribers {
   }
 
   /**
-   * `cut` is where the group starts. It starts there again with each new generation. If it `releases` events only by saying so, that gives up none
-   * which were kept for it.
+   * `cut` is the group's starting position, to which each new generation resets it. If the group `releases` events
+   * explicitly, the reset never gives up events that were being retained for it.
    */
   add(
     { cut, ...group }: Subscriber,
@@ -229,7 +232,7 @@ export class StreamSubscribers {
     })
   }
 
-  /** Undefined where nothing but the head of the stream is known. */
+  /** Undefined if the cut is missing or invalid, which means the head of the stream. */
   #frontierOf(cut: CutMap | undefined): Frontier | undefined {
     const found = cut === undefined || this.#stream === undefined ? undefined : frontierOf(this.#stream, cut)
     return found === undefined || 'refused' in found ? undefined : found
@@ -238,57 +241,60 @@ export class StreamSubscribers {
   async remove(name: string): Promise<void> {
     const dropped = this.#known.whileChanged(this.#table, this.#records.drop(this.#keyOf(name)))
     if (this.#stream !== undefined) return dropped
-    await this.#orDoubt(dropped)
-    // There may never be another stream of this name.
+    await this.#orMarkStale(dropped)
+    // Delete the table if it is empty, because the stream may never be re-created.
     await this.#clear({ mustBeEmpty: true })
   }
 
   /**
-   * Adds all of them to another stream of this name, which they begin at its head, and removes them here. A damaged table must not keep streams from
-   * being deleted or created.
+   * Moves all subscribers to another incarnation, where they start at the head. A corrupt table must not block deleting
+   * or creating a stream.
    */
   async moveTo(to: StreamSubscribers): Promise<void> {
-    // One call, where there are none, as for most streams: a table without entries is deleted, and there is nothing to move.
+    // Fast path for a stream without subscribers: one call deletes the empty table.
     if (await this.#ifReliable(() => this.#clear({ mustBeEmpty: true }))) return
     const known = await this.#ifReliable(() => this.#withoutCuts())
     const subscribers = known ?? (await unlessCorrupt(this.#findAll()))
-    if (subscribers === undefined) await this.#doubtful.add(to.#table)
+    if (subscribers === undefined) await this.#stale.add(to.#table)
     for (const subscriber of subscribers ?? []) {
-      await to.#orDoubt(to.add(subscriber))
+      await to.#orMarkStale(to.add(subscriber))
       if (known !== undefined) await this.remove(subscriber.name)
     }
-    // They were not removed one by one.
+    // The entries were not removed individually, so they may still be cached.
     if (known === undefined) this.#records.forgetTable(this.#table)
-    if (await this.#clear()) await this.#doubtful.remove(this.#table)
-    // Only the table of those that wait is used again.
-    else if (this.#stream === undefined) await this.#doubtful.add(this.#table)
+    if (await this.#clear()) await this.#stale.remove(this.#table)
+    // Only the table of waiting subscribers is ever reused.
+    else if (this.#stream === undefined) await this.#stale.add(this.#table)
   }
 
-  async #orDoubt(change: Promise<void>): Promise<void> {
-    if ((await unlessCorrupt(change.then(() => true))) === undefined) await this.#doubtful.add(this.#table)
+  async #orMarkStale(change: Promise<void>): Promise<void> {
+    if ((await unlessCorrupt(change.then(() => true))) === undefined) await this.#stale.add(this.#table)
   }
 
-  /** Refuses a cut that is before the previous one. One that is no larger needs no room, so that retention can go on to free some. */
-  async recordCut(noted: NotedCut, requireRoom: () => void): Promise<'done' | Refused> {
+  /**
+   * Refuses a cut that is before the previous one. A cut that is no larger needs no capacity check, so retention can
+   * keep freeing space on a full disk.
+   */
+  async recordCut(report: ReportedCut, requireCapacity: () => void): Promise<'done' | Refused> {
     const stream = this.#stream
-    assert(stream !== undefined, 'Nobody has read a stream that does not exist')
+    assert(stream !== undefined, 'A cut can only be reported for an existing stream')
     let outcome: 'done' | Refused = 'done'
-    await this.#update(noted.name, (known) => {
-      const next = withCut(stream, known, noted)
+    await this.#update(report.name, (known) => {
+      const next = withCut(stream, known, report)
       outcome = 'refused' in next ? next : 'done'
-      if (outcome === 'done' && noted.cut.size > Math.max(known?.cut?.size ?? 0, SEGMENTS_WITH_GROUP))
-        requireRoom()
+      if (outcome === 'done' && report.cut.size > Math.max(known?.cut?.size ?? 0, SEGMENTS_WITH_GROUP))
+        requireCapacity()
       return 'refused' in next ? undefined : next
     })
     return outcome
   }
 
-  /** Adds a subscriber that an earlier version stored in the record of the stream. */
+  /** Migrates a subscriber that an earlier version stored in the stream record. */
   async adopt(subscriber: Subscriber): Promise<void> {
     await this.#update(subscriber.name, (known) => known ?? subscriber)
   }
 
-  /** Removes all of them; with `mustBeEmpty`, only their table if there are none. False if the table stays. */
+  /** Deletes the table, with `mustBeEmpty` only if it has no entries. Resolves with false if the table remains. */
   async #clear(options: { mustBeEmpty?: boolean } = {}): Promise<boolean> {
     try {
       await this.#segments.deleteTable(this.#table, options)
@@ -316,8 +322,8 @@ async function requireHealthy(segments: SegmentCalls, table: string): Promise<vo
   await unlessMissing(segments.readTable(table, []))
 }
 
-function withCut(stream: History, known: Subscriber | undefined, noted: NotedCut): Subscriber | Refused {
-  const { name, groupId, generation, cut } = noted
+function withCut(stream: History, known: Subscriber | undefined, report: ReportedCut): Subscriber | Refused {
+  const { name, groupId, generation, cut } = report
   if (known === undefined || !isSameId(known.groupId, groupId))
     return refuse('no-such-subscriber', `${name} does not subscribe to the stream`)
   if (known.generation !== generation)
@@ -325,7 +331,7 @@ function withCut(stream: History, known: Subscriber | undefined, noted: NotedCut
   const now = frontierOf(stream, withEndsOf(known.cut, cut))
   if ('refused' in now) return now
   const before = known.cut === undefined ? undefined : frontierOf(stream, known.cut)
-  // One that an earlier version has stored may be invalid, and must not stay for ever.
+  // A cut stored by an earlier version may be invalid, and must not block updates forever.
   if (before !== undefined && !('refused' in before) && isBefore(now, before))
     return refuse('backwards-cut', 'The subscriber has already reported a later cut')
   return { ...known, cut: cutOf(now) }

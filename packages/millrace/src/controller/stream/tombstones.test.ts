@@ -20,7 +20,7 @@ function entries(fake: FakeSegments): string[] {
   return [...fake.dump(TOMBSTONES_TABLE).keys()].toSorted()
 }
 
-test('forgotten tombstones raise the first number of all new streams, so that no old position fits', async () => {
+test('tombstones: expired tombstones raise the floor for all new streams, so that no old position matches', async () => {
   await simulate(
     'tombstones',
     async (world) => {
@@ -53,7 +53,7 @@ test('forgotten tombstones raise the first number of all new streams, so that no
   )
 })
 
-test('of groups that come and go by the thousand little remains, and new streams still get other numbers', async () => {
+test('tombstones: thousands of deleted groups leave few tombstones, and numbers are still not reused', async () => {
   await simulate('sessions', async (world) => {
     const fake = new FakeSegments()
     fake.pageEntries = 1000
@@ -71,7 +71,7 @@ test('of groups that come and go by the thousand little remains, and new streams
     await world.sleep(1000)
     ok(entries(fake).length <= 1002, `${entries(fake).length} entries`)
     for (const [stream, next] of last) ok((await tombstones.firstNumber({ scope: 'shop', stream })) >= next)
-    // Those that programs use begin at 0, as in Pravega.
+    // User streams begin at 0, as in Pravega.
     strictEqual(await tombstones.firstNumber(others), 0)
     strictEqual(await tombstones.firstNumber(orders), 100)
     // One that has used no more numbers than those needs no tombstone.
@@ -81,7 +81,7 @@ test('of groups that come and go by the thousand little remains, and new streams
   })
 })
 
-test('whoever deletes streams all day fills no memory with their tombstones, also if the server is often started again', async () => {
+test('tombstones: memory stays bounded under constant deletions, even with frequent restarts', async () => {
   await simulate('many streams', async (world) => {
     const fake = new FakeSegments()
     fake.pageEntries = 1000
@@ -98,7 +98,7 @@ test('whoever deletes streams all day fills no memory with their tombstones, als
   })
 })
 
-test('a name that has used up many numbers keeps its tombstone, and other streams their numbers', async () => {
+test('tombstones: a name that has used up many numbers keeps its tombstone, and other streams their numbers', async () => {
   await simulate(
     'numbers',
     async (world) => {
@@ -115,7 +115,7 @@ test('a name that has used up many numbers keeps its tombstone, and other stream
   )
 })
 
-test('tombstones of an earlier version, which lack a time, are forgotten safely', async () => {
+test('tombstones: tombstones of an earlier version, which lack a time, are forgotten safely', async () => {
   const fake = new FakeSegments()
   const { service } = openController(fake)
   await service.createScope({ scope: 'shop' })

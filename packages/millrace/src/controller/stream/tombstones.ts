@@ -1,14 +1,14 @@
 /**
- * What remains of deleted streams. Clients keep positions, so a new stream of the same name must use other segment numbers: the
- * tombstone says where they begin (pravega.md 42).
+ * Tombstones of deleted streams. Clients keep positions, so a new stream of the same name must not reuse segment
+ * numbers. The tombstone records the first free number (pravega.md 42).
  *
- * Tombstones are forgotten after two weeks. From then on all new streams, whatever their names, begin after the greatest number of
- * a forgotten one. So no position ever points into another stream, however old it is. The system's own streams, such as two for each
- * reader group, may come and go by the thousand, but need few numbers: their tombstones are forgotten as soon as there are many, and only the
- * system's own streams begin after them.
+ * Tombstones expire after two weeks. Their highest number then becomes the floor for all new streams, so even a very
+ * old position never points into another stream. Internal streams (two per reader group) may be deleted by the thousand
+ * but use few numbers. Their tombstones are dropped as soon as there are many, and raise a separate floor for internal
+ * streams only.
  *
- * Every new stream needs the table of the tombstones. While its container is damaged, a number in another table stands in for them: it
- * is greater than all of theirs.
+ * Every new stream needs the tombstone table. While its container is corrupt, a high-water mark in another table is
+ * used instead.
  */
 import { greatestOf } from '../../base/extremes.ts'
 import { inParallel } from '../../base/queues.ts'
@@ -25,7 +25,7 @@ type Listed = StoredRecord<Tombstone> & { readonly key: string }
 interface Tombstone {
   /** Number for the first segment of the next stream of this name. */
   readonly nextNumber: number
-  /** Missing in tombstones of earlier versions, which are forgotten at once. */
+  /** Missing in tombstones from earlier versions, which expire immediately. */
   readonly deletedAtMs?: number
 }
 
@@ -33,49 +33,52 @@ const CODEC: RecordCodec<Tombstone> = plainCodec('deleted stream')
 
 export const TOMBSTONES_TABLE = '_system/_tables/deleted-streams'
 
-/** Its `nextNumber` is for all new streams. No stream has this name, since it lacks a scope. */
+/** The floor for all new streams. The key has no scope, so it cannot collide with a stream. */
 const EVERY_STREAM: RecordKey = { table: TOMBSTONES_TABLE, key: 'every-stream' }
 
-/** The same for the system's own streams only. */
+/** The floor for internal streams. */
 const EVERY_INTERNAL: RecordKey = { table: TOMBSTONES_TABLE, key: 'every-internal' }
 const FLOORS: ReadonlySet<string> = new Set([EVERY_STREAM.key, EVERY_INTERNAL.key])
 
 export const HIGHEST_TABLE = '_system/_tables/highest-number'
 
-/** At least the `nextNumber` of every tombstone. New streams begin there while the tombstones are damaged. */
+/** The high-water mark of all tombstones. New streams start here while the tombstone table is corrupt. */
 const HIGHEST: RecordKey = { table: HIGHEST_TABLE, key: 'highest' }
 
-/** Like `EVERY_STREAM`, for streams that were deleted while the tombstones were damaged. */
+/** Like `EVERY_STREAM`, for streams that were deleted while the tombstone table was corrupt. */
 const MISSED: RecordKey = { table: HIGHEST_TABLE, key: 'every-stream' }
 
 const DAY_MS = 24 * 3_600_000
 const KEPT_MS = 14 * DAY_MS
 
 /**
- * A stream that has used more numbers than this keeps its tombstone for ever. Otherwise one name that is used again and again could
- * use up the numbers of all streams.
+ * A tombstone with a higher number never expires. Otherwise one name that is re-created repeatedly could exhaust the
+ * numbers of all streams.
  */
 const FORGOTTEN_NUMBER_MAX = 2 ** 30
 
 /**
- * Tombstones of the system's own streams that are forgotten together, whatever their age. Each time those that follow begin one
- * number higher: even with a hundred deletions in each second there are enough for centuries.
+ * Internal tombstones are dropped in batches of this size, regardless of age. Each batch raises the floor by one, so
+ * the numbers last for centuries even at a hundred deletions per second.
  */
 const INTERNAL_MAX = 1000
 
-/** The same for all others, which use more numbers. They take up to a kilobyte of memory each, and a client can delete millions of streams in two weeks. */
+/**
+ * The same for user streams, which use more numbers. A tombstone takes up to 1 KB of memory, and a client can delete
+ * millions of streams in two weeks.
+ */
 const OTHERS_MAX = 10_000
 
 export class Tombstones {
   readonly #clock: Clock
   readonly #records: Records<Tombstone>
-  /** When to look for old tombstones again. */
+  /** When to scan for expired tombstones next. */
   #sweepAtMs = Number.NEGATIVE_INFINITY
-  /** Tombstones of the system's own streams that have not been looked at. */
+  /** Internal tombstones added since the last sweep. */
   #internal = 0
-  /** All others that were not yet forgotten whatever their age. */
+  /** User tombstones added since the last sweep that ignored age. */
   #others = 0
-  #compared: Promise<void> | undefined
+  #reconciled: Promise<void> | undefined
 
   constructor(
     dependencies: { segments: SegmentCalls; random: Random; clock: Clock },
@@ -91,9 +94,9 @@ export class Tombstones {
 
   /** The number for the first segment of a new stream. */
   async firstNumber(stream: StreamName): Promise<number> {
-    await this.#compare()
+    await this.#reconcile()
     try {
-      // In this order: the number of all streams is raised before a tombstone is removed.
+      // Read the tombstone first, because a sweep raises the floor before it removes a tombstone.
       const own = await this.#records.get(keyOf(stream))
       const floor = await this.#floorOf(stream)
       const missed = await unlessCorrupt(this.#records.get(MISSED))
@@ -106,9 +109,9 @@ export class Tombstones {
   }
 
   async put(stream: StreamName, nextNumber: number): Promise<void> {
-    await this.#compare()
+    await this.#reconcile()
     await unlessCorrupt(
-      // Without this entry it is not known which tombstones there are.
+      // Never create the entry here, because it must cover every existing tombstone.
       this.#records.update(HIGHEST, (known) => known && raised(known, nextNumber, this.#clock.now())),
     )
     try {
@@ -126,24 +129,24 @@ export class Tombstones {
     this.#sweepAtMs = nowMs + DAY_MS
     this.#internal = 0
     if (areMany) this.#others = 0
-    // After a failure the next sweep does the same.
+    // After a failure, the next sweep retries.
     this.#sweep(areMany ? Infinity : this.#clock.now() - KEPT_MS).catch(() => undefined)
   }
 
-  /** Where streams begin that have no tombstone. */
+  /** The first number for a stream without a tombstone. */
   async #floorOf({ stream }: StreamName): Promise<number> {
     const every = await this.#records.get(EVERY_STREAM)
     const internal = isInternalName(stream) ? await this.#records.get(EVERY_INTERNAL) : undefined
     return Math.max(every?.record.nextNumber ?? 0, internal?.record.nextNumber ?? 0)
   }
 
-  /** Raises the highest number once, since its table may be new, or may have been damaged when streams were deleted. */
-  #compare(): Promise<void> {
-    this.#compared ??= unlessCorrupt(this.#raiseHighest()).catch((error: unknown) => {
-      this.#compared = undefined
+  /** Recomputes the high-water mark once, because its table may be new or may have missed deletions while corrupt. */
+  #reconcile(): Promise<void> {
+    this.#reconciled ??= unlessCorrupt(this.#raiseHighest()).catch((error: unknown) => {
+      this.#reconciled = undefined
       throw error
     })
-    return this.#compared
+    return this.#reconciled
   }
 
   async #raiseHighest(): Promise<void> {
@@ -162,7 +165,7 @@ export class Tombstones {
     this.#others = others
   }
 
-  /** Forgets the tombstones of streams that were deleted by then, and all of the system's own. */
+  /** Drops the tombstones of streams deleted by `forgottenMs`, and all internal ones. */
   async #sweep(forgottenMs: number): Promise<void> {
     for await (const page of this.#records.list(TOMBSTONES_TABLE, '')) {
       const tombstones = page.filter(

@@ -58,7 +58,7 @@ class HandClock implements Clock {
   }
 }
 
-test('one timer reports items in the order of their deadlines, and equal deadlines together', () => {
+test('deadlines: one timer reports items in the order of their deadlines, and equal deadlines together', () => {
   const clock = new HandClock()
   const due: string[] = []
   const deadlines = new Deadlines<Item>(clock, (items) =>
@@ -81,7 +81,7 @@ test('one timer reports items in the order of their deadlines, and equal deadlin
   strictEqual(clock.timers, 0)
 })
 
-test('deadlines can be moved and removed, and the last one takes the timer with it', () => {
+test('deadlines: deadlines can be moved and removed, and removing the last cancels the timer', () => {
   const clock = new HandClock()
   const due: string[] = []
   const deadlines = new Deadlines<Item>(clock, (items) => due.push(...items.map(({ name }) => name)))
@@ -99,7 +99,7 @@ test('deadlines can be moved and removed, and the last one takes the timer with 
   deepStrictEqual(due, ['b'])
 })
 
-test('extending a deadline sets no new timer', () => {
+test('deadlines: extending a deadline sets no new timer', () => {
   const clock = new HandClock()
   const deadlines = new Deadlines<Item>(clock, () => undefined)
   const a = item('a')
@@ -107,7 +107,7 @@ test('extending a deadline sets no new timer', () => {
   strictEqual(clock.timersSet, 1)
 })
 
-test('after any sequence of changes, each item is reported at its deadline and at no other time', () => {
+test('deadlines: after any sequence of changes, each item is reported at its deadline and at no other time', () => {
   const step = fc.record({
     of: fc.nat({ max: 9 }),
     at: fc.integer({ min: 0, max: 500 }),

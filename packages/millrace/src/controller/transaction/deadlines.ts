@@ -1,13 +1,12 @@
 /**
- * Deadlines of many items with a single timer, which is set for the earliest. Setting, moving and removing a deadline takes
- * logarithmic time, so thousands of transactions can extend their leases every second.
- *
- * The items form a binary heap, and each stores its own index in it.
+ * Deadlines of many items on a single timer, which is set for the earliest. The items form a binary heap and store
+ * their own index, so every operation takes logarithmic time. Thousands of transactions can renew their leases each
+ * second.
  */
 import type { Clock, Timer } from '../../base/host.ts'
 
 export interface Scheduled {
-  /** Time of the monotonic clock. */
+  /** On the monotonic clock. */
   dueMs: number
   /** Changed by `Deadlines` only; -1 while the item has no deadline. */
   heapIndex: number
@@ -34,9 +33,9 @@ export class Deadlines<T extends Scheduled> {
     item.dueMs = dueMs
     if (item.heapIndex < 0) {
       item.heapIndex = this.#heap.push(item) - 1
-      this.#rise(item)
-    } else if (isLater) this.#sink(item)
-    else this.#rise(item)
+      this.#siftUp(item)
+    } else if (isLater) this.#siftDown(item)
+    else this.#siftUp(item)
     this.#arm()
   }
 
@@ -53,7 +52,7 @@ export class Deadlines<T extends Scheduled> {
 
   #arm(): void {
     const first = this.#heap[0]
-    // A timer that fires too early does no harm, and costs less than a new timer for every change.
+    // Keep a timer that fires too early. That is harmless, and cheaper than a new timer for every change.
     if (first !== undefined && this.#timer !== undefined && this.#timer.dueMs <= first.dueMs) return
     this.#timer?.timer.cancel()
     this.#timer = undefined
@@ -81,11 +80,11 @@ export class Deadlines<T extends Scheduled> {
     item.heapIndex = -1
     if (last === item) return
     this.#put(last, heapIndex)
-    this.#rise(last)
-    this.#sink(last)
+    this.#siftUp(last)
+    this.#siftDown(last)
   }
 
-  #rise(item: T): void {
+  #siftUp(item: T): void {
     while (item.heapIndex > 0) {
       const parent = this.#heap[(item.heapIndex - 1) >> 1]!
       if (parent.dueMs <= item.dueMs) return
@@ -93,7 +92,7 @@ export class Deadlines<T extends Scheduled> {
     }
   }
 
-  #sink(item: T): void {
+  #siftDown(item: T): void {
     for (;;) {
       const left = this.#heap[item.heapIndex * 2 + 1]
       const right = this.#heap[item.heapIndex * 2 + 2]

@@ -26,10 +26,10 @@ function open(segments: ReturnType<FakeSegments['connect']>, wall = clock): Fini
   return new FinishedTransactions({ segments, time }, { keptMs: DAY_MS })
 }
 
-function ended(life: StreamIncarnation, from: number, to: number): FinishedTransaction[] {
+function ended(incarnation: StreamIncarnation, from: number, to: number): FinishedTransaction[] {
   return Array.from({ length: to - from }, (_, index) => {
     const number = from + index
-    return { id: transactionId(life, { epoch: number % 7, number }), state: stateOf(number) }
+    return { id: transactionId(incarnation, { epoch: number % 7, number }), state: stateOf(number) }
   })
 }
 
@@ -37,7 +37,7 @@ function stateOf(number: number): FinishedTransaction['state'] {
   return number % 3 === 0 ? 'aborted' : 'committed'
 }
 
-test('transaction numbers are unique, even with several controllers', async () => {
+test('finished transactions: transaction numbers are unique, even with several controllers', async () => {
   const fake = new FakeSegments()
   const takers = [1, 2, 3].map(() => new TransactionNumbers({ segments: fake.connect(), random }))
   const taken = await Promise.all(
@@ -46,14 +46,14 @@ test('transaction numbers are unique, even with several controllers', async () =
   strictEqual(new Set(taken).size, taken.length)
 })
 
-test('while the table of numbers is damaged, transactions get numbers that it will never give', async () => {
+test('finished transactions: while the number table is corrupt, numbers come from a disjoint range', async () => {
   const fake = new FakeSegments()
-  const damaged = fake.connect(({ segment }) =>
+  const corrupt = fake.connect(({ segment }) =>
     segment === '_system/_tables/transaction-numbers'
-      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
       : undefined,
   )
-  const number = await new TransactionNumbers({ segments: damaged, random }).next()
+  const number = await new TransactionNumbers({ segments: corrupt, random }).next()
   strictEqual(number, 2 ** 44)
   strictEqual(await new TransactionNumbers({ segments: fake.connect(), random }).next(), 0)
   const finished = open(fake.connect())
@@ -62,7 +62,7 @@ test('while the table of numbers is damaged, transactions get numbers that it wi
   strictEqual(await open(fake.connect()).find(ORDERS, id), 'committed')
 })
 
-test('a transaction id is valid only for its own stream', () => {
+test('finished transactions: a transaction id is valid only for its own stream', () => {
   const id = transactionId(ORDERS, { epoch: 5, number: 2 ** 40 + 7 })
   strictEqual(numberOf(ORDERS, id), 2 ** 40 + 7)
   strictEqual(numberOf(BILLS, id), undefined)
@@ -72,7 +72,7 @@ test('a transaction id is valid only for its own stream', () => {
   strictEqual(numberOf(ORDERS, random.bytes(16).toString('latin1')), undefined)
 })
 
-test('the outcome of a transaction takes one byte, and a new controller finds it', async () => {
+test('finished transactions: the outcome of a transaction takes one byte, and a new controller finds it', async () => {
   const fake = new FakeSegments()
   const finished = open(fake.connect())
   const [orders, bills] = [ended(ORDERS, 0, 30_000), ended(BILLS, 30_000, 30_100)]
@@ -98,10 +98,10 @@ test('the outcome of a transaction takes one byte, and a new controller finds it
   strictEqual((await later.newest(ORDERS)).length, 500)
 })
 
-test('of the transactions of a deleted stream only their letters stay', async () => {
+test('finished transactions: only one letter per transaction remains of a deleted stream', async () => {
   const fake = new FakeSegments()
   const first = open(fake.connect())
-  for (const life of [ORDERS, BILLS]) await first.add(life, ended(life, 0, 120))
+  for (const incarnation of [ORDERS, BILLS]) await first.add(incarnation, ended(incarnation, 0, 120))
   const slice = (): readonly string[] => {
     const table = [...fake.tables.keys()].find((name) => /finished-transactions\.\d+$/.test(name))!
     return [...fake.dump(table).keys()].toSorted()
@@ -114,7 +114,7 @@ test('of the transactions of a deleted stream only their letters stay', async ()
   deepStrictEqual(await first.newest(BILLS), [])
 })
 
-test('listings have the transactions of version 0.1, which gave each an entry of its own', async () => {
+test('finished transactions: listings have the transactions of version 0.1, which gave each an entry of its own', async () => {
   const fake = new FakeSegments()
   const all = ended(ORDERS, 0, 120)
   await open(fake.connect()).add(ORDERS, all.slice(3))
@@ -131,7 +131,7 @@ test('listings have the transactions of version 0.1, which gave each an entry of
   deepStrictEqual(await later.newest(ORDERS), ended(ORDERS, 0, 121).toReversed())
 })
 
-test('a late outcome in a block that is no longer cached keeps the others of that block', async () => {
+test('finished transactions: a late outcome in a block that is no longer cached keeps the others of that block', async () => {
   const finished = open(new FakeSegments().connect())
   const [first, late] = ended(ORDERS, 0, 2)
   await finished.add(ORDERS, [first!])
@@ -142,7 +142,7 @@ test('a late outcome in a block that is no longer cached keeps the others of tha
   for (const { id, state } of [first!, late!]) strictEqual(await finished.find(ORDERS, id), state)
 })
 
-test("two controllers with lost answers do not overwrite each other's outcomes", async () => {
+test("finished transactions: two controllers with lost responses do not overwrite each other's outcomes", async () => {
   const fake = new FakeSegments()
   const controllers = [0, 1].map((which) =>
     open(
@@ -164,7 +164,7 @@ test("two controllers with lost answers do not overwrite each other's outcomes",
   ok((await later.newest(ORDERS)).length > 0)
 })
 
-test('sweeping twice at a time forgets only what is old', async () => {
+test('finished transactions: concurrent sweeps delete only expired slices', async () => {
   await simulate(
     'sweeps',
     async (world) => {
@@ -189,7 +189,7 @@ test('sweeping twice at a time forgets only what is old', async () => {
   )
 })
 
-test('no outcome of the last day is forgotten when the wall clock is ahead for a minute', async () => {
+test('finished transactions: no outcome of the last day is forgotten when the wall clock is ahead for a minute', async () => {
   await simulate(
     'clock ahead',
     async (world) => {
@@ -219,25 +219,25 @@ test('no outcome of the last day is forgotten when the wall clock is ahead for a
   )
 })
 
-test('outcomes go to a later slice while the container of the present one is damaged', async () => {
+test('finished transactions: outcomes go to a later slice while the container of the present one is corrupt', async () => {
   const fake = new FakeSegments()
-  const damaged = new Set<string>()
+  const corrupt = new Set<string>()
   const connect = (): FinishedTransactions =>
     open(
       fake.connect(({ segment }) =>
-        damaged.has(segment)
-          ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+        corrupt.has(segment)
+          ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
           : undefined,
       ),
     )
   const finished = connect()
   const [first, second] = ended(ORDERS, 1, 3)
   await finished.add(ORDERS, [first!])
-  for (const name of fake.tables.keys()) if (/transactions\.\d+$/.test(name)) damaged.add(name)
+  for (const name of fake.tables.keys()) if (/transactions\.\d+$/.test(name)) corrupt.add(name)
   await finished.add(ORDERS, [second!])
   const later = connect()
   strictEqual(await later.find(ORDERS, second!.id), second!.state)
   await rejects(later.find(ORDERS, first!.id), { code: 'data-loss' })
-  damaged.clear()
+  corrupt.clear()
   strictEqual(await later.find(ORDERS, first!.id), first!.state)
 })

@@ -1,10 +1,10 @@
 /**
- * Outcomes of finished transactions, remembered for clients that ask late. Each slice of time has a table of its own, which is
- * deleted as a whole once all its outcomes are old enough, so expired entries are never searched for.
+ * Outcomes of finished transactions, kept for clients that ask late. Each time slice has its own table, which is
+ * dropped as a whole once all its outcomes have expired, so expiry needs no scan.
  *
- * The table of a slice has an entry for each block of transaction numbers (numbers.ts), with one letter per transaction, and for
- * each stream a ring of pages with its newest transactions, which listings are made from. Another table lists the slices, so that none is
- * left over. While its container is damaged, a spare table lists the new ones, and earlier ones are found by their time.
+ * A slice's table has one entry per block of transaction numbers (numbers.ts), with one letter per transaction. For
+ * listings it also has a ring of pages per stream with the newest transactions. An index table lists the slices so that
+ * none is leaked. While the index is corrupt, new slices go into a fallback index and earlier ones are found by time.
  */
 import { assert } from '../../base/assert.ts'
 import { LruCache } from '../../base/lru.ts'
@@ -40,15 +40,15 @@ export interface FinishedTransaction {
 
 interface Listed extends FinishedTransaction {
   readonly endedAtMs: number
-  /** Number of earlier transactions of the stream in this slice. */
+  /** Sequence number among the stream's transactions in this slice. The field name is part of the stored format. */
   readonly turn: number
 }
 
 /** Transactions of one stream, in the order in which they ended. */
 interface Page {
-  /** That of the first one. */
+  /** Sequence number of the first transaction. The field name is part of the stored format. */
   readonly turn: number
-  /** In base64, `PACKED_BYTES` for each of them. */
+  /** Base64, `PACKED_BYTES` per transaction. */
   readonly ended: string
 }
 
@@ -59,7 +59,7 @@ const PAGE_CODEC: RecordCodec<Page> = {
   toJson: (page) => page,
   fromJson(json, version) {
     if (version === 2) return json as Page
-    // A single one, with 32 hexadecimal digits as its id.
+    // Version 1 stores a single transaction, with its id as 32 hexadecimal digits.
     const { id, state, endedAtMs, turn } = json as Listed
     return { turn, ended: pack({ id: uuidOfHex(id), state }, endedAtMs) }
   },
@@ -67,7 +67,7 @@ const PAGE_CODEC: RecordCodec<Page> = {
 
 /** One letter for each number of the block. */
 const ENDS_CODEC: RecordCodec<Buffer> = {
-  what: 'ends of transactions',
+  what: 'transaction outcomes',
   version: 1,
   toJson: (ends) => ends.toString('latin1'),
   fromJson: (json) => Buffer.from(json as string, 'latin1'),
@@ -83,7 +83,7 @@ interface Block {
 }
 
 interface Ended extends FinishedTransaction {
-  readonly life: StreamIncarnation
+  readonly incarnation: StreamIncarnation
   readonly number: number
 }
 
@@ -93,35 +93,35 @@ interface Batch {
   readonly written: Promise<void>
 }
 
-/** Of one transaction in a page. Three bytes are four characters of base64. */
+/** Size of one transaction in a page. A multiple of three, so that base64 strings can be concatenated. */
 const PACKED_BYTES = 18
 const PACKED_CHARACTERS = 24
 
-/** Each transaction that ends writes its page again. */
+/** Kept small, because every finished transaction rewrites its page. */
 const PAGE_TRANSACTIONS = 50
 
-/** One more than fill a listing, since the last one may have only one transaction. */
+/** One more page than a listing needs, because the newest may hold a single transaction. */
 const PAGES = Math.ceil(FINISHED_LISTED_MAX / PAGE_TRANSACTIONS) + 1
 
 const SLICES_TABLE = '_system/_tables/finished-transactions'
 const LISTS = withFallbacks(SLICES_TABLE)
 
-/** Slices in the time for which outcomes are kept. */
+/** Slices per retention period. */
 const SLICES = 4
 
 /**
- * The newest slices stay, however old they are by the clock: it may be ahead by mistake. If it jumps once, these still have all outcomes
- * that are to be kept.
+ * The newest slices are kept regardless of age, because the clock may be wrongly ahead. After a single clock step they
+ * still hold every outcome that must be kept.
  */
 const SLICES_KEPT = SLICES + 2
 
-/** Attempts to find a slice whose container is not damaged. */
+/** Attempts to find a slice in a healthy container. */
 const SLICES_TRIED = 8
 
-/** By the number of the slice: the table that lists it. Undefined if that table is damaged, and the slice may not exist. */
+/** The index table of each slice, by slice number. Undefined if the index is corrupt, so the slice may not exist. */
 type Slices = Map<number, string | undefined>
 
-/** The time of the store. The wall clock may be wrong, and after one day of next year no slice would grow old for a year. */
+/** Store time. With the wall clock, one day of running a year ahead would stop slices from expiring for a year. */
 export interface Time {
   now(): number
   ageOf(ms: number): number
@@ -133,8 +133,8 @@ export class FinishedTransactions {
   readonly #keptMs: number
   readonly #sliceMs: number
   #slices: Promise<Slices> | undefined
-  /** Slices whose tables lie in damaged containers. */
-  readonly #damaged = new Set<number>()
+  /** Slices whose tables are in corrupt containers. */
+  readonly #corrupt = new Set<number>()
   /** Collects outcomes while the previous batch is written. */
   #next: Batch | undefined
   readonly #writes = new Mutex()
@@ -147,21 +147,21 @@ export class FinishedTransactions {
     this.#sliceMs = Math.ceil(options.keptMs / SLICES)
   }
 
-  /** May be repeated: that only changes the time of the outcome. */
-  add(life: StreamIncarnation, ended: readonly FinishedTransaction[]): Promise<void> {
+  /** Idempotent, except that a repeat updates the time of the outcome. */
+  add(incarnation: StreamIncarnation, ended: readonly FinishedTransaction[]): Promise<void> {
     this.#next ??= this.#beginBatch()
     for (const { id, state } of ended) {
-      const number = numberOf(life, id)
-      // Nobody can ask for an id that is not of this stream.
-      if (number !== undefined) this.#next.ended.push({ life, id, number, state })
+      const number = numberOf(incarnation, id)
+      // Skip an id from another incarnation, which no client can query.
+      if (number !== undefined) this.#next.ended.push({ incarnation, id, number, state })
     }
     return this.#next.written
   }
 
-  async find(life: StreamIncarnation, id: string): Promise<FinishedState | undefined> {
-    const number = numberOf(life, id)
+  async find(incarnation: StreamIncarnation, id: string): Promise<FinishedState | undefined> {
+    const number = numberOf(incarnation, id)
     if (number === undefined) return undefined
-    const { block, at } = placeOf(number)
+    const { block, at } = slotOf(number)
     const { entries, failed } = await this.#readAll([endsKey(block)])
     const states = entries.map((entry) => stateAt(decode(ENDS_CODEC, entry), at))
     const found = states.find((state) => state !== undefined)
@@ -170,21 +170,24 @@ export class FinishedTransactions {
     return found
   }
 
-  /** Looks only in memory, where most recent outcomes are. */
-  known(life: StreamIncarnation, id: string): FinishedState | undefined {
-    const number = numberOf(life, id)
+  /** Checks only the cache, which holds most recent outcomes. */
+  known(incarnation: StreamIncarnation, id: string): FinishedState | undefined {
+    const number = numberOf(incarnation, id)
     if (number === undefined) return undefined
-    const { block, at } = placeOf(number)
+    const { block, at } = slotOf(number)
     const cached = this.#current?.blocks.peek(block)
     return cached === undefined ? undefined : stateAt(cached.ends, at)
   }
 
   /** Newest first. */
-  async newest(life: StreamIncarnation): Promise<readonly FinishedTransaction[]> {
-    const { entries, failed } = await this.#readAll([...pageKeys(life), ...keysOfVersion1(life)])
+  async newest(incarnation: StreamIncarnation): Promise<readonly FinishedTransaction[]> {
+    const { entries, failed } = await this.#readAll([
+      ...pageKeys(incarnation),
+      ...keysOfVersion1(incarnation),
+    ])
     if (failed !== undefined) throw failed.reason
     const newestFirst = entries
-      .flatMap((entry) => unpack(life, decode(PAGE_CODEC, entry)))
+      .flatMap((entry) => unpack(incarnation, decode(PAGE_CODEC, entry)))
       .filter(({ endedAtMs }) => this.#time.ageOf(endedAtMs) <= this.#keptMs)
       .toSorted((a, b) => b.endedAtMs - a.endedAtMs || b.turn - a.turn)
     const found = new Map<string, FinishedState>()
@@ -192,11 +195,11 @@ export class FinishedTransactions {
     return [...found].slice(0, FINISHED_LISTED_MAX).map(([id, state]) => ({ id, state }))
   }
 
-  /** For a deleted stream, of whose transactions nobody can ask any more. Of each only its letter stays. */
-  async forget(life: StreamIncarnation): Promise<void> {
-    this.#current?.pages.delete(incarnationKey(life))
+  /** Removes the listing pages of a deleted stream. Only one letter per transaction remains. */
+  async forget(incarnation: StreamIncarnation): Promise<void> {
+    this.#current?.pages.delete(incarnationKey(incarnation))
     for (const slice of (await this.#knownSlices()).keys()) {
-      const pages = await this.#read(slice, pageKeys(life))
+      const pages = await this.#read(slice, pageKeys(incarnation))
       const keys = pages.map(({ key }) => ({ key, condition: 'any' }) as const)
       if (keys.length > 0) await this.#segments.removeFromTable(sliceTable(slice), keys)
     }
@@ -238,22 +241,22 @@ export class FinishedTransactions {
         // It is unknown what was written, so the next attempt reads the stored entries.
         this.#current = undefined
         const isOfSlice = error instanceof SegmentError && error.segment === sliceTable(slice)
-        if (isOfSlice && error.code === 'data-loss' && tried++ < SLICES_TRIED) this.#damaged.add(slice)
+        if (isOfSlice && error.code === 'data-loss' && tried++ < SLICES_TRIED) this.#corrupt.add(slice)
         // The process that listed the slice ended before it created the table.
         else if (isOfSlice && error.code === 'no-such-segment')
           await this.#segments.createTable(sliceTable(slice))
-        else if (!WRITE_AGAIN.some((code) => isSegmentError(error, code))) throw error
+        else if (!RETRYABLE.some((code) => isSegmentError(error, code))) throw error
       }
     }
   }
 
   async #writeInto(current: CurrentSlice, ended: readonly Ended[], endedAtMs: number): Promise<void> {
-    const touched = await this.#noteEnds(current, ended)
+    const touched = await this.#updateBlocks(current, ended)
     const updates = [...touched].map(([block, { ends, version }]): TableUpdate => {
       const key = endsKey(block)
       return { key, value: encode(ENDS_CODEC, key, ends), condition: version ?? 'absent' }
     })
-    for (const [name, page] of await this.#notePages(current, ended, endedAtMs)) {
+    for (const [name, page] of await this.#updatePages(current, ended, endedAtMs)) {
       const key = Buffer.from(name)
       updates.push({ key, value: encode(PAGE_CODEC, key, page), condition: 'any' })
     }
@@ -262,10 +265,10 @@ export class FinishedTransactions {
   }
 
   /** Changes the blocks in memory only, and resolves with those to write. */
-  async #noteEnds(current: CurrentSlice, ended: readonly Ended[]): Promise<ReadonlyMap<number, Block>> {
+  async #updateBlocks(current: CurrentSlice, ended: readonly Ended[]): Promise<ReadonlyMap<number, Block>> {
     const touched = new Map<number, Block>()
     for (const { number, state } of ended) {
-      const { block, at } = placeOf(number)
+      const { block, at } = slotOf(number)
       const cached = touched.get(block) ?? (await this.#block(current, block))
       cached.ends.write(LETTERS[state], at, 'latin1')
       touched.set(block, cached)
@@ -274,26 +277,26 @@ export class FinishedTransactions {
   }
 
   /** Changes the pages in memory only, and resolves with those to write, by their keys. */
-  async #notePages(
+  async #updatePages(
     current: CurrentSlice,
     ended: readonly Ended[],
     endedAtMs: number,
   ): Promise<ReadonlyMap<string, Page>> {
     const touched = new Map<string, Page>()
     for (const one of ended) {
-      const name = incarnationKey(one.life)
-      const last = current.pages.get(name) ?? (await this.#lastPage(current, one.life))
+      const name = incarnationKey(one.incarnation)
+      const last = current.pages.get(name) ?? (await this.#lastPage(current, one.incarnation))
       const isFull = last.ended.length === PAGE_TRANSACTIONS * PACKED_CHARACTERS
       const { turn, ended: before } = isFull ? { turn: last.turn + PAGE_TRANSACTIONS, ended: '' } : last
       const page = { turn, ended: before + pack(one, endedAtMs) }
       current.pages.set(name, page)
-      touched.set(pageKey(one.life, turn), page)
+      touched.set(pageKey(one.incarnation, turn), page)
     }
     return touched
   }
 
-  async #lastPage({ slice, isNew }: CurrentSlice, life: StreamIncarnation): Promise<Page> {
-    const entries = isNew ? [] : await this.#read(slice, pageKeys(life))
+  async #lastPage({ slice, isNew }: CurrentSlice, incarnation: StreamIncarnation): Promise<Page> {
+    const entries = isNew ? [] : await this.#read(slice, pageKeys(incarnation))
     const pages = entries.map((entry) => decode(PAGE_CODEC, entry))
     return pages.toSorted((a, b) => b.turn - a.turn)[0] ?? { turn: 0, ended: '' }
   }
@@ -308,11 +311,11 @@ export class FinishedTransactions {
     return block
   }
 
-  /** The slice to write into: this one, or a later one if the clock was set back or its table is damaged. */
+  /** The slice to write into: this one, or a later one if the clock was set back or its table is corrupt. */
   async #choose(slice: number): Promise<number> {
     const listed = [...(await this.#knownSlices())].filter(([, list]) => list !== undefined)
     let chosen = Math.max(slice, ...listed.map(([one]) => one))
-    while (this.#damaged.has(chosen)) chosen++
+    while (this.#corrupt.has(chosen)) chosen++
     return chosen
   }
 
@@ -325,7 +328,7 @@ export class FinishedTransactions {
 
   async #begin(slice: number, slices: Slices): Promise<void> {
     const entry = { key: sliceKey(slice), value: EMPTY_VALUE, condition: 'any' } as const
-    // Listed before it is created, so that no table is ever left over.
+    // Add it to the index before creating it, so that a crash cannot leak the table.
     const list = await inHealthyTable(LISTS, async (table) => {
       await this.#segments.createTable(table)
       await untilKnown(() => this.#segments.updateTable(table, [entry]))
@@ -402,8 +405,8 @@ class CurrentSlice {
 
 const EMPTY_VALUE = Buffer.from('{}')
 
-/** After these errors the stored entries are read and the write is repeated. */
-const WRITE_AGAIN = ['unknown-outcome', 'bad-key-version', 'no-such-key'] as const
+/** After these errors, the stored entries are reloaded and the write is retried. */
+const RETRYABLE = ['unknown-outcome', 'bad-key-version', 'no-such-key'] as const
 
 function sliceTable(slice: number): string {
   return `${SLICES_TABLE}.${slice}`
@@ -417,20 +420,24 @@ function endsKey(block: number): Buffer {
   return Buffer.from(`ends/${block}`)
 }
 
-/** `turn` is that of the first transaction in the page. */
-function pageKey(life: StreamIncarnation, turn: number): string {
-  return `${incarnationKey(life)}/ended/${(turn / PAGE_TRANSACTIONS) % PAGES}`
+/** `turn` is the sequence number of the first transaction in the page. */
+function pageKey(incarnation: StreamIncarnation, turn: number): string {
+  return `${incarnationKey(incarnation)}/ended/${(turn / PAGE_TRANSACTIONS) % PAGES}`
 }
 
-function pageKeys(life: StreamIncarnation): readonly Buffer[] {
-  return Array.from({ length: PAGES }, (_, page) => Buffer.from(pageKey(life, page * PAGE_TRANSACTIONS)))
+function pageKeys(incarnation: StreamIncarnation): readonly Buffer[] {
+  return Array.from({ length: PAGES }, (_, page) =>
+    Buffer.from(pageKey(incarnation, page * PAGE_TRANSACTIONS)),
+  )
 }
 
-function keysOfVersion1(life: StreamIncarnation): readonly Buffer[] {
-  return Array.from({ length: 500 }, (_, turn) => Buffer.from(`${incarnationKey(life)}/newest/${turn}`))
+function keysOfVersion1(incarnation: StreamIncarnation): readonly Buffer[] {
+  return Array.from({ length: 500 }, (_, turn) =>
+    Buffer.from(`${incarnationKey(incarnation)}/newest/${turn}`),
+  )
 }
 
-/** The id without its check, which follows from the rest; the letter of the state; the time. */
+/** Packs the id without its checksum, which can be recomputed, then the state letter and the time. */
 function pack({ id, state }: FinishedTransaction, endedAtMs: number): string {
   const packed = Buffer.alloc(PACKED_BYTES)
   packed.write(id.slice(0, 10) + LETTERS[state], 'latin1')
@@ -438,18 +445,18 @@ function pack({ id, state }: FinishedTransaction, endedAtMs: number): string {
   return packed.toString('base64')
 }
 
-function unpack(life: StreamIncarnation, page: Page): Listed[] {
+function unpack(incarnation: StreamIncarnation, page: Page): Listed[] {
   const packed = Buffer.from(page.ended, 'base64')
   return Array.from({ length: packed.length / PACKED_BYTES }, (_, index) => {
     const one = packed.subarray(index * PACKED_BYTES)
-    const id = transactionId(life, { epoch: one.readInt32BE(), number: one.readUIntBE(4, 6) })
+    const id = transactionId(incarnation, { epoch: one.readInt32BE(), number: one.readUIntBE(4, 6) })
     const state = stateAt(one, 10)
     assert(state !== undefined, 'A page has only finished transactions')
     return { id, state, endedAtMs: one.readUIntBE(12, 6), turn: page.turn + index }
   })
 }
 
-function placeOf(number: number): { block: number; at: number } {
+function slotOf(number: number): { block: number; at: number } {
   return { block: Math.floor(number / NUMBERS_PER_BLOCK), at: number % NUMBERS_PER_BLOCK }
 }
 

@@ -2,7 +2,7 @@ import { strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { answerPing, changeTransaction, leaseProblem, TRANSACTION_LIMITS } from './lifecycle.ts'
 
-test('the first commit or abort decides, and can be repeated', () => {
+test('transaction lifecycle: the first commit or abort decides, and can be repeated', () => {
   const cases = [
     ['open', 'commit', 'committing'],
     ['open', 'abort', 'aborting'],
@@ -24,7 +24,7 @@ test('the first commit or abort decides, and can be repeated', () => {
     strictEqual(changeTransaction(state, event), next, `${state} ${event}`)
 })
 
-test('leases outside the limits are refused', () => {
+test('transaction lifecycle: leases outside the limits are refused', () => {
   strictEqual(leaseProblem(10_000, TRANSACTION_LIMITS), undefined)
   strictEqual(leaseProblem(600_000, TRANSACTION_LIMITS), undefined)
   for (const leaseMs of [9999, 600_001, 0, -1, Number.MAX_VALUE])
@@ -34,7 +34,7 @@ test('leases outside the limits are refused', () => {
     )
 })
 
-test('pravega.md 47: the answer to a ping says why the transaction ended', () => {
+test('transaction lifecycle: the response to a ping says why the transaction ended (pravega.md 47)', () => {
   const limits = TRANSACTION_LIMITS
   const open = { state: 'open', executionLeftMs: 50_000 } as const
   strictEqual(answerPing(open, 50_000, limits), 'ok')

@@ -1,11 +1,11 @@
 /**
- * The states of a transaction, without any effects.
+ * The pure state machine of a transaction.
  *
  *     open --commit--> committing --finish--> committed
  *          --abort---> aborting ----finish--> aborted
  *
- * The first request decides. Repeating it succeeds, however late; the opposite request is refused. Since the state alone answers
- * both, finished transactions are remembered for a while.
+ * The first request decides. A retry succeeds and the opposite request is refused. Both responses depend on the state,
+ * so the outcomes of finished transactions are kept for a while.
  */
 export type UnfinishedState = 'open' | 'committing' | 'aborting'
 export type FinishedState = 'committed' | 'aborted'
@@ -14,7 +14,7 @@ export type TransactionState = UnfinishedState | FinishedState
 export type TransactionEvent =
   | 'commit'
   | 'abort'
-  /** The commit or abort was carried out. */
+  /** The commit or abort is complete. */
   | 'finish'
 
 const NEXT: Readonly<
@@ -46,7 +46,7 @@ export interface TransactionLimits {
   readonly executionMsMax: number
   /** How long the outcome of a transaction is remembered. */
   readonly keptMs: number
-  /** Unfinished transactions of one stream. Each takes some 500 bytes of memory. */
+  /** Limit on unfinished transactions per stream. Each takes about 500 bytes of memory. */
   readonly unfinishedMax: number
 }
 
@@ -59,7 +59,7 @@ export const TRANSACTION_LIMITS: TransactionLimits = {
   unfinishedMax: 100_000,
 }
 
-/** Why a transaction cannot have this lease; undefined if it can. */
+/** The reason why the lease is invalid, or undefined if it is valid. */
 export function leaseProblem(leaseMs: number, limits: TransactionLimits): string | undefined {
   const { leaseMsMin, leaseMsMax } = limits
   if (leaseMs >= leaseMsMin && leaseMs <= leaseMsMax) return undefined

@@ -1,6 +1,7 @@
 /**
- * Numbers of transactions, unique in a store. The id of a transaction contains its number, so its outcome can be stored as one
- * letter at that position. An entry for each of the millions of transactions of a day would take 1 KB of memory.
+ * Allocates transaction numbers, which are unique in a store. A transaction id contains its number, so the outcome can
+ * be stored as one letter at that position. A table entry per transaction would take 1 KB of memory each, for millions
+ * of transactions a day.
  */
 import type { Random } from '../../base/host.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
@@ -9,7 +10,7 @@ import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { Records } from '../records/records.ts'
 import { inHealthyTable, withFallbacks } from '../records/fallback-tables.ts'
 
-/** Tells a stream from every other one, even from deleted streams of the same name: their segments have other numbers. */
+/** Identifies one incarnation of a stream. Incarnations of the same name have different segment numbers. */
 export interface StreamIncarnation {
   /** Table of the scope. Its name contains a random part. */
   readonly table: string
@@ -22,7 +23,7 @@ export const NUMBERS_PER_BLOCK = 1024
 
 const TABLES = withFallbacks('_system/_tables/transaction-numbers')
 
-/** Each table has blocks of its own, far more than a store will ever use. */
+/** Each fallback table allocates from its own range, which is far larger than a store will ever need. */
 const BLOCKS_PER_TABLE = 2 ** 34
 
 const CODEC: RecordCodec<{ readonly taken: number }> = plainCodec('transaction numbers')
@@ -66,31 +67,32 @@ export function incarnationKey({ table, stream, firstNumber }: StreamIncarnation
 }
 
 /**
- * Sixteen characters, one per byte: four bytes of epoch, where Pravega's clients expect it, six bytes of number, and six bytes of
- * a hash of number and stream. The hash rejects ids of other streams and of other stores, which use the same numbers.
+ * Sixteen characters, one per byte: four bytes of epoch (where Pravega's clients expect it), six of number, and six of
+ * a hash of number and stream. The hash rejects ids from other streams, and from other stores, which use the same
+ * numbers.
  */
 export function transactionId(
-  life: StreamIncarnation,
+  incarnation: StreamIncarnation,
   { epoch, number }: { epoch: number; number: number },
 ): string {
   const id = Buffer.alloc(16)
   id.writeInt32BE(epoch)
   id.writeUIntBE(number, 4, 6)
-  writeCheck(id, life, number)
+  writeCheck(id, incarnation, number)
   return id.toString('latin1')
 }
 
 /** Undefined if no transaction of this stream can have the id. */
-export function numberOf(life: StreamIncarnation, id: string): number | undefined {
+export function numberOf(incarnation: StreamIncarnation, id: string): number | undefined {
   const given = Buffer.from(id, 'latin1')
   const number = given.readUIntBE(4, 6)
   const checked = Buffer.from(given)
-  writeCheck(checked, life, number)
+  writeCheck(checked, incarnation, number)
   return checked.equals(given) ? number : undefined
 }
 
-function writeCheck(id: Buffer, life: StreamIncarnation, number: number): void {
-  const { firstHigh, firstLow } = murmur3OfText(`${incarnationKey(life)}/${number}`, 0)
+function writeCheck(id: Buffer, incarnation: StreamIncarnation, number: number): void {
+  const { firstHigh, firstLow } = murmur3OfText(`${incarnationKey(incarnation)}/${number}`, 0)
   id.writeInt32BE(firstHigh, 10)
   id.writeUInt16BE(firstLow & 0xffff, 14)
 }

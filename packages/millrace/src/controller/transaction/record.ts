@@ -1,4 +1,4 @@
-/** Records of unfinished transactions. They have a table of their own, which a controller reads when it starts. */
+/** Records of unfinished transactions. They have their own table, which the controller loads at startup. */
 import { uuidHex, uuidOfHex } from '../../protocol/uuid.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import type { RecordKey } from '../records/records.ts'

@@ -50,7 +50,7 @@ const split = [
   [0.5, 1],
 ] as const
 
-test('pravega.md 46: a commit after a scale adds exactly two epochs, connected by successors', async () => {
+test('roll: a commit after a scale adds exactly two epochs, connected by successors (pravega.md 46)', async () => {
   const fixture = await openOrders(1)
   const { fake } = fixture
   const transaction = await begin(fixture)
@@ -75,7 +75,7 @@ test('pravega.md 46: a commit after a scale adds exactly two epochs, connected b
   deepStrictEqual(mergedInto(fake, '1.5', [next]), [0])
 })
 
-test('a client that seals or deletes a segment by itself, or shortens its transaction, does not hold up the commits of others', async () => {
+test('roll: a client that seals or deletes a segment directly, or truncates its transaction, does not block other commits', async () => {
   const fixture = await openOrders(1)
   const { fake, service } = fixture
   const client = fake.connect()
@@ -99,7 +99,7 @@ test('a client that seals or deletes a segment by itself, or shortens its transa
   strictEqual(fake.segments.size, 0)
 })
 
-test('transactions of the same earlier epoch share a roll; those of the current epoch need none', async () => {
+test('roll: transactions of the same earlier epoch share a roll; those of the current epoch need none', async () => {
   const fixture = await openOrders(1)
   const { fake } = fixture
   const old = [await begin(fixture), await begin(fixture), await begin(fixture)]
@@ -116,7 +116,7 @@ test('transactions of the same earlier epoch share a roll; those of the current 
   deepStrictEqual(mergedInto(fake, '2.3', recent), [0, 1])
 })
 
-test('commits of transactions from several epochs keep their order', async () => {
+test('roll: commits of transactions from several epochs keep their order', async () => {
   const fixture = await openOrders(1)
   const { fake } = fixture
   const old = [await begin(fixture), await begin(fixture)]
@@ -132,7 +132,7 @@ test('commits of transactions from several epochs keep their order', async () =>
   deepStrictEqual(await currentOf(fixture), ['1.5'])
 })
 
-test('a roll that fails after merging is finished by the next attempt without another roll', async () => {
+test('roll: a roll that fails after merging is finished by the next attempt without another roll', async () => {
   const fake = new FakeSegments()
   let isBroken = true
   const connection = fake.connect(({ name, segment }) =>
@@ -156,7 +156,7 @@ test('a roll that fails after merging is finished by the next attempt without an
   })
 })
 
-test('while a roll merges, readers and writers continue in the previous epoch', async () => {
+test('roll: while a roll merges, readers and writers continue in the previous epoch', async () => {
   const fake = new FakeSegments()
   const [gate, reached] = [deferred<void>(), deferred<void>()]
   const plain = fake.connect()
@@ -195,7 +195,7 @@ test('while a roll merges, readers and writers continue in the previous epoch', 
   deepStrictEqual(mergedInto(fake, '1.3', [meanwhile]), [0])
 })
 
-test('concurrent scales and commits take turns, and neither blocks the other for ever', async () => {
+test('roll: concurrent scales and commits interleave, and neither starves', async () => {
   const fixture = await openOrders(1)
   const { fake, service } = fixture
   const all: OpenTransaction[] = []
@@ -236,7 +236,7 @@ test('concurrent scales and commits take turns, and neither blocks the other for
   deepStrictEqual(fixture.failures, [])
 })
 
-test('an abort after a scale deletes the segments of the transaction', async () => {
+test('roll: an abort after a scale deletes the segments of the transaction', async () => {
   const fixture = await openOrders(2)
   const transaction = await begin(fixture)
   await scale(
@@ -252,14 +252,14 @@ test('an abort after a scale deletes the segments of the transaction', async () 
   deepStrictEqual(segmentsOf(fixture.fake), ['(0.0)', '(1.0)', '2.1', '3.1'])
 })
 
-test('a commit whose roll does not fit into the record waits, and leaves the stream free to make room', async () => {
+test('roll: a commit whose roll does not fit into the record waits without blocking changes that shrink it', async () => {
   const fixture = await openOrders(1)
   const { service, fake } = fixture
   const transaction = await begin(fixture)
   fake.append(transaction.parts[0]!, 5)
   const current = async (): Promise<bigint[]> =>
     (await service.getCurrentSegments(orders)).segmentRanges.map(({ segmentId }) => segmentId.segmentId)
-  const border = (nth: number): number => {
+  const boundary = (nth: number): number => {
     if (nth % 10_000 === 0) return nth / 10_000
     let key = 1e-6 + nth * Math.PI * 1e-10
     while (`${key}`.length < 24) key *= 1 + 3e-16
@@ -268,7 +268,7 @@ test('a commit whose roll does not fit into the record waits, and leaves the str
   for (const step of [25, 1]) {
     const ranges = Array.from(
       { length: 10_000 / step },
-      (_, nth) => [border(nth * step), border(nth * step + step)] as const,
+      (_, nth) => [boundary(nth * step), boundary(nth * step + step)] as const,
     )
     await scale(fixture, await current(), ranges)
   }
@@ -291,7 +291,7 @@ test('a commit whose roll does not fit into the record waits, and leaves the str
   strictEqual(await stateOf(fixture, transaction), 'COMMITTED')
 })
 
-test('sealing a stream waits for a commit that needs a roll', async () => {
+test('roll: sealing a stream waits for a commit that needs a roll', async () => {
   const fixture = await openOrders(1)
   const transaction = await begin(fixture)
   fixture.fake.append(transaction.parts[0]!, 5)
@@ -303,7 +303,7 @@ test('sealing a stream waits for a commit that needs a roll', async () => {
   deepStrictEqual(await following(fixture, id(2n, 1n)), ['0.2 after 1.1,2.1'])
 })
 
-test('a transaction that an earlier controller merged is committed without a roll', async () => {
+test('roll: a transaction that an earlier controller merged is committed without a roll', async () => {
   const fake = new FakeSegments()
   let isDead = false
   const dead = (segment: string): SegmentError => new SegmentError('closed', segment, 'dead')

@@ -1,4 +1,4 @@
-/** In which batches commits are merged and written off. */
+/** How commits are batched for merging and cleanup. */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
@@ -27,7 +27,7 @@ function openWithSlowWriteOffs(world: World): Promise<ControllerFixture> {
   return openOrders(1, openController(fake, slow, { host: world.node('a').host }))
 }
 
-test('a full batch of commits is written off at once', async () => {
+test('settler: a full batch of commits is cleaned up immediately', async () => {
   await simulate('full batch', async (world) => {
     const fixture = await openWithSlowWriteOffs(world)
     for (let i = 0; i < 100; i++) await commit(fixture, await begin(fixture))
@@ -36,7 +36,7 @@ test('a full batch of commits is written off at once', async () => {
   })
 })
 
-test('a controller that closes also writes off what was merged during the last write-off', async () => {
+test('settler: closing also cleans up what was merged during the last cleanup', async () => {
   await simulate('closing', async (world) => {
     const fixture = await openWithSlowWriteOffs(world)
     await commit(fixture, await begin(fixture))
@@ -47,7 +47,7 @@ test('a controller that closes also writes off what was merged during the last w
   })
 })
 
-test('an abort is listed after the commits that had ended before it, also while others are being written off', async () => {
+test('settler: an abort is listed after earlier commits, even during a cleanup', async () => {
   await simulate('order', async (world) => {
     const fixture = await openWithSlowWriteOffs(world)
     const all: OpenTransaction[] = []
@@ -66,16 +66,19 @@ test('an abort is listed after the commits that had ended before it, also while 
   })
 })
 
-/** Each transaction has written to some of two segments. Then the container of the second is damaged. Questions, merges and aborts take time. */
-async function beginBeforeDamage(
+/**
+ * Each transaction writes to one or both of two segments. Then the container of the second becomes corrupt. Queries,
+ * merges and aborts take time.
+ */
+async function beginBeforeCorruption(
   world: World,
   written: readonly (readonly number[])[],
 ): Promise<{ fixture: ControllerFixture; all: readonly OpenTransaction[] }> {
   const fake = new FakeSegments()
-  let isDamaged = false
+  let isCorrupt = false
   const connection = fake.connect(({ segment }) =>
-    isDamaged && segment.startsWith('shop/orders/1.')
-      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is damaged') }
+    isCorrupt && segment.startsWith('shop/orders/1.')
+      ? { carriedOut: false, error: new SegmentError('data-loss', segment, 'its container is corrupt') }
       : undefined,
   )
   const slow: typeof connection = {
@@ -94,13 +97,13 @@ async function beginBeforeDamage(
     for (const segment of segments) await fixture.createTransactionSegment(transaction.parts[segment]!)
     all.push(transaction)
   }
-  isDamaged = true
+  isCorrupt = true
   return { fixture, all }
 }
 
-test('a commit keeps its place although damage prevents another one of its batch', async () => {
+test('settler: a commit keeps its order when corruption blocks another in its batch', async () => {
   await simulate('mixed batch', async (world) => {
-    const { fixture, all } = await beginBeforeDamage(world, [[0], [1], [0], [0]])
+    const { fixture, all } = await beginBeforeCorruption(world, [[0], [1], [0], [0]])
     for (const [i, pauseMs] of [1, 1, 4, 100].entries()) {
       await commit(fixture, all[i]!)
       await world.sleep(pauseMs)
@@ -109,9 +112,9 @@ test('a commit keeps its place although damage prevents another one of its batch
   })
 })
 
-test('the others of such a batch share their rolls', async () => {
+test('settler: the unblocked commits of a batch share their rolls', async () => {
   await simulate('few rolls', async (world) => {
-    const { fixture, all } = await beginBeforeDamage(
+    const { fixture, all } = await beginBeforeCorruption(
       world,
       Array.from({ length: 60 }, (_, i) => [i === 30 ? 1 : 0]),
     )
@@ -123,10 +126,10 @@ test('the others of such a batch share their rolls', async () => {
   })
 })
 
-test('commits that wait for damage keep their order, whenever the stream is sealed', async () => {
+test('settler: commits blocked by corruption keep their order, whenever the stream is sealed', async () => {
   for (let ms = 0; ms < 300; ms += 7)
     await simulate(`sealed after ${ms} ms`, async (world) => {
-      const { fixture, all } = await beginBeforeDamage(
+      const { fixture, all } = await beginBeforeCorruption(
         world,
         Array.from({ length: 5 }, () => [0, 1]),
       )

@@ -1,7 +1,8 @@
 /**
- * Carries out commits and aborts in the background. Each stream has one batch of commits at a time, in the order of the requests;
- * aborts run in parallel to it. A transaction is committed once it is merged; its record is removed a moment later, together with those of
- * the next ones. Failed work is retried until it succeeds, because clients were told that it would be done.
+ * Executes commits and aborts in the background. Each stream commits one batch at a time, in request order, while
+ * aborts run concurrently. A transaction counts as committed once it is merged. Its record is removed shortly
+ * afterwards in a batched cleanup. Failed work is retried until it succeeds, because it was already acknowledged to the
+ * client.
  */
 import type { Clock, Timer } from '../../base/host.ts'
 import { pause } from '../../base/waiting.ts'
@@ -13,9 +14,9 @@ import type { Commit, ScopeTable, Streams } from '../stream/streams.ts'
 import type { FinishedState } from './lifecycle.ts'
 import type { CommitBatch, Transaction, StreamTransactions } from './stream-transactions.ts'
 
-type Kind = 'commit' | 'blocked-commit' | 'abort' | 'write-off'
+type Kind = 'commit' | 'blocked-commit' | 'abort' | 'cleanup'
 
-const KINDS: readonly Kind[] = ['commit', 'blocked-commit', 'abort', 'write-off']
+const KINDS: readonly Kind[] = ['commit', 'blocked-commit', 'abort', 'cleanup']
 
 interface Failure {
   readonly error: unknown
@@ -42,8 +43,8 @@ interface Dependencies {
   readonly onFailure: (failure: { rpc: 'commitTransaction' | 'abortTransaction'; error: unknown }) => void
 }
 
-/** To write off costs three syncs, however many transactions there are. Whoever has to wait for it ends this pause. */
-const GATHER_MS = 50
+/** A cleanup costs three fsyncs regardless of its size, so it lingers to batch. A waiting caller cuts this short. */
+const LINGER_MS = 50
 const RETRY_MS_FIRST = 100
 const RETRY_MS_MAX = 3000
 
@@ -53,16 +54,16 @@ export class TransactionSettler {
     commit: new Map(),
     'blocked-commit': new Map(),
     abort: new Map(),
-    'write-off': new Map(),
+    cleanup: new Map(),
   }
   readonly #retries: Readonly<Record<Kind, Map<StreamTransactions, Retry>>> = {
     commit: new Map(),
     'blocked-commit': new Map(),
     abort: new Map(),
-    'write-off': new Map(),
+    cleanup: new Map(),
   }
-  /** Aborted to write off at once. */
-  readonly #gathering = new Map<StreamTransactions, AbortController>()
+  /** Abort one to start that stream's cleanup immediately. */
+  readonly #lingering = new Map<StreamTransactions, AbortController>()
   #isClosed = false
 
   constructor(dependencies: Dependencies) {
@@ -77,31 +78,35 @@ export class TransactionSettler {
         void this.#run(stream, kind)
   }
 
-  /** Works until only blocked commits are left or `isEnough` returns true. Does not wait for retries: rejects with the first failure. */
+  /**
+   * Runs until only blocked commits are left or `isEnough` returns true. Rejects on the first failure, without
+   * retrying.
+   */
   async settle(stream: StreamTransactions, isEnough: () => boolean = () => false): Promise<void> {
     while (!isEnough()) {
       const due = KINDS.filter((kind) => kind !== 'blocked-commit' && hasWork(stream, kind))
       if (due.length === 0) return
       if (this.#isClosed) throw new ControllerError('unavailable', 'The controller is closed')
       for (const kind of due) {
-        // Work that began before this call may fail for a reason that no longer holds: the end of a stream waits for no damage.
-        this.#stopGathering(stream)
+        // Ignore the result of an earlier run. It may have failed on corruption, which no longer blocks a stream that
+        // is being sealed or deleted.
+        this.#stopLingering(stream)
         await this.#runs[kind].get(stream)
         if (!hasWork(stream, kind)) continue
         const run = this.#run(stream, kind)
-        this.#stopGathering(stream)
+        this.#stopLingering(stream)
         const failure = await run
         if (failure !== undefined) throw failure.error
       }
     }
   }
 
-  /** Whether a commit or abort is being carried out, as opposed to waiting for a retry. */
-  isAtWork(stream: StreamTransactions): boolean {
-    return KINDS.some((kind) => kind !== 'write-off' && this.#runs[kind].has(stream))
+  /** Whether a commit or abort is running, as opposed to waiting for a retry. */
+  isBusy(stream: StreamTransactions): boolean {
+    return KINDS.some((kind) => kind !== 'cleanup' && this.#runs[kind].has(stream))
   }
 
-  /** Why the transaction cannot be committed, if that is because of a damaged container. */
+  /** The error that blocks this commit, if the cause is a corrupt container. */
   corruptionOf(transaction: Transaction): SegmentError | undefined {
     const { stream } = transaction
     if (!stream.isBlocked(transaction)) return undefined
@@ -109,25 +114,25 @@ export class TransactionSettler {
     return isSegmentError(error, 'data-loss') ? error : undefined
   }
 
-  /** Starts no more commits and aborts, and resolves when the current ones have ended and are written off. */
+  /** Starts no more commits or aborts, and resolves when the running ones have finished and been cleaned up. */
   async close(): Promise<void> {
     this.#isClosed = true
     for (const kind of KINDS) for (const { timer } of this.#retries[kind].values()) timer?.cancel()
     const running = KINDS.flatMap((kind) => [...this.#runs[kind]])
     for (const [stream] of running) stream.endWaiting()
     await Promise.allSettled(this.#runs.commit.values())
-    for (const gathering of this.#gathering.values()) gathering.abort()
+    for (const lingering of this.#lingering.values()) lingering.abort()
     await Promise.allSettled(running.map(([, run]) => run))
     const streams = new Set(running.map(([stream]) => stream))
     await Promise.allSettled(
       [...streams].map(async (stream) => {
-        while (stream.hasMerged) await this.#writeOff(stream)
+        while (stream.hasMerged) await this.#cleanUp(stream)
       }),
     )
   }
 
-  #stopGathering(stream: StreamTransactions): void {
-    this.#gathering.get(stream)?.abort()
+  #stopLingering(stream: StreamTransactions): void {
+    this.#lingering.get(stream)?.abort()
   }
 
   /** Joins work that is already running. Resolves with the failure, if any, after scheduling a retry. */
@@ -139,7 +144,7 @@ export class TransactionSettler {
       () => {
         runs.delete(stream)
         this.#forgetRetry(stream, kind)
-        // Requests that came meanwhile are the next batch.
+        // Requests that arrived meanwhile form the next batch.
         this.wake(stream)
         return undefined
       },
@@ -162,18 +167,18 @@ export class TransactionSettler {
         return this.#commitBlocked(stream)
       case 'abort':
         return this.#abort(stream, stream.nextAborts())
-      case 'write-off':
-        return this.#writeOff(stream)
+      case 'cleanup':
+        return this.#cleanUp(stream)
     }
   }
 
-  async #writeOff(stream: StreamTransactions): Promise<void> {
+  async #cleanUp(stream: StreamTransactions): Promise<void> {
     if (!stream.hasBatchOfMerged && !this.#isClosed) {
       const hurry = new AbortController()
-      this.#gathering.set(stream, hurry)
-      // Not weak: a program that just ends would leave the next one transactions that are committing again.
-      await pause(this.#with.clock, GATHER_MS, hurry.signal)
-      this.#gathering.delete(stream)
+      this.#lingering.set(stream, hurry)
+      // The timer keeps the process alive. Otherwise the next process would find these transactions still committing.
+      await pause(this.#with.clock, LINGER_MS, hurry.signal)
+      this.#lingering.delete(stream)
     }
     await this.#with.finish(stream, stream.nextMerged(), 'committed')
   }
@@ -204,36 +209,37 @@ export class TransactionSettler {
     try {
       await this.#commit(stream, () => (batch = stream.nextCommits(most)))
     } catch (error) {
-      // The end of a stream passes over damaged segments, but not over a damaged record of the stream.
+      // Sealing or deleting a stream skips corrupt segments, but cannot skip a corrupt stream record.
       if (!isSegmentError(error, 'data-loss') || batch === undefined || stream.isEnding) throw error
       const { transactions } = batch
-      if (transactions.length === 1) return stream.noteBlocked(transactions[0]!)
-      // The damage may concern only some of them. The others keep their places, and the next batch has the rest.
+      if (transactions.length === 1) return stream.markBlocked(transactions[0]!)
+      // Bisect, because the corruption may affect only some of them. Order is preserved, and the rest follow in the
+      // next batch.
       await this.#commitNext(stream, Math.ceil(transactions.length / 2))
     }
   }
 
-  /** One by one, since they may wait for different containers. */
+  /** One at a time, because different containers may be blocking them. */
   async #commitBlocked(stream: StreamTransactions): Promise<void> {
-    let damage: Failure | undefined
+    let corruption: Failure | undefined
     for (const transaction of stream.blocked)
       try {
         const batch = { epoch: epochOfTransaction(transaction.id), transactions: [transaction] }
-        // The end of the stream takes all of them, from the first one on.
+        // A stream that is being sealed or deleted commits all of them itself, in order.
         await this.#commit(stream, () =>
           stream.isBlocked(transaction) && !stream.isEnding ? batch : undefined,
         )
       } catch (error) {
         if (!isSegmentError(error, 'data-loss')) throw error
-        damage ??= { error }
+        corruption ??= { error }
       }
-    if (damage !== undefined) throw damage.error
+    if (corruption !== undefined) throw corruption.error
   }
 
   async #commit(stream: StreamTransactions, next: () => CommitBatch | undefined): Promise<void> {
     const open = await this.#openScope(stream)
     let batch = next()
-    // The commit waits for other changes of the stream. Taking the batch only then includes requests that came meanwhile.
+    // The commit waits for the stream's lock. Taking the batch only then includes requests that arrived meanwhile.
     const take = (): Commit | undefined => {
       batch = next()
       if (batch === undefined) return undefined
@@ -249,9 +255,10 @@ export class TransactionSettler {
     }
     const outcome = open === undefined ? 'missing' : await this.#with.streams.commit(open, stream.name, take)
     const transactions = batch?.transactions ?? []
-    if (outcome === 'merged') stream.noteMerged(transactions)
-    if (stream.hasBatchOfMerged) this.#stopGathering(stream)
-    // Streams are sealed and deleted after their transactions ended, unless another controller did this, or nobody could read those.
+    if (outcome === 'merged') stream.markMerged(transactions)
+    if (stream.hasBatchOfMerged) this.#stopLingering(stream)
+    // A stream normally outlives its transactions. The exceptions are a second controller, or a deletion that makes the
+    // commit pointless.
     if (outcome === 'missing' || outcome === 'sealed') await this.#abort(stream, transactions)
   }
 
@@ -261,12 +268,12 @@ export class TransactionSettler {
       return { epoch: epochOfTransaction(id), id: uuidHex(id), writtenTo }
     })
     if (open !== undefined) await this.#with.streams.drop(open, stream.name, dropped)
-    // Outcomes are listed in the order in which they are stored. A write-off that has failed must not hold up aborts, though.
+    // Wait for earlier commits, because outcomes are listed in stored order. A failed cleanup must not block aborts.
     const last = stream.lastMerged
-    const writeOffs = this.#runs['write-off']
-    while (last !== undefined && stream.unfinished.has(last.id) && writeOffs.has(stream)) {
-      this.#stopGathering(stream)
-      await writeOffs.get(stream)
+    const cleanups = this.#runs['cleanup']
+    while (last !== undefined && stream.unfinished.has(last.id) && cleanups.has(stream)) {
+      this.#stopLingering(stream)
+      await cleanups.get(stream)
     }
     await this.#with.finish(stream, transactions, 'aborted')
   }
@@ -285,7 +292,7 @@ function hasWork(stream: StreamTransactions, kind: Kind): boolean {
       return stream.hasBlocked
     case 'abort':
       return stream.hasAborts
-    case 'write-off':
+    case 'cleanup':
       return stream.hasMerged
   }
 }

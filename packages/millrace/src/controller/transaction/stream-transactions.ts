@@ -9,20 +9,20 @@ import type { ScopeTable } from '../stream/streams.ts'
 import type { FinishedState, TransactionState } from './lifecycle.ts'
 import type { TransactionRecord } from './record.ts'
 
-/** Scheduled for the end of its lease. */
+/** Its deadline is the expiry of its lease. */
 export interface Transaction extends Scheduled {
   /** Sixteen characters. */
   readonly id: string
   readonly stream: StreamTransactions
   /** The record as last written; undefined until the first write succeeds. */
   stored: StoredRecord<TransactionRecord> | undefined
-  /** Set as soon as the events of a commit can be read, or all parts of an abort are deleted; its record may still exist. */
+  /** Set once a commit is readable or an abort has deleted its segments. The record may still exist. */
   ended: FinishedState | undefined
   /** When it is aborted even if it is pinged, on the monotonic clock. */
   readonly executionEndMs: number
-  /** Found in the table: an earlier process may have carried out a part of its commit or abort. */
+  /** Loaded from the table, so an earlier process may have partly committed or aborted it. */
   readonly isResumed: boolean
-  /** The segments of the stream for which it may have events; undefined if an earlier process knew that. */
+  /** The stream segments it may have written to. Undefined if it was opened by an earlier process. */
   readonly writtenTo: Set<bigint> | undefined
 }
 
@@ -33,7 +33,7 @@ export interface CommitBatch {
   readonly transactions: readonly Transaction[]
 }
 
-/** About what an unfinished transaction takes, with its record. */
+/** Approximate memory per unfinished transaction, including its record. */
 const TRANSACTION_BYTES = 1000
 
 export class StreamTransactions {
@@ -44,7 +44,7 @@ export class StreamTransactions {
   openScope: ScopeTable | undefined
   readonly unfinished: Map<string, Transaction> = new Map()
   readonly #committing = new Set<Transaction>()
-  /** Commits that a damaged container prevents. They are tried on their own, so that later ones need not wait for them. */
+  /** Commits blocked by a corrupt container. They are retried separately so that later commits need not wait. */
   readonly #blocked = new Set<Transaction>()
   /** Their events can be read; their records are still to be removed. */
   readonly #merged = new Set<Transaction>()
@@ -52,7 +52,7 @@ export class StreamTransactions {
   /** Calls that wait for the end of a transaction. The signal wakes them. */
   readonly #awaited = new Map<Transaction, AbortController>()
   #orderLast = 0
-  /** Whether the stream is being sealed or deleted. Until that is over, no transaction can be opened. */
+  /** Whether the stream is being sealed or deleted. No transaction can be opened meanwhile. */
   isEnding = false
   isDeleting = false
 
@@ -72,7 +72,7 @@ export class StreamTransactions {
     return this.blocked.length > 0
   }
 
-  /** None while the stream ends: that waits for no damage. */
+  /** Empty while the stream is being sealed or deleted, because that does not wait for a repair. */
   get blocked(): readonly Transaction[] {
     return this.isEnding ? [] : [...this.#blocked]
   }
@@ -93,7 +93,7 @@ export class StreamTransactions {
     return this.#aborting.size > 0
   }
 
-  /** Position of the next commit. */
+  /** Allocates the next position in the commit order. */
   takeOrder(): number {
     return ++this.#orderLast
   }
@@ -108,7 +108,7 @@ export class StreamTransactions {
     if (state === 'aborting') this.#aborting.add(transaction)
   }
 
-  /** They will be read again. */
+  /** Releases the transactions before they are reloaded. */
   forget(): void {
     this.#countMemory(-TRANSACTION_BYTES * this.unfinished.size)
     this.unfinished.clear()
@@ -124,17 +124,17 @@ export class StreamTransactions {
   }
 
   /** Called when the events of these transactions can be read. */
-  noteMerged(transactions: readonly Transaction[]): void {
+  markMerged(transactions: readonly Transaction[]): void {
     for (const transaction of transactions) {
       this.#committing.delete(transaction)
       this.#blocked.delete(transaction)
       this.#merged.add(transaction)
-      this.noteEnd(transaction, 'committed')
+      this.markEnded(transaction, 'committed')
     }
   }
 
-  /** Called when a damaged container prevents this commit. */
-  noteBlocked(transaction: Transaction): void {
+  /** Called when a corrupt container blocks this commit. */
+  markBlocked(transaction: Transaction): void {
     if (this.#committing.delete(transaction)) this.#blocked.add(transaction)
   }
 
@@ -142,7 +142,7 @@ export class StreamTransactions {
     return this.#blocked.has(transaction)
   }
 
-  noteEnd(transaction: Transaction, state: FinishedState): void {
+  markEnded(transaction: Transaction, state: FinishedState): void {
     transaction.ended = state
     this.#wake(transaction)
   }
@@ -155,7 +155,7 @@ export class StreamTransactions {
     return pause(clock, STATE_WAIT_MS_MAX, waiting.signal)
   }
 
-  /** Answers all waiting calls. Used after a failure: the next attempt may be far away. */
+  /** Wakes all waiting calls. Used after a failure, because the next attempt may be a long way off. */
   endWaiting(): void {
     for (const transaction of this.#awaited.keys()) this.#wake(transaction)
   }
@@ -190,7 +190,7 @@ export class StreamTransactions {
     return [...this.#aborting].slice(0, TRANSACTION_BATCH_MAX)
   }
 
-  /** Transactions that a client may know to be committed, from this process or an earlier one, and that wait for no damage. */
+  /** Unblocked transactions that this or an earlier process may already have reported as committed. */
   knownCommitted(): readonly Transaction[] {
     return [...this.#merged, ...[...this.#committing].filter(({ isResumed }) => isResumed)]
   }

@@ -43,7 +43,7 @@ function entriesOf(fake: FakeSegments, table: string): number {
   return fake.tables.has(table) ? fake.dump(table).size : 0
 }
 
-/** Without those of twin tables. */
+/** Excludes calls to second copies. */
 function changesOf(calls: readonly FakeCall[]): readonly string[] {
   return calls.filter((call) => isChange(call) && !call.segment.endsWith('-1')).map(({ name }) => name)
 }
@@ -70,7 +70,7 @@ async function openOrdersThatDoNotMerge(segments: number): Promise<{
   return { fake, connection, gate, fixture: await openOrders(segments, openController(fake, held)) }
 }
 
-test('pravega.md 45: a transaction can have a segment for each segment of the stream, and its id begins with the epoch', async () => {
+test('transactions: a transaction can have a segment for each segment of the stream, and its id begins with the epoch (pravega.md 45)', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
   const fixture = await openOrders(2, openController(fake, connection))
@@ -103,14 +103,14 @@ test('pravega.md 45: a transaction can have a segment for each segment of the st
   strictEqual(new Set([first.id, second.id]).size, 2)
 })
 
-test('segments of transactions have the rollover size of the stream', async () => {
+test('transactions: segments of transactions have the rollover size of the stream', async () => {
   const fixture = await openOrders(1)
   await fixture.service.createStream(streamConfig('shop/large', { rolloverSizeBytes: 5_000_000n }))
   const { parts } = await begin(fixture, { stream: 'large' })
   strictEqual(fixture.fake.segments.get(parts[0]!)?.rolloverBytes, 5_000_000)
 })
 
-test('pravega.md 38: a lease out of bounds, a sealed stream and a missing stream are refused at once', async () => {
+test('transactions: a lease out of bounds, a sealed stream and a missing stream are refused at once (pravega.md 38)', async () => {
   const fixture = await openOrders(1)
   for (const leaseMs of [9_999, 600_001, 0, -5])
     await rejects(begin(fixture, { leaseMs }), {
@@ -123,19 +123,19 @@ test('pravega.md 38: a lease out of bounds, a sealed stream and a missing stream
   await fixture.service.sealStream(orders)
   await rejects(begin(fixture), {
     code: 'invalid-argument',
-    message: 'Stream shop/orders is sealed and takes no more transactions',
+    message: 'Stream shop/orders is sealed and does not accept transactions',
   })
   strictEqual(entriesOf(fixture.fake, UNFINISHED), 0)
   deepStrictEqual(segmentsOf(fixture.fake), ['(0.0)'])
   deepStrictEqual(fixture.failures, [])
 })
 
-test('mark streams take no transactions, because they are deleted without ending them', async () => {
+test('transactions: mark streams reject transactions, because they are deleted without ending them', async () => {
   const fixture = await openOrders()
   await rejects(begin(fixture, { stream: '_MARKorders' }), { code: 'invalid-argument' })
 })
 
-test('pravega.md 48: a commit is stored and answered, then the transaction is merged and its record removed', async () => {
+test('transactions: a commit is stored and acknowledged, then the transaction is merged and its record removed (pravega.md 48)', async () => {
   const { fake, gate, fixture } = await openOrdersThatDoNotMerge(2)
   const transaction = await begin(fixture)
   for (const [i, part] of transaction.parts.entries()) fake.append(part, 10 + i)
@@ -151,7 +151,7 @@ test('pravega.md 48: a commit is stored and answered, then the transaction is me
   strictEqual(entriesOf(fake, UNFINISHED), 0)
 })
 
-test('a request for the state waits for the end of a commit, but only for a moment', async () => {
+test('transactions: a request for the state waits for the end of a commit, but only for a moment', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
   await simulate('patience', async (world) => {
@@ -185,7 +185,7 @@ test('a request for the state waits for the end of a commit, but only for a mome
   })
 })
 
-test('a merged transaction is committed even if its outcome cannot be stored yet; listings wait for that', async () => {
+test('transactions: a merged transaction is committed even if its outcome cannot be stored yet; listings wait for that', async () => {
   const fake = new FakeSegments()
   let isFull = false
   const connection = fake.connect(({ name, segment }) =>
@@ -218,7 +218,7 @@ test('a merged transaction is committed even if its outcome cannot be stored yet
   })
 })
 
-test('an abort is stored and answered, then the segments of the transaction are deleted', async () => {
+test('transactions: an abort is stored and acknowledged, then the segments of the transaction are deleted', async () => {
   const fixture = await openOrders(2)
   const transaction = await begin(fixture)
   fixture.fake.append(transaction.parts[0]!, 10)
@@ -231,7 +231,7 @@ test('an abort is stored and answered, then the segments of the transaction are 
   strictEqual(entriesOf(fixture.fake, UNFINISHED), 0)
 })
 
-test('pravega.md 47: late and repeated calls get the same answer, even from a new controller', async () => {
+test('transactions: late and retried calls get the same response, even from a new controller (pravega.md 47)', async () => {
   const fixture = await openOrders(1)
   const [done, gone, open] = [await begin(fixture), await begin(fixture), await begin(fixture)]
   await commit(fixture, done)
@@ -259,7 +259,7 @@ test('pravega.md 47: late and repeated calls get the same answer, even from a ne
   deepStrictEqual(later.failures, [])
 })
 
-test('of a concurrent commit and abort, one succeeds and the other is refused', async () => {
+test('transactions: of a concurrent commit and abort, one succeeds and the other is refused', async () => {
   const fixture = await openOrders(1)
   for (let i = 0; i < 5; i++) {
     const transaction = await begin(fixture)
@@ -269,7 +269,7 @@ test('of a concurrent commit and abort, one succeeds and the other is refused', 
   }
 })
 
-test('commits that come during a merge are merged next, in order, up to a hundred with one call per segment', async () => {
+test('transactions: commits that come during a merge are merged next, in order, up to a hundred with one call per segment', async () => {
   const { fake, connection, gate, fixture } = await openOrdersThatDoNotMerge(2)
   const all: OpenTransaction[] = []
   for (let i = 0; i < 251; i++) all.push(await begin(fixture))
@@ -285,7 +285,7 @@ test('commits that come during a merge are merged next, in order, up to a hundre
   strictEqual(merges, 2 * (1 + 3))
 })
 
-test('a transaction needs four calls, and those that follow each other share two more, at the latest when the controller closes', async () => {
+test('transactions: a transaction needs four calls, plus two shared with its batch, at the latest on close', async () => {
   await simulate('calls', async (world) => {
     const fake = new FakeSegments()
     const connection = fake.connect()
@@ -303,7 +303,7 @@ test('a transaction needs four calls, and those that follow each other share two
   })
 })
 
-test('where no container is damaged, a commit asks nothing about the segments into which it merges', async () => {
+test('transactions: without corruption, a commit does not probe its target segments', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
   let mayHaveCorruption = false
@@ -320,7 +320,7 @@ test('where no container is damaged, a commit asks nothing about the segments in
   strictEqual(questions(), 2)
 })
 
-test('a failed commit is reported and retried until it succeeds', async () => {
+test('transactions: a failed commit is reported and retried until it succeeds', async () => {
   const fake = new FakeSegments()
   let isFull = true
   const connection = fake.connect(({ name, segment }) =>
@@ -343,7 +343,7 @@ test('a failed commit is reported and retried until it succeeds', async () => {
   })
 })
 
-test('a commit that was stored, but answered with an error, is carried out when it is repeated', async () => {
+test('transactions: a commit that was stored but returned an error is executed on retry', async () => {
   const fake = new FakeSegments()
   let isFailing = false
   const connection = fake.connect(({ name, segment }) => {
@@ -359,7 +359,7 @@ test('a commit that was stored, but answered with an error, is carried out when 
   strictEqual(await ended(fixture, transaction), 'COMMITTED')
 })
 
-test('successful commits do not speed up the retries of a failed abort', async () => {
+test('transactions: successful commits do not speed up the retries of a failed abort', async () => {
   const fake = new FakeSegments()
   let deletions = 0
   let isBroken = true
@@ -387,7 +387,7 @@ test('successful commits do not speed up the retries of a failed abort', async (
   })
 })
 
-test('a transaction takes segments and calls only for those segments of the stream to which it writes', async () => {
+test('transactions: a transaction takes segments and calls only for those segments of the stream to which it writes', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
   const fixture = await openOrders(1000, openController(fake, connection))
@@ -417,7 +417,7 @@ test('a transaction takes segments and calls only for those segments of the stre
   strictEqual(fake.segments.get('shop/orders/7.#epoch.0')?.writeOffset, 10)
 })
 
-test('the segments of a transaction are created eight at a time, and its end waits for all of them', async () => {
+test('transactions: the segments of a transaction are created eight at a time, and its end waits for all of them', async () => {
   await simulate('creations', async (world) => {
     const fake = new FakeSegments()
     const connection = fake.connect()
@@ -449,7 +449,7 @@ test('the segments of a transaction are created eight at a time, and its end wai
   })
 })
 
-test('a creation of a segment that fails does not keep the next one, asked for meanwhile, from being committed', async () => {
+test('transactions: a failed segment creation does not keep a concurrent retry from being committed', async () => {
   await simulate('two creations', async (world) => {
     const fake = new FakeSegments()
     const connection = fake.connect()
@@ -459,7 +459,7 @@ test('a creation of a segment that fails does not keep the next one, asked for m
       async createSegment(name, options) {
         if (!name.includes('#transaction') || ++creations > 1) return connection.createSegment(name, options)
         await world.sleep(10)
-        throw new SegmentError('data-loss', name, 'its container is damaged')
+        throw new SegmentError('data-loss', name, 'its container is corrupt')
       },
     }
     const fixture = await openOrders(1, openController(fake, failing, { host: world.node('a').host }))
@@ -473,7 +473,7 @@ test('a creation of a segment that fails does not keep the next one, asked for m
   })
 })
 
-test('no segment is created for a transaction that has ended, or beside a segment that was not in its epoch', async () => {
+test('transactions: no segment is created for a transaction that has ended, or beside a segment that was not in its epoch', async () => {
   const fixture = await openOrders()
   const { service, fake } = fixture
   const [done, open] = [await begin({ service }), await begin({ service })]
@@ -495,7 +495,7 @@ test('no segment is created for a transaction that has ended, or beside a segmen
   deepStrictEqual(fixture.failures, [])
 })
 
-test('a transaction is aborted when its lease ends, and pings extend the lease', async () => {
+test('transactions: a transaction is aborted when its lease ends, and pings extend the lease', async () => {
   await simulate('leases', async (world) => {
     const { host } = world.node('a')
     const fixture = await openOrders(1, openWith(new FakeSegments(), { host }))
@@ -517,7 +517,7 @@ test('a transaction is aborted when its lease ends, and pings extend the lease',
   })
 })
 
-test('a ping with a short lease does not take away the longer one of another program', async () => {
+test('transactions: a ping with a short lease does not shorten the lease of another client', async () => {
   await simulate('two leases', async (world) => {
     const fixture = await openOrders(1, openWith(new FakeSegments(), { host: world.node('a').host }))
     const shared = await begin(fixture, { leaseMs: 100_000 })
@@ -529,7 +529,7 @@ test('a ping with a short lease does not take away the longer one of another pro
   })
 })
 
-test('leases that ended while the server stood still last until clients have been heard again', async () => {
+test('transactions: leases that expired during a server stall get a grace period', async () => {
   await simulate('standstill', async (world) => {
     const node = world.node('a')
     const fixture = await openOrders(1, openWith(new FakeSegments(), { host: node.host }))
@@ -557,7 +557,7 @@ test('leases that ended while the server stood still last until clients have bee
   })
 })
 
-test('pravega.md 47: leases have a maximum, and pings cannot extend a transaction beyond its execution time', async () => {
+test('transactions: leases have a maximum, and pings cannot extend a transaction beyond its execution time (pravega.md 47)', async () => {
   await simulate('execution time', async (world) => {
     const { host } = world.node('a')
     const transactions = { executionMsMax: 60_000, leaseMsMax: 40_000 }
@@ -575,7 +575,7 @@ test('pravega.md 47: leases have a maximum, and pings cannot extend a transactio
   })
 })
 
-test('a restart grants the longest requested lease again, but no more execution time', async () => {
+test('transactions: a restart grants the longest requested lease again, but no more execution time', async () => {
   await simulate('restarts', async (world) => {
     const { host } = world.node('a')
     const fake = new FakeSegments()
@@ -607,7 +607,7 @@ test('a restart grants the longest requested lease again, but no more execution 
   })
 })
 
-test('a transaction whose execution time ended while no controller ran is aborted at once by the next', async () => {
+test('transactions: a transaction whose execution time ended while no controller ran is aborted at once by the next', async () => {
   await simulate('brief lives', async (world) => {
     const options = { host: world.node('a').host, transactions: { executionMsMax: 60_000 } }
     const first = await openOrders(1, openWith(new FakeSegments(), options))
@@ -621,7 +621,7 @@ test('a transaction whose execution time ended while no controller ran is aborte
   })
 })
 
-test('a ping needs no call to the store', async () => {
+test('transactions: a ping needs no call to the store', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect()
   const fixture = await openOrders(1, openController(fake, connection))
@@ -631,7 +631,7 @@ test('a ping needs no call to the store', async () => {
   strictEqual(connection.calls.length, before)
 })
 
-test('a time-out that fails is retried', async () => {
+test('transactions: a failed abort on lease expiry is retried', async () => {
   await simulate('time-outs again', async (world) => {
     const fake = new FakeSegments()
     let isDown = false
@@ -649,7 +649,7 @@ test('a time-out that fails is retried', async () => {
   })
 })
 
-test('timers exist only while transactions are unfinished, and keep the process alive only until a commit is written off', async () => {
+test('transactions: timers exist only for unfinished transactions, and keep the process alive only until cleanup', async () => {
   const real = nodeHost()
   const timers = new Set<object>()
   const keptAliveMs: number[] = []
@@ -681,7 +681,7 @@ test('timers exist only while transactions are unfinished, and keep the process 
   deepStrictEqual(keptAliveMs, [50])
 })
 
-test('a new controller carries out earlier commits and aborts without any call', async () => {
+test('transactions: a new controller resumes earlier commits and aborts without a client request', async () => {
   const fake = new FakeSegments()
   let isDead = false
   const connection = fake.connect(({ name, segment }) =>
@@ -712,7 +712,7 @@ test('a new controller carries out earlier commits and aborts without any call',
   deepStrictEqual(mergedInto(fake, '0.0', [...all, e]), [2, 0, 4, 3])
 })
 
-test('starting waits until the store can be reached or the controller is closed', async () => {
+test('transactions: starting waits until the store can be reached or the controller is closed', async () => {
   const fake = new FakeSegments()
   await simulate('start', async (world) => {
     let isDown = true
@@ -739,7 +739,7 @@ test('starting waits until the store can be reached or the controller is closed'
   })
 })
 
-test('pravega.md 76: sealing a stream aborts its open transactions and finishes its commits; new ones are refused only then', async () => {
+test('transactions: sealing a stream aborts its open transactions and finishes its commits; new ones are refused only then (pravega.md 76)', async () => {
   const { fake, gate, fixture } = await openOrdersThatDoNotMerge(1)
   const [open, committing] = [await begin(fixture), await begin(fixture)]
   fake.append(committing.parts[0]!, 10)
@@ -756,7 +756,7 @@ test('pravega.md 76: sealing a stream aborts its open transactions and finishes 
   strictEqual(entriesOf(fake, UNFINISHED), 0)
 })
 
-test('a transaction that is asked for while a stream is being sealed is opened if that fails', async () => {
+test('transactions: a transaction requested during a seal is opened if the seal fails', async () => {
   const fake = new FakeSegments()
   const connection = fake.connect(({ name, segment }) =>
     name === 'deleteSegment'
@@ -772,7 +772,7 @@ test('a transaction that is asked for while a stream is being sealed is opened i
   await fixture.close()
 })
 
-test('a transaction that is being opened while the controller closes gets no lease there, but from the next one', async () => {
+test('transactions: a transaction opened during shutdown gets its lease from the next controller', async () => {
   const fake = new FakeSegments()
   const gate = deferred<void>()
   const reached = deferred<void>()
@@ -802,7 +802,7 @@ test('a transaction that is being opened while the controller closes gets no lea
   await next.close()
 })
 
-test('a transaction that is being opened while its stream is sealed is aborted', async () => {
+test('transactions: a transaction that is being opened while its stream is sealed is aborted', async () => {
   const fake = new FakeSegments()
   const gate = deferred<void>()
   const reached = deferred<void>()
@@ -830,7 +830,7 @@ test('a transaction that is being opened while its stream is sealed is aborted',
   deepStrictEqual(segmentsOf(fake), ['(0.0)'])
 })
 
-test('a stream that is created again does not know the transactions of its predecessor', async () => {
+test('transactions: a stream that is created again does not know the transactions of its predecessor', async () => {
   const fixture = await openOrders(1)
   const { service, fake } = fixture
   const [done, open] = [await begin(fixture), await begin(fixture)]
@@ -859,7 +859,7 @@ test('a stream that is created again does not know the transactions of its prede
   deepStrictEqual(segmentsOf(fake), ['1.0'])
 })
 
-test('recursive deletion of a scope ends the transactions of its streams', async () => {
+test('transactions: recursive deletion of a scope ends the transactions of its streams', async () => {
   const fixture = await openOrders(2)
   const { service, fake } = fixture
   const [one] = [await begin(fixture), await begin(fixture)]
@@ -870,7 +870,7 @@ test('recursive deletion of a scope ends the transactions of its streams', async
   deepStrictEqual(fixture.failures, [])
 })
 
-test('pravega.md 67, 73: listings have the newest 500 finished transactions of a stream, even after a restart', async () => {
+test('transactions: listings have the newest 500 finished transactions of a stream, even after a restart (pravega.md 67, 73)', async () => {
   await simulate('listing', async (world) => {
     const { host } = world.node('a')
     const fake = new FakeSegments()
@@ -904,7 +904,7 @@ test('pravega.md 67, 73: listings have the newest 500 finished transactions of a
   })
 })
 
-test('outcomes of transactions are kept for a day, then deleted with their table', async () => {
+test('transactions: outcomes of transactions are kept for a day, then deleted with their table', async () => {
   await simulate(
     'a day',
     async (world) => {
@@ -935,7 +935,7 @@ test('outcomes of transactions are kept for a day, then deleted with their table
   )
 })
 
-test('a commit does not wait for calls that name its id with another stream', async () => {
+test('transactions: a commit does not wait for calls that name its id with another stream', async () => {
   await simulate('turns', async (world) => {
     const fake = new FakeSegments()
     const connection = fake.connect()
@@ -952,12 +952,13 @@ test('a commit does not wait for calls that name its id with another stream', as
   })
 })
 
-test('a stream refuses transactions above its limit of unfinished ones', async () => {
+test('transactions: a stream refuses transactions above its limit of unfinished ones', async () => {
   const fixture = await openOrders(1, openWith(new FakeSegments(), { transactions: { unfinishedMax: 3 } }))
   const [first] = [await begin(fixture), await begin(fixture), await begin(fixture)]
   await rejects(begin(fixture), {
     code: 'failed-precondition',
-    message: 'Stream shop/orders has 3 transactions that are not finished, the most there can be',
+    message:
+      'Stream shop/orders has reached the limit of 3 unfinished transactions. Commit or abort some first',
   })
   await abort(fixture, first)
   await ended(fixture, first)
@@ -965,7 +966,7 @@ test('a stream refuses transactions above its limit of unfinished ones', async (
   await begin(fixture)
 })
 
-test('thousands of open transactions take little memory, and all of them end', async () => {
+test('transactions: thousands of open transactions take little memory, and all of them end', async () => {
   await simulate('thousands', async (world) => {
     const { host } = world.node('a')
     const fixture = await openOrders(1, openWith(new FakeSegments(), { host }))

@@ -1,9 +1,10 @@
 /**
- * Transactions from their creation until their outcome is forgotten.
+ * Manages transactions from creation until their outcome expires.
  *
- * A controller reads the records of unfinished transactions when it starts and then keeps them in memory, so that a ping needs no
- * call to the store. Leases are only in memory: after a restart, each open transaction gets its full lease again. A commit or
- * abort is stored before the client is answered and carried out afterwards (settler.ts), if necessary by the next controller.
+ * The controller loads unfinished transactions at startup and keeps them in memory, so a ping needs no call to the
+ * store. Lease deadlines are not persisted: after a restart each open transaction gets its full lease again. A commit
+ * or abort decision is durable before it is acknowledged. It is executed afterwards (settler.ts), if necessary by the
+ * next controller.
  */
 import { assert } from '../../base/assert.ts'
 import type { Clock, Random } from '../../base/host.ts'
@@ -52,7 +53,7 @@ import { TransactionSettler } from './settler.ts'
 export interface NewTransaction {
   /** Sixteen characters. */
   readonly id: string
-  /** Segments of the stream. For each the transaction gets a segment of its own when it first writes there. */
+  /** The stream's segments. The transaction gets its own segment for each when it first writes there. */
   readonly segments: readonly StreamSegment[]
 }
 
@@ -73,13 +74,13 @@ interface Dependencies {
   readonly onFailure: (failure: { rpc: RpcName; error: unknown }) => void
 }
 
-/** In each, one segment of a transaction is created at a time. Thousands at once would hold up everybody else. */
+/** Concurrent segment creations per transaction. Thousands at a time would stall other clients. */
 const CREATION_LANES = 8n
 const EXPIRY_RETRY_MS = 1000
-/** If leases turn out to have ended so long ago, this process stood still, or was too busy, and could not hear pings either. */
-const HELD_UP_MS_MIN = 1000
-/** How long clients then have to send their pings, if need be over new connections. */
-const HEARING_MS = 5000
+/** If expiry runs this late, the process was paused or overloaded and could not receive pings either. */
+const STALL_MS_MIN = 1000
+/** After such a stall, clients get this long to reconnect and ping. */
+const GRACE_MS = 5000
 
 export class Transactions {
   readonly #with: Dependencies
@@ -89,12 +90,12 @@ export class Transactions {
   readonly #finished: FinishedTransactions
   readonly #settler: TransactionSettler
   readonly #deadlines: Deadlines<Transaction>
-  /** Until then no lease ends. */
-  #hearsUntilMs = Number.NEGATIVE_INFINITY
+  /** No lease expires before this time. */
+  #graceUntilMs = Number.NEGATIVE_INFINITY
   readonly #byStream = new Map<string, StreamTransactions>()
   /** Whether all unfinished transactions are in memory. */
-  #areKnown = false
-  /** Why they are not known. */
+  #isLoaded = false
+  /** The error from the last failed `load`. */
   #loadFailure: unknown
   #isClosed = false
 
@@ -121,15 +122,15 @@ export class Transactions {
 
   /** Reads the unfinished transactions of an earlier controller. */
   async load(): Promise<void> {
-    this.#areKnown = false
+    this.#isLoaded = false
     for (const stream of this.#byStream.values()) stream.forget()
     this.#byStream.clear()
     this.#deadlines.clear()
     try {
-      // Not only with the first transaction: while a container is damaged, twin tables cannot be created.
+      // Create it eagerly, because a replicated table cannot be created while a container is corrupt.
       await this.#with.segments.createTable(TRANSACTIONS_TABLE)
       for await (const page of this.#records.list(TRANSACTIONS_TABLE, '')) {
-        // A crash may have kept a decision from the twin. Reading it by its key makes up for that, and a listing does not.
+        // A crash may have left a decision on one replica only. Reading by key repairs that, and listing does not.
         await this.#with.segments.readTable(
           TRANSACTIONS_TABLE,
           page.map(({ key }) => Buffer.from(key)),
@@ -141,21 +142,21 @@ export class Transactions {
       this.#loadFailure = error
       throw error
     }
-    this.#areKnown = true
+    this.#isLoaded = true
   }
 
   /** The first epoch of the stream that has unfinished transactions, or may have some; Infinity if none has. */
   firstEpoch({ scope, stream }: { scope: string; stream: string }): number {
-    if (!this.#areKnown) return 0
+    if (!this.#isLoaded) return 0
     const unfinished = this.#byStream.get(scopedName(scope, stream))?.unfinished.keys() ?? []
     return [...unfinished].reduce((first, id) => Math.min(first, epochOfTransaction(id)), Infinity)
   }
 
-  /** Carries out in the background what the loaded transactions still need. */
+  /** Resumes the pending work of the loaded transactions in the background. */
   resume(): void {
     const streams = [...this.#byStream.values()]
     for (const stream of streams) this.#settler.wake(stream)
-    // Failures do no harm: the next sweep and the next call for the stream do the same work.
+    // Failures are harmless, because the next sweep and the next call on the stream repeat the work.
     this.#finished.sweep().catch(() => undefined)
     inParallel(streams, CALL_CONCURRENCY, (stream) => this.#settleStream(stream)).catch(() => undefined)
   }
@@ -167,7 +168,7 @@ export class Transactions {
     if (isMarkStream(streamName))
       throw new ControllerError(
         'invalid-argument',
-        `Stream ${scope.scope}/${streamName} is for watermarks and takes no transactions`,
+        `Stream ${scope.scope}/${streamName} holds watermarks and does not accept transactions`,
       )
     const key = { scope: scope.scope, table: TRANSACTIONS_TABLE, key: streamName }
     return this.#with.streams.reserveWhile(key, (reserve) => {
@@ -179,18 +180,21 @@ export class Transactions {
   async #begin(scope: ScopeTable, streamName: string, leaseMs: number): Promise<NewTransaction> {
     const name = { scope: scope.scope, stream: streamName }
     const number = await this.#numbers.next()
-    // If the stream is about to end, only its end tells whether it takes more transactions.
-    const { record, transaction } = await this.#inTurnToEnd(name, async () => {
+    // Wait for a seal or delete in progress, whose outcome decides whether the stream accepts transactions.
+    const { record, transaction } = await this.#withEndLock(name, async () => {
       const record = await this.#with.streams.describe(scope, name)
-      this.#mustTakeMore(name, record)
+      this.#requireCanBegin(name, record)
       const stream = this.#ofStream(name)
       stream.openScope = scope
-      const id = transactionId(lifeOf(scope, streamName, record), { epoch: currentEpoch(record), number })
+      const id = transactionId(incarnationOf(scope, streamName, record), {
+        epoch: currentEpoch(record),
+        number,
+      })
       const transaction = this.#newTransaction(stream, { id })
       stream.put(transaction)
       return { record, transaction }
     })
-    await this.#inTurn(nameOf(transaction), async () => {
+    await this.#withLock(nameOf(transaction), async () => {
       try {
         const createdAtMs = this.#with.time.now()
         transaction.stored = await this.#putNew(nameOf(transaction), { state: 'open', createdAtMs, leaseMs })
@@ -204,18 +208,18 @@ export class Transactions {
   }
 
   /**
-   * Creates the segment in which a transaction collects its events for one segment of the stream. Does nothing unless the transaction
-   * is open. A stream can have thousands of segments, and most transactions write to few of them, so none is created before a writer
-   * asks for it.
+   * Creates the segment that buffers a transaction's events for one stream segment. Does nothing unless the transaction
+   * is open. Creation is lazy because a stream can have thousands of segments and most transactions write to few.
    */
   async createSegment(segment: string): Promise<void> {
     const named = parseTransactionSegment(segment)
     if (named === undefined) return
     const { queue } = this.#with
-    const turn = turnOf({ scope: named.scope, stream: named.stream, id: named.transaction })
-    // Some at a time, since each waits for the disk. But not two of the same: one that fails may undo what the other has noted.
-    const lane = `${turn}\0${segmentIdOf(named) % CREATION_LANES}`
-    await queue.runShared(turn, () => queue.run(lane, () => this.#createSegment(segment, named)))
+    const lockKey = lockKeyOf({ scope: named.scope, stream: named.stream, id: named.transaction })
+    // Run several concurrently, since each waits for the disk. Serialize duplicates, because a failed attempt could
+    // undo the other's update of `writtenTo`.
+    const lane = `${lockKey}\0${segmentIdOf(named) % CREATION_LANES}`
+    await queue.runShared(lockKey, () => queue.run(lane, () => this.#createSegment(segment, named)))
   }
 
   async #createSegment(segment: string, named: ParsedSegmentName & { transaction: string }): Promise<void> {
@@ -234,7 +238,7 @@ export class Transactions {
     try {
       await this.#with.segments.createSegment(segment, segmentOptions(record.settings))
     } catch (error) {
-      // The damaged container has at most an empty segment, for which no commit should wait.
+      // The corrupt container holds at most an empty segment, which must not block the commit.
       if (isFirst && isSegmentError(error, 'data-loss')) found.writtenTo?.delete(parent.id)
       throw error
     }
@@ -263,18 +267,18 @@ export class Transactions {
   }
 
   /**
-   * Waits for a moment if the transaction is about to end, so that clients need not poll. Rejects `data-loss` if it cannot be
-   * committed for as long as a container is damaged.
+   * Waits briefly if the transaction is about to finish, so that clients need not poll. Rejects with `data-loss` while
+   * a corrupt container blocks its commit.
    */
   async state(name: TransactionName): Promise<TransactionState | undefined> {
     const found = await this.#find(name)
     if (typeof found !== 'object') return found
     const { stream } = found
-    if (stateOf(found) !== 'open' && this.#settler.isAtWork(stream))
+    if (stateOf(found) !== 'open' && this.#settler.isBusy(stream))
       await stream.untilEnded(found, this.#with.clock)
     const state = stateOf(found)
-    const damage = state === 'committing' ? this.#settler.corruptionOf(found) : undefined
-    if (damage !== undefined) throw damage
+    const corruption = state === 'committing' ? this.#settler.corruptionOf(found) : undefined
+    if (corruption !== undefined) throw corruption
     return state
   }
 
@@ -286,32 +290,32 @@ export class Transactions {
     const record = await this.#with.streams.describe(scope, name)
     assert(scope !== undefined, 'A stream that is described is in a scope')
     const stream = this.#byStream.get(scopedName(name.scope, name.stream))
-    // A client that was told of a commit must find it in the list.
-    const told = stream?.knownCommitted() ?? []
+    // A commit that was reported to a client must appear in the list.
+    const reported = stream?.knownCommitted() ?? []
     if (stream !== undefined)
       await this.#settler.settle(stream, () =>
-        told.every((one) => !stream.unfinished.has(one.id) || stream.isBlocked(one)),
+        reported.every((one) => !stream.unfinished.has(one.id) || stream.isBlocked(one)),
       )
-    return this.#finished.newest(lifeOf(scope, name.stream, record))
+    return this.#finished.newest(incarnationOf(scope, name.stream, record))
   }
 
   /**
-   * Seals or deletes a stream when it has no transactions: aborts the open ones first and waits for the committing ones. Otherwise their
-   * segments would remain in the store for ever. Until the stream has ended, no transaction can be opened.
+   * Seals or deletes a stream after aborting its open transactions and waiting for the committing ones, whose segments
+   * would otherwise leak. No transaction can be opened meanwhile.
    */
   endStream(scope: ScopeTable, stream: string, event: StreamEnd): Promise<StreamOutcome> {
-    return this.#inTurnToEnd({ scope: scope.scope, stream }, () => this.#endStream(scope, stream, event))
+    return this.#withEndLock({ scope: scope.scope, stream }, () => this.#endStream(scope, stream, event))
   }
 
   async #endStream(scope: ScopeTable, streamName: string, event: StreamEnd): Promise<StreamOutcome> {
-    // A commit that was accepted could never be carried out.
-    if (!this.#areKnown && event.kind === 'seal' && this.#loadFailure !== undefined) throw this.#loadFailure
+    // Sealing without knowing the transactions could strand an acknowledged commit.
+    if (!this.#isLoaded && event.kind === 'seal' && this.#loadFailure !== undefined) throw this.#loadFailure
     const stream = this.#ofStream({ scope: scope.scope, stream: streamName })
     stream.openScope = scope
     stream.isEnding = true
     stream.isDeleting = event.kind === 'delete'
     try {
-      // The transactions are those of the present stream.
+      // The transactions belong to the current incarnation. Do not abort them for a call aimed at an earlier one.
       const record = await this.#with.streams.peek(scope, streamName)
       if (record !== undefined && !matchesIncarnation(record, event)) return 'missing'
       while (stream.unfinished.size > 0) {
@@ -326,13 +330,13 @@ export class Transactions {
     } finally {
       stream.isEnding = false
       stream.isDeleting = false
-      // If the stream did not end, blocked commits go on by themselves.
+      // If the seal or delete failed, blocked commits resume their own retries.
       this.#settler.wake(stream)
       this.#dropIfEmpty(stream)
     }
   }
 
-  /** Forgets the outcomes of a stream's transactions if `remove` deletes it. It must not have unfinished ones. */
+  /** Drops the listed outcomes of a stream if `remove` deletes it. The stream must have no unfinished transactions. */
   async deleteStream(
     scope: ScopeTable,
     stream: string,
@@ -342,7 +346,7 @@ export class Transactions {
     const outcome = await remove()
     // Whatever remains after a failure is deleted with its slice.
     if (outcome === 'done' && record !== undefined)
-      await this.#finished.forget(lifeOf(scope, stream, record)).catch(() => undefined)
+      await this.#finished.forget(incarnationOf(scope, stream, record)).catch(() => undefined)
     return outcome
   }
 
@@ -353,19 +357,19 @@ export class Transactions {
     await this.#settler.close()
   }
 
-  #mustTakeMore(name: { scope: string; stream: string }, record: StreamRecord): void {
+  #requireCanBegin(name: { scope: string; stream: string }, record: StreamRecord): void {
     const stream = this.#byStream.get(scopedName(name.scope, name.stream))
     // Not `failed-precondition`: clients would retry that for a minute.
     if (record.state.kind === 'sealed')
       throw new ControllerError(
         'invalid-argument',
-        `Stream ${name.scope}/${name.stream} is sealed and takes no more transactions`,
+        `Stream ${name.scope}/${name.stream} is sealed and does not accept transactions`,
       )
     const count = stream?.unfinished.size ?? 0
     if (count >= this.#limits.unfinishedMax)
       throw new ControllerError(
         'failed-precondition',
-        `Stream ${name.scope}/${name.stream} has ${count} transactions that are not finished, the most there can be`,
+        `Stream ${name.scope}/${name.stream} has reached the limit of ${count} unfinished transactions. Commit or abort some first`,
       )
   }
 
@@ -378,12 +382,12 @@ export class Transactions {
   async #putNew(name: TransactionName, record: TransactionRecord): Promise<StoredRecord<TransactionRecord>> {
     const key = transactionKey(name)
     const stored = await this.#records.putWithTable(key, record, undefined)
-    if (stored === undefined) throw new ControllerError('internal', `A transaction ${key.key} exists already`)
+    if (stored === undefined) throw new ControllerError('internal', `Transaction ${key.key} already exists`)
     return stored
   }
 
   #decide(name: TransactionName, event: 'commit' | 'abort'): Promise<DecisionOutcome> {
-    return this.#inTurn(name, async () => {
+    return this.#withLock(name, async () => {
       for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
         const found = await this.#find(name)
         if (found === undefined) return 'unknown'
@@ -399,7 +403,7 @@ export class Transactions {
       }
       throw new ControllerError(
         'aborted',
-        `Transaction ${transactionKey(name).key} is changed from elsewhere`,
+        `Transaction ${transactionKey(name).key} is being changed by another controller`,
       )
     })
   }
@@ -424,7 +428,7 @@ export class Transactions {
 
   /** Stores a longer lease, for the next controller to grant. */
   #storeLease(transaction: Transaction, leaseMs: number): Promise<void> {
-    return this.#inTurn(nameOf(transaction), async () => {
+    return this.#withLock(nameOf(transaction), async () => {
       const { stored } = transaction
       if (stored === undefined || stored.record.state !== 'open' || stored.record.leaseMs >= leaseMs) return
       const key = transactionKey(nameOf(transaction))
@@ -434,15 +438,16 @@ export class Transactions {
     })
   }
 
-  /** Aborts transactions whose lease has ended. */
+  /** Aborts transactions whose lease has expired. */
   async #expire(due: readonly Transaction[]): Promise<void> {
     const now = this.#with.clock.monotonicMs()
-    // No ping saves the others, and a store that is opened only for moments would never abort them.
+    // Only leases get a grace period. A ping cannot extend the execution limit, and a store that is opened only briefly
+    // would otherwise never enforce it.
     const renewable = new Set(due.filter(({ executionEndMs }) => executionEndMs > now))
     const [first] = renewable
-    if (first !== undefined && now - first.dueMs >= HELD_UP_MS_MIN) this.#hearsUntilMs = now + HEARING_MS
-    if (now >= this.#hearsUntilMs) renewable.clear()
-    for (const transaction of renewable) this.#deadlines.set(transaction, this.#hearsUntilMs)
+    if (first !== undefined && now - first.dueMs >= STALL_MS_MIN) this.#graceUntilMs = now + GRACE_MS
+    if (now >= this.#graceUntilMs) renewable.clear()
+    for (const transaction of renewable) this.#deadlines.set(transaction, this.#graceUntilMs)
     const ended = due.filter((transaction) => !renewable.has(transaction))
     await inParallel(ended, CALL_CONCURRENCY, async (transaction) => {
       try {
@@ -465,13 +470,13 @@ export class Transactions {
     if (open === undefined) return undefined
     const record = await this.#with.streams.peek(open, stream)
     if (record === undefined) return undefined
-    const life = lifeOf(open, stream, record)
-    const ended = this.#finished.known(life, id)
+    const incarnation = incarnationOf(open, stream, record)
+    const ended = this.#finished.known(incarnation, id)
     if (ended !== undefined) return ended
-    // First, since damage to the outcomes of others must not keep anybody from ending it.
+    // Check unfinished records first, so that corrupt outcomes of other transactions cannot block this one.
     const unfinished = await this.#records.get(transactionKey(name))
-    if (unfinished === undefined) return this.#finished.find(life, id)
-    // Another controller opened it, or its record is not the one that was known here. It may have been told to end.
+    if (unfinished === undefined) return this.#finished.find(incarnation, id)
+    // Another controller opened or changed it, and may have recorded a commit or abort.
     const transaction = this.#adopt(name, unfinished)
     this.#settler.wake(transaction.stream)
     return transaction
@@ -488,9 +493,9 @@ export class Transactions {
   }
 
   #grant(transaction: Transaction, leaseMs: number): void {
-    // Calls that are under way may end after the leases.
+    // In-flight calls can get here after `close` has cleared the deadlines.
     if (this.#isClosed) return
-    // Several programs may have the transaction open, and each relies on its own lease.
+    // Never shorten a lease: several clients may share the transaction, and each relies on its own.
     const endMs = Math.max(this.#with.clock.monotonicMs() + leaseMs, transaction.dueMs)
     this.#deadlines.set(transaction, Math.min(endMs, transaction.executionEndMs))
   }
@@ -520,10 +525,10 @@ export class Transactions {
     // Once the stream is deleted, no call can ask for the outcome.
     if (open !== undefined && record !== undefined)
       await this.#finished.add(
-        lifeOf(open, stream.name, record),
+        incarnationOf(open, stream.name, record),
         transactions.map(({ id }) => ({ id, state })),
       )
-    for (const transaction of transactions) stream.noteEnd(transaction, state)
+    for (const transaction of transactions) stream.markEnded(transaction, state)
     const keys = transactions.map((transaction) => {
       return { key: Buffer.from(transactionKey(nameOf(transaction)).key), condition: 'any' as const }
     })
@@ -554,19 +559,19 @@ export class Transactions {
       this.#byStream.delete(key)
   }
 
-  /** Keeps the end of a stream and the opening of its transactions apart, so that none is missed when the others are aborted. */
-  #inTurnToEnd<T>({ scope, stream }: { scope: string; stream: string }, work: () => Promise<T>): Promise<T> {
+  /** Serializes opening a transaction with sealing or deleting its stream, so that none escapes being aborted. */
+  #withEndLock<T>({ scope, stream }: { scope: string; stream: string }, work: () => Promise<T>): Promise<T> {
     return this.#with.queue.run(`end\0${scopedName(scope, stream)}`, work)
   }
 
   /** Serializes the changes of a transaction, so that a commit waits until its creation is complete. */
-  #inTurn<T>(name: TransactionName, work: () => Promise<T>): Promise<T> {
-    return this.#with.queue.run(turnOf(name), work)
+  #withLock<T>(name: TransactionName, work: () => Promise<T>): Promise<T> {
+    return this.#with.queue.run(lockKeyOf(name), work)
   }
 }
 
-/** With its stream, since anybody may name its id together with a stream of their own. */
-function turnOf({ scope, stream, id }: TransactionName): string {
+/** Includes the stream, because any client can send this id together with a stream of its own. */
+function lockKeyOf({ scope, stream, id }: TransactionName): string {
   return `transaction\0${scopedName(scope, stream)}\0${id}`
 }
 
@@ -574,6 +579,6 @@ function nameOf({ stream, id }: Transaction): TransactionName {
   return { scope: stream.scope, stream: stream.name, id }
 }
 
-function lifeOf({ table }: ScopeTable, stream: string, record: StreamRecord): StreamIncarnation {
+function incarnationOf({ table }: ScopeTable, stream: string, record: StreamRecord): StreamIncarnation {
   return { table, stream, firstNumber: firstNumber(record) }
 }
