@@ -135,7 +135,7 @@ export class AutoScaler {
     this.#wakeAt(this.#clock.monotonicMs())
   }
 
-  /** Waits for calls under way. To end them early, close the segment calls first. */
+  /** Waits for calls in flight. To end them early, close the segment calls first. */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#waiting.clear()
