@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import { AssertionError } from './assert.ts'
 import { ByteBudget } from './byte-budget.ts'
 
-test('a small request waits for a large one before it, unless that one is aborted', async () => {
+test('byte budget: a small request waits for a large one before it, unless that one is aborted', async () => {
   const budget = new ByteBudget({ bytesMax: 10 })
   await budget.acquire(6)
   const controller = new AbortController()
@@ -21,7 +21,7 @@ test('a small request waits for a large one before it, unless that one is aborte
   strictEqual(budget.bytesUsed, 10)
 })
 
-test('a release admits as many requests as fit, in order', async () => {
+test('byte budget: a release admits as many requests as fit, in order', async () => {
   const budget = new ByteBudget({ bytesMax: 10 })
   await budget.acquire(10)
   const admitted: number[] = []
@@ -34,7 +34,7 @@ test('a release admits as many requests as fit, in order', async () => {
   strictEqual(budget.bytesUsed, 10)
 })
 
-test('a request beyond the budget gets the whole budget', async () => {
+test('byte budget: a request beyond the budget gets the whole budget', async () => {
   const budget = new ByteBudget({ bytesMax: 10 })
   await budget.acquire(1)
   const huge = budget.acquire(1000)
@@ -46,14 +46,14 @@ test('a request beyond the budget gets the whole budget', async () => {
   strictEqual(budget.bytesUsed, 0)
 })
 
-test('an aborted request takes nothing, and wrong use throws', async () => {
+test('byte budget: an aborted request acquires nothing, and misuse throws', async () => {
   const budget = new ByteBudget({ bytesMax: 10 })
   await rejects(budget.acquire(1, { signal: AbortSignal.abort(new Error('over')) }), /over/)
   await rejects(budget.acquire(-1), AssertionError)
   await rejects(async () => budget.release(1), AssertionError)
 })
 
-test('for any sequence of requests the budget is kept and every request is admitted', async () => {
+test('byte budget: never exceeds the limit and grants every request, for any sequence of requests', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(fc.integer({ min: 0, max: 30 }), { maxLength: 50 }), async (requests) => {
       const budget = new ByteBudget({ bytesMax: 20 })

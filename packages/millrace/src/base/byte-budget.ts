@@ -1,17 +1,16 @@
 import { assert } from './assert.ts'
 
 /**
- * Limits the memory for one purpose. Callers acquire bytes before they read more input, so queues cannot grow with what clients
- * send.
+ * A FIFO semaphore that counts bytes. Callers acquire bytes before they read more input, which gives backpressure.
  *
- * Invariants: (1) 0 <= bytesUsed <= bytesMax. (2) Requests are admitted in order: small ones must not overtake a large one, which
- * might otherwise wait for ever. (3) A request beyond the whole budget counts as the whole budget, both when it is acquired and
- * when it is released.
+ * - `0 <= bytesUsed <= bytesMax` always holds.
+ * - Requests are granted in order, so small ones cannot starve a large one.
+ * - A request larger than the budget counts as the whole budget, on both acquire and release.
  */
 export class ByteBudget {
   readonly bytesMax: number
   #bytesUsed = 0
-  /** In the order of their requests. */
+  /** Oldest first. */
   readonly #waiters = new Set<Waiter>()
 
   constructor(options: { bytesMax: number }) {
@@ -30,11 +29,11 @@ export class ByteBudget {
     return this.#waiters.size
   }
 
-  /** Acquires the bytes if this is possible at once. */
+  /** Acquires the bytes only if that needs no waiting. */
   tryAcquire(bytes: number): boolean {
-    const share = this.#share(bytes)
-    if (this.#waiters.size > 0 || this.#bytesUsed + share > this.bytesMax) return false
-    this.#bytesUsed += share
+    const amount = this.#clamp(bytes)
+    if (this.#waiters.size > 0 || this.#bytesUsed + amount > this.bytesMax) return false
+    this.#bytesUsed += amount
     return true
   }
 
@@ -45,8 +44,8 @@ export class ByteBudget {
       signal?.throwIfAborted()
       if (this.tryAcquire(bytes)) return resolve()
       const waiter: Waiter = {
-        share: this.#share(bytes),
-        admit: () => {
+        amount: this.#clamp(bytes),
+        grant: () => {
           signal?.removeEventListener('abort', onAbort)
           resolve()
         },
@@ -54,36 +53,36 @@ export class ByteBudget {
       const onAbort = (): void => {
         this.#waiters.delete(waiter)
         reject(signal?.reason as Error)
-        this.#admit() // Smaller requests may have waited only for this one.
+        this.#grant() // Smaller requests may have waited only for this one.
       }
       signal?.addEventListener('abort', onAbort, { once: true })
       this.#waiters.add(waiter)
     })
   }
 
-  /** An acquired amount beyond the whole budget must be released as a whole, others may be released in parts. */
+  /** Bytes can be released in parts, except for a request that was larger than the whole budget. */
   release(bytes: number): void {
-    this.#bytesUsed -= this.#share(bytes)
+    this.#bytesUsed -= this.#clamp(bytes)
     assert(this.#bytesUsed >= 0, 'Only acquired bytes are released')
-    this.#admit()
+    this.#grant()
   }
 
-  #share(bytes: number): number {
+  #clamp(bytes: number): number {
     assert(Number.isSafeInteger(bytes) && bytes >= 0, `Not a number of bytes: ${bytes}`)
     return Math.min(bytes, this.bytesMax)
   }
 
-  #admit(): void {
+  #grant(): void {
     for (const waiter of this.#waiters) {
-      if (this.#bytesUsed + waiter.share > this.bytesMax) return
+      if (this.#bytesUsed + waiter.amount > this.bytesMax) return
       this.#waiters.delete(waiter)
-      this.#bytesUsed += waiter.share
-      waiter.admit()
+      this.#bytesUsed += waiter.amount
+      waiter.grant()
     }
   }
 }
 
 interface Waiter {
-  readonly share: number
-  readonly admit: () => void
+  readonly amount: number
+  readonly grant: () => void
 }

@@ -4,8 +4,8 @@ import { ProtocolError } from './protocol-error.ts'
 import type { Long } from './wire/commands.ts'
 
 /**
- * Reads what Java's DataOutput has written: big-endian numbers, and strings after their uint16 length. Missing bytes and false
- * lengths throw a `malformed` `ProtocolError` that names `subject` and `part`. A false length never makes it allocate memory.
+ * Reads the format of Java's DataOutput: big-endian numbers, and strings prefixed with a uint16 length. Truncated input
+ * and invalid lengths throw a `malformed` `ProtocolError` that names `subject` and `part`, before any allocation.
  * Returned buffers are views, not copies.
  */
 export class ByteReader {
@@ -91,7 +91,7 @@ export class ByteReader {
     return this.bytes(this.int32())
   }
 
-  /** The next bytes, which the next call will return again. */
+  /** Returns the next bytes without consuming them. */
   peek(length: number): Buffer {
     const bytes = this.bytes(length)
     this.#position -= length

@@ -2,7 +2,7 @@ import { assert } from '../base/assert.ts'
 import { stringSize, writeLong, writeString, writeUuid } from './primitives.ts'
 import type { Long } from './wire/commands.ts'
 
-/** Writes what `ByteReader` reads, into a buffer that grows: for objects whose length is not known beforehand. */
+/** Writes the format that `ByteReader` reads into a growable buffer. */
 export class ByteWriter {
   #buffer: Buffer = Buffer.allocUnsafe(256)
   #position = 0

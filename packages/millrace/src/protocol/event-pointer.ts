@@ -19,8 +19,8 @@ const LOW = 1000
 const LOW_DIGITS = Array.from({ length: LOW }, (_, low) => String(low).padStart(3, '0'))
 
 /**
- * Shows the pointers of events that follow each other in a segment. Each event that is read gets one, and turning its numbers into digits would
- * make reading small events a third slower. Neighbours differ only in their last digits, so the rest is made once.
+ * Formats the pointers of consecutive events in a segment. Every event read gets a pointer, and converting its numbers
+ * to strings would slow small reads by a third. Neighbours differ only in their last digits, so the rest is cached.
  */
 export class EventPointers {
   readonly #segment: string
@@ -55,7 +55,7 @@ export function parseEventPointer(text: string): EventPointer {
   if (match === null || !Number.isSafeInteger(offset) || lengthBytes >= 2 ** 31)
     throw new ProtocolError(
       'malformed',
-      `An event pointer is segment:offset-length, not '${text.slice(0, 100)}'`,
+      `Invalid event pointer '${text.slice(0, 100)}': expected segment:offset-length`,
     )
   return { segment: segmentName(parseSegmentName(match[1]!)), offset, lengthBytes }
 }

@@ -6,7 +6,7 @@ import { containerOf, javaHashCode, routingKeyHash } from './hash.ts'
 import { murmur3OfText } from './murmur3.ts'
 import { transactionSegmentName } from './names.ts'
 
-test('seeds are the hash codes of Java strings', () => {
+test('hash: seeds are the hash codes of Java strings', () => {
   deepStrictEqual(
     ['EventRouter', 'KeyValueTableRouter', 'SegmentToContainerMapper', 'SegmentAttribute', ''].map(
       javaHashCode,
@@ -15,7 +15,7 @@ test('seeds are the hash codes of Java strings', () => {
   )
 })
 
-test('routing keys have the hashes that Pravega computes', () => {
+test('hash: routing keys have the hashes that Pravega computes', () => {
   const expected: Record<string, number> = {
     '': 0.24117842791623523,
     '0': 0.8056356837424186,
@@ -29,7 +29,7 @@ test('routing keys have the hashes that Pravega computes', () => {
   for (const [key, hash] of Object.entries(expected)) strictEqual(routingKeyHash(key), hash, key)
 })
 
-test('segments and their transactions belong to the containers that Pravega computes', () => {
+test('hash: segments and their transactions belong to the containers that Pravega computes', () => {
   const expected: Record<string, number[]> = {
     'scope/stream/0': [0, 0, 3, 3, 3, 46],
     'testScope/testStream/0': [0, 1, 2, 7, 7, 27],
@@ -48,7 +48,7 @@ test('segments and their transactions belong to the containers that Pravega comp
   }
 })
 
-test('all characters have the same hashes as in Java', () => {
+test('hash: all characters have the same hashes as in Java', () => {
   const golden = JSON.parse(readFileSync(new URL('./golden/names.json', import.meta.url), 'utf8')) as Golden
   for (const { key, hash } of golden.routingKeys) {
     strictEqual(routingKeyHash(key), hash, key)
@@ -67,7 +67,7 @@ interface Golden {
   readonly segments: readonly { name: string; containers: readonly number[] }[]
 }
 
-test('the hash in 32-bit halves equals the hash in 64-bit numbers', () => {
+test('hash: the hash in 32-bit halves equals the hash in 64-bit numbers', () => {
   const text = fc.string({ unit: 'binary', maxLength: 40 })
   fc.assert(
     fc.property(text, fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 }), (key, seed) => {

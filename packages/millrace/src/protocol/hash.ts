@@ -1,6 +1,4 @@
-/**
- * The hashes that Pravega's clients and servers compute from names and keys. All of them must get the same result, bit by bit.
- */
+/** The hashes of routing keys and segment names. They must match Pravega's clients and servers bit for bit. */
 import { assert } from '../base/assert.ts'
 import { type Hash128, murmur3OfText } from './murmur3.ts'
 import { primarySegmentName } from './names.ts'

@@ -32,7 +32,7 @@ function reader(bytes: Buffer | string): ByteReader {
   return new ByteReader(typeof bytes === 'string' ? Buffer.from(bytes, 'hex') : bytes, 'thing')
 }
 
-test('compact numbers take the fewest possible bytes', () => {
+test('java serializer: compact numbers take the fewest possible bytes', () => {
   const cases: [(writer: ByteWriter) => void, string][] = [
     [(writer) => writeCompactInt(writer, 0x7f), '7f'],
     [(writer) => writeCompactInt(writer, 0x80), '8080'],
@@ -54,7 +54,7 @@ test('compact numbers take the fewest possible bytes', () => {
   for (const [write, hex] of cases) strictEqual(written(write).toString('hex'), hex)
 })
 
-test('compact numbers can be read as they were written', () => {
+test('java serializer: compact numbers can be read as they were written', () => {
   const long: fc.Arbitrary<Long> = fc
     .tuple(fc.bigInt({ min: 0n, max: COMPACT_LONG_MAX }), fc.integer({ min: 0, max: 61 }))
     .map(([value, shift]) => value >> BigInt(shift))
@@ -76,7 +76,7 @@ test('compact numbers can be read as they were written', () => {
   )
 })
 
-test('missing revisions are undefined, and unknown ones are skipped', () => {
+test('java serializer: missing revisions are undefined, and unknown ones are skipped', () => {
   const revision = (value: number) => (writer: ByteWriter) => writer.int32(value)
   const old = encodeVersioned({ version: 1 }, [revision(7)])
   strictEqual(old.toString('hex'), '0001010000000004' + '00000007')
@@ -89,7 +89,7 @@ test('missing revisions are undefined, and unknown ones are skipped', () => {
   deepStrictEqual([first.int32(), second?.int32(), third?.int32(), source.left], [1, 2, 3, 2])
 })
 
-test('objects of unknown formats, versions and revisions are refused', () => {
+test('java serializer: objects of unknown formats, versions and revisions are refused', () => {
   const cases: [string, RegExp][] = [
     ['01000100000000', /is of format 1, known: 0/],
     ['00020100000000', /is of version 2, known: 0, 1/],
@@ -104,7 +104,7 @@ test('objects of unknown formats, versions and revisions are refused', () => {
     throws(() => readVersioned(reader(hex), 'thing', [0, 1]), { code: 'malformed', message })
 })
 
-test('a map with a false length is refused before it is built', () => {
+test('java serializer: rejects a map with an invalid length before allocating it', () => {
   throws(() => readMap(reader('fffffffe'), readText, readCompactInt), {
     code: 'malformed',
     message: /promises 1073741822 elements of at least 2 bytes, but only 0 bytes are left/,
@@ -116,7 +116,7 @@ test('a map with a false length is refused before it is built', () => {
   })
 })
 
-test('a map keeps the order of its keys, and the last of equal keys', () => {
+test('java serializer: a map keeps the order of its keys, and the last of equal keys', () => {
   const bytes = written((writer) =>
     writeMap(
       writer,
@@ -144,7 +144,7 @@ test('a map keeps the order of its keys, and the last of equal keys', () => {
   deepStrictEqual([...readMap(reader(twice), readText, readCompactInt)], [['b', 9]])
 })
 
-test('a writer that grows keeps what was written before', () => {
+test('java serializer: a writer that grows keeps what was written before', () => {
   const writer = new ByteWriter()
   for (let value = 0; value < 1000; value++) writer.long(value)
   writer.setInt32(-1, 0)

@@ -11,22 +11,20 @@ export interface KeyRange {
 const ALL_KEYS: KeyRange = { low: 0, high: 1 }
 
 /**
- * Borders closer than this count as equal. It is far narrower than any useful range, but far wider than the rounding errors in
- * borders that callers compute: `i * (1 / n)` may differ from `i / n`.
+ * Boundaries closer than this count as equal. It is far narrower than any useful range, but far wider than callers'
+ * rounding errors: `i * (1 / n)` may differ from `i / n`.
  */
 const TOLERANCE = 1e-9
 
-/**
- * Splits a range into equal parts. Neighbours share a border that is computed once, so it is equal bit by bit (pravega.md 33).
- */
+/** Splits a range into equal parts. Neighbours share a boundary that is identical bit for bit (pravega.md 33). */
 export function splitEvenly(parts: number, { low, high }: KeyRange = ALL_KEYS): readonly KeyRange[] {
-  const borders = Array.from({ length: parts + 1 }, (_, i) =>
+  const boundaries = Array.from({ length: parts + 1 }, (_, i) =>
     i === parts ? high : low + ((high - low) * i) / parts,
   )
-  return Array.from({ length: parts }, (_, i) => ({ low: borders[i]!, high: borders[i + 1]! }))
+  return Array.from({ length: parts }, (_, i) => ({ low: boundaries[i]!, high: boundaries[i + 1]! }))
 }
 
-/** Keys that are not known may be any. */
+/** An unknown range is assumed to overlap everything. */
 export function shareKeys(one: KeyRange | undefined, other: KeyRange | undefined): boolean {
   return one === undefined || other === undefined || overlap(one, other)
 }
@@ -76,33 +74,33 @@ export function coverSame(as: readonly KeyRange[], bs: readonly KeyRange[]): boo
 }
 
 /**
- * Sorts ranges that are to replace the `sealed` ones by key. If they cover the same keys, they are kept to the last bit, as in Pravega.
- * Otherwise callers may have computed the borders with rounding errors, which are removed.
+ * Sorts the ranges that replace the `sealed` ones by key. If they cover exactly the same keys they stay unchanged,
+ * as in Pravega. Otherwise rounding errors in their boundaries are corrected.
  */
 export function fitted(ranges: readonly KeyRange[], sealed: readonly KeyRange[]): readonly KeyRange[] {
   const sorted = ranges.toSorted(byKey)
   return coverSame(sorted, sealed.toSorted(byKey)) ? sorted : snapped(ranges, sealed)
 }
 
-/** Sorts the ranges by key and makes borders within the tolerance equal; a border of one of the `exact` ranges has priority. */
+/** Sorts the ranges by key and unifies boundaries within the tolerance, preferring those of the `exact` ranges. */
 export function snapped(ranges: readonly KeyRange[], exact: readonly KeyRange[]): readonly KeyRange[] {
   const fixed = exact.flatMap(({ low, high }) => [low, high])
-  const meant = [...fixed, ...ranges.flatMap(({ low, high }) => [low, high])]
-    .map((border, i) => ({ border, isExact: i < fixed.length }))
-    .filter(({ border }) => Number.isFinite(border))
-    .toSorted((a, b) => a.border - b.border || Number(b.isExact) - Number(a.isExact))
-  const borders = new Map<number, number>()
-  for (let i = 0; i < meant.length; ) {
+  const candidates = [...fixed, ...ranges.flatMap(({ low, high }) => [low, high])]
+    .map((boundary, i) => ({ boundary, isExact: i < fixed.length }))
+    .filter(({ boundary }) => Number.isFinite(boundary))
+    .toSorted((a, b) => a.boundary - b.boundary || Number(b.isExact) - Number(a.isExact))
+  const boundaries = new Map<number, number>()
+  for (let i = 0; i < candidates.length; ) {
     let end = i + 1
-    while (end < meant.length && meant[end]!.border - meant[i]!.border <= TOLERANCE) end++
-    const group = meant.slice(i, end)
-    const { border } = group.find(({ isExact }) => isExact) ?? group[0]!
-    // Exact borders never change, even if two of them are this close.
-    for (const { border: each, isExact } of group) if (!isExact) borders.set(each, border)
+    while (end < candidates.length && candidates[end]!.boundary - candidates[i]!.boundary <= TOLERANCE) end++
+    const group = candidates.slice(i, end)
+    const { boundary } = group.find(({ isExact }) => isExact) ?? group[0]!
+    // Exact boundaries never change, even if two of them are this close.
+    for (const { boundary: each, isExact } of group) if (!isExact) boundaries.set(each, boundary)
     i = end
   }
-  for (const border of fixed) borders.set(border, border)
+  for (const boundary of fixed) boundaries.set(boundary, boundary)
   return ranges
-    .map(({ low, high }) => ({ low: borders.get(low) ?? low, high: borders.get(high) ?? high }))
+    .map(({ low, high }) => ({ low: boundaries.get(low) ?? low, high: boundaries.get(high) ?? high }))
     .toSorted(byKey)
 }

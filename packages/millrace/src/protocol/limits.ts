@@ -1,9 +1,9 @@
 /** Values on which clients, the controller and the segment store must agree. */
 
-/** Numbers of segments and epochs have 32 bits with a sign. */
+/** Segment numbers and epochs are signed 32-bit integers. */
 export const INT32_MAX: number = 2 ** 31 - 1
 
-/** Open segments of a stream. Its record, including one cut of all open segments, must fit into one table value. */
+/** Maximum open segments per stream. The stream's record, including one full cut, must fit in one table value. */
 export const SEGMENTS_MAX = 10_000
 
 export const TABLE_VALUE_BYTES_MAX: number = 1024 * 1024 - 8192

@@ -41,7 +41,7 @@ export function readModifiedUtf8(source: Buffer, start: number, end: number): st
   let at = start
   while (at < end && source[at]! < 0x80) at++
   if (at === end) return source.toString('latin1', start, end)
-  // A string for each character would take five times as long, and clients may send megabytes. Each unit takes at least one byte.
+  // Concatenating characters would be five times slower. The input has at most one UTF-16 unit per byte.
   const units = Buffer.allocUnsafe(2 * (end - start))
   let length = 0
   at = start

@@ -41,7 +41,7 @@ test('pravega.md 32: the name and the id of a segment contain its epoch', () => 
     throws(() => splitSegmentId(id), { code: 'malformed', message: `No segment has the id ${id}` })
 })
 
-test('a segment name can be parsed, also without an epoch or with a transaction', () => {
+test('names: a segment name can be parsed, also without an epoch or with a transaction', () => {
   deepStrictEqual(parseSegmentName(segment), { scope: 'shop', stream: 'orders', number: 7, epoch: 3 })
   deepStrictEqual(parseSegmentName('shop/orders/7'), { scope: 'shop', stream: 'orders', number: 7, epoch: 0 })
   for (const name of [
@@ -53,7 +53,7 @@ test('a segment name can be parsed, also without an epoch or with a transaction'
     throws(() => parseSegmentName(name), { code: 'malformed' }, name)
 })
 
-test('transaction and transient segments are named after their parent', () => {
+test('names: transaction and transient segments are named after their parent', () => {
   const inTransaction = transactionSegmentName(segment, transaction)
   strictEqual(inTransaction, `${segment}#transaction.0000000300000001ffffffffffffff00`)
   const transient = transientSegmentName(segment, writer, transaction)
@@ -77,7 +77,7 @@ test('pravega.md 31: segments that may be merged have the same primary name', ()
   strictEqual(primarySegmentName('_schemaregistry/x.#.metadata/0'), '_schemaregistry/x.#.metadata/0')
 })
 
-test('names are formed and parsed as in Java', () => {
+test('names: names are formed and parsed as in Java', () => {
   const golden = JSON.parse(readFileSync(new URL('./golden/names.json', import.meta.url), 'utf8')) as Golden
   const { names } = golden
   const id = BigInt(names.segmentId)
@@ -105,7 +105,7 @@ interface Golden {
   readonly segments: readonly { name: string; primary: string; parent: string | null }[]
 }
 
-test('the functions on segment names accept any text', () => {
+test('names: the functions on segment names accept any text', () => {
   const part = fc.constantFrom(
     '#transaction.',
     '#transient.',
@@ -126,7 +126,7 @@ test('the functions on segment names accept any text', () => {
   )
 })
 
-test('users may choose names of letters, digits, dots and dashes', () => {
+test('names: users may choose names of letters, digits, dots and dashes', () => {
   strictEqual(userNameProblem('stream', 'Orders.2026-11'), undefined)
   strictEqual(userNameProblem('stream', 'a'.repeat(250)), undefined)
   strictEqual(userNameProblem('scope', 'a'.repeat(255)), undefined)
@@ -137,11 +137,11 @@ test('users may choose names of letters, digits, dots and dashes', () => {
   for (const name of ['', '_RGx', 'a/b', 'a b', 'é', 'a\n'])
     strictEqual(
       userNameProblem('stream', name),
-      `The name of a stream is made of letters, digits, '.' and '-', not '${name}'`,
+      `Invalid stream name '${name}': use only letters, digits, '.' and '-'`,
     )
 })
 
-test('an internal name may begin with one underscore and have the full length', () => {
+test('names: an internal name may begin with one underscore and have the full length', () => {
   strictEqual(anyNameProblem('stream', `_RG${'a'.repeat(252)}`), undefined)
   strictEqual(anyNameProblem('scope', '_system'), undefined)
   strictEqual(typeof anyNameProblem('stream', '__x'), 'string')
@@ -149,7 +149,7 @@ test('an internal name may begin with one underscore and have the full length', 
   strictEqual(typeof anyNameProblem('stream', 'a'.repeat(256)), 'string')
 })
 
-test('the streams of groups and watermarks are recognised by their names', () => {
+test('names: the streams of groups and watermarks are recognised by their names', () => {
   strictEqual(groupStreamOf('billing'), '_RGbilling')
   deepStrictEqual([groupOfStream('_RGbilling'), groupOfStream('billing')], ['billing', undefined])
   strictEqual(markStreamOf('orders'), '_MARKorders')
@@ -157,13 +157,13 @@ test('the streams of groups and watermarks are recognised by their names', () =>
   deepStrictEqual(['_MARKorders', 'orders'].map(isInternalName), [true, false])
 })
 
-test('a scoped name has two parts', () => {
+test('names: a scoped name has two parts', () => {
   deepStrictEqual(parseScopedName(scopedName('shop', 'orders')), { scope: 'shop', name: 'orders' })
   for (const text of ['', 'shop', '/orders', 'shop/', 'a/b/c'])
     throws(() => parseScopedName(text), { code: 'malformed', message: /scope\/name/ })
 })
 
-test('the primary name is what is left when no parent is left, whatever a name is made of', () => {
+test('names: the primary name strips all parent suffixes, for any input', () => {
   const part = fc.constantFrom(
     'a/b/0',
     '.#epoch.',

@@ -7,10 +7,10 @@ import { INT32_MAX } from './limits.ts'
 import { ProtocolError } from './protocol-error.ts'
 import { uuidHex, uuidOfHex } from './uuid.ts'
 
-/** The scope of the streams that servers keep for themselves. */
+/** The scope of the server's internal streams. */
 export const SYSTEM_SCOPE = '_system'
 
-/** Ends the names of the controller's tables with subscribers. The segment store counts their entries for other scopes than the table's. */
+/** Suffix of the controller's subscriber tables. Entries count against the subscriber's scope, not the table's. */
 export const SUBSCRIBERS_SUFFIX = '/subscribers'
 
 const GROUP_PREFIX = '_RG'
@@ -57,16 +57,16 @@ function nameProblem(name: {
   if (name.name.length > name.lengthMax)
     return `The name of a ${name.thing} has ${name.name.length} characters, at most ${name.lengthMax} are allowed`
   if (!/^[A-Za-z0-9.-]+$/.test(name.characters))
-    return `The name of a ${name.thing} is made of letters, digits, '.' and '-', not '${name.name}'`
+    return `Invalid ${name.thing} name '${name.name}': use only letters, digits, '.' and '-'`
   return undefined
 }
 
-/** Whether the system chose this name. Listings for people leave such names out. */
+/** Whether the name is reserved for internal use. User-facing listings omit such names. */
 export function isInternalName(name: string): boolean {
   return name.startsWith('_')
 }
 
-/** Such a stream would belong to a group, stream or table without a name, on which nobody can have rights. */
+/** These would map to a group, stream or table with an empty name, for which no rights can be granted. */
 export function isReservedStreamName(stream: string): boolean {
   return [GROUP_PREFIX, MARK_PREFIX, TABLE_SUFFIX].includes(stream)
 }
@@ -95,7 +95,7 @@ export function streamOfMarks(stream: string): string | undefined {
   return isMarkStream(stream) ? stream.slice(MARK_PREFIX.length) : undefined
 }
 
-/** The key-value table that this stream is; undefined for all other streams. Rust and Python keep the states of their groups in tables. */
+/** The key-value table that this stream backs, if any. The Rust and Python clients keep group state in tables. */
 export function tableOfStream(stream: string): string | undefined {
   return stream.endsWith(TABLE_SUFFIX) ? stream.slice(0, -TABLE_SUFFIX.length) : undefined
 }
@@ -113,7 +113,7 @@ export function scopedName(scope: string, name: string): string {
 export function parseScopedName(text: string): ScopedName {
   const [scope, name, ...more] = text.split('/')
   if (scope === undefined || scope === '' || name === undefined || name === '' || more.length > 0)
-    throw new ProtocolError('malformed', `A scoped name is scope/name, not '${text}'`)
+    throw new ProtocolError('malformed', `Invalid scoped name '${text}': expected scope/name`)
   return { scope, name }
 }
 
@@ -144,7 +144,7 @@ export function splitSegmentId(id: bigint): SegmentNumber {
   return { number, epoch }
 }
 
-/** `7.#epoch.3`, as in the segment's name. Takes any number, also for messages about invalid ids. */
+/** `7.#epoch.3`, as in the segment's name. Accepts invalid ids too, for error messages. */
 export function showSegmentId(id: bigint): string {
   return `${id & 0xffff_ffffn}${EPOCH}${id >> 32n}`
 }
@@ -164,12 +164,15 @@ export function segmentNameOfId(scope: string, stream: string, id: bigint): stri
 export function parseSegmentName(name: string): ParsedSegmentName {
   const parsed = tryParse(parentSegmentName(name) ?? name)
   if (parsed !== undefined) return parsed
-  throw new ProtocolError('malformed', `A segment's name is scope/stream/number${EPOCH}epoch, not '${name}'`)
+  throw new ProtocolError(
+    'malformed',
+    `Invalid segment name '${name}': expected scope/stream/number${EPOCH}epoch`,
+  )
 }
 
 /**
- * The stream, `scope/stream`, that a segment is part of. Undefined for internal streams, for the segments of transactions and large
- * events, and for names that the controller gives to no stream.
+ * The `scope/stream` that a segment belongs to. Undefined for internal streams, for transaction and large-event
+ * segments, and for names that the controller would never create.
  */
 export function userStreamOf(segment: string): string | undefined {
   return USER_SEGMENT.exec(segment)?.[1]
@@ -229,7 +232,7 @@ export function parentSegmentName(name: string): string | undefined {
 
 /** The part of the name that decides the container: segments that may be merged with one another share it (pravega.md 31). */
 export function primarySegmentName(name: string): string {
-  // Not `parentSegmentName` again and again: in a long name, each call would search all of it.
+  // Calling `parentSegmentName` in a loop would take quadratic time on a long name.
   let end = name.length
   const lastAt = new Map(
     [TRANSACTION, TRANSIENT].map((delimiter) => [delimiter, name.lastIndexOf(delimiter)]),

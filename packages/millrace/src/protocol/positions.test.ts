@@ -47,7 +47,7 @@ test('pravega.md 63: stream cuts are those of Java, as text and as bytes', () =>
   }
 })
 
-test('event pointers are those of Java', () => {
+test('positions: event pointers are those of Java', () => {
   for (const { segment, offset, length, text } of golden.eventPointers) {
     const pointer = { segment, offset: Number(offset), lengthBytes: length }
     strictEqual(showEventPointer(pointer), text)
@@ -55,7 +55,7 @@ test('event pointers are those of Java', () => {
   }
 })
 
-test('parsing a malformed stream cut says what is wrong with it', () => {
+test('positions: parsing a malformed stream cut says what is wrong with it', () => {
   const fold = (text: string): string => gzipSync(text).toString('base64')
   const cases: [string, RegExp][] = [
     ['', /not base64/],
@@ -77,22 +77,25 @@ test('parsing a malformed stream cut says what is wrong with it', () => {
   for (const [text, message] of cases) throws(() => parseStreamCut(text), { code: 'malformed', message })
 })
 
-test('decompressing a stream cut stops at a limit', () => {
+test('positions: decompressing a stream cut stops at a limit', () => {
   const bomb = gzipSync(Buffer.alloc(64 * 1024 * 1024)).toString('base64')
   ok(bomb.length < 1024 * 1024)
-  throws(() => parseStreamCut(bomb), { code: 'too-large', message: /unfolds to more than the 4194304 bytes/ })
+  throws(() => parseStreamCut(bomb), {
+    code: 'too-large',
+    message: /decompresses to more than the limit of 4194304 bytes/,
+  })
   throws(() => parseStreamCut('A'.repeat(1024 * 1024 + 1)), {
     code: 'too-large',
     message: /1048577 characters/,
   })
 })
 
-test('a stream cut without segments has a text form, too', () => {
+test('positions: a stream cut without segments has a text form, too', () => {
   const cut = { scope: 'a', stream: 'b', positions: new Map<bigint, number>() }
   deepStrictEqual(parseStreamCut(showStreamCut(cut)), cut)
 })
 
-test('the pointers of events that follow each other are the same as each by itself', () => {
+test('positions: cached formatting of consecutive event pointers matches the plain one', () => {
   const segment = 'shop/orders/7.#epoch.3'
   const pointers = new EventPointers(segment)
   for (const first of [0, 990, 2 ** 32 - 3000, Number.MAX_SAFE_INTEGER - 20_000])
@@ -103,12 +106,12 @@ test('the pointers of events that follow each other are the same as each by itse
     }
 })
 
-test('parsing a malformed event pointer fails', () => {
+test('positions: parsing a malformed event pointer fails', () => {
   for (const text of ['', 'a/b/1:5', 'a/b/1:-5-6', 'a/b/1:5-6-7', 'a/b/1:9007199254740992-1', 'x:1-1'])
     throws(() => parseEventPointer(text), { code: 'malformed' }, text)
 })
 
-test('damaged bytes are malformed or mean something else, but never cause another error', () => {
+test('positions: corrupt bytes either decode or throw `malformed`, never another error', () => {
   const edits = fc.array(fc.tuple(fc.nat(400), fc.nat(255)), { minLength: 1, maxLength: 3 })
   fc.assert(
     fc.property(fc.constantFrom(...golden.streamCuts), edits, fc.nat(600), (cut, changes, length) => {

@@ -1,9 +1,9 @@
 /**
  * - `unknown-command`: Pravega 0.13 has no such command;
  * - `hello-expected`: the first frame of a connection is not hello;
- * - `too-large`: a frame, a string or a text is longer than the protocol allows;
- * - `malformed`: bytes or a text do not have the expected form;
- * - `illegal-update`: a reader group cannot be changed like this in its current state.
+ * - `too-large`: a frame or a string exceeds the protocol's limit;
+ * - `malformed`: the input does not have the expected format;
+ * - `illegal-update`: the update is not valid in the reader group's current state.
  */
 export type ProtocolErrorCode =
   | 'unknown-command'
@@ -12,7 +12,7 @@ export type ProtocolErrorCode =
   | 'malformed'
   | 'illegal-update'
 
-/** A peer or a caller passed something that the protocol does not allow. The message says what, where, and the limit. */
+/** A peer or a caller violated the protocol. */
 export class ProtocolError extends Error {
   override readonly name = 'ProtocolError'
   readonly code: ProtocolErrorCode

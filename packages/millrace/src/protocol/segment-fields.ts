@@ -1,4 +1,4 @@
-/** Key ranges and names of segments in Java's objects. */
+/** Serializes key ranges and segment names in Java's format. */
 import type { ByteReader } from './byte-reader.ts'
 import type { ByteWriter } from './byte-writer.ts'
 import type { KeyRange } from './key-range.ts'
@@ -14,12 +14,12 @@ export function readKeyRange(reader: ByteReader): KeyRange | undefined {
   const low = reader.double()
   const high = reader.double()
   if (low < 0 || high < 0) return undefined
-  // In this form the condition refuses NaN, too.
+  // Negated so that it also rejects NaN.
   if (!(low <= high && high <= 1)) reader.fail(`has keys from ${low} to ${high}`)
   return { low, high }
 }
 
-/** Names serve as keys of maps, and old clients left out the epoch. So this always returns the form with the epoch. */
+/** Always returns the form with the epoch, which old clients omitted, so that names work as map keys. */
 export function readSegmentName(reader: ByteReader): string {
   return segmentName(parseSegmentName(reader.string()))
 }

@@ -1,30 +1,30 @@
 /**
- * Questions to the index of a segment, which knows where its events stand by time of arrival and by number. They are asked like
- * attributes: Pravega's own server, which has no such index, answers that there is no such attribute.
+ * Queries on a segment's index, which maps arrival times and event numbers to offsets. A query is encoded as an
+ * attribute id, so Pravega's server, which has no such index, simply responds that the attribute is not set.
  */
 
 export type IndexQuery =
-  /** Where the events begin that have arrived at this time or later. Some that are a little older may follow. */
+  /** The offset of the first event that arrived at or after this time. Slightly older events may follow it. */
   | { readonly about: 'time'; readonly value: number }
-  /** Where a batch of events begins, the last one that begins at or before this event. The first event of the segment is number 0. */
+  /** The offset of the last batch that starts at or before this event number. Events are numbered from 0. */
   | { readonly about: 'event'; readonly value: number }
-  /** How many events there are before this offset, for certain only where a batch begins. */
+  /** The number of events before this offset. Exact only at batch boundaries. */
   | { readonly about: 'offset'; readonly value: number }
-  /** When the event at this offset has arrived. */
+  /** The arrival time of the event at this offset. */
   | { readonly about: 'arrival'; readonly value: number }
-  /** Where the events begin that may be younger than this. Unlike times of arrival, ages are certain although the clock may be wrong. */
+  /** The offset of the first event that may be younger than this age. Ages hold even if the wall clock is wrong. */
   | { readonly about: 'younger'; readonly value: number }
-  /** How old the event at this offset is at least. */
+  /** A lower bound on the age of the event at this offset. */
   | { readonly about: 'age'; readonly value: number }
-  /** Where the events begin that have arrived at this `moment` or later. */
+  /** The offset of the first event that arrived at or after this `moment`. */
   | { readonly about: 'since'; readonly value: number }
   | TimeQuery
 
-/** These have an answer for any name of a segment. */
+/** These work with any segment name, whether or not the segment exists. */
 export type TimeQuery =
-  /** What the server's clock shows. */
+  /** The server's wall-clock time. */
   | { readonly about: 'clock'; readonly value: number }
-  /** The moment that is this old for certain. It is in the time of the store, and means the same whatever happens to a clock. */
+  /** The instant that is at least this old, in store time, which clock steps do not affect. */
   | { readonly about: 'moment'; readonly value: number }
 
 const PREFIX = 'MILLRAC'

@@ -1,4 +1,4 @@
-/** What the segment store measures of a segment, for the controller to decide whether its stream scales or is truncated. */
+/** Per-segment measurements that the segment store reports to the controller, for auto-scaling and retention. */
 
 /** Average rates per second. */
 export interface Rates {
@@ -18,12 +18,12 @@ export interface SegmentLoad {
   readonly quietMs: number
 }
 
-/** What the segment store notes for retention. */
+/** Input for size-based retention. */
 export interface SegmentGrowth {
   /** `scope/stream/7.#epoch.3`, or the name of any other segment. */
   readonly segment: string
-  /** How much it has grown since the last time. */
+  /** Growth since the previous report. */
   readonly bytes: number
-  /** Whether it has not been named before in this process. */
+  /** Whether this is the segment's first report since the process started. */
   readonly isFirst: boolean
 }

@@ -18,14 +18,14 @@ import { ProtocolError } from './protocol-error.ts'
 export interface StreamCut {
   readonly scope: string
   readonly stream: string
-  /** Offset by segment id. -1 stands for the end of a segment or, if the segment waits for one that the cut divides, for its start. */
+  /** Offset by segment id. -1 means the segment's end, or its start if the cut divides one of its predecessors. */
   readonly positions: ReadonlyMap<bigint, number>
 }
 
 /** Enough for a cut through some 50,000 segments. */
 const TEXT_LENGTH_MAX = 1024 * 1024
-/** Decompression stops here, so that a small text cannot take much memory. */
-const UNFOLDED_BYTES_MAX = 4 * 1024 * 1024
+/** Guards against decompression bombs. */
+const DECOMPRESSED_BYTES_MAX = 4 * 1024 * 1024
 const SUBJECT = 'stream cut'
 
 /** Java's text form: base64 of gzip of `0:scope/stream:numbers:epochs:offsets`. */
@@ -42,7 +42,7 @@ export function showStreamCut({ scope, stream, positions }: StreamCut): string {
   return gzipSync(text).toString('base64')
 }
 
-/** Whether the text was meant to be a stream cut, though it may be damaged. */
+/** Whether the text resembles a stream cut. It may still be corrupt. */
 export function looksLikeStreamCut(text: string): boolean {
   return /^[A-Za-z0-9+/]{40,}={0,2}$/.test(text)
 }
@@ -53,7 +53,7 @@ export function parseStreamCut(text: string): StreamCut {
       'too-large',
       `A stream cut of ${text.length} characters, at most ${TEXT_LENGTH_MAX} are accepted`,
     )
-  const [version, streamName, numberList, epochList, offsetList, ...more] = unfold(text).split(':')
+  const [version, streamName, numberList, epochList, offsetList, ...more] = decompress(text).split(':')
   if (version !== '0') throw malformed(`is of version '${version?.slice(0, 20)}', known: 0`)
   if (offsetList === undefined || more.length > 0) throw malformed('does not have five parts')
   const { scope, name } = parseScopedName(streamName ?? '')
@@ -102,16 +102,16 @@ function readSegmentId(reader: ByteReader): bigint {
   return id
 }
 
-function unfold(text: string): string {
+function decompress(text: string): string {
   if (!/^[A-Za-z0-9+/]+={0,2}$/.test(text)) throw malformed('is not base64')
   try {
-    const bytes = gunzipSync(Buffer.from(text, 'base64'), { maxOutputLength: UNFOLDED_BYTES_MAX })
+    const bytes = gunzipSync(Buffer.from(text, 'base64'), { maxOutputLength: DECOMPRESSED_BYTES_MAX })
     return bytes.toString('utf8')
   } catch (error) {
     if (codeOf(error) === 'ERR_BUFFER_TOO_LARGE')
       throw new ProtocolError(
         'too-large',
-        `A stream cut unfolds to more than the ${UNFOLDED_BYTES_MAX} bytes that are accepted`,
+        `A stream cut decompresses to more than the limit of ${DECOMPRESSED_BYTES_MAX} bytes`,
         { cause: error },
       )
     throw malformed('is not gzip', error)

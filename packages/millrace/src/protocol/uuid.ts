@@ -1,6 +1,6 @@
 /**
- * In memory a UUID is a string of sixteen latin1 characters, one for each byte: it can be the key of a map and is written without
- * parsing. People and the controller's messages see the usual text form.
+ * In memory a UUID is a string of sixteen latin1 characters, one per byte, so it works as a map key and serializes
+ * without parsing. Users and controller messages see the usual text form.
  */
 import { assert } from '../base/assert.ts'
 import { writeSafeInt64 } from '../base/bytes.ts'
@@ -23,7 +23,7 @@ export function uuidHex(uuid: string): string {
   return Buffer.from(uuid, 'latin1').toString('hex')
 }
 
-/** From the digits of `uuidHex`. */
+/** The inverse of `uuidHex`. */
 export function uuidOfHex(hex: string): string {
   return Buffer.from(hex, 'hex').toString('latin1')
 }
@@ -41,7 +41,7 @@ export function randomUuid(random: Random): string {
   return bytes.toString('latin1')
 }
 
-/** From the two longs that a UUID is in Java. */
+/** Builds a UUID from Java's two longs. */
 export function uuidOfLongs(high: number | bigint, low: number | bigint): string {
   const bytes = Buffer.alloc(16)
   for (const [index, half] of [high, low].entries()) {
@@ -51,7 +51,7 @@ export function uuidOfLongs(high: number | bigint, low: number | bigint): string
   return bytes.toString('latin1')
 }
 
-/** The two longs that a UUID is in Java. */
+/** Splits a UUID into Java's two longs. */
 export function longsOfUuid(uuid: string): { high: bigint; low: bigint } {
   assert(uuid.length === 16, 'A UUID has sixteen characters')
   const bytes = Buffer.from(uuid, 'latin1')

@@ -424,7 +424,7 @@ test('the status for wrong usage is 2, and the message says what is right', asyn
     [['read', 'x', '--max', '0'], /whole number from 1/],
     [['write', 'x', '--key-field', '1', '--key', '/a', ...NOWHERE], /cannot be used together/],
     [['stream'], /Usage: millrace stream/],
-    [['stream', 'create', 'a/_b', ...NOWHERE], /made of letters/],
+    [['stream', 'create', 'a/_b', ...NOWHERE], /use only letters/],
     [['stream', 'list', '--server', 'http://x'], /expected tcp:\/\/host:port/],
     [['serve', '--controller-port', '70000'], /--controller-port is '70000', but must be/],
   ]

@@ -46,7 +46,7 @@ async function create(
   return answer.config
 }
 
-test('pravega.md 41: creating a group answers its configuration as it was sent, even empty cuts and odd intervals', async () => {
+test('pravega.md 41: createReaderGroup echoes the configuration, even empty cuts and odd intervals', async () => {
   const fixture = await openShop()
   const config = groupConfig('shop/billing', ['shop/orders', 'shop/returns'], {
     automaticCheckpointIntervalMillis: LONG_MAX,
@@ -78,7 +78,7 @@ test('pravega.md 75: a scope with one stream and one group lists four streams', 
   strictEqual(fake.segments.get('shop/_RGbilling/0.#epoch.0')?.rolloverBytes, 4 * 1024 * 1024)
 })
 
-test('pravega.md 43: creating a group again answers the stored configuration, generation 0 until an update', async () => {
+test('pravega.md 43: creating an existing group returns the stored configuration, at generation 0 until an update', async () => {
   const fixture = await openShop()
   const config = groupConfig('shop/billing', ['shop/orders'])
   deepStrictEqual(await create(fixture, config), config)
@@ -109,7 +109,7 @@ test('pravega.md 68: id and generation are those that the client sent; only the 
   await rejects(create(fixture, { ...sent, readerGroupId: 'me' }), { code: 'invalid-argument' })
 })
 
-test('createReaderGroup has a status for each reason not to create', async () => {
+test('groups: createReaderGroup has a status for each kind of failure', async () => {
   const { service } = await openShop()
   for (const name of ['shop/', 'shop/_x', 'shop/a b', `shop/${'x'.repeat(251)}`, '_system/billing'])
     deepStrictEqual(await service.createReaderGroup(groupConfig(name, ['shop/orders'])), {
@@ -123,7 +123,7 @@ test('createReaderGroup has a status for each reason not to create', async () =>
   })
 })
 
-test('an update needs the id and generation of the group and increments the generation', async () => {
+test('groups: an update needs the id and generation of the group and increments the generation', async () => {
   const fixture = await openShop()
   const { service } = fixture
   const config = await create(fixture, groupConfig('shop/billing', ['shop/orders']))
@@ -147,7 +147,7 @@ test('an update needs the id and generation of the group and increments the gene
     })
 })
 
-test('a group with retention subscribes to its streams; updates and deletion change the subscriptions', async () => {
+test('groups: a group with retention subscribes to its streams; updates and deletion change the subscriptions', async () => {
   const fixture = await openShop()
   const { service } = fixture
   const config = groupConfig('shop/billing', ['shop/orders'], { retentionType: GroupRetention.MANUAL })
@@ -180,7 +180,7 @@ test('a group with retention subscribes to its streams; updates and deletion cha
   })
 })
 
-test('groups wait for the next stream of the same name, as long as they exist', async () => {
+test('groups: subscriptions carry over to a recreated stream', async () => {
   const fixture = await openShop()
   const { service, fake } = fixture
   const before = [...fake.tables.keys()].filter((name) => name.includes('subscribers'))
@@ -210,7 +210,7 @@ test('groups wait for the next stream of the same name, as long as they exist', 
   )
 })
 
-test('a group with retention for a missing stream is refused and leaves nothing behind', async () => {
+test('groups: rejects a group with retention on a missing stream, and leaves nothing behind', async () => {
   const fixture = await openShop()
   const { service } = fixture
   const config = groupConfig('shop/billing', ['shop/orders', 'shop/none'], {
@@ -256,7 +256,7 @@ test('pravega.md 39, 43: the cut of a subscriber needs its id and generation, an
   strictEqual(await note({ cut: cutOf({ 0: 9, 1: 9 }), generation: 1n }), UpdateSubscriberStatus.SUCCESS)
 })
 
-test('deletion needs the id of the group and deletes its state stream', async () => {
+test('groups: deletion needs the id of the group and deletes its state stream', async () => {
   const fixture = await openShop()
   const { service, fake } = fixture
   const config = await create(fixture, groupConfig('shop/billing', ['shop/orders']))
@@ -306,7 +306,7 @@ test('pravega.md 69: old clients can delete a scope: they seal and delete all li
   strictEqual(fake.segments.size, 0)
 })
 
-test('neither a stream nor the groups of other scopes wait for all groups that are subscribing to it', async () => {
+test('groups: a burst of subscriptions blocks neither the stream nor the groups of other scopes', async () => {
   const { service } = await openShop()
   await service.createScope({ scope: 'bank' })
   const manual = { retentionType: GroupRetention.MANUAL }
@@ -320,7 +320,7 @@ test('neither a stream nor the groups of other scopes wait for all groups that a
   await Promise.all(creations)
 })
 
-test('a group with the last generation is not updated', async () => {
+test('groups: rejects an update at the maximum generation', async () => {
   const fixture = await openShop()
   const config = groupConfig('shop/billing', ['shop/orders'], { generation: LONG_MAX })
   await create(fixture, config)

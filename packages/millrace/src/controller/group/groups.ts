@@ -1,4 +1,4 @@
-/** Creates, changes and deletes reader groups: their records, their state streams and their subscriptions to streams. */
+/** Creates, updates and deletes reader groups: their records, their state streams and their subscriptions. */
 import { unreachable } from '../../base/assert.ts'
 import {
   GroupRetention,
@@ -75,7 +75,7 @@ export class Groups {
       this.#workflow.change<ReaderGroupConfiguration | RefusedGroup>(key, async (record) => {
         if (record !== undefined) return { answer: record.config }
         reserve(sizeOf(config))
-        if (!(await this.#maySubscribe(config))) return { answer: { refused: 'no-stream' } }
+        if (!(await this.#canSubscribe(config))) return { answer: { refused: 'no-stream' } }
         return { next: { state: { kind: 'creating' }, config }, answerFor: () => config }
       }),
     )
@@ -91,8 +91,8 @@ export class Groups {
         if (generation !== config.generation || !isSameId(readerGroupId, config.readerGroupId))
           return { answer: { refused: 'other-version' } }
         reserve(sizeOf(config))
-        if (!(await this.#maySubscribe(config))) return { answer: { refused: 'no-stream' } }
-        await this.#requireMayLeave(record.config)
+        if (!(await this.#canSubscribe(config))) return { answer: { refused: 'no-stream' } }
+        await this.#checkCanUnsubscribe(record.config)
         const next = updateGroup(record, config)
         return { next, answerFor: () => next.config.generation }
       }),
@@ -111,12 +111,12 @@ export class Groups {
       if (readerGroupId !== undefined && !isSameId(known.config.readerGroupId, readerGroupId))
         return { answer: 'missing' }
       if (record === undefined) return { answer: 'deleted' }
-      await this.#requireMayLeave(record.config)
+      await this.#checkCanUnsubscribe(record.config)
       return { next: { ...record, state: { kind: 'deleting' } }, answerFor: () => 'deleted' }
     })
   }
 
-  /** Finishes the changes that an earlier controller began in the scope. */
+  /** Completes the operations in this scope that a restart interrupted. */
   finishAll(scope: ScopeTable, signal: AbortSignal): Promise<void> {
     return this.#workflow.finishAll(this.#records.list(scope.table, GROUP_PREFIX), {
       keyOf: (key) => keyOf(scope, key.slice(GROUP_PREFIX.length)),
@@ -168,8 +168,8 @@ export class Groups {
     return { state: { kind: 'active' }, config }
   }
 
-  /** False if one of the streams does not exist. Rejects as `#requireMayLeave` does. */
-  async #maySubscribe(config: ReaderGroupConfiguration): Promise<boolean> {
+  /** False if one of the streams does not exist. Rejects if a subscriber table is corrupt. */
+  async #canSubscribe(config: ReaderGroupConfiguration): Promise<boolean> {
     for (const name of subscriptionsOf(config)) {
       const { scope, name: stream } = parseScopedName(name)
       const open = await this.#scopes.open(scope)
@@ -178,8 +178,8 @@ export class Groups {
     return true
   }
 
-  /** Rejects if a table of subscribers is damaged. A change that had begun could not be finished, and would stop all readers of the group. */
-  async #requireMayLeave(config: ReaderGroupConfiguration): Promise<void> {
+  /** Rejects up front if a subscriber table is corrupt. A half-done change would block all readers of the group. */
+  async #checkCanUnsubscribe(config: ReaderGroupConfiguration): Promise<void> {
     for (const name of subscriptionsOf(config)) {
       const { scope, name: stream } = parseScopedName(name)
       const found = await this.#scopes.find(scope)
@@ -207,20 +207,20 @@ export class Groups {
     for (const stream of streams) await this.#change(key, stream, (subscribers) => subscribers.remove(name))
   }
 
-  /** A stream that was deleted may be created again: its groups wait for that. */
+  /** Subscriptions outlive their stream: they apply to the next stream created with the same name. */
   async #change(
     key: GroupKey,
     name: string,
     change: (subscribers: StreamSubscribers) => Promise<void>,
   ): Promise<void> {
     const { scope, name: stream } = parseScopedName(name)
-    // A scope that is being deleted loses its streams first. Their groups still have to leave, or the table where they wait would stay.
+    // Deleting a scope removes its streams first. Groups must still unsubscribe, or the subscriber table would leak.
     const found = await this.#scopes.find(scope)
     if (found !== undefined) await this.#streams.subscribers(found, { stream, groupScope: key.scope }, change)
   }
 }
 
-/** The memory that a group is about to take, at most, in that of segments: for its two streams, each subscription and its cuts. */
+/** Upper bound of a group's state memory, in units of one segment: two streams, its subscriptions and its cuts. */
 function sizeOf(config: ReaderGroupConfiguration): number {
   const cuts = [...config.startingStreamCuts, ...config.endingStreamCuts]
   const offsets = cuts.reduce((sum, { cut }) => sum + cut.size, 0)

@@ -1,4 +1,4 @@
-/** What the server does for the readers of groups whose processes die, compute for long, or are cut off. */
+/** Server-side failure detection for readers that die, block their event loop, or are partitioned. */
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Connection, Network } from '../../base/host.ts'
@@ -35,12 +35,12 @@ async function until(world: World, state: GroupSynchronizer, readers: readonly s
   }
 }
 
-for (const [place, on, mostMs] of [
-  ['the machine of the server are free within a second', 'server', 1000],
-  ['another machine are free within 10 s', undefined, 10_000],
+for (const [where, on, mostMs] of [
+  ["on the server's machine within 1 s", 'server', 1000],
+  ['on another machine within 10 s', undefined, 10_000],
 ] as const)
   test(
-    `the segments of a reader that was killed on ${place}`,
+    `reader watch: frees the segments of a killed reader ${where}`,
     groupHarness(4, async ({ orders, world, client, ordersOf, stateOf }) => {
       await orders.writeAll(numbered(0, 40))
       const { node } = client('victim', on === undefined ? {} : { on })
@@ -58,7 +58,7 @@ for (const [place, on, mostMs] of [
   )
 
 test(
-  'thirty readers far away keep their places, although most of what they write comes after a write of somebody else',
+  'reader watch: keeps thirty high-latency readers, although most of their appends conflict',
   groupHarness(30, async ({ orders, world, ordersOf, diagnostics }) => {
     await orders.create()
     world.network.conditions.latencyMs = 100
@@ -74,7 +74,7 @@ test(
 )
 
 test(
-  'a large group writes little while it is idle, and a reader whose machine lost power is removed from it within 10 s',
+  'reader watch: an idle large group writes little, and loses a powered-off reader within 10 s',
   groupHarness(20, async ({ orders, world, client, ordersOf, stateOf }) => {
     await orders.create()
     const ids = idRange(10, 30).map(String)
@@ -100,7 +100,7 @@ test(
 )
 
 test(
-  'readers far away stay in their group when a proxy ends their connections',
+  'reader watch: keeps high-latency readers when a proxy closes their connections',
   groupHarness(4, async ({ orders, world, ordersOf, stateOf }) => {
     await orders.create()
     world.network.conditions.latencyMs = 100
@@ -139,7 +139,7 @@ test(
 )
 
 test(
-  'a reader whose machine lost power is removed within 10 s',
+  'reader watch: removes a reader within 10 s of a power cut',
   groupHarness(1, async ({ orders, world, client, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
     const other = run(orders.group('billing').reader({ id: 'other' }))
@@ -154,7 +154,7 @@ test(
 )
 
 test(
-  'a reader on another machine keeps its segments while its program computes for minutes',
+  'reader watch: keeps a remote reader that blocks its event loop for minutes',
   groupHarness(1, async ({ orders, world, client, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 2))
     const events = ordersOf('busy').group('billing').reader()[Symbol.asyncIterator]()
@@ -171,11 +171,11 @@ test(
 )
 
 test(
-  'a reader whose process is stopped on another machine, or hangs, loses its segments after 5 minutes',
+  'reader watch: removes a stopped or hung remote reader after 5 minutes',
   groupHarness(1, async ({ orders, world, client, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
     const stopped = run(ordersOf('stopped').group('billing').reader({ id: 'stopped' }))
-    // While it is alone, it has nobody to write for.
+    // A lone reader sends no heartbeats.
     await world.sleep(1_000_000)
     const other = run(orders.group('billing').reader({ id: 'other' }))
     const state = await stateOf('shop/billing')
@@ -191,7 +191,7 @@ test(
 )
 
 test(
-  'readers stay in their group while connections break again and again',
+  'reader watch: keeps readers whose connections break repeatedly',
   groupHarness(2, async ({ orders, world, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
     const readers = ['one', 'two'].map((id) => run(ordersOf(id).group('billing').reader({ id })))
@@ -208,7 +208,7 @@ test(
   }),
 )
 
-/** A group with a reader of ours and one of Java's, as which `java` writes to the state. */
+/** A group with a Millrace reader and a Java reader. `java` writes the latter's updates. */
 function javaScene(
   scenario: (scene: GroupHarness & { readonly java: GroupSynchronizer }) => Promise<void>,
 ): () => Promise<void> {
@@ -229,7 +229,7 @@ function javaScene(
 }
 
 test(
-  "one of Java's readers is removed within 10 s after its process has died, and stays while its program is slow",
+  'reader watch: removes a dead Java reader within 10 s, and keeps a slow one',
   javaScene(async ({ world, client, stateOf, java }) => {
     await world.sleep(300_000)
     const state = await stateOf('shop/billing')
@@ -253,7 +253,7 @@ test(
 )
 
 test(
-  "one of Java's readers that died while the server was down is removed after 5 minutes",
+  'reader watch: removes a Java reader that died during server downtime after 5 minutes',
   javaScene(async ({ world, client, stateOf, server }) => {
     server.crash()
     client('java').node.crash()
@@ -266,7 +266,7 @@ test(
 )
 
 test(
-  "one of Java's readers is removed after its process has died, however many others that had before",
+  'reader watch: removes a dead Java reader whose connection has served 1,000 earlier readers',
   javaScene(async ({ world, client, stateOf, java }) => {
     for (let job = 0; job < 1000; job++) {
       await java.write(() => [{ kind: 'add-reader', reader: `job${job}` }])
@@ -280,7 +280,7 @@ test(
 )
 
 test(
-  'readers stay in their group when the server is busy for seconds, so that they give up their connections',
+  'reader watch: keeps readers whose connections time out while the server is stalled',
   groupHarness(2, async ({ orders, world, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
     const readers = ['one', 'two', 'three'].map((id) => run(ordersOf(id).group('billing').reader({ id })))
@@ -298,7 +298,7 @@ test(
 )
 
 test(
-  'a reader that could not tell its group that it was closed is removed, although its process lives',
+  'reader watch: removes a reader of a live process that failed to leave its group on close',
   groupHarness(1, async ({ orders, world, client, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
     const { store } = client('program', { on: 'server' })
@@ -328,7 +328,7 @@ test(
     server.crash()
     client('java').node.crash()
     await server.start()
-    /** How many readers the group has in the next minutes, one after the other. */
+    /** The distinct reader counts that the group goes through in the next minutes. */
     const sizesOf = async (group: string): Promise<readonly number[]> => {
       const state = await stateOf(`shop/${group}`, 'late')
       await state.write(() => [{ kind: 'add-reader', reader: 'late' }])
@@ -379,7 +379,7 @@ test(
 )
 
 test(
-  'a group whose state can never be read is not tried for ever',
+  'reader watch: stops retrying a group whose state is permanently unreadable',
   groupHarness(
     1,
     async ({ orders, world }) => {

@@ -1,4 +1,4 @@
-/** Records of reader groups. */
+/** The controller's stored record of a reader group. */
 import {
   GroupRetention,
   type ReaderGroupConfiguration,
@@ -10,7 +10,7 @@ import { plainCodec, type RecordCodec } from '../records/codec.ts'
 export type GroupState =
   | { readonly kind: 'creating' }
   | { readonly kind: 'active' }
-  /** `left` are the streams, as `scope/stream`, whose subscriptions the new configuration no longer has. */
+  /** `left` lists the streams, as `scope/stream`, that the new configuration no longer subscribes to. */
   | { readonly kind: 'updating'; readonly left: readonly string[] }
   | { readonly kind: 'deleting' }
 

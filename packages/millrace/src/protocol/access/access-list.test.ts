@@ -9,7 +9,7 @@ function on(list: string, resource: string): string | undefined {
   return permissionOn(parseAccessList(list), resource)
 }
 
-test('an access list of Pravega grants what it does there', () => {
+test('acl: a Pravega ACL grants the same permissions as in Pravega', () => {
   equal(on('prn::*,READ_UPDATE;', ORDERS), 'update')
   equal(on('prn::/scope:shop,READ', ORDERS), undefined)
   equal(on('prn::/scope:shop,READ', 'prn::/scope:shop'), 'read')
@@ -21,13 +21,13 @@ test('an access list of Pravega grants what it does there', () => {
   equal(on('', ORDERS), undefined)
 })
 
-test('the first entry that fits decides', () => {
+test('acl: the first matching entry wins', () => {
   equal(on(`${ORDERS},NONE;prn::*,READ_UPDATE`, ORDERS), undefined)
   equal(on(`${ORDERS},READ;prn::*,READ_UPDATE`, ORDERS), 'read')
   equal(on(`prn::*,READ_UPDATE;${ORDERS},NONE`, ORDERS), 'update')
 })
 
-test('a pattern fits whole resources only', () => {
+test('acl: a pattern must match the whole resource', () => {
   equal(on('prn::/scope:sho,READ', 'prn::/scope:shop'), undefined)
   equal(on('prn::/scope:a*a,READ', 'prn::/scope:a'), undefined)
   equal(on('prn::/scope:a*ab*b,READ', 'prn::/scope:aab'), undefined)
@@ -36,18 +36,18 @@ test('a pattern fits whole resources only', () => {
   equal(on(stars, `prn::/scope:${'a'.repeat(4999)}b`), undefined)
 })
 
-test('nobody has access to what the server keeps for itself', () => {
+test('acl: no entry grants access to internal data', () => {
   equal(permissionOn(FULL_ACCESS, EVERYTHING), 'update')
   equal(permissionOn(FULL_ACCESS, ORDERS), 'update')
   equal(permissionOn(FULL_ACCESS, SYSTEM), undefined)
 })
 
-test('a wrong entry is shown', () => {
+test('acl: the error quotes an invalid entry', () => {
   const text = 'prn::/scope:shop,READ;prn::/scope:shop/*,READ_UPDATE'
   equal(showAccessList(parseAccessList(`${text};`)), text)
   for (const wrong of ['shop,READ', 'prn::/scope:shop,WRITE', 'prn::/scope:shop,READ,READ'])
     throws(
       () => parseAccessList(`prn::*,READ;${wrong}`),
-      (error: Error) => error.message.endsWith(`not '${wrong}'`),
+      (error: Error) => error.message.startsWith(`Invalid ACL entry '${wrong}'`),
     )
 })

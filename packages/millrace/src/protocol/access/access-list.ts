@@ -1,13 +1,13 @@
 /**
- * An access list in Pravega's form: `prn::/scope:shop,READ;prn::/scope:shop/*,READ_UPDATE`. `*` stands for any characters, also none. The first
- * entry that fits a resource decides.
+ * An access control list in Pravega's syntax: `prn::/scope:shop,READ;prn::/scope:shop/*,READ_UPDATE`. `*` matches zero
+ * or more characters. The first entry that matches a resource wins.
  */
 import { ProtocolError } from '../protocol-error.ts'
 import { EVERYTHING, type Permission, shorthandOf, type Right, SYSTEM } from './resources.ts'
 
 export interface AccessEntry {
   readonly pattern: string
-  /** Undefined: nothing. */
+  /** Undefined denies access. */
   readonly permission: Permission | undefined
 }
 
@@ -15,7 +15,7 @@ export type AccessList = readonly AccessEntry[]
 
 const PERMISSIONS = { NONE: undefined, READ: 'read', READ_UPDATE: 'update' } as const
 
-/** Throws a `malformed` `ProtocolError` that shows the wrong entry. Pravega's lists may have entries without a permission, which mean nothing. */
+/** Throws a `malformed` `ProtocolError` that quotes the bad entry. Like Pravega, skips entries without a permission. */
 export function parseAccessList(text: string): AccessList {
   return text
     .split(';')
@@ -29,7 +29,7 @@ function parseEntry(entry: string): AccessEntry {
   if (!pattern.startsWith('prn::') || !Object.hasOwn(PERMISSIONS, name) || more.length > 0)
     throw new ProtocolError(
       'malformed',
-      `An entry of an access list is a resource and NONE, READ or READ_UPDATE, such as prn::/scope:shop,READ, not '${entry}'`,
+      `Invalid ACL entry '${entry}': expected a resource and NONE, READ or READ_UPDATE, such as prn::/scope:shop,READ`,
     )
   return { pattern, permission: PERMISSIONS[name as keyof typeof PERMISSIONS] }
 }
@@ -45,13 +45,13 @@ export function showPermission(permission: Permission | undefined): string {
 
 export function permissionOn(list: AccessList, resource: string): Permission | undefined {
   if (resource === SYSTEM) return undefined
-  return list.find(({ pattern }) => fits(pattern, resource))?.permission
+  return list.find(({ pattern }) => matches(pattern, resource))?.permission
 }
 
 export const FULL_ACCESS: AccessList = [{ pattern: 'prn::*', permission: 'update' }]
 
-/** Pravega's lists may also have `.*` for `*`. Needs no more than the product of both lengths, whatever the pattern. */
-function fits(pattern: string, resource: string): boolean {
+/** Accepts Pravega's `.*` for `*`. Does not backtrack, so it takes at most O(pattern × resource) time. */
+function matches(pattern: string, resource: string): boolean {
   const [first = '', ...parts] = pattern.replaceAll('.*', '*').split('*')
   if (parts.length === 0) return first === resource
   if (!resource.startsWith(first)) return false
@@ -65,17 +65,17 @@ function fits(pattern: string, resource: string): boolean {
   return resource.length - last.length >= at && resource.endsWith(last)
 }
 
-/** False only if no resource fits both. */
+/** Conservative: false only if no resource matches both patterns. */
 export function mayOverlap(one: string, other: string): boolean {
-  if (!one.includes('*')) return fits(other, one)
-  if (!other.includes('*')) return fits(one, other)
+  if (!one.includes('*')) return matches(other, one)
+  if (!other.includes('*')) return matches(one, other)
   const [start = '', otherStart = ''] = [one, other].map((pattern) => pattern.split(/\.?\*/)[0])
   return start.startsWith(otherStart) || otherStart.startsWith(start)
 }
 
-/** As `millrace user grant` takes it, and as it stands in Pravega's access lists. */
+/** Formats a right both as an argument of `millrace user grant` and as a Pravega ACL entry. */
 export function showRight({ permission, resource }: Right): string {
-  const place = resource === EVERYTHING ? '*' : shorthandOf(resource)
+  const shorthand = resource === EVERYTHING ? '*' : shorthandOf(resource)
   const entry = `${showPermission(permission)} on ${resource}`
-  return place === undefined ? entry : `${permission} ${place} (${entry})`
+  return shorthand === undefined ? entry : `${permission} ${shorthand} (${entry})`
 }

@@ -1,33 +1,33 @@
-/** What a segment store has to know of the delegation tokens that clients get from the controller. */
+/** The segment store's view of the delegation tokens that clients get from the controller. */
 import type { Right } from './resources.ts'
 
 /** What a token allows. */
 export interface Claim extends Right {
-  /** Who got the token. */
+  /** The principal that the token was issued to. */
   readonly name: string
   /** See `Identity`. */
   readonly account?: string
-  /** Whether what proved who they are has run out, which may be long after this token has. Absent if it does not run out. */
+  /** Whether the principal's login has expired, which may be long after the token. Absent if it never expires. */
   hasLoginEnded?(): boolean
-  /** False once the token has run out, or was made worthless before. */
+  /** False once the token has expired or been revoked. */
   isGood(): boolean
 }
 
 export interface TokenCheck {
-  /** False while everybody may do everything. */
+  /** False while access control is off. */
   readonly areNeeded: boolean
-  /** `ended` if the controller would have given out a token like this: its client should ask for another one. */
+  /** `ended` for a genuine token that is no longer valid: the client should request a new one. */
   check(token: string): Claim | 'ended' | 'refused'
 }
 
-/** What a client was not allowed to do, or has changed. */
+/** An audit log entry for a denied request or a change. */
 export interface AuditedRequest {
-  /** Undefined if the client has shown no token that was ever given out. */
+  /** Undefined if the client presented no genuine token. */
   readonly who: string | undefined
   /** See `Identity`. */
   readonly account?: string | undefined
   readonly call: string
   readonly resource: string
-  /** `unknown`: something may have changed, although the caller was not told of a success. */
+  /** `unknown`: the change may have taken effect, although the caller got no success response. */
   readonly outcome: 'refused' | 'done' | 'failed' | 'unknown'
 }

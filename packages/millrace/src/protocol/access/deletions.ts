@@ -1,8 +1,8 @@
-/** Tells which resources are deleted. Tokens for them have to end, since something else may get the name. */
+/** Reports deleted resources. Their tokens must be revoked, because a new resource may reuse the name. */
 import type { ControllerService } from '../controller/service.ts'
 import { groupResource, scopeResource, streamResource } from './resources.ts'
 
-/** All deletions answer it if they were made. */
+/** The success status of every delete RPC. */
 const SUCCESS = 0
 
 export function watchDeletions(

@@ -1,29 +1,30 @@
 import type { Permission } from './resources.ts'
 
-/** Who calls, and what they may do. */
+/** An authenticated caller and its permissions. */
 export interface Identity {
-  /**
-   * The name of a user, or of a token with that of its owner: `alice/backup`. People whom the company's login knows are `oidc:alice`, which no user can be called.
-   */
+  /** A user (`alice`), an API token (`alice/backup`) or an OIDC user (`oidc:alice`, never a valid local name). */
   readonly name: string
-  /** Whose share of connections and turns this is, where that is not the name: a token has that of its owner, and people may choose their names at a company's login. */
+  /**
+   * The principal that limits are charged to, if not `name`. A token counts against its owner, and an OIDC user may be
+   * able to change their display name.
+   */
   readonly account?: string | undefined
-  /** When this has to be asked again, by the wall clock. Undefined: nobody knows. */
+  /** Wall-clock time at which the caller must authenticate again. Undefined if there is no known expiry. */
   readonly untilMs?: number | undefined
-  /** Why they may do nothing at all, for those who wonder. */
+  /** Explains, for error messages, why the caller has no permissions at all. */
   readonly hint?: string | undefined
-  /** A token may do what both its own access list and that of its owner allow. */
+  /** A token has the intersection of its own permissions and its owner's. */
   permissionOn(resource: string): Permission | undefined
 }
 
-/** What is only this caller's, and is the same for all their calls. */
+/** The stable key of the caller's principal. */
 export function accountOf(caller: Pick<Identity, 'name' | 'account'> | undefined): string | undefined {
   return caller?.account ?? caller?.name
 }
 
-/** `alice` of `alice/billing`, and `oidc` of the people of a company's login. A change of that one's rights concerns the caller, too. */
+/** `alice` for `alice/billing`, `oidc` for OIDC users. A change to the parent's rights also affects the caller. */
 export function parentOf(name: string): string {
-  // Users of Pravega's file may have a slash in their own names.
+  // User names from a Pravega password file may contain a slash themselves.
   return name.replace(/:.*|\/[^/]*$/s, '')
 }
 

@@ -1,33 +1,33 @@
-/** What access is granted to, under Pravega's names. */
+/** Resources and permissions, with Pravega's resource names. */
 import { anyNameProblem, groupOfStream, streamOfMarks, SYSTEM_SCOPE, tableOfStream } from '../names.ts'
 
-/** What somebody may do. `update` includes `read`. */
+/** `update` includes `read`. */
 export type Permission = 'read' | 'update'
 
 export interface Right {
   readonly resource: string
   readonly permission: Permission
-  /** The same permission for this resource is enough, too. */
+  /** An alternative resource on which the same permission also suffices. */
   readonly or?: string | undefined
 }
 
-/** All scopes together. Whoever may update it is an administrator. */
+/** The root resource. `update` on it makes a principal an administrator. */
 export const EVERYTHING = 'prn::/'
 
-/** What the server keeps for itself. No access list leads there. */
+/** The server's internal data. No ACL can grant access to it. */
 export const SYSTEM = ''
 
 export function includes(has: Permission | undefined, needed: Permission): boolean {
   return has === 'update' || has === needed
 }
 
-/** `prn::/scope:shop`. Undefined for what is no name: it could look like the path of something else. */
+/** `prn::/scope:shop`. Undefined for an invalid name, which could otherwise spoof another resource's path. */
 export function scopeResource(scope: string): string | undefined {
   if (scope === SYSTEM_SCOPE) return SYSTEM
   return anyNameProblem('scope', scope) === undefined ? `${EVERYTHING}scope:${scope}` : undefined
 }
 
-/** `prn::/scope:shop/stream:orders`. The state of a reader group belongs to the group, and watermarks belong to their stream. */
+/** `prn::/scope:shop/stream:orders`. A group's state stream maps to the group, a watermark stream to its stream. */
 export function streamResource(scope: string, stream: string): string | undefined {
   const group = groupOfStream(stream)
   if (group !== undefined) return groupResource(scope, group)
@@ -57,14 +57,14 @@ function within(scope: string, kind: string, name: string): string | undefined {
   return `${parent}/${kind}:${name}`
 }
 
-/** What people write, and Pravega's names for it. */
+/** Maps the CLI's resource kinds to Pravega's. */
 export const KINDS: Readonly<Record<string, string>> = {
   stream: 'stream',
   group: 'reader-group',
   table: 'key-value-table',
 }
 
-/** Undefined for what people write as Pravega does. */
+/** The CLI's short form of a pattern, such as `shop/orders`. Undefined if it has none. */
 export function shorthandOf(pattern: string): string | undefined {
   if (pattern === 'prn::*') return '*'
   const [, scope, kind, name] =

@@ -20,11 +20,11 @@ function toRead(segment: string): readonly Right[] {
   return rightsOf('read-segment', { segment })
 }
 
-test('every call has its rights', () => {
+test('rights: every RPC has an entry', () => {
   for (const rpc of RPC_NAMES) ok(CALL_RIGHTS[rpc] !== undefined, rpc)
 })
 
-test('a segment belongs to its stream, with what will be merged into it', () => {
+test('rights: a segment and its transactions map to their stream', () => {
   const read: Right = { resource: ORDERS, permission: 'read' }
   for (const suffix of [
     '',
@@ -43,7 +43,7 @@ test('a segment belongs to its stream, with what will be merged into it', () => 
   ])
 })
 
-test('readers of a group get no segments for large events', () => {
+test('rights: group readers cannot create large-event segments', () => {
   const request = {
     requestId: '',
     writerId: '',
@@ -56,7 +56,7 @@ test('readers of a group get no segments for large events', () => {
   )
 })
 
-test('names that are no segments of a stream are for administrators, and the system scope is for nobody', () => {
+test('rights: other segment names require an administrator, and the system scope is always denied', () => {
   const odd = [
     '/',
     '',
@@ -77,12 +77,12 @@ test('names that are no segments of a stream are for administrators, and the sys
   deepEqual(toRead('_system/_tables/scopes'), [{ resource: SYSTEM, permission: 'read' }])
 })
 
-test('only administrators create segments that the controller does not know, and could never delete', () => {
+test('rights: only administrators can create segments outside the controller', () => {
   for (const segment of ['shop/orders/7.#epoch.0', 'shop/_RGteam/0.#epoch.0'])
     deepEqual(rightsOf('create-segment', { segment }), [ADMINISTRATION])
 })
 
-test('users create tables only under the names that tables have', () => {
+test('rights: users can create tables only under table names', () => {
   const toCreate = (segment: string): readonly Right[] => rightsOf('create-table-segment', { segment })
   deepEqual(toCreate('shop/prices_kvtable/0.#epoch.0'), [
     { resource: 'prn::/scope:shop/key-value-table:prices', permission: 'update' },
@@ -96,14 +96,14 @@ test('users create tables only under the names that tables have', () => {
     deepEqual(toCreate(`shop/${name}`), [ADMINISTRATION])
 })
 
-test('a merge needs rights on its target and on every source', () => {
+test('rights: a merge needs rights on its target and on every source', () => {
   const all = [ORDERS, 'prn::/scope:evil/stream:x']
   const expected = all.map((resource) => ({ resource, permission: 'update' }))
   deepEqual(rightsOf('merge-segments', { target: 'shop/orders/0', source: 'evil/x/0' }), expected)
   deepEqual(rightsOf('merge-segments-batch', { target: 'shop/orders/0', sources: ['evil/x/0'] }), expected)
 })
 
-test('readers may write the state of their group and shorten it, but not end it', () => {
+test("rights: readers can write and truncate their group's state, but not seal or delete it", () => {
   const permission = (kind: string, stream: string): string | undefined =>
     rightsOf(kind, { segment: `shop/${stream}/0.#epoch.0` })[0]?.permission
   const needed = (stream: string): (string | undefined)[] =>
@@ -115,7 +115,7 @@ test('readers may write the state of their group and shorten it, but not end it'
   deepEqual(needed('_MARKorders'), ['update', 'update', 'update', 'update', 'update'])
 })
 
-test('a token for changes needs the right to make them', () => {
+test('rights: a write token requires the update permission', () => {
   const { getDelegationToken } = CALL_RIGHTS
   ok(getDelegationToken !== 'anybody')
   const needed = (stream: string, accessOperation?: 0 | 3 | 4): string | undefined =>
@@ -127,7 +127,7 @@ test('a token for changes needs the right to make them', () => {
   equal(needed('_MARKorders', AccessOperation.WRITE), 'read')
 })
 
-test('a group needs rights on itself and on every stream that it reads', () => {
+test('rights: a group needs rights on itself and on every stream that it reads', () => {
   const { createReaderGroup, updateSubscriberStreamCut } = CALL_RIGHTS
   ok(createReaderGroup !== 'anybody' && updateSubscriberStreamCut !== 'anybody')
   const streamCut = { streamInfo: { scope: 'shop', stream: 'orders' }, cut: new Map<bigint, number>() }
@@ -151,7 +151,7 @@ test('a group needs rights on itself and on every stream that it reads', () => {
   deepEqual(updateSubscriberStreamCut({ ...noted, subscriber: 'team' })[0], ADMINISTRATION)
 })
 
-test('rights are found one by one, since a stranger may name thousands of segments', () => {
+test('rights: are computed lazily, because a request may name thousands of segments', () => {
   let looked = 0
   const segment = { [Symbol.toPrimitive]: () => `shop/orders/${++looked}` }
   const message = { kind: 'merge-segments-batch', target: segment, sources: Array(1000).fill(segment) }
@@ -159,7 +159,7 @@ test('rights are found one by one, since a stranger may name thousands of segmen
   equal(looked, 1)
 })
 
-test('to end the state of a group is a change for the audit log, and to shorten it is none', () => {
+test("rights: deleting a group's state is audited, truncating it is not", () => {
   const kinds = ['delete-segment', 'seal-segment', 'truncate-segment', 'update-segment-attribute']
   deepEqual(
     kinds.map((kind) => changesStream({ kind, segment: 'shop/_RGbilling/0.#epoch.0' } as RequestWithToken)),

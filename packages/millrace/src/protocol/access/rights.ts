@@ -1,7 +1,8 @@
 /**
- * The one table of access control: which rights each call to the controller and each request to a segment store needs. They depend only on names,
- * so whoever lacks them learns nothing about what exists. The rights for calls are those of Pravega's controller, so that its access lists carry
- * over, but groups always need rights of their own.
+ * The authorization table: the rights that each controller call and each segment store request needs.
+ *
+ * Rights depend only on names, so a denial does not reveal whether a resource exists. Controller calls need the same
+ * rights as in Pravega, so its ACLs carry over, except that reader groups always need rights of their own.
  */
 import type { StreamInfo } from '../controller/messages.ts'
 import { AccessOperation } from '../controller/messages.ts'
@@ -28,10 +29,10 @@ import {
 
 type RequestOf<N extends RpcName> = Parameters<ControllerService[N]>[0]
 
-/** `anybody`: also those who have not said who they are. Lists show only what the caller may read. */
+/** `anybody` includes unauthenticated callers. List calls filter their results by the caller's read permission. */
 type CallRights = { readonly [N in RpcName]: ((request: RequestOf<N>) => readonly Right[]) | 'anybody' }
 
-/** Whatever has no proper name is for administrators. */
+/** An invalid name requires administrator rights. */
 function right(permission: Permission, resource: string | undefined): Right {
   return resource === undefined ? ADMINISTRATION : { resource, permission }
 }
@@ -40,7 +41,7 @@ const ADMINISTRATION: Right = { resource: EVERYTHING, permission: 'update' }
 
 const administration = (): readonly Right[] => [ADMINISTRATION]
 
-const known = (): readonly Right[] => []
+const authenticated = (): readonly Right[] => []
 
 const listIn = ({ scope }: { readonly scope: { readonly scope: string } }): readonly Right[] => [
   right('read', scopeResource(scope.scope)),
@@ -59,18 +60,18 @@ const table =
     right(permission, tableResource(scope, kvtName)),
   ]
 
-/** Readers of a group write its state, so whoever may read in a group may also create and delete it. */
+/** Readers write their group's state anyway, so `read` on a group also permits creating and deleting it. */
 function group({ scope, readerGroup }: RequestOf<'getReaderGroupConfig'>): readonly Right[] {
   return [right('read', groupResource(scope, readerGroup))]
 }
 
-/** The group reads these streams, and retention may wait for it. */
+/** Also requires `read` on the group's streams: the group reads them, and can hold back their retention. */
 function groupOfStreams(config: RequestOf<'createReaderGroup'>): readonly Right[] {
   const cuts = [...config.startingStreamCuts, ...config.endingStreamCuts]
   return [right('read', groupResource(config.scope, config.readerGroupName)), ...cuts.flatMap(stream('read'))]
 }
 
-/** In Pravega only administrators may make scopes. Here, so may whoever may make streams there. */
+/** Pravega requires an administrator. Millrace also accepts a principal that may create streams in the scope. */
 function emptyScope({ scope }: RequestOf<'createScope'>): readonly Right[] {
   return [{ ...ADMINISTRATION, or: scopeResource(scope) }]
 }
@@ -79,22 +80,23 @@ function newStream({ streamInfo }: RequestOf<'createStream'>): readonly Right[] 
   return [right('update', scopeResource(streamInfo.scope))]
 }
 
-/** What a token is for decides. Older clients do not say it, and get one for what they may do. */
-function token(asked: StreamInfo): readonly Right[] {
+/** Depends on the requested operation. Older clients state none, and get a token for the permission they have. */
+function token(request: StreamInfo): readonly Right[] {
   const { WRITE, READ_WRITE } = AccessOperation
-  // Java's readers open the watermarks of a stream as if they were to write there.
+  // Java readers request write access to a stream's watermarks, although they only read them.
   const writes =
-    !isMarkStream(asked.stream) && (asked.accessOperation === WRITE || asked.accessOperation === READ_WRITE)
-  return stream(writes ? forChanges(asked.stream, 'write') : 'read')(asked)
+    !isMarkStream(request.stream) &&
+    (request.accessOperation === WRITE || request.accessOperation === READ_WRITE)
+  return stream(writes ? permissionToChange(request.stream, 'write') : 'read')(request)
 }
 
-/** Such calls ask for nothing in particular: their requests are empty. */
+/** Whether the call needs no authentication. Such calls have empty requests. */
 export function isForAnybody(rpc: RpcName): boolean {
   return CALL_RIGHTS[rpc] === 'anybody'
 }
 
 export const CALL_RIGHTS: CallRights = {
-  // Clients ask it to find out whether a controller is there.
+  // Clients use it as a health check.
   getControllerServerList: 'anybody',
   createStream: newStream,
   updateStream: stream('update'),
@@ -119,7 +121,7 @@ export const CALL_RIGHTS: CallRights = {
   checkTransactionState: stream('read'),
   listCompletedTransactions: stream('read'),
   createScope: emptyScope,
-  listScopes: known,
+  listScopes: authenticated,
   checkScopeExists: ({ scope }) => [right('read', scopeResource(scope))],
   checkStreamExists: stream('read'),
   listStreamsInScope: listIn,
@@ -146,14 +148,14 @@ export const CALL_RIGHTS: CallRights = {
   listStreamsInScopeForTag: listIn,
 }
 
-/** For calls that take a right on more than they are about. */
+/** Calls whose required right is on a parent of the resource that they affect. */
 const SUBJECTS: { readonly [N in RpcName]?: (request: RequestOf<N>) => string | undefined } = {
   createStream: ({ streamInfo }) => streamResource(streamInfo.scope, streamInfo.stream),
   createKeyValueTable: ({ scope, kvtName }) => tableResource(scope, kvtName),
   deleteScopeRecursive: ({ scope }) => scopeResource(scope),
 }
 
-/** The resource that a call is about; empty if there is none. Not for calls that anybody may make. */
+/** The resource that a call affects, or empty if there is none. Not for calls that need no authentication. */
 export function subjectOf(rpc: RpcName, request: object): string {
   const subject = (SUBJECTS[rpc] as ((request: object) => string | undefined) | undefined)?.(request)
   if (subject !== undefined) return subject
@@ -161,14 +163,17 @@ export function subjectOf(rpc: RpcName, request: object): string {
   return first?.or ?? first?.resource ?? ''
 }
 
-/** What a request does with each segment that it names. Clients create streams by the controller: nobody could delete a segment that it does not know. */
+/**
+ * What a request does with each segment that it names. `create` is for administrators: a segment that the controller
+ * does not know of would never be deleted.
+ */
 type Use = 'read' | 'write' | 'write-large' | 'truncate' | 'change' | 'create-table' | 'create'
 
 type KindWithToken = {
   [K in CommandKind]: 'delegationToken' extends keyof Message<K> ? K : never
 }[CommandKind]
 
-/** Appends have no token: they rest on `setup-append`. */
+/** Appends carry no token. They are authorized by their `setup-append`. */
 export type RequestWithToken = Message<KindWithToken>
 
 const USES: Readonly<Record<KindWithToken, Use>> = {
@@ -203,8 +208,8 @@ export function needsToken(message: AnyMessage): message is RequestWithToken {
 }
 
 /**
- * The rights that a request to a segment store needs. Those that name no segment are for administrators. A request may name thousands, so each right
- * is found only when it is asked for.
+ * The rights that a segment store request needs. A request that names no segment requires an administrator. Lazy,
+ * because a request may name thousands of segments and the first denial ends the check.
  */
 export function* rightsOfRequest(message: RequestWithToken): Generator<Right, void> {
   const use = USES[message.kind]
@@ -214,19 +219,19 @@ export function* rightsOfRequest(message: RequestWithToken): Generator<Right, vo
 }
 
 /**
- * Whether a request does to a stream what is otherwise asked of the controller, as Java's byte streams do. What clients do with the segments of
- * transactions and large events is part of writing, and to shorten the state of a group is part of reading.
+ * Whether a request changes a stream directly, bypassing the controller, as Java's byte streams do. Operations on
+ * transaction and large-event segments count as writing. Truncating a group's state counts as reading.
  */
 export function changesStream(message: RequestWithToken): boolean {
   const use = USES[message.kind]
   if (use === 'read' || use === 'write' || use === 'write-large') return false
-  // The target of a merge only gets events; its sources are gone.
+  // The target of a merge only gains events. Its sources are deleted.
   const changed = segmentsOf(message).slice('target' in message ? 1 : 0)
   const endsGroup = (segment: string): boolean => use === 'change' && groupOfSegment(segment) !== undefined
   return changed.some((segment) => userStreamOf(segment) !== undefined || endsGroup(segment))
 }
 
-/** The segments that a message names. The container of the first one answers. */
+/** The segments that a message names. The first one determines the container. */
 export function segmentsOf(message: AnyMessage): readonly string[] {
   if ('segment' in message) return [message.segment]
   if ('parentSegment' in message) return [message.parentSegment]
@@ -234,25 +239,25 @@ export function segmentsOf(message: AnyMessage): readonly string[] {
   return 'source' in message && 'target' in message ? [message.target, message.source] : []
 }
 
-/** The segments of transactions and large events belong to those that they will be merged into. */
+/** Transaction and large-event segments have the rights of the segment that they will be merged into. */
 const SEGMENT =
   /^([^/]+)\/([^/]+)\/[^/#]+(?:#epoch\.\d+)?(?:#transaction\.[0-9a-f]{32})?(?:#transient\.[0-9a-f]{32}\.[0-9a-f]{32})?$/
 
 function rightOnSegment(segment: string, use: Exclude<Use, 'create'>): Right {
   const [, scope, name] = SEGMENT.exec(segment) ?? []
   if (scope === undefined || name === undefined) return ADMINISTRATION
-  // Elsewhere a table would outlast its stream, and could have the name of a segment that is still to come.
+  // Under any other name, a table would outlive its stream or take the name of a future segment.
   if (use === 'create-table' && !(isTable(name) && segment === segmentNameOfId(scope, name, 0n)))
     return ADMINISTRATION
-  return right(use === 'read' ? use : forChanges(name, use), streamResource(scope, name))
+  return right(use === 'read' ? use : permissionToChange(name, use), streamResource(scope, name))
 }
 
-/** Whether rights on this stream are those on a table. Rust and Python create its only segment themselves. */
+/** Whether this stream is authorized as a table. The Rust and Python clients create its only segment themselves. */
 export function isTable(stream: string): boolean {
   return tableOfStream(stream) !== undefined && groupOfStream(stream) === undefined
 }
 
-/** Readers write the state of their group, and shorten it. */
-function forChanges(name: string, use: Exclude<Use, 'read' | 'create'>): Permission {
+/** Readers append to and truncate their group's state, so those need only `read`. */
+function permissionToChange(name: string, use: Exclude<Use, 'read' | 'create'>): Permission {
   return groupOfStream(name) !== undefined && (use === 'write' || use === 'truncate') ? 'read' : 'update'
 }

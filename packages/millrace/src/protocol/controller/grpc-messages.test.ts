@@ -7,7 +7,7 @@ import { GRPC_METHODS, type GrpcMethod } from './grpc-messages.ts'
 import * as messages from './messages.ts'
 import { ControllerError, RPC_NAMES, type RpcName } from './service.ts'
 
-test('every RPC, field name, field number and enum value is that of Pravega 0.13', () => {
+test('grpc messages: every RPC, field name, field number and enum value is that of Pravega 0.13', () => {
   const golden = new URL('./golden/controller-0.13.json', import.meta.url)
   const expected = JSON.parse(readFileSync(golden, 'utf8')) as string[]
   deepStrictEqual(describeContract().toSorted(), expected.toSorted())
@@ -15,7 +15,7 @@ test('every RPC, field name, field number and enum value is that of Pravega 0.13
   strictEqual(new Set(GRPC_METHODS.map((method) => method.path)).size, 46)
 })
 
-test('the constants in messages.ts have the values of Controller.proto', () => {
+test('grpc messages: the constants in messages.ts have the values of Controller.proto', () => {
   const byMessage = new Map(file.messages.map((message) => [message.name, message.nestedEnums]))
   const renamed = new Map([
     ['AccessOperation', 'StreamInfo'],
@@ -40,7 +40,7 @@ test('the constants in messages.ts have the values of Controller.proto', () => {
 const streamInfo = { scope: 'shop', stream: 'orders', accessOperation: 4 as const }
 const LONG_MAX = 2n ** 63n - 1n
 
-test('a stream configuration keeps the largest longs, and absent policies stay absent', () => {
+test('grpc messages: a stream configuration keeps the largest longs, and absent policies stay absent', () => {
   const config: messages.StreamConfig = {
     streamInfo,
     scalingPolicy: { scaleType: 2, targetRate: 100, scaleFactor: 3, minNumSegments: 4 },
@@ -83,7 +83,7 @@ test('pravega.md 65: segment ids and transaction ids use all 64 bits', () => {
   deepStrictEqual(roundTrip('truncateStream', cut), cut)
 })
 
-test('a missing message reads as an empty one', () => {
+test('grpc messages: a missing message reads as an empty one', () => {
   const method = methodOf('getURI')
   deepStrictEqual(method.decodeRequest(Buffer.alloc(0)), {
     streamInfo: { scope: '', stream: '', accessOperation: 0 },
@@ -91,7 +91,7 @@ test('a missing message reads as an empty one', () => {
   })
 })
 
-test('an offset beyond 2^53 and malformed bytes are invalid arguments', () => {
+test('grpc messages: an offset beyond 2^53 and malformed bytes are invalid arguments', () => {
   const cut = Buffer.from([
     0x12, 0x0c, 0x08, 0x01, 0x10, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f,
   ])
@@ -159,7 +159,7 @@ function entryName(field: string): string {
   return `${field[0]?.toUpperCase()}${field.slice(1)}Entry`
 }
 
-test('a request with too many elements is refused before they are decoded', () => {
+test('grpc messages: a request with too many elements is refused before they are decoded', () => {
   const cut = (length: number): object => {
     const offsets = Array.from({ length }, (_, i) => [BigInt(i) << 32n, i] as const)
     return { streamInfo, cut: new Map(offsets) }
@@ -186,7 +186,7 @@ test('a request with too many elements is refused before they are decoded', () =
   throws(() => decoded('scale', scale(31_000)), refusal)
 })
 
-test('a request that repeats a field, or has thousands of unknown ones, is refused before it is decoded', () => {
+test('grpc messages: a request that repeats a field, or has thousands of unknown ones, is refused before it is decoded', () => {
   const repeated = (...bytes: number[]): Buffer => Buffer.alloc(4 * 2 ** 20, Buffer.from(bytes))
   const within = (tag: number, inner: Buffer): Buffer => {
     const { length } = inner

@@ -91,8 +91,8 @@ function orInvalid<T>(type: DescMessage, read: () => T): T {
 }
 
 /**
- * Elements of lists and maps, messages, and fields that come again, in one request. Each takes some microseconds and 500 bytes, but may have come in two
- * bytes. Cuts of two streams with the most segments have 20,000.
+ * Limits the list elements, map entries, nested messages and repeated fields in one request. Each costs a few
+ * microseconds and 500 bytes to decode, but as little as two bytes to send. Cuts of two maximal streams have 20,000.
  */
 const PARTS_MAX = 30_000
 
@@ -104,12 +104,12 @@ function checkParts(type: DescMessage, bytes: Buffer): void {
   )
 }
 
-/** Two numbers of ten bytes, and what names them. Every map in these messages has such entries. */
+/** Two ten-byte varints and their tags. Every map in these messages has such entries. */
 const MAP_ENTRY_BYTES_MAX = 22
 
 /**
- * Counts without decoding, and stops beyond `max`. Each field of a message may come once for free: whatever comes again or is unknown
- * takes time, too.
+ * Counts without decoding, and stops beyond `max`. The first occurrence of each known field is free. Duplicate and
+ * unknown fields count, because they also take time to decode.
  */
 function countParts(type: DescMessage, bytes: Uint8Array, max: number): number {
   const reader = new BinaryReader(bytes)
@@ -205,7 +205,7 @@ function toOffset(value: bigint, field: DescField): number {
   if (!Number.isSafeInteger(offset))
     throw new ControllerError(
       'invalid-argument',
-      `Offset ${value} in ${field.parent.name}.${field.localName} is beyond 2^53, where no segment reaches`,
+      `Offset ${value} in ${field.parent.name}.${field.localName} is beyond 2^53, the maximum segment length`,
     )
   return offset
 }

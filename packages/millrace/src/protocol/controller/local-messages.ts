@@ -3,7 +3,7 @@
  *
  *     frame  = uint32 length (big-endian), then that many bytes of JSON
  *     call   = { id, rpc, request, metadata }    cancel = { id, cancel: true }
- *     answer = { id, response }  or  { id, code, message }
+ *     reply  = { id, response }  or  { id, code, message }
  *
  * A bigint is `{"$n":"123"}` and a Map `{"$m":[[key,value],...]}`; no message has fields with these names.
  */
@@ -20,7 +20,7 @@ export type LocalFrame =
   | { readonly id: number; readonly response: object }
   | { readonly id: number; readonly code: ControllerErrorCode; readonly message: string }
 
-/** Far above the largest answer, a listing page or the segments of one epoch. */
+/** Far above the largest response: a page of a listing, or the segments of one epoch. */
 const FRAME_BYTES_MAX = 64 * 1024 * 1024
 
 export function textOfMessage(message: object): string {
@@ -40,7 +40,7 @@ export function encodeLocalFrame(frame: LocalFrame): Buffer {
   return bytes
 }
 
-/** Finds the frames in chunks that may be cut anywhere. */
+/** Reassembles frames from arbitrarily split chunks. */
 export class LocalFrameReader {
   #rest: Buffer = Buffer.alloc(0)
 
@@ -64,7 +64,7 @@ export class LocalFrameReader {
   }
 }
 
-// `JSON` takes ten times as long with a replacer or a reviver, and an answer may have ten thousand ids.
+// A replacer or reviver makes `JSON` ten times slower, and a response may have ten thousand ids.
 
 function tagged(value: unknown): unknown {
   if (typeof value === 'bigint') return { $n: String(value) }
@@ -82,7 +82,7 @@ function untagged(value: unknown): unknown {
   return withFields(value, untagged)
 }
 
-/** Changes the object. */
+/** Mutates the object. */
 function withFields(object: object, change: (value: unknown) => unknown): object {
   const fields = object as Record<string, unknown>
   for (const key of Object.keys(fields)) fields[key] = change(fields[key])

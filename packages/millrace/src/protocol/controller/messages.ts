@@ -51,11 +51,11 @@ export interface SegmentRanges {
 
 /** Why and when an epoch began. */
 export interface EpochInfo {
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly startedAtMs: bigint
   /** `created`, `manual`, `load`, `policy` or `commit`. */
   readonly cause: string
-  /** A sentence for people; may be empty. */
+  /** Human-readable; may be empty. */
   readonly detail: string
 }
 

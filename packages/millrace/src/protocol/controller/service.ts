@@ -69,15 +69,15 @@ export interface ControllerClient extends ControllerService {
 export type RpcName = keyof ControllerService
 
 /**
- * The name, in the metadata of calls, of an id that all attempts to make one call have in common. The controller gives all of them the
- * same answer as long as it remembers the first one: until it is restarted, or has had thousands of other calls. So each call must also be
- * safe to repeat. Pravega's clients send none.
+ * Metadata key for an idempotency id, shared by all attempts of one call. The controller replays its first response
+ * until it restarts or thousands of other calls evict the entry, so calls must still be safe to retry. Pravega's
+ * clients send none.
  */
 export const CALL_ID = 'millrace-call-id'
 
 /**
- * Calls that would do harm if an attempt that was given up arrived late, or if one whose answer was lost were repeated after another
- * program's change. Those for transactions name the only transaction that they can change.
+ * Calls that do harm if a timed-out attempt arrives late, or if a retry follows another client's change. Transaction
+ * calls are safe, because each names the only transaction that it can change.
  */
 export const NON_IDEMPOTENT: ReadonlySet<RpcName> = new Set<RpcName>([
   'createScope',
@@ -94,31 +94,28 @@ export const NON_IDEMPOTENT: ReadonlySet<RpcName> = new Set<RpcName>([
 ])
 
 /**
- * The name, in the metadata of calls that change or end a stream, of the number of one of its segments. The request itself has only the
- * stream's name, which another stream may have by the time it arrives. That one has higher numbers, and is not meant. Requests that name
- * segments need no such number, and Pravega's clients send none.
+ * Metadata key that pins a call to one incarnation of a stream, by the number of one of its segments. The request has
+ * only the stream's name, which a new stream may have taken by the time it arrives. That stream has higher segment
+ * numbers. Requests that name segments do not need this, and Pravega's clients never send it.
  */
 export const SEGMENT_NUMBER = 'millrace-segment-number'
 
-/** With this name in its metadata, `getEpochSegments` answers with the first epoch that the stream knows if it has forgotten the one in question. */
+/** Metadata key: if the requested epoch is forgotten, `getEpochSegments` returns the oldest known one. */
 export const OR_FIRST_KNOWN = 'millrace-or-first-known'
 
 /**
- * The name, in the metadata of `updateStream`, of a mark that the update is not about scaling: the stream keeps its scaling policy and its
- * segments, whatever the request says. Pravega's controllers do not know it, and its clients always mean the policy that they send.
+ * Metadata key: `updateStream` ignores the request's scaling policy, and keeps the stream's policy and segments.
+ * Pravega's controller and clients do not know this key.
  */
 export const KEEPS_SCALING = 'millrace-keeps-scaling'
 
-/** The same for retention: a policy that the caller has read a while ago could delete what another program has decided to keep since. */
+/** The same for retention. Writing back a stale policy could delete events that another client has chosen to keep. */
 export const KEEPS_RETENTION = 'millrace-keeps-retention'
 
-/**
- * The name, in the metadata of calls, of what says who calls: `Basic` and the name and password, or `Bearer` and a token. Transports look at it once, and do not
- * pass it on.
- */
+/** Metadata key for `Basic` or `Bearer` credentials. The transport authenticates them and does not pass them on. */
 export const AUTHORIZATION = 'authorization'
 
-/** `peer` is the common name in the certificate of the client, if the server asks for one. `signal` says that the caller has gone. */
+/** `peer` is the common name of the client certificate, with mTLS. `signal` aborts when the caller disconnects. */
 export type Identify = (
   authorization: string | undefined,
   from: Address | undefined,
@@ -127,24 +124,24 @@ export type Identify = (
 ) => Promise<Identity | undefined>
 
 /**
- * Decides about those who have not said who they are, before anything of their request is read. Returns whose rights the call needs, or undefined if
- * anybody may make it. Throws an `unauthenticated` `ControllerError` for all others.
+ * Decides on a caller without credentials, before its request is read. Returns the identity to authorize the call with,
+ * or undefined for a public call. Otherwise throws an `unauthenticated` `ControllerError`.
  */
 export type Admit = (rpc: RpcName, caller: CallContext) => Identity | undefined
 
 /** Describes the caller to the service. The transport fills it in; callers only set `signal` and `metadata`. */
 export interface CallContext {
-  /** The host and port under which the caller knows the controller. */
+  /** The host and port that the caller used to reach the controller. */
   readonly authority?: string | undefined
-  /** This end of the caller's connection, and the other one. */
+  /** The two ends of the caller's connection. */
   readonly localAddress?: Address | undefined
   readonly remoteAddress?: Address | undefined
-  /** Who calls. Absent if they have not said it, or were not asked. */
+  /** Absent if the caller is unauthenticated, or access control is off. */
   readonly identity?: Identity | undefined
   readonly metadata?: Readonly<Record<string, string>> | undefined
-  /** Ends the waiting, but does not undo what the call has started. */
+  /** Cancels the wait, but does not undo what the call has started. */
   readonly signal?: AbortSignal | undefined
-  /** Gets the work that goes on after the signal. */
+  /** Receives the work that continues after the call was cancelled. */
   readonly onAbandoned?: ((work: Promise<unknown>) => void) | undefined
 }
 
@@ -166,7 +163,7 @@ export type ControllerErrorCode =
   | 'data-loss'
   | 'unauthenticated'
 
-/** Errors that may not occur again on the next attempt. */
+/** Transient errors: a retry may succeed. */
 export const RETRYABLE_CODES: ReadonlySet<ControllerErrorCode> = new Set<ControllerErrorCode>([
   'unknown',
   'deadline-exceeded',

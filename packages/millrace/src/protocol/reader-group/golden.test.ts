@@ -39,7 +39,7 @@ interface Golden {
 
 const golden = JSON.parse(readFileSync(new URL('../golden/groups.json', import.meta.url), 'utf8')) as Golden
 
-test('configurations of groups have the bytes that Java writes', () => {
+test('group format: configurations of groups have the bytes that Java writes', () => {
   for (const expected of golden.configs) {
     const config = decodeGroupConfig(Buffer.from(expected.bytes, 'hex'))
     strictEqual(encodeGroupConfig(config).toString('hex'), expected.bytes)
@@ -60,7 +60,7 @@ test('configurations of groups have the bytes that Java writes', () => {
   }
 })
 
-test('initial states and updates have the bytes that Java writes', () => {
+test('group format: initial states and updates have the bytes that Java writes', () => {
   for (const { init, updates, payload } of golden.payloads) {
     const change = decodeGroupChange(Buffer.from(payload, 'hex'))
     strictEqual(encodeGroupChange(change).toString('hex'), payload)
@@ -96,7 +96,7 @@ test('pravega.md 44: after each update a group has the same state as in Java', (
   }
 })
 
-test('damaged bytes are malformed or mean something else, but never cause another error', () => {
+test('group format: corrupt bytes either decode or throw `malformed`, never another error', () => {
   const payloads = [
     ...golden.payloads.map(({ payload }) => payload),
     ...golden.groups.flatMap(({ compact, steps }) => [compact, ...steps.map(({ update }) => update)]),

@@ -49,7 +49,7 @@ export function decodeGroupChange(payload: Buffer): GroupChange {
   return { kind: 'updates', updates }
 }
 
-/** The updates in an event, or its initial state, one by one: there may be many, and each may be large. */
+/** Iterates over the updates or the initial state in an event without decoding their fields, which may be large. */
 export function* openGroupChange(payload: Buffer): Generator<OpenUpdate> {
   const reader = new ByteReader(payload, SUBJECT)
   if (reader.int32() === INIT) yield openGroupUpdate(reader.bytes(reader.left))

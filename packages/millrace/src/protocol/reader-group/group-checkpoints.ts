@@ -18,7 +18,7 @@ import { readSegmentName } from '../segment-fields.ts'
 /** Offsets by segment name. */
 export type Offsets = ReadonlyMap<string, number>
 
-/** Marks the names of internal checkpoints, by which a group finds its current stream cut. Users are not told about them. */
+/** Marks internal checkpoints, which a group uses to find its current stream cut. Users never see them. */
 const SILENT_CHECKPOINT_MARK = '_SILENT_'
 
 export function isSilentCheckpoint(id: string): boolean {

@@ -59,7 +59,7 @@ const complete = (reader: string, segment: string, predecessors: readonly bigint
   ranges: new Map([[MERGED, MERGED_RANGE]]),
 })
 
-test('a reader acquires a segment at the offset of the group and releases it at its own', () => {
+test('group state: a reader acquires a segment at the offset of the group and releases it at its own', () => {
   const state = groupAfter(add('anna'), acquire('anna', LEFT))
   deepStrictEqual(state.segmentsOf('anna'), new Map([[LEFT, 10]]))
   deepStrictEqual([...state.unassigned.keys()], [RIGHT])
@@ -80,7 +80,7 @@ test('a reader acquires a segment at the offset of the group and releases it at 
   )
 })
 
-test('the segments of a removed reader are unassigned at the given offsets, or else at those last reported', () => {
+test('group state: the segments of a removed reader are unassigned at the given offsets, or else at those last reported', () => {
   const state = groupAfter(add('anna'), acquire('anna', LEFT), acquire('anna', RIGHT), create('c'))
   state.apply(report('c', 'anna', { [LEFT]: 12, [RIGHT]: 22 }))
   state.apply({ kind: 'remove-reader', reader: 'anna', owned: new Map([[LEFT, 14]]) })
@@ -107,7 +107,7 @@ test('pravega.md 34: a merged segment is unassigned only after all its predecess
   strictEqual(state.isEndOfData, true)
 })
 
-test('the end of a segment takes no look at all segments that wait for others', (t) => {
+test('group state: completing a segment does not scan all future segments', (t) => {
   const count = 300
   const names = Array.from({ length: count }, (_, i) => `shop/orders/${i}.#epoch.0`)
   const start = { offset: 0, range: undefined }
@@ -130,7 +130,7 @@ test('the end of a segment takes no look at all segments that wait for others', 
   ok(mock.callCount() < 5 * count, `${mock.callCount()} looks`)
 })
 
-test('a segment that another stream has released too early keeps its range when it is reported again', () => {
+test('group state: a segment that another stream has released too early keeps its range when it is reported again', () => {
   const other = 'shop/returns/1.#epoch.0'
   const state = groupAfter(add('anna'))
   const { segments, ...start } = { ...state.compact(), segments: new Map<string, never>() }
@@ -154,7 +154,7 @@ test('a segment that another stream has released too early keeps its range when 
   deepStrictEqual(state.rangeOf(MERGED), MERGED_RANGE)
 })
 
-test('a checkpoint is complete when every reader that was online has reported or left', () => {
+test('group state: a checkpoint is complete when every reader that was online has reported or left', () => {
   const state = groupAfter(add('anna'), add('ben'), acquire('anna', LEFT), acquire('ben', RIGHT), create('c'))
   state.apply(add('late'))
   deepStrictEqual(
@@ -180,7 +180,7 @@ test('a checkpoint is complete when every reader that was online has reported or
   strictEqual(state.checkpoints.lastPublished, false)
 })
 
-test('a silent checkpoint records the positions of readers and changes nothing else', () => {
+test('group state: a silent checkpoint records the positions of readers and changes nothing else', () => {
   const state = groupAfter(add('anna'), acquire('anna', LEFT), create('x_SILENT_'))
   state.apply(report('x_SILENT_', 'anna', { [LEFT]: 99 }))
   deepStrictEqual(state.checkpoints.positionsOfCompleted('x_SILENT_')?.get(LEFT), 99)
@@ -188,7 +188,7 @@ test('a silent checkpoint records the positions of readers and changes nothing e
   deepStrictEqual(state.checkpoints.outstanding(), [])
 })
 
-test('a reader reports for the oldest checkpoint first, and old checkpoints can be forgotten', () => {
+test('group state: a reader reports for the oldest checkpoint first, and old checkpoints can be forgotten', () => {
   const state = groupAfter(add('anna'), create('a'), create('b'), create('c'))
   strictEqual(state.checkpoints.pendingFor('anna'), 'a')
   state.apply({ kind: 'clear-checkpoints-before', checkpoint: 'unknown' })
@@ -198,7 +198,7 @@ test('a reader reports for the oldest checkpoint first, and old checkpoints can 
   deepStrictEqual([state.checkpoints.ongoing, state.checkpoints.pendingFor('anna')], [false, undefined])
 })
 
-test('an illegal update changes nothing', () => {
+test('group state: an illegal update changes nothing', () => {
   const state = groupAfter(
     add('anna'),
     acquire('anna', LEFT),
@@ -226,7 +226,7 @@ test('an illegal update changes nothing', () => {
   deepStrictEqual(state.compact(), before)
 })
 
-test('a group that is reset has no readers and a new configuration', () => {
+test('group state: a group that is reset has no readers and a new configuration', () => {
   const state = groupAfter(add('anna'), { kind: 'set-updating-config', updating: true })
   strictEqual(state.updatingConfig, true)
   const next = { ...config, generation: 1 }
@@ -239,7 +239,7 @@ test('a group that is reset has no readers and a new configuration', () => {
   deepStrictEqual(state.positions(), new Map([['shop/orders', new Map([[MERGED, 0]])]]))
 })
 
-test('the reader with the highest load ranks first, and no two readers share a rank', () => {
+test('group state: the reader with the highest load ranks first, and no two readers share a rank', () => {
   const state = groupAfter(add('anna'), add('ben'), add('carl'), acquire('ben', LEFT))
   const distance = (reader: string, distanceMs: number): GroupUpdate => ({
     kind: 'update-distance-to-tail',

@@ -10,19 +10,19 @@ import type { CompactGroup, GroupInit, GroupUpdate, StartGroup } from './group-u
 
 /** Every reader counts as at least this far behind the tail. */
 export const ASSUMED_LAG_MS = 30_000
-/** The distance to the tail of a reader that has not told any. */
+/** The distance to the tail of a reader that has not reported one. */
 const UNKNOWN_LAG: Long = -LONG_MIN - 1n
 
 /**
- * A completion after which the group goes on with segments that do not name the completed one as a predecessor. Our readers write these when the stream
- * no longer knows what came in between; Java's never do.
+ * A completion after which the group continues with segments that are not direct successors. Millrace readers write one
+ * when the stream has forgotten the segments in between. Java readers never do.
  */
 export interface Jump {
   readonly to: readonly { readonly segment: string; readonly range: KeyRange | undefined }[]
   next?: Jump
 }
 
-/** Java's format has no field for it. So whoever writes a jump leaves the completed segment out of the predecessors of all that it names. */
+/** Java's format has no field for a jump. It is encoded by omitting the completed segment from the predecessors. */
 function isJump(completed: bigint, successors: ReadonlyMap<string, readonly bigint[]>): boolean {
   const [predecessors] = successors.values()
   return predecessors?.includes(completed) === false
@@ -48,7 +48,7 @@ export class GroupState {
   #checkpoints!: GroupCheckpoints
   #distanceToTail!: Map<string, Long>
   #future!: Map<string, Set<bigint>>
-  /** The segments in `#future` by each of their predecessors, or by `NOTHING`: there may be thousands when one ends. */
+  /** Index of `#future` by predecessor (`NOTHING` if it has none), so that a completion need not scan thousands. */
   #followers!: Map<bigint, Set<string>>
   #assigned!: Map<string, Map<string, number>>
   #unassigned!: Map<string, number>
@@ -101,7 +101,7 @@ export class GroupState {
     return this.#future
   }
 
-  /** Whoever keeps it finds all later ones. A full state begins a new chain. */
+  /** The tail of a linked list: a caller that keeps it can follow all later jumps. A snapshot starts a new list. */
   get lastJump(): Jump {
     return this.#lastJump
   }
@@ -127,7 +127,7 @@ export class GroupState {
     return this.#future.size === 0 && this.segmentCount === 0
   }
 
-  /** The last segment that was read to its end; undefined if that was before the last full state. */
+  /** The last segment that was read to its end; undefined if that was before the last snapshot. */
   get lastCompleted(): string | undefined {
     return this.#lastCompleted
   }
@@ -181,7 +181,7 @@ export class GroupState {
     return sizes
   }
 
-  /** 0 for the reader with the highest load; undefined if the reader is not online. Java's readers take turns by rank, which tests need. */
+  /** 0 for the reader with the highest load; undefined if it is not online. Java readers schedule by rank. */
   rankOf(reader: string): number | undefined {
     const sizes = this.relativeSizes()
     // Readers with equal loads need different ranks, and every reader must compute the same ones.
@@ -227,7 +227,7 @@ export class GroupState {
     }
   }
 
-  /** A copy of the whole state, as an update that makes all earlier ones superfluous. */
+  /** A snapshot of the state, as an update that supersedes all earlier ones. */
   compact(): CompactGroup {
     const future = [...this.#future].map(([segment, ids]) => [segment, [...ids]] as const)
     const assigned = [...this.#assigned].map(([reader, segments]) => [reader, new Map(segments)] as const)
@@ -339,8 +339,8 @@ export class GroupState {
       this.#addFuture(successor, predecessors)
       if (!this.#ranges.has(successor)) this.#ranges.set(successor, ranges.get(successor))
     }
-    // A fault that Java has, too: ids are unique only within one stream, so in a group of several streams the end of a segment of
-    // another stream may release a successor too early. Readers that share a group with Java's must reach the same state.
+    // Reproduces a bug in Java, because all readers must reach the same state. Ids are unique only within a stream,
+    // so in a multi-stream group, completing a segment of one stream can release a successor in another too early.
     for (const before of [id, NOTHING]) {
       for (const successor of this.#followers.get(before) ?? []) {
         const left = this.#future.get(successor)!

@@ -9,7 +9,7 @@ import { decodeGroupUpdate, encodeGroupUpdate } from './group-updates.ts'
 
 const SEGMENT = 'shop/orders/0.#epoch.0'
 
-test('fields that old clients did not write are undefined', () => {
+test('group format: fields that old clients did not write are undefined', () => {
   const oldDistance = encodeVersioned({ typeId: 6, version: 0 }, [
     (writer) => {
       writer.string('anna')
@@ -63,7 +63,7 @@ test('pravega.md 68: the configuration of an old client has a zero id and the ge
   strictEqual(showUuid(UUID_ZERO), '00000000-0000-0000-0000-000000000000')
 })
 
-test('checkpoints of old clients count as unpublished', () => {
+test('group format: checkpoints of old clients count as unpublished', () => {
   const bytes = encodeVersioned({ version: 0 }, [(writer) => writer.int32(0)])
   deepStrictEqual(decodeCheckpoints(bytes), {
     ids: [],
@@ -74,7 +74,7 @@ test('checkpoints of old clients count as unpublished', () => {
   })
 })
 
-test('an event of a group begins with its kind', () => {
+test('group format: an event of a group begins with its kind', () => {
   const updates = encodeGroupChange({ kind: 'updates', updates: [{ kind: 'add-reader', reader: 'anna' }] })
   strictEqual(updates.toString('hex'), '000000020000000f' + '000200010000000006' + '0004616e6e61')
   deepStrictEqual(decodeGroupChange(updates), {
@@ -83,7 +83,7 @@ test('an event of a group begins with its kind', () => {
   })
 })
 
-test('other events in the stream of a group are refused', () => {
+test('group format: other events in the stream of a group are refused', () => {
   const reader = encodeGroupUpdate({ kind: 'add-reader', reader: 'anna' })
   const cases: [Buffer, RegExp][] = [
     [Buffer.from('00000003', 'hex'), /is of kind 3, known: 1, 2/],
@@ -95,7 +95,7 @@ test('other events in the stream of a group are refused', () => {
     throws(() => decodeGroupChange(payload), { code: 'malformed', message })
 })
 
-test('a group that stops at the end of a segment has the end offset Long.MAX_VALUE', () => {
+test('group format: a group that stops at the end of a segment has the end offset Long.MAX_VALUE', () => {
   const config = {
     automaticCheckpointIntervalMs: -1,
     groupRefreshTimeMs: 3000,

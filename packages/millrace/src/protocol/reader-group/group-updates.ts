@@ -55,7 +55,7 @@ export interface StartGroup {
   readonly updatingConfig: boolean
 }
 
-/** The whole state of a group. It makes all earlier updates superfluous. */
+/** A snapshot of a group's state. It supersedes all earlier updates. */
 export interface CompactGroup {
   readonly kind: 'compact'
   readonly config: GroupConfig
@@ -86,7 +86,7 @@ export type GroupUpdate =
   | {
       readonly kind: 'update-distance-to-tail'
       readonly reader: string
-      /** Meant as the reader's lag. As in Java it is the time since 1970 once the reader has read anything. */
+      /** Nominally the reader's lag. As in Java, it is the Unix time once the reader has read anything. */
       readonly distanceMs: Long
       readonly lastRead: ReadonlyMap<string, RangedOffset>
     }

@@ -89,7 +89,7 @@ test('pravega.md 4, 5, 6: appends yield their events, however TCP cuts them and 
   )
 })
 
-test('the events of an append are not copied', () => {
+test('append decoding: the events of an append are not copied', () => {
   const chunk = encodeMessage({
     kind: 'append-block-end',
     writerId,
@@ -104,7 +104,7 @@ test('the events of an append are not copied', () => {
   ok(decodeAppend(reader.next()!)?.data.every(({ buffer }) => buffer === chunk.buffer))
 })
 
-test('an append whose data has a false length is malformed', () => {
+test('append decoding: an invalid data length is malformed', () => {
   for (const kind of ['append-block-end', 'conditional-block-end'] as const) {
     const lengthAt = kind === 'append-block-end' ? 20 : 32
     const payload = Buffer.alloc(lengthAt + 4 + 20)

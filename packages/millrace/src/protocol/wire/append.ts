@@ -1,9 +1,11 @@
 /**
- * Decodes the commands that append events, without copying these. Java announces the length of a block before its events exist. So a
- * block may end with padding, or with the first part of an event, whose other part comes with the end of the block:
+ * Decodes append commands without copying the events. Java announces a block's length before its events exist, so a
+ * block may end with padding, or with the first part of an event whose remainder comes in the block end:
  *
- *     block      = writer, whole events, then nothing | padding (int32 -1, int32 length, zeros) | partial event (int32 -2, int32 length, bytes)
- *     block end  = sizeOfWholeEvents, the other part of the partial event
+ *     block      = writer, whole events, then nothing | padding | partial event
+ *     padding    = int32 -1, int32 length, zeros
+ *     partial    = int32 -2, int32 length, bytes
+ *     block end  = sizeOfWholeEvents, the remainder of the partial event
  */
 import { readLatin16, readLatin8, readSafeInt64 } from '../../base/bytes.ts'
 import { cut, totalLength } from '../../base/received-bytes.ts'
@@ -16,7 +18,7 @@ const PADDING = -1
 const PARTIAL_EVENT = -2
 const HEADER_BYTES = 8
 
-/** An append, whichever command has brought it. */
+/** The common form of all append commands. */
 export interface Append {
   readonly kind: 'append'
   readonly writerId: string
@@ -24,13 +26,13 @@ export interface Append {
   /** Of the last event. */
   readonly eventNumber: Long
   readonly eventCount: number
-  /** Where the segment must end; -1 if the append has no such condition. */
+  /** The segment's required length; -1 for an unconditional append. */
   readonly expectedOffset: number
-  /** Pieces of the frame, and as short-lived. */
+  /** Views of the frame's bytes, valid only as long as the frame is. */
   readonly data: readonly Buffer[]
 }
 
-/** Undefined for other commands. Throws `ProtocolError`, also if a block and its end do not fit together. */
+/** Undefined for other commands. Throws `ProtocolError`, for example if a block and its end do not match. */
 export function decodeAppend(frame: WireFrame): Append | undefined {
   if (frame.kind === 'append-block-end') {
     const plain = frame.block === undefined && frame.payload.length === 1 && plainAppend(frame.payload[0]!)
@@ -51,7 +53,7 @@ export function decodeAppend(frame: WireFrame): Append | undefined {
   return { ...message, kind: 'append', eventCount: 1, data: [event] }
 }
 
-/** Nearly all appends are like this: an end without a block, in one piece. Reading it by the table of commands takes four times as long. */
+/** Fast path for nearly all appends: a block end without a block, in one buffer. Four times faster than the table. */
 function plainAppend(payload: Buffer): Append | undefined {
   const dataAt = WRITER_BYTES + 8
   if (payload.length < dataAt) return undefined
@@ -69,7 +71,7 @@ function plainAppend(payload: Buffer): Append | undefined {
   }
 }
 
-/** Copies the data, so that the append can wait. */
+/** Copies the data, so that the append can outlive its frame. */
 export function withOwnData<A extends Pick<Append, 'data'>>(append: A): A {
   return { ...append, data: [Buffer.concat(append.data)] }
 }
@@ -85,7 +87,7 @@ function withoutData<K extends 'append-block-end' | 'conditional-block-end'>(
   const head = Buffer.concat(cut(payload, 0, dataAt))
   const length = head.length < dataAt ? -1 : head.readInt32BE(lengthAt)
   const data = cut(payload, dataAt, dataAt + length)
-  // Decoding all of it throws an error that says what is wrong.
+  // The length is invalid. A full decode throws the appropriate error.
   if (length < 0 || totalLength(data) < length) return { message: decodeAs(kind, frame), data }
   head.writeInt32BE(0, lengthAt)
   return { message: decodeAs(kind, { kind, payload: [head, ...cut(payload, dataAt + length)] }), data }

@@ -18,7 +18,7 @@ export function encodeSegmentRead(head: SegmentReadHead, data: readonly Buffer[]
   return [buffer.subarray(0, dataAt), ...data, buffer.subarray(dataAt)]
 }
 
-/** Copies the same to the start of a buffer that has room for `segmentReadBytes`. */
+/** Copies a `segment-read` frame to the start of `target`, which must hold `segmentReadBytes`. */
 export function writeSegmentRead(target: Buffer, head: SegmentReadHead, data: readonly Buffer[]): void {
   let position = writeReadHead(target, head, totalLength(data))
   for (const piece of data) {

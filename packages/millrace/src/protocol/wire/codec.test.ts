@@ -90,7 +90,7 @@ function frameOf(frame: Buffer): WireFrame {
   return { kind: commandById(frame.readInt32BE())!.kind, payload: [frame.subarray(FRAME_HEADER_BYTES)] }
 }
 
-test('every command can be read as it was written, from chunks of any size', () => {
+test('wire codec: every command can be read as it was written, from chunks of any size', () => {
   fc.assert(
     fc.property(fc.array(anyWhole, { maxLength: 8 }), fc.infiniteStream(fc.nat(80)), (messages, cuts) => {
       const stream = Buffer.concat(messages.map((message) => encodeMessage(message)))
@@ -112,7 +112,7 @@ test('every command can be read as it was written, from chunks of any size', () 
   )
 })
 
-test('each kind of command can be read as it was written', () => {
+test('wire codec: each kind of command can be read as it was written', () => {
   for (const kind of KINDS) {
     fc.assert(
       fc.property(messageOf(kind), (message) => {
@@ -123,7 +123,7 @@ test('each kind of command can be read as it was written', () => {
   }
 })
 
-test('a damaged payload is malformed or another message, but never another error', () => {
+test('wire codec: a corrupt payload either decodes or throws `malformed`, never another error', () => {
   const edits = fc.array(fc.tuple(fc.nat(200), fc.nat(255)), { maxLength: 4 })
   fc.assert(
     fc.property(anyMessage, edits, fc.nat(300), (message, changes, length) => {
@@ -140,7 +140,7 @@ test('a damaged payload is malformed or another message, but never another error
   )
 })
 
-test('random bytes lead to a protocol error or to no frame', () => {
+test('wire codec: random bytes lead to a protocol error or to no frame', () => {
   const ids = KINDS.map((kind) => commandOf(kind).id)
   const frame = fc.tuple(fc.constantFrom(...ids, 6, 0), fc.oneof(fc.nat(40), int32), bytes).map((parts) => {
     const header = Buffer.alloc(8)
@@ -227,7 +227,7 @@ test('pravega.md 65: request ids, attribute values and versions keep all 64 bits
   strictEqual(frame.readBigInt64BE(8), -0x0011_2233_4455_6678n)
 })
 
-test('an offset beyond 2^53 is malformed', () => {
+test('wire codec: an offset beyond 2^53 is malformed', () => {
   const payload = Buffer.alloc(8 + 3 + 8 + 2)
   payload.write('\x00\x01s', 8, 'latin1')
   payload.writeBigInt64BE(2n ** 53n, 11)
@@ -237,7 +237,7 @@ test('an offset beyond 2^53 is malformed', () => {
   })
 })
 
-test('false lengths and counts are refused before memory is allocated', () => {
+test('wire codec: rejects invalid lengths and counts before allocating memory', () => {
   const head = Buffer.from('00000000000000000001730000', 'hex') // request id, segment "s", no token
   const count = (value: number): Buffer => {
     const payload = Buffer.concat([head, Buffer.alloc(4)])
@@ -259,7 +259,7 @@ test('false lengths and counts are refused before memory is allocated', () => {
   throws(() => decodeMessage({ kind: 'append-block-end', payload: [data(-1)] }), /negative length, -1/)
 })
 
-test('the event of a conditional append must have its own header', () => {
+test('wire codec: the event of a conditional append must have its own header', () => {
   const frame = frameOf(
     encodeMessage({
       kind: 'conditional-append',
@@ -275,7 +275,7 @@ test('the event of a conditional append must have its own header', () => {
   throws(() => decodeMessage(frame), { message: 'conditional-append: event is of type 1, not 0' })
 })
 
-test('frames in pieces have the bytes of whole frames, and do not copy the data', () => {
+test('wire codec: frames in pieces have the bytes of whole frames, and do not copy the data', () => {
   const data = [Buffer.from('one'), Buffer.from('twelve')]
   const read = { segment: 'só/s/0', offset: 7, atTail: true, endOfSegment: false, requestId: requestIdOf(9) }
   const pieces = encodeSegmentRead(read, data)
@@ -301,14 +301,14 @@ test('frames in pieces have the bytes of whole frames, and do not copy the data'
   deepStrictEqual(encodeDataAppended(appended), encodeMessage({ kind: 'data-appended', ...appended }))
 })
 
-test('a payload longer than 16 MiB - 1 is not encoded', () => {
+test('wire codec: a payload longer than 16 MiB - 1 is not encoded', () => {
   const large = [Buffer.alloc(PAYLOAD_BYTES_MAX - 44), Buffer.alloc(1)]
   const end = { writerId: 'w'.repeat(16), eventCount: 1, lastEventNumber: 1, requestId: requestIdOf(1) }
   strictEqual(encodeAppendBlockEnd(end, large.slice(0, 1))[0]!.readInt32BE(4), PAYLOAD_BYTES_MAX)
   throws(() => encodeAppendBlockEnd(end, large), { code: 'too-large', message: /at most 16777215/ })
 })
 
-test('the frame reader accepts every command with strings of the greatest length', () => {
+test('wire codec: the frame reader accepts every command with strings of the greatest length', () => {
   const longest = 's'.repeat(65_535)
   const hosts = encodeMessage({
     kind: 'wrong-host',
@@ -320,7 +320,7 @@ test('the frame reader accepts every command with strings of the greatest length
   ok(hosts.length - FRAME_HEADER_BYTES <= payloadBytesMax('wrong-host'))
 })
 
-test('request ids count upward as big-endian longs', () => {
+test('wire codec: request ids count upward as big-endian longs', () => {
   strictEqual(requestIdOf(0x1_0000_0002), '\x00\x00\x00\x01\x00\x00\x00\x02')
   for (const sequence of [0, 1, -1, Number.MAX_SAFE_INTEGER])
     strictEqual(sequenceOf(requestIdOf(sequence)), sequence)

@@ -25,7 +25,7 @@ import {
   type WireTableKey,
 } from './commands.ts'
 
-/** A command that is not decoded yet. Its bytes are in the memory of the connection, in pieces, and only good while it is handled. */
+/** An undecoded command. Its buffers are views of the connection's memory, valid only while it is being handled. */
 export interface WireFrame {
   readonly kind: CommandKind
   readonly payload: readonly Buffer[]
@@ -60,8 +60,8 @@ export function checkedPayloadLength(kind: CommandKind, length: number): number 
 }
 
 /**
- * Missing optional fields get their defaults; bytes after the last field come from newer peers and are ignored. The message has
- * memory of its own. Throws a `malformed` `ProtocolError` that names the command and the field.
+ * Missing optional fields get their defaults. Trailing bytes come from newer peers and are ignored. The message does
+ * not reference the frame's memory. Throws a `malformed` `ProtocolError` that names the command and the field.
  */
 export function decodeMessage(frame: WireFrame): AnyMessage {
   const { kind, payload } = frame
@@ -69,7 +69,7 @@ export function decodeMessage(frame: WireFrame): AnyMessage {
   return read ?? (decode(kind, payload) as unknown as AnyMessage)
 }
 
-/** Readers at the tail send one for each reply, so it does without the table. Undefined if an old peer has sent no id. */
+/** Fast path: tail readers send one read per reply. Undefined if an old peer sent no request id. */
 function decodeRead(payload: Buffer): Message<'read-segment'> | undefined {
   const reader = new ByteReader(payload, 'read-segment')
   const of = (part: keyof Message<'read-segment'>): ByteReader => {
@@ -85,23 +85,23 @@ function decodeRead(payload: Buffer): Message<'read-segment'> | undefined {
   return { kind: 'read-segment', segment, offset, suggestedLength, delegationToken, requestId }
 }
 
-/** The same for callers that have already checked the kind. */
+/** Like `decodeMessage`, for callers that have already checked the kind. */
 export function decodeAs<K extends CommandKind>(kind: K, frame: WireFrame): Message<K> {
   assert(frame.kind === kind, `A ${frame.kind} is not decoded as a ${kind}`)
   return decode(kind, frame.payload) as unknown as Message<K>
 }
 
-/** Two names or tokens of the greatest length, and some numbers. */
+/** Two names or tokens of the maximum length, and some numbers. */
 const HEAD_BYTES_MAX = 132 * 1024
 
 /**
- * The fields of a request up to its token, which tell whether it is allowed, without the cost of what follows. Undefined if it has no token. A list
- * before the token costs as much as the rest: neither is read, and the request looks as if it had an empty list and no token.
+ * Decodes a request only up to its token, so that it can be authorized before the cost of a full decode. Undefined if
+ * the command has no token. If a list precedes the token, the result has an empty list and an empty token.
  */
 export function decodeHead({ kind, payload }: WireFrame): AnyMessage | undefined {
   const { fields } = commandOf(kind)
   if (!fields.some(({ name }) => name === 'delegationToken')) return undefined
-  // A refusal needs the id, which some requests have after their token.
+  // An error reply needs the request id, which some requests have after their token.
   const last = fields.findLastIndex(({ name }) => name === 'delegationToken' || name === 'requestId')
   const head = fields.slice(0, last + 1)
   const reader = new ByteReader(Buffer.concat(cut(payload, 0, HEAD_BYTES_MAX)), kind)
@@ -198,8 +198,8 @@ const FIELD_CODECS: { readonly [T in FieldType]: FieldCodec<FieldValues[T]> } = 
 }
 
 /**
- * A message of 16 MiB could have millions of tiny items, which take seconds to read and ten times the memory. Servers refuse fewer in words;
- * this is for those who do not ask for an answer.
+ * A 16 MiB message could hold millions of tiny items, which would take seconds and ten times the memory to decode.
+ * Request handlers have lower limits, and reply with an error. Exceeding this one is a protocol error.
  */
 const LIST_ITEMS_MAX = 20_000
 
@@ -263,7 +263,7 @@ function readKey(reader: ByteReader): WireTableKey {
   const size = reader.int32()
   const length = reader.int32()
   if (length === 0) return { key: EMPTY, version: LONG_MIN }
-  // The length alone is enough to read the key, but a size beyond the end of the payload shows that the bytes are damaged.
+  // The size is not needed to read the key, but one beyond the end of the payload reveals corruption.
   if (size > reader.left + 4) reader.fail(`has a key of ${size} bytes, but only ${reader.left + 4} are left`)
   const key = reader.bytes(length)
   return { key, version: reader.long() }

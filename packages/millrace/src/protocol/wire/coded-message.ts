@@ -1,11 +1,10 @@
 /**
- * Codes of errors for which the protocol has none. Millrace's store puts them in front of the text of an `error-message`, as in
- * `disk-full: the store has no room`. If a damaged container refuses a request, the code is followed by what can still be read of the
- * segment, as in `data-loss 0-4096: a frame is lost`.
+ * Error codes that Pravega's protocol lacks. Millrace prefixes them to the text of an `error-message`, as in
+ * `disk-full: <text>`. A corrupt container adds the segment's readable range, as in `data-loss 0-4096: <text>`.
  */
 export type MessageCode = 'disk-full' | 'memory-full' | 'data-loss'
 
-/** The bytes of a segment that can still be read. Whether it has more is not known. */
+/** The range of a segment that is still readable. The segment may have been longer. */
 export interface IntactPart {
   readonly startOffset: number
   readonly writeOffset: number

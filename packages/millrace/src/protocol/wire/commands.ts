@@ -15,8 +15,8 @@ export type Long = number | bigint
 export const LONG_MIN: bigint = -(2n ** 63n)
 
 /**
- * The `serverStackTrace` of a `no-such-segment` that answers a setup, if the store knows that none of the writer's events were in the segment. Pravega's
- * own server never knows.
+ * Sent as the `serverStackTrace` of a `no-such-segment` reply to `setup-append` when the store knows that the segment
+ * held none of the writer's events. Clients compare this text, so it must not change. Pravega's server never sends it.
  */
 export const NEVER_APPENDED = 'It was deleted without any events of this writer'
 
@@ -32,7 +32,7 @@ export interface WireTableKey {
   readonly key: Buffer
   /**
    * In an update or removal: the version that the key must have, -1 if it must be absent, `LONG_MIN` for no condition.
-   * In an answer: its version, -1 if the key is absent.
+   * In a reply: its version, -1 if the key is absent.
    */
   readonly version: Long
 }
@@ -571,7 +571,7 @@ export const COMMANDS = {
     ],
   },
 
-  // Refusals. If an append was refused, `offset` is its event number.
+  // Error replies. For a rejected append, `offset` is its event number.
   'wrong-host': {
     id: 50,
     fields: [

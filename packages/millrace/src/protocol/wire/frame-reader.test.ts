@@ -14,7 +14,7 @@ function header(id: number, length: number): Buffer {
   return buffer
 }
 
-test('frames are found in chunks of any size, even of single bytes', () => {
+test('frame reader: frames are found in chunks of any size, even of single bytes', () => {
   const large = Buffer.concat([header(4, 5000), Buffer.alloc(5000, 'x')])
   const stream = Buffer.concat([hello, large, keepAlive])
   for (const step of [1, 7, 8, 9, 4096, stream.length]) {
@@ -32,7 +32,7 @@ test('frames are found in chunks of any size, even of single bytes', () => {
   }
 })
 
-test('a payload is a view of the chunk, and frames that are left until later survive it', () => {
+test('frame reader: a payload is a view of the chunk, and frames that are left until later survive it', () => {
   const reader = new FrameReader()
   const chunk = Buffer.concat([keepAlive, hello, hello])
   reader.push(chunk)
@@ -45,13 +45,13 @@ test('a payload is a view of the chunk, and frames that are left until later sur
   strictEqual(reader.next(), undefined)
 })
 
-test('only its end may follow an append block', () => {
+test('frame reader: only its end may follow an append block', () => {
   const reader = new FrameReader()
   reader.push(Buffer.concat([header(3, 16), Buffer.alloc(16), keepAlive]))
   throws(() => reader.next(), { code: 'malformed', message: /keep-alive follows an append block/ })
 })
 
-test('headers tell what a frame lacks, also one that begins with an append block', () => {
+test('frame reader: reports the missing bytes of a frame, also after an append block', () => {
   const reader = new FrameReader()
   const lacks = (...chunk: Buffer[]): number => {
     reader.push(Buffer.concat(chunk))
@@ -62,7 +62,7 @@ test('headers tell what a frame lacks, also one that begins with an append block
   deepStrictEqual([lacks(Buffer.alloc(1000)), lacks(header(4, 500)), lacks(Buffer.alloc(500))], [8, 500, 0])
 })
 
-test('the first frame must be hello, and must be short', () => {
+test('frame reader: the first frame must be hello, and must be short', () => {
   const impatient = new FrameReader({ beforeHello: true })
   impatient.push(keepAlive)
   throws(() => impatient.next(), { code: 'hello-expected', message: /hello, not with keep-alive/ })
@@ -89,7 +89,7 @@ test('pravega.md 66: a payload may have 16 MiB - 1; a longer one is refused as s
   strictEqual(refused.bufferedBytes, 0)
 })
 
-test('a long control command, an unknown command and a negative length are refused as soon as the header arrives', () => {
+test('frame reader: a long control command, an unknown command and a negative length are refused as soon as the header arrives', () => {
   const cases: [number, number, string][] = [
     [28, 256 * 1024 + 1, 'too-large'],
     [100, 65, 'too-large'],
@@ -105,7 +105,7 @@ test('a long control command, an unknown command and a negative length are refus
   }
 })
 
-test('a large frame that comes byte by byte arrives whole', () => {
+test('frame reader: a large frame that comes byte by byte arrives whole', () => {
   const reader = new FrameReader()
   const payload = Buffer.alloc(200_000)
   for (let index = 0; index < payload.length; index++) payload[index] = index % 251

@@ -9,9 +9,9 @@ import {
   PAYLOAD_BYTES_MAX,
 } from './commands.ts'
 
-/** Hello and keep-alive take at most eight bytes; the rest is room for fields that newer peers may add. */
+/** Hello and keep-alive take at most eight bytes. The rest allows for fields that newer peers may add. */
 const TINY_PAYLOAD_BYTES_MAX = 64
-/** Room for three strings of the greatest length, 64 KiB, and for the other fields. */
+/** Enough for three strings of the maximum length (64 KiB) and the other fields. */
 const PLAIN_PAYLOAD_BYTES_MAX = 256 * 1024
 
 const TINY: readonly CommandKind[] = ['hello', 'keep-alive']
@@ -41,13 +41,13 @@ export function payloadBytesMax(kind: CommandKind): number {
 }
 
 /**
- * Finds the frames in the bytes of a connection, however TCP has cut these into chunks. The owner pushes a chunk and then calls
- * `next` until it returns undefined; if it stops earlier, it calls `keep`. So at most one incomplete frame is kept, and only if its
+ * Splits a connection's byte stream into frames. The caller pushes a chunk, then calls `next` until it returns
+ * undefined. A caller that stops earlier must call `keep`. At most one incomplete frame is buffered, and only if its
  * header is valid.
  *
- * An append block is part of the frame that ends it: nothing else may come between them.
+ * An append block and its block end form one frame. No other command may come between them.
  *
- * After an error the position in the stream is lost: every later call throws the same error.
+ * An error loses the position in the stream, so every later call throws the same error.
  */
 export class FrameReader {
   #bytes = new ReceivedBytes()
@@ -69,7 +69,7 @@ export class FrameReader {
     return this.#bytes.length
   }
 
-  /** What the next frame lacks, as far as its headers tell. */
+  /** Bytes still needed to complete the next frame, according to the headers received so far. */
   get missingBytes(): number {
     if (this.#command === undefined) return 0
     const endBytes = this.#command.kind === 'append-block' ? FRAME_HEADER_BYTES : 0
@@ -136,7 +136,7 @@ export class FrameReader {
     this.#payloadLength = length
   }
 
-  /** Frees the buffered bytes, too: without a known position they are useless. */
+  /** Also frees the buffered bytes, which cannot be parsed any more. */
   #fail(code: ProtocolError['code'], message: string): never {
     this.#failure = new ProtocolError(code, message)
     this.discard()

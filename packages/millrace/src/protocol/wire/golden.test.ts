@@ -46,7 +46,7 @@ test('pravega.md 2: every command has the bytes that Java writes, and is read wi
   }
 })
 
-test('the vectors cover all commands except those that occur only inside others', () => {
+test('wire codec: the vectors cover all commands except those that occur only inside others', () => {
   const missing = new Set(Object.keys(COMMANDS))
   for (const { kind } of vectors) missing.delete(kind)
   deepStrictEqual([...missing], ['padding', 'append-block'])

@@ -1,7 +1,4 @@
-/**
- * The store treats request ids as eight opaque bytes and only echoes them. Millrace's own client numbers its requests; here a
- * number becomes an id and an id a number.
- */
+/** Converts between the client's sequence numbers and request ids, which the store echoes as eight opaque bytes. */
 import { assert } from '../../base/assert.ts'
 import { readSafeInt64, writeSafeInt64 } from '../../base/bytes.ts'
 

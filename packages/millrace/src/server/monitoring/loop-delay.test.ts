@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { Clock } from '../../base/host.ts'
 import { LoopDelay } from './loop-delay.ts'
 
-test('the delay is the time from deferring to the call, and is reported once', () => {
+test('loop delay: measures the wait of deferred callbacks, and resets on each report', () => {
   let nowMs = 100
   const deferred: (() => void)[] = []
   const clock: Clock = {

@@ -65,7 +65,7 @@ const ORDERS = '{scope="shop",stream="orders"}'
 const BILLING = '{scope="shop",group="billing"}'
 
 test(
-  'each stream has its traffic, its size and the age of its oldest event, whatever its segments are',
+  'metrics: reports traffic, size and oldest event age per stream, across segments',
   scene(async ({ store, world, read }) => {
     const orders = store.stream<string>('shop/orders', {
       key: (value) => value,
@@ -103,7 +103,7 @@ test(
 )
 
 test(
-  'a group has the lag that `lag()` tells, also when nobody reads, until it is deleted',
+  'group lag: matches `lag()`, also without readers, until the group is deleted',
   scene(async ({ store, world, read }) => {
     const orders = store.stream<string>('shop/orders', { key: null })
     await orders.writeAll(Array.from({ length: 100 }, () => 'order'))
@@ -133,7 +133,7 @@ test(
 )
 
 test(
-  'a damaged container hides no figures but the lag of the groups whose state it has',
+  'metrics: a corrupt container hides only the lag of the groups whose state it holds',
   scene(async ({ store, server, read }) => {
     const orders = store.stream<string>('shop/orders', { key: null, create: { scaling: { segments: 1 } } })
     await orders.write('order')
@@ -162,7 +162,7 @@ test(
 )
 
 test(
-  'with very many streams the largest have figures of their own, and all others are summed',
+  'metrics: the largest streams have their own series, and the rest are summed',
   scene(async ({ server, metrics, read }) => {
     const write = (stream: string, bytes: number): void => {
       const name = `shop/${stream}/0.#epoch.0`
@@ -179,7 +179,7 @@ test(
     strictEqual(Object.keys(sizes).length, STREAMS_MAX + 1)
     deepStrictEqual([sizes[bytesOf('s0')], sizes[bytesOf('s2997')]], [110, 110])
     strictEqual(sizes['stream_bytes{stream="other"}'], 2 * STREAMS_MAX * 10)
-    // One that is a little larger than another takes no figures away from it.
+    // A slightly larger stream does not take over another one's series.
     write('s1', 110)
     strictEqual((await read('stream_bytes'))[bytesOf('s1')], undefined)
     write('s1', 1000)
@@ -194,7 +194,7 @@ test(
 )
 
 test(
-  'clients are served while the lines of many streams are written',
+  'metrics: rendering many streams yields to the event loop',
   scene(async ({ server }) => {
     for (let n = 0; n < 100; n++) {
       const name = `shop/s${n}/0.#epoch.0`
@@ -203,7 +203,7 @@ test(
     const { clock } = server.host
     let looks = 0
     let pauses = 0
-    // Each look at this clock finds it a little later.
+    // This clock advances on every read.
     const slow: typeof clock = {
       now: () => clock.now(),
       monotonicMs: () => looks++ / 4,
@@ -221,7 +221,7 @@ test(
 )
 
 test(
-  'a server that nobody asks any more has no timer and no connection for its metrics',
+  'metrics: releases its timer and connections when scrapes stop',
   scene(async ({ store, server, world, metrics, read }) => {
     const orders = store.stream<string>('shop/orders', { key: null })
     await orders.write('order')
@@ -275,7 +275,7 @@ test(
 )
 
 test(
-  'the lag of a group does not depend on its checkpoints, which may have any number of readers',
+  'group lag: ignores checkpoints',
   scene(async ({ store, server, read }) => {
     const orders = store.stream<string>('shop/orders', { key: null })
     await orders.write('order')
@@ -315,7 +315,7 @@ test(
 )
 
 test(
-  'the lag is the one that the group itself tells, also amid splits and merges',
+  'group lag: matches `lag()` across splits and merges',
   scene(async ({ store, read }) => {
     const orders = store.stream<number>('shop/orders', { key: String })
     for (const segments of [5, 2, 4, 1]) {
@@ -331,7 +331,7 @@ test(
 )
 
 test(
-  'what only begins like a change, or is larger than any real one, is not waited for',
+  'group lag: does not wait for an incomplete or oversized change',
   scene(async ({ store, server, world, read }) => {
     const orders = store.stream<string>('shop/orders', { key: null })
     await orders.write('order')
@@ -351,7 +351,7 @@ test(
 )
 
 test(
-  'the segments of a wide group are asked about one after the other',
+  'group lag: spreads the controller calls for a wide group over loop iterations',
   scene(async ({ store, server, world }) => {
     const orders = store.stream<string>('shop/orders', { key: null })
     await orders.create({ scaling: { segments: 20 } })
@@ -385,7 +385,7 @@ test(
 )
 
 test(
-  'whoever asks what follows each of thousands of merged segments gets the list of them only once',
+  'metrics: successor responses for merged segments share one predecessor list',
   scene(async ({ store, server: { controller } }) => {
     const orders = store.stream<string>('shop/orders', { key: null })
     await orders.write('order')
@@ -402,7 +402,7 @@ test(
 )
 
 test(
-  'groups that do not answer keep their last figures, and hold up nobody for more than a second',
+  'group lag: keeps the previous values after a timeout of 1 s',
   scene(async ({ store, server, world }) => {
     const orders = store.stream<string>('shop/orders', { key: null })
     await orders.writeAll(['one', 'two'])
@@ -435,7 +435,7 @@ test(
 )
 
 test(
-  'where groups take long to answer, each has its turn, and one that never answers keeps nobody from it',
+  'group lag: refreshes slow groups in rotation, even if one never responds',
   scene(async ({ store, server, world }) => {
     const orders = store.stream<string>('shop/orders', { key: null })
     await orders.writeAll(['one', 'two'])

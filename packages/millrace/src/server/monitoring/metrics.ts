@@ -1,4 +1,4 @@
-/** The metrics of a server in the text format of Prometheus. */
+/** Renders the server's metrics in the Prometheus text format. */
 import { visitInSlices } from '../../base/slices.ts'
 import { parseScopedName } from '../../protocol/names.ts'
 import type { Traffic } from '../../segment-store/load/traffic.ts'
@@ -7,7 +7,7 @@ import type { Server } from '../server.ts'
 import { type StreamSize, surveyOf, type Survey } from './survey.ts'
 import type { Volume } from './volume-watch.ts'
 
-interface Figures {
+interface Collected {
   readonly survey: Survey
   readonly lags: ReadonlyMap<string, GroupLag>
 }
@@ -15,7 +15,7 @@ interface Figures {
 export class Metrics {
   readonly #server: Server
   readonly #lags: GroupLags
-  /** Requests that come while streams and groups are gone through share the result. */
+  /** Concurrent scrapes share one collection. */
   #collecting: Promise<Buffer> | undefined
 
   constructor(server: Server) {
@@ -34,12 +34,12 @@ export class Metrics {
   }
 
   async #write(volume: Volume | undefined): Promise<Buffer> {
-    const figures = await this.#collect()
+    const collected = await this.#collect()
     const families = [
       ...ofServer(this.#server),
       ...ofVolume(volume),
-      ...ofStreams(this.#server, figures.survey),
-      ...ofGroups(figures),
+      ...ofStreams(this.#server, collected.survey),
+      ...ofGroups(collected),
       loopDelay(this.#server),
     ]
     let text = ''
@@ -49,7 +49,7 @@ export class Metrics {
     return Buffer.from(text)
   }
 
-  async #collect(): Promise<Figures> {
+  async #collect(): Promise<Collected> {
     const { store } = this.#server
     const survey = await surveyOf(store)
     store.loads.traffic.keep(survey.streams)
@@ -63,7 +63,7 @@ interface Family {
   readonly name: string
   readonly type: 'counter' | 'gauge'
   readonly help: string
-  /** Those without labels have an empty text in their place. */
+  /** A sample without labels has an empty label string. */
   readonly samples: Iterable<Labeled<number>>
 }
 
@@ -86,15 +86,15 @@ function ofVolume(volume: Volume | undefined): Family[] {
   if (volume === undefined) return []
   const { bytes, freeBytes, fullInMs } = volume
   return [
-    gauge('volume_bytes', bytes, 'Size of the volume that has the data'),
-    gauge('volume_free_bytes', freeBytes, 'What is free of it'),
+    gauge('volume_bytes', bytes, 'Size of the data volume'),
+    gauge('volume_free_bytes', freeBytes, 'Free space on the data volume'),
     ...(fullInMs === undefined
       ? []
       : [
           gauge(
             'volume_full_seconds',
             fullInMs / 1000,
-            'Time until it is full, at the rate of the last hour',
+            'Time until the data volume is full, at the rate of the last hour',
           ),
         ]),
   ]
@@ -104,16 +104,20 @@ function ofServer(server: Server): Family[] {
   const stats = server.store.stats()
   const taken = server.stats()
   return [
-    counter('log_syncs_total', stats.log.syncs, 'Synced writes to the log'),
-    counter('log_frames_total', stats.log.frames, 'Frames in those writes'),
-    counter('log_frame_bytes_total', stats.log.frameBytes, 'Bytes of these frames, with headers and padding'),
-    gauge('log_files', stats.log.files, 'Files of the log'),
-    gauge('log_file_bytes', stats.log.fileBytes, 'Size of these files'),
-    gauge('segments', stats.segments, 'Segments of this store'),
+    counter('log_syncs_total', stats.log.syncs, 'Log fsyncs'),
+    counter('log_frames_total', stats.log.frames, 'Frames written to the log'),
+    counter(
+      'log_frame_bytes_total',
+      stats.log.frameBytes,
+      'Bytes written to the log, including headers and padding',
+    ),
+    gauge('log_files', stats.log.files, 'Number of log files'),
+    gauge('log_file_bytes', stats.log.fileBytes, 'Total size of the log files'),
+    gauge('segments', stats.segments, 'Number of segments'),
     gauge(
       'shut_containers',
       server.store.containers.filter(({ failure }) => failure !== undefined).length,
-      'Parts of the store that take no events, mostly because of damage',
+      'Quarantined containers, which reject writes, usually because of corruption',
     ),
     counter('auto_splits_total', server.autoScales.splits, 'Automatic splits of streams'),
     counter('auto_merges_total', server.autoScales.merges, 'Automatic merges of streams'),
@@ -126,7 +130,7 @@ function ofServer(server: Server): Family[] {
     counter(
       'retention_failures_total',
       server.retention.failures,
-      'Attempts to obey a retention policy that failed and will be repeated',
+      'Retention runs that failed and will be retried',
     ),
     gauge('cache_bytes', stats.cacheBytes, 'Event bytes in memory'),
     gauge('cache_bytes_max', stats.cacheBytesMax, 'Limit of cache_bytes'),
@@ -135,41 +139,37 @@ function ofServer(server: Server): Family[] {
     gauge('in_flight_bytes_max', stats.inFlightBytesMax, 'Above this limit the server stops reading appends'),
     gauge('reply_bytes', stats.replyBytes, 'Bytes of replies that clients have not received yet'),
     gauge('reply_bytes_max', stats.replyBytesMax, 'Above this limit replies to reads are shorter'),
-    gauge('state_bytes', server.store.stateMemory.bytes, 'Memory of streams, writers and tables, about'),
+    gauge('state_bytes', server.store.stateMemory.bytes, 'Estimated memory for streams, writers and tables'),
     gauge(
       'state_bytes_max',
       server.store.stateMemory.bytesMax,
-      'Limit of state_bytes: beyond it nothing new is created; a single scope may have three quarters',
+      'Limit of state_bytes, above which creation fails; one scope may use three quarters',
     ),
     gauge('connections', taken.connections, 'Connections to the segment store'),
     gauge('paused_connections', taken.pausedConnections, 'Connections that must wait before they send more'),
     gauge('writers', taken.writers, 'Writers that may append to a segment'),
     gauge('writer_bytes', taken.writerBytes, 'Memory of the writers that were set up'),
-    gauge('reads', taken.reads, 'Reads without an answer, also those that wait for new events'),
+    gauge('reads', taken.reads, 'Reads in flight, including tail reads'),
     gauge('request_bytes', taken.requestBytes, 'Memory of requests without an answer'),
     gauge('unfinished_request_bytes', taken.unfinishedBytes, 'Large requests that have arrived only in part'),
-    gauge(
-      'controller_calls',
-      taken.calls,
-      'Calls to the controller under way, and its work in the background',
-    ),
-    gauge('controller_call_bytes', taken.callBytes, 'Memory of gRPC calls under way'),
+    gauge('controller_calls', taken.calls, 'Controller calls in flight, including background work'),
+    gauge('controller_call_bytes', taken.callBytes, 'Memory of gRPC calls in flight'),
     gauge(
       'controller_changes',
       taken.changes,
       'Scopes, streams, groups and transactions that are being changed',
     ),
-    gauge('transactions', taken.transactions, 'Transactions that are not finished'),
+    gauge('transactions', taken.transactions, 'Unfinished transactions'),
     gauge(
       'disk_full',
       server.store.isDiskFull ? 1 : 0,
-      '1 if the volume has no room for the next file of the log: appends are refused, or will be soon',
+      '1 if there is no space for the next log file: appends are rejected, or soon will be',
     ),
-    gauge('resident_bytes', process.memoryUsage.rss(), 'Memory of the process'),
+    gauge('resident_bytes', process.memoryUsage.rss(), 'Resident memory of the process'),
   ]
 }
 
-interface StreamFigures {
+interface StreamMetrics {
   readonly size: Readonly<StreamSize>
   readonly traffic: Readonly<Traffic>
 }
@@ -177,43 +177,53 @@ interface StreamFigures {
 function ofStreams({ store }: Server, { streamCount, streams, others }: Survey): Family[] {
   const { traffic } = store.loads
   const nowMs = store.host.clock.now()
-  const figures: Labeled<StreamFigures>[] = []
+  const series: Labeled<StreamMetrics>[] = []
   for (const [stream, size] of streams)
-    figures.push([labelsOf('stream', stream), { size, traffic: traffic.of(stream)! }])
-  // A stream may have been among the others before it was deleted, or before it became large.
+    series.push([labelsOf('stream', stream), { size, traffic: traffic.of(stream)! }])
+  // The `other` counters may include streams that have since been deleted or got their own series.
   if (streamCount > streams.size || traffic.others.writtenBytes > 0 || traffic.others.readBytes > 0)
-    figures.push(['{stream="other"}', { size: others, traffic: traffic.others }])
+    series.push(['{stream="other"}', { size: others, traffic: traffic.others }])
   const family = (
     name: string,
     type: Family['type'],
     help: string,
-    valueOf: (figures: StreamFigures) => number,
+    valueOf: (series: StreamMetrics) => number,
   ): Family => ({
     name: `stream_${name}`,
     type,
     help,
-    samples: valuesOf(figures, valueOf),
+    samples: valuesOf(series, valueOf),
   })
   return [
-    gauge('streams', streamCount, 'Streams with segments; the largest have figures of their own'),
+    gauge('streams', streamCount, 'Streams with segments; the largest have their own series'),
     family('written_events_total', 'counter', 'Events written', (of) => of.traffic.writtenEvents),
-    family('written_bytes_total', 'counter', 'Their bytes, with headers', (of) => of.traffic.writtenBytes),
-    family('read_events_total', 'counter', 'Events sent to readers, about', (of) =>
+    family(
+      'written_bytes_total',
+      'counter',
+      'Bytes written, including event headers',
+      (of) => of.traffic.writtenBytes,
+    ),
+    family('read_events_total', 'counter', 'Estimated events sent to readers', (of) =>
       Math.round(of.traffic.readEvents),
     ),
-    family('read_bytes_total', 'counter', 'Their bytes, with headers', (of) => of.traffic.readBytes),
-    family('events', 'gauge', 'Events that are stored', (of) => of.size.events),
-    family('bytes', 'gauge', 'Their bytes, with headers', (of) => of.size.bytes),
+    family(
+      'read_bytes_total',
+      'counter',
+      'Bytes sent to readers, including event headers',
+      (of) => of.traffic.readBytes,
+    ),
+    family('events', 'gauge', 'Events stored', (of) => of.size.events),
+    family('bytes', 'gauge', 'Bytes stored, including event headers', (of) => of.size.bytes),
     family(
       'oldest_event_age_seconds',
       'gauge',
-      'Time since the oldest of them arrived; 0 if there is none',
+      'Age of the oldest stored event; 0 if the stream is empty',
       (of) => (of.size.oldestMs === Infinity ? 0 : Math.max(0, nowMs - of.size.oldestMs) / 1000),
     ),
   ]
 }
 
-function ofGroups({ survey, lags }: Figures): Family[] {
+function ofGroups({ survey, lags }: Collected): Family[] {
   const labeled = [...lags].map(([group, lag]) => [labelsOf('group', group), lag] as const)
   const family = (name: string, help: string, valueOf: (lag: GroupLag) => number): Family => ({
     name: `group_lag_${name}`,
@@ -222,14 +232,14 @@ function ofGroups({ survey, lags }: Figures): Family[] {
     samples: valuesOf(labeled, valueOf),
   })
   return [
-    gauge('groups', survey.groupCount, 'Reader groups; those that were used last have figures of their own'),
-    family('events', 'Events that the group has still to read', ({ events }) => events),
-    family('bytes', 'Their bytes, with headers', ({ bytes }) => bytes),
-    family('seconds', 'Time since the first of them arrived; 0 if there is none', ({ ms }) => ms / 1000),
+    gauge('groups', survey.groupCount, 'Reader groups; the most recently active have their own series'),
+    family('events', 'Events that the group has not read yet', ({ events }) => events),
+    family('bytes', 'Unread bytes, including event headers', ({ bytes }) => bytes),
+    family('seconds', 'Age of the oldest unread event; 0 if there is none', ({ ms }) => ms / 1000),
   ]
 }
 
-/** Looks at each of them only when its line is written, since there may be a thousand. */
+/** Lazy, so that the work for up to a thousand series is spread over time slices. */
 function* valuesOf<T>(
   labeled: readonly Labeled<T>[],
   valueOf: (of: T) => number,
@@ -237,7 +247,7 @@ function* valuesOf<T>(
   for (const [labels, of] of labeled) yield [labels, valueOf(of)]
 }
 
-/** Names of streams and groups have no characters that need to be escaped (`userStreamOf`). */
+/** Stream and group names need no escaping: `userStreamOf` and `groupOfSegment` accept only safe characters. */
 function labelsOf(label: 'stream' | 'group', scopedName: string): string {
   const { scope, name } = parseScopedName(scopedName)
   return `{scope="${scope}",${label}="${name}"}`
@@ -249,7 +259,7 @@ function loopDelay(server: Server): Family {
   return {
     name: 'event_loop_delay_seconds',
     type: 'gauge',
-    help: 'Delay of the event loop since the previous request for metrics',
+    help: 'Event loop delay since the previous scrape',
     samples: [quantile('0.5', p50), quantile('0.99', p99), quantile('1', max)],
   }
 }

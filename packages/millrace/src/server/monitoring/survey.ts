@@ -1,6 +1,6 @@
 /**
- * What a store has of each stream, summed over all of its segments. It is found out when somebody asks, in slices, so that clients are served
- * meanwhile and nothing has to be kept.
+ * Computes per-stream sizes and finds reader groups by scanning all segments. The scan runs on each scrape, so nothing
+ * is maintained on the write path. It yields to the event loop between time slices.
  */
 import { visitInSlices } from '../../base/slices.ts'
 import { groupOfSegment, userStreamOf } from '../../protocol/names.ts'
@@ -10,7 +10,7 @@ import type { Segment } from '../../segment-store/state/segment.ts'
 import type { SegmentStore } from '../../segment-store/segment-store.ts'
 import { STREAMS_MAX } from '../../segment-store/load/traffic.ts'
 
-/** Each of them costs some calls. */
+/** Computing the lag of a group takes several calls per scrape. */
 const GROUPS_MAX = 100
 
 export interface StreamSize {
@@ -31,10 +31,10 @@ export interface Survey {
   readonly streamCount: number
   /** The largest ones, at most `STREAMS_MAX`, by name. */
   readonly streams: ReadonlyMap<string, StreamSize>
-  /** All others together. */
+  /** The sum of all other streams. */
   readonly others: StreamSize
   readonly groupCount: number
-  /** Those that were used last, at most `GROUPS_MAX`. */
+  /** The most recently active groups, at most `GROUPS_MAX`. */
   readonly groups: readonly GroupName[]
 }
 
@@ -61,7 +61,7 @@ export async function surveyOf(store: SegmentStore): Promise<Survey> {
   for (const { segments } of store.containers) await visitInSlices(clock, segments, visit)
   const largest = new Highest<readonly [string, StreamSize]>(STREAMS_MAX, ([, size]) => add(others, size))
   await visitInSlices(clock, sizes, (entry) => {
-    // One that has figures of its own keeps them until others are twice as large: they would be worth little with gaps.
+    // A stream keeps its own time series until another is twice as large. Flapping would leave gaps in both.
     const isKnown = store.loads.traffic.of(entry[0]) !== undefined
     largest.add(entry, (entry[1].bytes + 1) * (isKnown ? 2 : 1))
   })
@@ -96,7 +96,7 @@ function add(sum: StreamSize, { bytes, events, oldestMs }: Readonly<StreamSize>)
   sum.oldestMs = Math.min(sum.oldestMs, oldestMs)
 }
 
-/** Keeps the items with the highest ranks. Never sorts more than twice as many. */
+/** Top-k selection. Never sorts more than 2k items. */
 class Highest<T> {
   readonly #max: number
   readonly #onOther: (item: T) => void

@@ -6,7 +6,7 @@ import { showVolume, type Volume, VolumeWatch } from './volume-watch.ts'
 const MINUTE = 60_000
 const GIB = 1024 ** 3
 
-test('a volume that fills up is reported at 80, 90 and 95 %, with the time that is left', async () => {
+test('volume watch: warns at 80, 90 and 95%, with the time until full', async () => {
   await simulate('volume', async (world) => {
     const { host } = world.node('server')
     const warnings: string[] = []
@@ -29,11 +29,11 @@ test('a volume that fills up is reported at 80, 90 and 95 %, with the time that 
     strictEqual(watch.isNearlyFull, false)
     await pass(25, 0.5 * GIB)
     deepStrictEqual(warnings, [
-      'the volume is 80 % full, and will be full in 40 minutes if it goes on like this',
-      'the volume is 90 % full, and will be full in 20 minutes if it goes on like this',
+      'the volume is 80% full, and will be full in 40 minutes at the current rate',
+      'the volume is 90% full, and will be full in 20 minutes at the current rate',
     ])
     strictEqual(watch.isNearlyFull, true)
-    // What was reported once is reported again only after there was room.
+    // A warning repeats only after usage has dropped below its threshold.
     await pass(1, -5 * GIB)
     await pass(1, 5 * GIB)
     strictEqual(warnings.length, 3)
