@@ -1,7 +1,7 @@
-/** Whom to take for one client, as long as nothing but an address is known. */
+/** Groups unauthenticated clients by address. */
 import type { Address } from './host.ts'
 
-/** The first 48 bits of an IPv6 address, since many have all that begin with the same ones. All of any other address, which may be written as one of IPv6. */
+/** The /48 prefix of an IPv6 address, because one client often owns all of it. An IPv4 address, mapped or not, in full. */
 export function addressPrefix(from: Address | undefined): string {
   const host = from?.host.replace(/^::ffff:(?=\d+\.)/i, '') ?? ''
   if (!host.includes(':') || host.includes('/')) return host

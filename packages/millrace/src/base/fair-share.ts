@@ -1,13 +1,17 @@
 /**
- * Counts by user how much is taken of what all share. A user may take more while having less than three times what is free. One alone gets three
- * quarters of it, two get three sevenths each: there is always something for the next, without a setting.
+ * The fair-share rule for a limited resource. An owner may allocate while it holds less than three times the free amount.
+ * One owner alone gets three quarters, and two get three sevenths each. Some is always left for the next owner, and the
+ * rule needs no configuration.
  */
-const SHARE = 3
+export function isWithinFairShare(held: number, free: number): boolean {
+  return held < 3 * free
+}
 
-export class FairShare<User> {
+/** Accounts for one resource by owner. */
+export class FairShare<Owner> {
   readonly total: number
   #taken = 0
-  readonly #byUser = new Map<User, number>()
+  readonly #byOwner = new Map<Owner, number>()
 
   constructor(total: number) {
     this.total = total
@@ -17,19 +21,19 @@ export class FairShare<User> {
     return this.#taken
   }
 
-  takenBy(user: User): number {
-    return this.#byUser.get(user) ?? 0
+  takenBy(owner: Owner): number {
+    return this.#byOwner.get(owner) ?? 0
   }
 
-  mayTakeMore(user: User): boolean {
-    return this.takenBy(user) < SHARE * (this.total - this.#taken)
+  mayTakeMore(owner: Owner): boolean {
+    return isWithinFairShare(this.takenBy(owner), this.total - this.#taken)
   }
 
-  /** Gives back if the number is negative. */
-  take(user: User, amount: number): void {
-    const taken = this.takenBy(user) + amount
+  /** A negative amount releases. */
+  take(owner: Owner, amount: number): void {
+    const taken = this.takenBy(owner) + amount
     this.#taken += amount
-    if (taken === 0) this.#byUser.delete(user)
-    else this.#byUser.set(user, taken)
+    if (taken === 0) this.#byOwner.delete(owner)
+    else this.#byOwner.set(owner, taken)
   }
 }

@@ -12,7 +12,7 @@ export interface Host {
 }
 
 export interface Clock {
-  /** Milliseconds since 1970. May jump, so do not use it for order or expiry. */
+  /** Milliseconds since 1970. Wall-clock time can jump, so do not use it for ordering or timeouts. */
   now(): number
   /** Milliseconds with fractions, from an arbitrary start; never goes back. */
   monotonicMs(): number
@@ -30,7 +30,9 @@ export interface Timer {
 export type DiskErrorCode = 'not-found' | 'exists' | 'full' | 'locked' | 'read-only' | 'io'
 
 /**
- * A disk operation failed. `full` means that it may succeed later: the volume has no room, or the process too many files open. `io` covers all failures that callers cannot handle. */
+ * A disk operation failed. After `full` (ENOSPC, EMFILE) a retry may succeed later. `io` covers all failures that callers
+ * cannot handle.
+ */
 export class DiskError extends Error {
   override readonly name = 'DiskError'
   readonly code: DiskErrorCode
@@ -47,7 +49,7 @@ export class DiskError extends Error {
 export interface Disk {
   /**
    * `read` and `write` need an existing file. `create` fails with `exists` if there is one, and opens the new file for reading
-   * and writing. Every call opens the file anew, because Linux reports a failed write-back only once per open file description.
+   * and writing. Every call opens a new descriptor, because Linux reports a failed write-back only once per open file description.
    */
   open(path: string, mode: 'read' | 'write' | 'create'): Promise<File>
   /** The names in a directory, sorted. */
@@ -59,7 +61,7 @@ export interface Disk {
   remove(path: string): Promise<void>
   /** Makes creations, renames and removals in this directory durable. */
   syncDirectory(path: string): Promise<void>
-  /** The volume of a directory: other programs may take its free bytes first. All are 0 if the system does not say. */
+  /** The volume of a directory. Other processes may use the free space first. Both are 0 if the system does not report them. */
   space(path: string): Promise<{ readonly freeBytes: number; readonly totalBytes: number }>
   /**
    * Locks a directory for this process, or fails with `locked` and a message that names the holder. The lock ends with the
@@ -71,7 +73,7 @@ export interface Disk {
 /** The files that `Disk.lock` leaves in a directory. */
 export const LOCK_NAME = 'lock'
 export const HOLDER_NAME = 'lock-holder'
-/** What a new volume has. */
+/** The one entry of a freshly formatted volume. */
 export const VOLUME_NAME = 'lost+found'
 
 export interface Lock {
@@ -86,18 +88,18 @@ export interface File {
   size(): Promise<number>
   /** Fills `target` with the bytes at `position` and returns their number, which is smaller only at the end of the file. */
   read(target: Uint8Array, position: number): Promise<number>
-  /** Writes the pieces one after the other. They are durable only after a sync. */
+  /** Writes the pieces one after the other. They are durable only after an fsync. */
   write(pieces: readonly Uint8Array[], position: number): Promise<void>
-  /** Writes and syncs the pieces in one step. After a failure the content of the range is unknown. */
+  /** Writes and fsyncs the pieces in one step. After a failure the content of the range is unknown. */
   writeDurable(pieces: readonly Uint8Array[], position: number): Promise<void>
-  /** Makes all earlier writes durable. Never retry a failed sync: it may succeed although the data is lost. */
+  /** Makes all earlier writes durable (fsync). Never retry a failed one: it may succeed although the data is lost. */
   sync(): Promise<void>
   truncate(length: number): Promise<void>
   close(): Promise<void>
 }
 
 /**
- * A host with a slash in its name is the path of a socket file, and has port 0. Only processes of the same user on the same machine
+ * A host with a slash in its name is the path of a Unix domain socket, and has port 0. Only processes of the same user on the same machine
  * reach it.
  */
 export interface Address {
@@ -140,9 +142,13 @@ export interface ClientTls {
   readonly serverName?: string | undefined
 }
 
+/** Called when a TLS handshake starts, with a function that aborts it. Returns a function to call when it ends. */
+export type HandshakeGuard = (abort: () => void) => () => void
+
 export interface ListenOptions {
-  /** Connections are encrypted. Asked for each of them, so that the certificate can be replaced. */
+  /** Enables TLS. Called for each connection, so that the certificate can be replaced. */
   readonly tls?: (() => ServerTls) | undefined
+  readonly guard?: HandshakeGuard | undefined
 }
 
 export interface ConnectOptions {
@@ -156,7 +162,7 @@ export interface Network {
   /**
    * Port 0 means any free port; the listener has its number. Fails with a `NetworkError` `in-use` if the port is taken.
    *
-   * A socket file is replaced if there is one, so whoever listens there must hold a lock. It and its connections do not keep the process alive.
+   * A socket file is replaced if there is one, so the caller must hold the directory lock. It and its connections do not keep the process alive.
    */
   listen(
     address: Address,
@@ -165,6 +171,8 @@ export interface Network {
   ): Promise<Listener>
   /** Fails with a `NetworkError`, with a `TlsError`, or with the reason of the signal. */
   connect(address: Address, options?: ConnectOptions): Promise<Connection>
+  /** How many connections the descriptor limit of the process allows. Absent if there is no such limit. */
+  connectionsMax?(): number
 }
 
 export type NetworkErrorCode = 'in-use' | 'refused' | 'unreachable' | 'closed'
@@ -179,10 +187,10 @@ export class NetworkError extends Error {
   }
 }
 
-/** `no-tls`: the server does not speak it. `certificate`: this side does not accept that of the server. `refused`: the server refuses this side. */
+/** `no-tls`: the server does not speak TLS. `certificate`: its certificate is not trusted. `refused`: it rejects this client. */
 export type TlsErrorCode = 'no-tls' | 'certificate' | 'refused'
 
-/** Both sides are there, but one does not speak TLS or does not accept the certificate of the other. Trying again does not help. */
+/** The TLS handshake failed because of configuration. A retry does not help. */
 export class TlsError extends Error {
   override readonly name = 'TlsError'
   readonly code: TlsErrorCode
@@ -200,7 +208,7 @@ export interface Listener {
 }
 
 export interface ConnectionHandler {
-  /** A chunk may start and end anywhere in the byte stream. It is only good during the call: its memory is used again. */
+  /** A chunk may start and end anywhere in the byte stream. It is valid only during the call, because its memory is reused. */
   data(chunk: Buffer): void
   /** Called after `write` returned false, once all written bytes have left this process. */
   drain?(): void
@@ -212,43 +220,38 @@ export interface ConnectionHandler {
 export interface Connection {
   readonly local: Address
   readonly remote: Address
-  /** The common name in the certificate of the client, if it had to have one. */
+  /** The common name in the certificate of the client, with mTLS. */
   readonly peer?: string | undefined
   /** Size of the writes of which some bytes have not left this process yet. */
   readonly unsentBytes: number
-  /** Bytes that have left this process, also those of a write that is half done. With TLS it has more of them than were written. */
+  /** Bytes that have left this process, including partial writes and TLS overhead. */
   readonly sentBytes: number
   start(handler: ConnectionHandler): void
   /**
-   * Queues bytes; those of one turn of the event loop are sent together. The buffer must not change until `release` is called,
+   * Queues bytes; those of one loop iteration are sent together. The buffer must not change until `release` is called,
    * which happens exactly once: when the bytes are sent, or when the connection closes. Without `release` the buffer must never
    * change again. Returns false if the caller should wait for `drain` before it writes more.
    */
   write(data: Uint8Array, release?: () => void): boolean
-  /** Sends what is queued now, instead of at the end of this turn. Absent where that would gain nothing. */
+  /** Sends what is queued now, instead of at the end of this loop iteration. Absent where that would gain nothing. */
   flush?(): void
   /**
-   * Whether the other machine has certainly received all that was sent to it, and answers. It does so while the process there computes or is
-   * stopped. False if the system does not tell.
+   * Whether the peer's kernel has acknowledged everything that was sent. It does so even while the peer process is busy or
+   * stopped. False if the system does not report it.
    */
   isAnswered(): Promise<boolean>
-  /** Whether the system has repeated what was sent again and again, and nothing has come from the other machine. False if the system does not tell. */
+  /** Whether TCP has retransmitted several times without any response. False if the system does not report it. */
   isUnheard(): Promise<boolean>
   /** Stops and restarts the delivery of data. */
   pause(): void
   resume(): void
   /** Whether the process stays alive as long as this connection is open. */
   setKeepsAlive(keepsAlive: boolean): void
-  /**
-   * Says that the client has shown who it is, or need not. When the system has no more files for connections, the others are closed first, and no
-   * `user` may have all. Absent where there is no such limit.
-   */
-  setKnown?(user?: string): void
   /** Sends what is queued, then closes. */
   end(): void
   /**
-   * Closes at once and passes `reason` to `closed`. With `breaks` the other side hears of an error, as if the network had failed, and not that
-   * this side has ended the connection.
+   * Closes immediately and passes `reason` to `closed`. With `breaks` the peer gets a reset, as after a network failure,
+   * instead of an orderly close.
    */
   destroy(reason?: Error, options?: { readonly breaks?: boolean }): void
 }
@@ -261,16 +264,16 @@ export interface Random {
   bytes(length: number): Buffer
 }
 
-/** Tells what runs on this machine, and what has ended. */
+/** Tells whether other processes on this machine are alive. */
 export interface Processes {
   /** Gives a name to something that this process does until `end` is called. */
   begin(): Run
   /**
-   * `gone` if the run of this name has ended, or its process has, however it died. `stopped` if the process does nothing until somebody lets
-   * it go on. Undefined if that cannot be known here, since the process is on another machine or in another container.
+   * `gone` if the run has ended or its process has died. `stopped` if the process is suspended, as by SIGSTOP. Undefined
+   * if the process is on another machine or in another container.
    */
   stateOf(name: string): RunState | undefined
-  /** Milliseconds since this machine was switched on, also those that it slept. Nobody can set them, so they tell a sleep from a wrong clock. */
+  /** Milliseconds since boot, including suspend. This clock cannot be set, so it distinguishes a suspend from a clock step. */
   machineMs(): number
 }
 

@@ -2,7 +2,7 @@
  * A network inside the process that behaves like a real one, except that nothing is copied: the reader gets the buffers of the writer.
  *
  * Written bytes count as unsent until the reader takes them, so a paused reader slows its writer down. A `Wire` decides when
- * bytes arrive: here after the current turn of the event loop, in the simulator after a delay that depends on its seed.
+ * bytes arrive: here after the current loop iteration, in the simulator after a delay that depends on its seed.
  */
 import { assert } from './assert.ts'
 import {
@@ -87,7 +87,7 @@ export function overlayNetwork(memory: Network, real: Network): Network {
 }
 
 export function inUse(address: Address): NetworkError {
-  return new NetworkError('in-use', `Cannot listen on ${showAddress(address)}: another program listens there`)
+  return new NetworkError('in-use', `Cannot listen on ${showAddress(address)}: the address is in use`)
 }
 
 export function refused(address: Address): NetworkError {
@@ -96,19 +96,19 @@ export function refused(address: Address): NetworkError {
 
 /** One direction of a connection. */
 export interface Wire {
-  /** Calls back in a later turn of the event loop of the sender. */
+  /** Calls back in a later loop iteration of the sender. */
   defer(callback: () => void): void
-  /** Calls back when the bytes have arrived, in a later turn; never if they are lost. */
+  /** Calls back when the bytes have arrived, in a later loop iteration; never if they are lost. */
   carry(callback: () => void): void
   /** Copies the same bytes into other chunks, as TCP may do. These are overwritten when the reader has had them. */
   recut?(chunks: readonly Buffer[]): Buffer[]
-  /** Number of chunks that the reader takes in one turn. */
+  /** Number of chunks that the reader takes in one loop iteration. */
   chunksPerTurn?(): number
   /** Whether the other machine answers, given how many bytes it has not taken. Inside a process it does. */
   isAnswered?(unsentBytes: number): boolean
   /** Whether the other machine is silent for some time. */
   isSilent?(): boolean
-  /** Called when an end begins or stops to keep the process alive. */
+  /** Called when an end starts or stops keeping the process alive. */
   keepAlive?(keepsAlive: boolean): void
 }
 

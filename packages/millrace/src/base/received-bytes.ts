@@ -1,7 +1,7 @@
 /**
- * Bytes of a connection that nobody has taken yet, in pieces that are never joined. A chunk of a connection is only good for one call:
- * what is left of it at the end of the call moves into blocks. These grow with what is left, so that a peer that sends a large frame byte by
- * byte takes little more memory than it has sent, and not an object for each byte. Full blocks are used again.
+ * The unconsumed input of a connection, as a list of pieces that are never concatenated. A chunk from the socket is valid
+ * for one call only, so its remainder is copied into blocks. The blocks grow with the input: a peer that sends a large frame
+ * byte by byte costs little more memory than it has sent. Full blocks are pooled.
  */
 import { assert } from './assert.ts'
 
@@ -22,7 +22,7 @@ export class ReceivedBytes {
   #length = 0
   /** What is free of the last block. */
   #free: Buffer = EMPTY
-  /** Blocks that are used again when `keep` is called. */
+  /** Blocks that return to the pool when `keep` is called. */
   readonly #taken: Buffer[] = []
 
   get length(): number {
@@ -37,7 +37,7 @@ export class ReceivedBytes {
     this.#length += chunk.length
   }
 
-  /** Some of the bytes, which stay here. They are only good until `keep` is called. */
+  /** Returns bytes without consuming them. They are valid only until `keep` is called. */
   peek(from: number, length: number): Buffer[] {
     const start = this.#position + from
     const first = this.#pieces[0]
@@ -46,7 +46,7 @@ export class ReceivedBytes {
     return cut(this.#pieces, start, start + length)
   }
 
-  /** Four of the bytes, big-endian. They stay here. */
+  /** Reads a big-endian integer without consuming it. */
   int32(from: number): number {
     const first = this.#pieces[0]!
     const start = this.#position + from
@@ -55,7 +55,7 @@ export class ReceivedBytes {
       : Buffer.concat(this.peek(from, 4)).readInt32BE()
   }
 
-  /** Removes the next bytes and returns them. They are only good until `keep` is called. */
+  /** Removes the next bytes and returns them. They are valid only until `keep` is called. */
   take(length: number): Buffer[] {
     const taken = this.peek(0, length)
     this.skip(length)

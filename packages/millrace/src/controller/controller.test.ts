@@ -20,6 +20,8 @@ import {
 } from '../testing/harness/controller.ts'
 import { deferred } from '../base/deferred.ts'
 import { FakeSegments } from '../testing/fakes/segments.ts'
+import { AdmissionControl } from '../admission/control.ts'
+import { nodeClock } from '../base/node/clock.ts'
 import { startGrpcServer } from '../frontends/grpc/grpc-server.ts'
 
 const orders = streamInfo('shop/orders')
@@ -260,7 +262,11 @@ test('controller: a failed initialization is retried by the next call', async ()
 
 test('controller: gRPC returns an equal group, and ids and longs keep all their bits (pravega.md 41, 65)', async (t) => {
   const { service } = openController()
-  const server = await startGrpcServer({ service, address: { host: '127.0.0.1', port: 0 } })
+  const server = await startGrpcServer({
+    admission: new AdmissionControl(nodeClock),
+    service,
+    address: { host: '127.0.0.1', port: 0 },
+  })
   t.after(() => server.close())
   const client = connectGrpcController({ addresses: [server.address] })
   t.after(() => client.close())

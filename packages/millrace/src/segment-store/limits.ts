@@ -65,19 +65,11 @@ export const READ_BYTES_MAX: number = 2 * 1024 * 1024
 /** One answer to a read while replies on their way take all memory that they may: copied, so that it holds nothing else. */
 export const READ_BYTES_SHORT: number = 16 * 1024
 
-/** What a writer takes on the connection on which it is set up besides the name of its segment, and what all may take: some 240,000 writers. */
+/** Memory of a writer on its connection, besides the name of its segment. */
 export const WRITER_SESSION_BYTES = 512
-export const WRITER_SESSIONS_BYTES_MAX: number = 128 * 1024 * 1024
-
-/** Replies that clients have not taken yet, except those to reads, at least: four of the largest, which are about tables. */
-export const UNTAKEN_REPLIES_BYTES_MAX: number = 64 * 1024 * 1024
 
 /** Reads that one connection has open. Further ones at the tail of a segment are answered at once, without bytes. */
 export const READS_MAX = 4_000
-
-/** Reads that all connections have open, some 1700 bytes each. With more, or beyond the share of its user, a connection may have only a few. */
-export const READS_OF_ALL_MAX = 50_000
-export const READS_FEW = 10
 
 /** Reads of existing bytes that one connection may have in flight. Beyond that, the server stops reading from it. */
 export const READS_IN_FLIGHT_MAX: number = 1000
@@ -90,9 +82,6 @@ export const CREATION_BYTES = 2048
 
 /** Memory that an item of an answer takes until the answer is sent. */
 export const ITEM_BYTES = 256
-
-/** Memory of requests that one connection has open. With more, the server reads no further ones. */
-export const CONNECTION_BYTES_MAX: number = 16 * 1024 * 1024
 
 /** A reply of this size is sent without waiting for more from disk. Clients expect short replies. */
 export const READ_BYTES_FILLED: number = 256 * 1024
@@ -135,9 +124,6 @@ export const WRITERS_KEPT_MS: number = 14 * 24 * 3_600_000
  * The writers of the last deleted segment may exceed the limit.
  */
 export const DELETED_WRITERS_MAX = 50_000
-
-/** Minimum total memory for the cache, operations in flight and replies. */
-export const MEMORY_BYTES_MIN: number = 16 * 1024 * 1024
 
 /** Segments whose load is tracked, at about 300 bytes each. A scope over its fair share keeps its busiest ones. */
 export const LOADS_MAX = 64_000

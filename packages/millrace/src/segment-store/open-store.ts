@@ -1,11 +1,11 @@
 /** Opens the store in a directory: locks it, reads its identity, and recovers its containers from the log. */
+import { budgetOf } from '../admission/budget.ts'
 import { inBackground } from './background.ts'
 import type { Host } from '../base/host.ts'
 import { lockedDisk } from './locked-disk.ts'
 import { BlockCache } from './container/block-cache.ts'
 import { Container } from './container/container.ts'
 import { markBegun, openIdentity, refuseForeignDirectory } from './identity.ts'
-import { MEMORY_BYTES_MIN } from './limits.ts'
 import { SegmentLoads } from './load/segment-loads.ts'
 import { LogError } from './log/durable-log.ts'
 import { type FileLogOptions, openFileLog } from './log/file-log.ts'
@@ -20,8 +20,8 @@ export interface SegmentStoreOptions {
   readonly containers?: number
   /** Refuse a directory without a store, instead of creating one. */
   readonly mustExist?: boolean | undefined
-  /** Memory for the cache, for operations that are not durable yet and for replies. The default is 256 MiB. */
-  readonly memoryBytesMax?: number
+  /** The size of the block cache. */
+  readonly cacheBytesMax?: number
   /** Memory for streams, writers and tables. See `StateMemory`. Unlimited by default. */
   readonly stateBytesMax?: number | undefined
   /** Describes this process to another one that finds the directory locked. */
@@ -44,13 +44,9 @@ export interface SegmentStoreOptions {
     FileLogOptions,
     'slots' | 'fileBytesFirst' | 'fileBytesMax' | 'largeFileBytes' | 'sparseFrom'
   >
-  /** For tests: memory for the cache alone; otherwise half of `memoryBytesMax`. */
-  readonly cacheBytesMax?: number
   /** For tests: see `MERGE_COPY_BYTES_MAX`. */
   readonly mergeCopyBytesMax?: number | undefined
 }
-
-const MEMORY_BYTES = 256 * 1024 * 1024
 
 /**
  * Rejects with `DiskError` `locked` if another process uses the directory. Rejects with `LogError` if the files have an
@@ -69,8 +65,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
     await options.onHeld?.()
     const identity = await openIdentity(host, options)
     const { storeId, containers: count } = identity
-    const memoryBytesMax = Math.max(options.memoryBytesMax ?? MEMORY_BYTES, MEMORY_BYTES_MIN)
-    const cache = new BlockCache({ bytesMax: options.cacheBytesMax ?? Math.floor(memoryBytesMax / 2) })
+    const cache = new BlockCache({ bytesMax: options.cacheBytesMax ?? budgetOf().cache })
     const inFlight = { bytes: 0 }
     const stateMemory = new StateMemory(options.stateBytesMax)
     const loads = new SegmentLoads(host.clock)
@@ -127,7 +122,6 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       stateMemory,
       loads,
       containers,
-      memoryBytesMax,
     })
     await markBegun({ disk: host.disk, directory })
     // Otherwise processes that exit before the log rolls over would accumulate files. This comes last, so that startup

@@ -1,5 +1,5 @@
 /**
- * All containers of a process, and what they share: the log, the cache, and memory limits for appends and replies. A
+ * All containers of a process, and what they share: the log and the cache. A
  * segment's container is chosen by the hash of its name.
  */
 import type { Host, Lock, Timer } from '../base/host.ts'
@@ -44,9 +44,6 @@ export interface SegmentStoreStats {
   /** Cache bytes pinned by log writes and sockets. */
   readonly pinnedBytes: number
   readonly inFlightBytes: number
-  readonly inFlightBytesMax: number
-  readonly replyBytes: number
-  readonly replyBytesMax: number
 }
 
 export interface SegmentStoreParts {
@@ -61,7 +58,6 @@ export interface SegmentStoreParts {
   readonly stateMemory: StateMemory
   readonly loads: SegmentLoads
   readonly containers: readonly Container[]
-  readonly memoryBytesMax: number
 }
 
 export class SegmentStore {
@@ -71,11 +67,6 @@ export class SegmentStore {
   readonly containers: readonly Container[]
   readonly loads: SegmentLoads
   readonly stateMemory: StateMemory
-  /** Backpressure threshold: connections stop reading while operations that are not yet durable hold more memory. */
-  readonly inFlightBytesMax: number
-  /** Bytes of replies not yet sent. Above `replyBytesMax`, reads get short replies. */
-  readonly replies: { bytes: number } = { bytes: 0 }
-  readonly replyBytesMax: number
   /** Called when `diskSpace` may have changed. */
   onDiskSpace: () => void = () => undefined
   readonly #parts: SegmentStoreParts
@@ -96,8 +87,6 @@ export class SegmentStore {
     this.containers = parts.containers
     this.loads = parts.loads
     this.stateMemory = parts.stateMemory
-    this.inFlightBytesMax = Math.floor(parts.memoryBytesMax / 4)
-    this.replyBytesMax = Math.floor(parts.memoryBytesMax / 8)
     this.#compaction = new Compaction({
       clock: parts.host.clock,
       log: parts.log,
@@ -181,9 +170,6 @@ export class SegmentStore {
       cacheBytesMax: cache.bytesMax,
       pinnedBytes: cache.bytesPinned,
       inFlightBytes: inFlight.bytes,
-      inFlightBytesMax: this.inFlightBytesMax,
-      replyBytes: this.replies.bytes,
-      replyBytesMax: this.replyBytesMax,
     }
   }
 

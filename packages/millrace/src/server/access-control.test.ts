@@ -273,7 +273,7 @@ test('a removed user does not keep a connection by taking no replies', async () 
     locked.grant('eve', undefined)
     await world.sleep(MINUTE / 2)
     deepStrictEqual(
-      [locked.server.stats().connections <= connections, locked.server.store.stats().replyBytes],
+      [locked.server.stats().connections <= connections, locked.server.admission.stats().reply],
       [true, 0],
     )
     connection.destroy()
@@ -365,7 +365,7 @@ test('a call that waits for the start is not carried out with rights that its ca
     const early = connectLocalController(world.node('eve').host, CONTROLLER).createScope({ scope: 'shop' })
     await world.sleep(100)
     remove()
-    await rejects(early, { code: 'unavailable', message: /users have changed/ })
+    await rejects(early, { code: 'unavailable', message: /Users changed/ })
     await (await starting).close()
   })
 })

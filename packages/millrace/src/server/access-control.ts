@@ -37,7 +37,7 @@ export interface AccessControlOptions {
   readonly logins: LoginSource
   readonly onAudit: (event: AuditEvent) => void
   /** The ports, once they are open. */
-  readonly front: () => Pick<Listeners, 'disconnectCallers' | 'noteChanged'> | undefined
+  readonly listeners: () => Pick<Listeners, 'disconnectCallers' | 'onRightsChanged'> | undefined
 }
 
 /** How long a client may go on after its token has ended, and how soon a first file of users is found. */
@@ -179,14 +179,14 @@ export class AccessControl {
     if (!this.#wasAuthEnabled && this.#tokens.areNeeded) this.#disconnectAll()
     this.#wasAuthEnabled = this.#tokens.areNeeded
     const changed = new Set(names)
-    this.#options.front()?.noteChanged(changed)
+    this.#options.listeners()?.onRightsChanged(changed)
     this.#check(changed)
   }
 
   #disconnectAll(): void {
     // Until the server has started, all clients wait.
     if (this.#segmentServer === undefined) return
-    this.#options.front()?.disconnectCallers()
+    this.#options.listeners()?.disconnectCallers()
     this.#segmentServer.disconnectOutside()
   }
 

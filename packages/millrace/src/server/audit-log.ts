@@ -1,7 +1,7 @@
 /** Records changes, denied requests and failed logins, in a file or in a stream of the store itself. */
 import { appendFile } from 'node:fs/promises'
 import type { Clock } from '../base/host.ts'
-import { useReservedFile } from '../base/node/file-room.ts'
+import { useReservedDescriptor } from '../base/node/descriptors.ts'
 import { pause } from '../base/waiting.ts'
 import { dateOf } from '../base/date.ts'
 import type { AuditEvent } from '../access/guarded-calls.ts'
@@ -140,7 +140,7 @@ export function auditFile(path: string): AuditTarget {
           return await appendFile(path, text, { mode: 0o600 })
         } catch (error) {
           // Connections may have used up all other file descriptors.
-          if ((error as NodeJS.ErrnoException).code !== 'EMFILE' || !useReservedFile()) throw error
+          if ((error as NodeJS.ErrnoException).code !== 'EMFILE' || !useReservedDescriptor()) throw error
         }
     },
     close: async () => undefined,

@@ -13,7 +13,7 @@ function configFile(t: TestContext, text: string): string {
   return path
 }
 
-test('by default a server listens on loopback, on the ports of Pravega', () => {
+test('config: by default a server listens on loopback, on the ports of Pravega', () => {
   deepStrictEqual(readConfig({ flags: {}, env: {} }), {
     data: './millrace-data',
     host: '127.0.0.1',
@@ -21,6 +21,7 @@ test('by default a server listens on loopback, on the ports of Pravega', () => {
     segmentStorePort: 12345,
     httpPort: undefined,
     advertise: undefined,
+    maxConnections: undefined,
     memoryBytes: 256 * 1024 * 1024,
     containers: undefined,
     mergeHoldOffMs: 600_000,
@@ -42,7 +43,7 @@ test('by default a server listens on loopback, on the ports of Pravega', () => {
   })
 })
 
-test('flags override the environment, which overrides the file, which overrides the defaults', (t) => {
+test('config: flags override the environment, which overrides the file, which overrides the defaults', (t) => {
   const file = configFile(t, '{"host": "file", "data": "file", "controllerPort": 1}')
   const config = readConfig({
     flags: { host: 'flag' },
@@ -53,7 +54,7 @@ test('flags override the environment, which overrides the file, which overrides 
   strictEqual(readConfig({ flags: {}, env: { MILLRACE_CONFIG: file } }).host, 'file')
 })
 
-test('sizes, ports and addresses are parsed in their usual forms', () => {
+test('config: sizes, ports and addresses are parsed in their usual forms', () => {
   const read = (flags: Record<string, string>): ReturnType<typeof readConfig> =>
     readConfig({ flags, env: {} })
   for (const [text, bytes] of [
@@ -80,7 +81,7 @@ test('sizes, ports and addresses are parsed in their usual forms', () => {
   )
 })
 
-test('the error for a wrong setting says where it came from and what is allowed', (t) => {
+test('config: the error for a wrong setting says where it came from and what is allowed', (t) => {
   const wrong = (sources: Parameters<typeof readConfig>[0], words: RegExp): void =>
     throws(
       () => readConfig(sources),
@@ -99,14 +100,14 @@ test('the error for a wrong setting says where it came from and what is allowed'
   for (const [scopeSizes, words] of [
     ['logs=50', /a scope and a size/],
     ['10GiB', /--scope-size .* a scope and a size, such as logs=50GiB/],
-    ['logs=1GiB,logs=2GiB', /the scope logs is there twice/],
+    ['logs=1GiB,logs=2GiB', /the scope logs is listed twice/],
     ['_system=1GiB', /_system/],
   ] as const)
     wrong({ flags: { scopeSizes }, env: {} }, words)
   wrong({ flags: { logLevel: 'loud' }, env: {} }, /one of fatal/)
   wrong({ flags: { advertise: 'a:b:c' }, env: {} }, /HOST or HOST:PORT/)
-  wrong({ flags: {}, env: {}, file: configFile(t, '{"colour": 1}') }, /colour, which is not a setting/)
-  wrong({ flags: {}, env: {}, file: configFile(t, '{"host": {}}') }, /host in .* must be a text/)
+  wrong({ flags: {}, env: {}, file: configFile(t, '{"colour": 1}') }, /Unknown setting colour/)
+  wrong({ flags: {}, env: {}, file: configFile(t, '{"host": {}}') }, /host in .* must be a string/)
   wrong({ flags: {}, env: {}, file: configFile(t, '[]') }, /JSON object/)
   wrong({ flags: {}, env: {}, file: '/no/such/file' }, /Cannot read the configuration \/no\/such\/file/)
 })

@@ -1,13 +1,14 @@
 /**
- * The configuration of a server. Each setting comes from a flag, else from the environment, else from a file, else it has its
- * default. The error for a wrong setting says where the setting came from.
+ * Server settings. The order of precedence is flag, environment variable, configuration file, default. The error for an
+ * invalid value names its source.
  */
 import { readFileSync } from 'node:fs'
+import { MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN } from '../admission/budget.ts'
 import { readSize, readSpan } from '../base/units.ts'
 import type { Retention } from '../client/metadata/policy.ts'
 import { userNameProblem } from '../protocol/names.ts'
 import { isLoopback } from './users.ts'
-import { CONTAINERS_DEFAULT, MEMORY_BYTES_MIN } from '../segment-store/limits.ts'
+import { CONTAINERS_DEFAULT } from '../segment-store/limits.ts'
 
 export interface ServerConfig {
   readonly data: string
@@ -19,17 +20,19 @@ export interface ServerConfig {
   /** The address of the segment store that clients are given, instead of the host that they connected to. */
   readonly advertise: { readonly host: string; readonly port: number | undefined } | undefined
   readonly memoryBytes: number
+  /** Undefined: derived from `memoryBytes` and the descriptor limit. */
+  readonly maxConnections: number | undefined
   /** Undefined: those that the store has, or as many as a new one gets. */
   readonly containers: number | undefined
   /** How long after a split its segments are not merged. */
   readonly mergeHoldOffMs: number
-  /** How long neighbouring segments must have had little load before they are merged. */
+  /** How long adjacent segments must have low load before they are merged. */
   readonly mergeColdMs: number
   /** Auto-scaling does not split a stream into more segments than this. */
   readonly segmentsMax: number
-  /** What new streams keep that have no policy of their own. Undefined: everything. */
+  /** The retention policy of new streams that have none of their own. Undefined: keep everything. */
   readonly retention: Retention | undefined
-  /** How many bytes each of these scopes may have. */
+  /** Size limits in bytes, by scope. */
   readonly scopeSizes: ReadonlyMap<string, number>
   /** Files in PEM form. Without a certificate the ports do not speak TLS. */
   readonly tlsCert: string | undefined
@@ -39,11 +42,11 @@ export interface ServerConfig {
   /** The file of users. Undefined: `users` in the directory of the store. */
   readonly users: string | undefined
   readonly adminPasswordFile: string | undefined
-  /** The company's login, by its address. Undefined: there is none. */
+  /** The URL of the OIDC provider. */
   readonly oidcIssuer: string | undefined
   readonly oidcAudience: string | undefined
   readonly oidcGroups: string
-  /** Whether everybody may do everything. */
+  /** Disables authentication. */
   readonly insecure: boolean
   /** A file, or `stream:` and the name of a stream. */
   readonly auditLog: string | undefined
@@ -61,7 +64,7 @@ interface Setting<T> {
   readonly env: string
   /** Name of the setting in the configuration file. */
   readonly key: keyof ServerConfig
-  /** Empty if the flag alone says it all. */
+  /** Empty for a flag without a value. */
   readonly argument: string
   readonly help: string
   readonly fallback: T
@@ -75,7 +78,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_DATA',
     key: 'data',
     argument: 'DIR',
-    help: 'directory of the store',
+    help: 'data directory',
     fallback: './millrace-data',
     parse: parseText,
   },
@@ -111,7 +114,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_HTTP_PORT',
     key: 'httpPort',
     argument: 'N',
-    help: 'port of /healthz, /readyz and /metrics; off unless given',
+    help: 'port of /healthz, /readyz and /metrics; off by default',
     fallback: undefined,
     parse: parsePort,
   },
@@ -120,7 +123,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_ADVERTISE',
     key: 'advertise',
     argument: 'HOST[:PORT]',
-    help: 'address of the segment store for clients; unless given, the host that they already use',
+    help: 'segment store address to give to clients; by default the host that they connected to',
     fallback: undefined,
     parse: parseAdvertise,
   },
@@ -129,16 +132,25 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_MEMORY',
     key: 'memoryBytes',
     argument: 'SIZE',
-    help: 'memory for the cache, running appends and replies, such as 256MiB',
-    fallback: 256 * 1024 * 1024,
+    help: 'sizes the cache and the buffers for client traffic, such as 1GiB',
+    fallback: MEMORY_BYTES_DEFAULT,
     parse: parseMemory,
+  },
+  maxConnections: {
+    flag: '--max-connections',
+    env: 'MILLRACE_MAX_CONNECTIONS',
+    key: 'maxConnections',
+    argument: 'N',
+    help: 'limit on client connections, on all ports together; by default derived from --memory and the open-file limit',
+    fallback: undefined,
+    parse: (text) => parseInteger(text, 16, 10_000_000),
   },
   containers: {
     flag: '--containers',
     env: 'MILLRACE_CONTAINERS',
     key: 'containers',
     argument: 'N',
-    help: `number of containers of a new store, ${CONTAINERS_DEFAULT} unless given; cannot be changed later`,
+    help: `number of segment containers of a new store, ${CONTAINERS_DEFAULT} by default; cannot be changed later`,
     fallback: undefined,
     parse: (text) => parseInteger(text, 1, 4096),
   },
@@ -147,7 +159,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_MERGE_HOLD_OFF',
     key: 'mergeHoldOffMs',
     argument: 'SPAN',
-    help: 'how long after a split its segments are not merged, whatever their load, such as 30s or 10m',
+    help: 'minimum time from a split to a merge of its segments, such as 30s or 10m',
     fallback: 10 * 60_000,
     parse: (text) => parseSpan(text, 0),
   },
@@ -156,7 +168,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_MERGE_COLD',
     key: 'mergeColdMs',
     argument: 'SPAN',
-    help: 'how long neighbouring segments must have little load before they are merged',
+    help: 'how long adjacent segments must have low load before they are merged',
     fallback: 30_000,
     parse: (text) => parseSpan(text, 1000, { days: 1 }),
   },
@@ -165,7 +177,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_SEGMENTS_MAX',
     key: 'segmentsMax',
     argument: 'N',
-    help: 'most segments that auto-scaling splits a stream into',
+    help: 'maximum number of segments that auto-scaling gives a stream',
     fallback: 1000,
     parse: (text) => parseInteger(text, 1, 10_000),
   },
@@ -174,7 +186,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_RETENTION',
     key: 'retention',
     argument: 'LIMIT',
-    help: 'what new streams keep that have no policy of their own, such as 7d or 10GiB; everything unless given',
+    help: 'retention of new streams without their own policy, such as 7d or 10GiB; by default keep everything',
     fallback: undefined,
     parse: parseRetention,
   },
@@ -183,7 +195,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_SCOPE_SIZE',
     key: 'scopeSizes',
     argument: 'SCOPE=SIZE',
-    help: 'what a scope may have before its oldest events are deleted, such as logs=50GiB,shop=10GiB',
+    help: 'size limit of a scope, above which its oldest events are deleted, such as logs=50GiB,shop=10GiB',
     fallback: new Map(),
     parse: parseScopeSizes,
   },
@@ -192,7 +204,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_TLS_CERT',
     key: 'tlsCert',
     argument: 'FILE',
-    help: 'certificate (PEM): all ports speak TLS, and nothing else; read again when it changes',
+    help: 'server certificate (PEM); enables TLS on all ports, and is reloaded when it changes',
     fallback: undefined,
     parse: parseText,
   },
@@ -210,7 +222,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_TLS_CLIENT_CA',
     key: 'tlsClientCa',
     argument: 'FILE',
-    help: 'authority (PEM) that must have signed the certificates of clients; without it they need none',
+    help: 'CA certificate (PEM) for mTLS; clients must present a certificate signed by it',
     fallback: undefined,
     parse: parseText,
   },
@@ -228,7 +240,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_USERS',
     key: 'users',
     argument: 'FILE',
-    help: 'who may use the server, see `millrace user`; unless given, the file users in the directory of the store',
+    help: 'users file, see `millrace user`; by default `users` in the data directory',
     fallback: undefined,
     parse: parseText,
   },
@@ -237,7 +249,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_ADMIN_PASSWORD_FILE',
     key: 'adminPasswordFile',
     argument: 'FILE',
-    help: 'password of the user admin, who is added at the first start; unless given, one is made and shown',
+    help: 'password for the user admin, created at the first start; by default one is generated and printed',
     fallback: undefined,
     parse: parseText,
   },
@@ -246,7 +258,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_OIDC_ISSUER',
     key: 'oidcIssuer',
     argument: 'URL',
-    help: "your company's login (OpenID Connect), whose tokens say who calls",
+    help: 'URL of the OpenID Connect provider whose tokens are accepted',
     fallback: undefined,
     parse: parseIssuer,
   },
@@ -255,7 +267,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_OIDC_AUDIENCE',
     key: 'oidcAudience',
     argument: 'TEXT',
-    help: 'for whom these tokens must have been made',
+    help: 'required `aud` claim of OIDC tokens',
     fallback: undefined,
     parse: parseText,
   },
@@ -264,7 +276,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_OIDC_GROUPS',
     key: 'oidcGroups',
     argument: 'CLAIM',
-    help: 'where these tokens have the groups that `millrace user grant @GROUP` gives rights to',
+    help: 'OIDC claim that lists the groups for `millrace user grant @GROUP`',
     fallback: 'groups',
     parse: parseText,
   },
@@ -273,7 +285,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_INSECURE',
     key: 'insecure',
     argument: '',
-    help: 'let whoever reaches the server do everything',
+    help: 'disable authentication, which gives every client all permissions',
     fallback: false,
     parse: parseBoolean,
   },
@@ -282,7 +294,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_AUDIT_LOG',
     key: 'auditLog',
     argument: 'FILE',
-    help: 'record of each change and each refusal, or stream:SCOPE/STREAM; unless given, the log has refusals',
+    help: 'file or stream:SCOPE/STREAM that records changes and denied requests; by default denials go to the server log',
     fallback: undefined,
     parse: parseAuditLog,
   },
@@ -313,17 +325,17 @@ export function readConfig(sources: {
   }
   const [tlsCert, tlsKey, tlsClientCa] = [value('tlsCert'), value('tlsKey'), value('tlsClientCa')]
   if ((tlsCert ?? tlsClientCa) !== undefined && tlsKey === undefined)
-    throw new ConfigError('TLS needs a private key, too: name its file with --tls-key')
+    throw new ConfigError('TLS also needs a private key. Pass its file as --tls-key')
   if ((tlsKey ?? tlsClientCa) !== undefined && tlsCert === undefined)
-    throw new ConfigError('TLS needs a certificate, too: name its file with --tls-cert')
+    throw new ConfigError('TLS also needs a certificate. Pass its file as --tls-cert')
   const [oidcIssuer, oidcAudience, insecure] = [value('oidcIssuer'), value('oidcAudience'), value('insecure')]
   if ((oidcIssuer === undefined) !== (oidcAudience === undefined))
     throw new ConfigError(
-      '--oidc-issuer and --oidc-audience belong together: tokens for other programs must not open this server',
+      '--oidc-issuer and --oidc-audience must be set together, so that tokens for other applications are rejected',
     )
   if (oidcIssuer !== undefined && insecure)
     throw new ConfigError(
-      '--insecure asks nobody who they are, so --oidc-issuer has no effect: leave one of them out',
+      '--insecure disables authentication, so --oidc-issuer has no effect. Remove one of them',
     )
   return {
     data: value('data'),
@@ -333,6 +345,7 @@ export function readConfig(sources: {
     httpPort: value('httpPort'),
     advertise: value('advertise'),
     memoryBytes: value('memoryBytes'),
+    maxConnections: value('maxConnections'),
     containers: value('containers'),
     mergeHoldOffMs: value('mergeHoldOffMs'),
     mergeColdMs: value('mergeColdMs'),
@@ -368,10 +381,10 @@ function readFile(path: string): Record<string, string> {
   for (const [key, value] of Object.entries(parsed)) {
     if (!(key in SETTINGS))
       throw new ConfigError(
-        `${path} contains ${key}, which is not a setting; the settings are ${Object.keys(SETTINGS).join(', ')}`,
+        `Unknown setting ${key} in ${path}. Valid settings: ${Object.keys(SETTINGS).join(', ')}`,
       )
     if (!['string', 'number', 'boolean'].includes(typeof value))
-      throw new ConfigError(`${key} in ${path} must be a text, a number, true or false`)
+      throw new ConfigError(`${key} in ${path} must be a string, a number or a boolean`)
     values[key] = String(value)
   }
   return values
@@ -381,11 +394,11 @@ function parseText(text: string): string {
   return text
 }
 
-/** Whoever could alter the keys on their way could be anybody. */
+/** Without TLS, an attacker on the network could replace the signing keys and impersonate any user. */
 function parseIssuer(text: string): string {
   const { protocol, hostname } = URL.parse(text) ?? {}
   if (protocol !== 'https:' && !(protocol === 'http:' && isLoopback(hostname ?? '')))
-    throw new Error('must be an address with https://')
+    throw new Error('must be an https:// URL')
   return text
 }
 
@@ -426,7 +439,7 @@ const DAY_MS = 86_400_000
 function parseSpan(text: string, minMs: number, { days }: { days: number } = { days: 30 }): number {
   const span = readSpan(text)
   if (!(span >= minMs && span <= days * DAY_MS))
-    throw new Error(`must be a span of time from ${minMs / 1000}s to ${days}d, such as 90s or 10m`)
+    throw new Error(`must be a duration from ${minMs / 1000}s to ${days}d, such as 90s or 10m`)
   return span
 }
 
@@ -436,7 +449,7 @@ function parseMemory(text: string): number {
   return bytes
 }
 
-/** A number alone may be meant for days or for another unit, and a wrong one deletes events. */
+/** A bare number is refused: it may be meant as days, and a wrong guess deletes events. */
 function readSizeWithUnit(text: string): number {
   return /[a-z]/i.test(text) ? readSize(text) : Number.NaN
 }
@@ -446,7 +459,7 @@ function parseRetention(text: string): Retention {
   const bytes = readSizeWithUnit(text)
   if (ageMs >= 1) return { ageMs }
   if (bytes >= 1) return { bytes }
-  throw new Error('must be a span of time or a size, such as 7d or 10GiB')
+  throw new Error('must be a duration or a size, such as 7d or 10GiB')
 }
 
 function parseScopeSizes(text: string): ReadonlyMap<string, number> {
@@ -457,7 +470,7 @@ function parseScopeSizes(text: string): ReadonlyMap<string, number> {
     if (!(bytes >= 1)) throw new Error(`'${part}' must be a scope and a size, such as logs=50GiB`)
     const problem = userNameProblem('scope', scope)
     if (problem !== undefined) throw new Error(problem)
-    if (sizes.has(scope)) throw new Error(`the scope ${scope} is there twice`)
+    if (sizes.has(scope)) throw new Error(`the scope ${scope} is listed twice`)
     sizes.set(scope, bytes)
   }
   return sizes

@@ -1,5 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { budgetOf } from '../admission/budget.ts'
+import { AdmissionControl } from '../admission/control.ts'
 import type { Connection, Host } from '../base/host.ts'
 import { nodeHost } from '../base/node/host.ts'
 import { connectGrpcController } from '../client/wire/grpc-controller.ts'
@@ -18,7 +20,7 @@ function start(host: Host, onEvent: (event: ServerEvent) => void = () => undefin
   return startServer({ host, data: 'data', containers: 4, listen, onEvent })
 }
 
-test('clients that connect while the log is read wait, and are then served', async () => {
+test('listeners: clients that connect while the log is read wait, and are then served', async () => {
   await simulate('early', async (world) => {
     const node = world.node('server')
     const { host } = world.node('client')
@@ -50,7 +52,7 @@ test('clients that connect while the log is read wait, and are then served', asy
   })
 })
 
-test('if the server cannot start, waiting clients are refused and the ports are free again', async () => {
+test('listeners: if the server cannot start, waiting clients are refused and the ports are free again', async () => {
   await simulate('in vain', async (world) => {
     const node = world.node('server')
     const { host } = world.node('client')
@@ -73,10 +75,16 @@ test('if the server cannot start, waiting clients are refused and the ports are 
   })
 })
 
-test('calls over gRPC wait, too, until the controller runs or the start fails', async () => {
+test('listeners: calls over gRPC wait, too, until the controller runs or the start fails', async () => {
   const free = { host: '127.0.0.1', port: 0 }
   const open = (): Promise<Listeners> =>
-    openListeners({ host: nodeHost(), controller: free, segmentStore: free, onFailure: () => undefined })
+    openListeners({
+      host: nodeHost(),
+      admission: new AdmissionControl(nodeHost().clock),
+      controller: free,
+      segmentStore: free,
+      onFailure: () => undefined,
+    })
   const controller = serviceOf(async () => ({ exists: true }))
   for (const comes of [true, false]) {
     const front = await open()
@@ -94,29 +102,30 @@ test('calls over gRPC wait, too, until the controller runs or the start fails', 
   }
 })
 
-test('if too many connections wait, the oldest are closed', async () => {
+test('listeners: if too many connections wait, the oldest are closed', async () => {
   await simulate('crowd', async (world) => {
     const server = world.node('server').host
     const { network } = world.node('client').host
     const at = {
       host: server,
+      admission: new AdmissionControl(server.clock, { ...budgetOf(), connections: 10 }),
       controller: CONTROLLER,
       segmentStore: SEGMENT_STORE,
       transport: 'local' as const,
     }
     const front = await openListeners({ ...at, onFailure: () => undefined })
     const cut: number[] = []
-    for (let nth = 0; nth < 1003; nth++)
+    for (let nth = 0; nth < 13; nth++)
       (await network.connect(SEGMENT_STORE)).start({
         data: () => undefined,
         closed: () => void cut.push(nth),
       })
     await world.sleep(1000)
-    deepStrictEqual(cut, [0, 1, 2])
+    deepStrictEqual(new Set(cut), new Set([0, 1, 2]))
     const taken: Connection[] = []
     const takeConnection = (connection: Connection): void => void taken.push(connection)
     front.serve({ controller: serviceOf(async () => ({})), takeConnection })
-    strictEqual(taken.length, 1000)
+    strictEqual(taken.length, 10)
     for (const connection of taken) connection.destroy()
     await front.close()
   })

@@ -1,8 +1,9 @@
 /**
- * The ports for clients outside the process. They open as soon as the directory is locked, while the log is still being read, and
- * early clients wait. If they were refused they would stay away too long: Java's client retries after 1, 10, 100 and 1,000 ms,
- * but then only after 10 s.
+ * The ports for clients outside the process. They open as soon as the directory is locked, while the log is still being
+ * replayed, and early clients wait. A refused client would stay away too long: Java's retries after 1, 10, 100 and
+ * 1,000 ms, but then only after 10 s.
  */
+import type { AdmissionControl } from '../admission/control.ts'
 import { deferred } from '../base/deferred.ts'
 import type { Address, Connection, Host, ServerTls } from '../base/host.ts'
 import { startLocalServer } from '../controller/calls/local-server.ts'
@@ -17,17 +18,20 @@ import {
 
 export interface ListenersOptions {
   readonly host: Host
+  readonly admission: AdmissionControl
   readonly controller: Address
   readonly segmentStore: Address
   /** The protocol of the controller's port: gRPC unless given; `local` between the nodes of a simulation. */
   readonly transport?: 'grpc' | 'local' | undefined
-  /** Finds out who calls. */
+  /** Authenticates callers. */
   readonly identify?: Identify | undefined
-  /** For gRPC, where strangers could make the server decode much. */
+  /** Refuses a gRPC caller before its request is decoded. */
   readonly admit?: Admit | undefined
   /** For both ports, see `Network.listen`. */
   readonly tls?: (() => ServerTls) | undefined
   readonly onFailure: (failure: { rpc: string; error: unknown }) => void
+  /** Called when admission control closes a gRPC connection. */
+  readonly onBroken?: ((remote: string, reason: Error) => void) | undefined
 }
 
 /** The services that the ports lead to. */
@@ -40,29 +44,32 @@ export interface Listeners {
   /** With the actual port, even if port 0 was requested. */
   readonly controllerAddress: Address
   readonly segmentStoreAddress: Address
-  /** Memory of all gRPC calls under way. */
-  readonly callBytes: number
   /** Admits the waiting clients and all later ones. */
   serve(services: Services): void
-  /** Cuts the connections over gRPC. */
+  /** Closes all gRPC connections. */
   disconnectCallers(): void
-  /** These callers may have lost rights. Calls that wait for the start have to come again, since they were admitted before. */
-  noteChanged(names: ReadonlySet<string>): void
+  /** These principals may have lost rights. Calls that wait for the start must be retried, because they were authenticated before. */
+  onRightsChanged(names: ReadonlySet<string>): void
   /** Closes the ports and ends all calls. */
   close(): Promise<void>
 }
 
-/** If more connections wait, the oldest are closed: their clients have most likely given up. */
-const WAITING_MAX = 1000
-
 export async function openListeners(options: ListenersOptions): Promise<Listeners> {
-  const waiting: Connection[] = []
-  let take = (connection: Connection): void => {
-    waiting.push(connection)
-    if (waiting.length > WAITING_MAX) waiting.shift()?.destroy()
-  }
   const { host, segmentStore, tls } = options
-  const port = await host.network.listen(segmentStore, (connection) => take(connection), { tls })
+  const { guard } = options.admission
+  /** Each with the function that ends its guard. */
+  const waiting = new Map<Connection, () => void>()
+  const drop = (connection: Connection): void => {
+    waiting.get(connection)?.()
+    waiting.delete(connection)
+    connection.destroy()
+  }
+  let take = (connection: Connection): void =>
+    void waiting.set(
+      connection,
+      guard(() => drop(connection)),
+    )
+  const port = await host.network.listen(segmentStore, (connection) => take(connection), { tls, guard })
   const controller = deferred<ControllerService>()
   // If the start fails before any call has come, nothing else handles the rejection.
   controller.promise.catch(() => undefined)
@@ -71,7 +78,7 @@ export async function openListeners(options: ListenersOptions): Promise<Listener
     const changesBefore = changes
     const started = await controller.promise
     if (changes !== changesBefore)
-      throw new ControllerError('unavailable', 'The users have changed while the server started: call again')
+      throw new ControllerError('unavailable', 'Users changed while the server was starting. Retry the call')
     return callByName(started, { rpc, request, context })
   })
   try {
@@ -79,44 +86,46 @@ export async function openListeners(options: ListenersOptions): Promise<Listener
     return {
       controllerAddress: calls.address,
       segmentStoreAddress: port.address,
-      get callBytes(): number {
-        return calls.callBytes ?? 0
-      },
       serve(services) {
         take = services.takeConnection
-        for (const connection of waiting.splice(0)) take(connection)
+        for (const [connection, endGuard] of waiting) {
+          endGuard()
+          take(connection)
+        }
+        waiting.clear()
         controller.resolve(services.controller)
       },
       disconnectCallers: () => calls.disconnectAll?.(),
-      noteChanged(names) {
+      onRightsChanged(names) {
         changes++
-        calls.noteChanged?.(names)
+        calls.onRightsChanged?.(names)
       },
       async close() {
         controller.reject(new ControllerError('unavailable', 'The server could not start'))
         await calls.close()
         await port.close()
-        for (const connection of waiting) connection.destroy()
+        for (const connection of waiting.keys()) drop(connection)
       },
     }
   } catch (error) {
     await port.close()
+    for (const connection of waiting.keys()) drop(connection)
     throw error
   }
 }
 
 async function listenForCalls(
-  { host, controller: address, transport, tls, identify, admit, onFailure }: ListenersOptions,
+  options: ListenersOptions,
   service: ControllerService,
 ): Promise<{
   readonly address: Address
-  readonly callBytes?: number
   disconnectAll?(): void
-  noteChanged?(names: ReadonlySet<string>): void
+  onRightsChanged?(names: ReadonlySet<string>): void
   close(): Promise<void>
 }> {
+  const { host, controller: address, transport, identify } = options
   if (transport === 'local') return startLocalServer({ host, service, address, identify })
   // gRPC is loaded only to listen or to connect.
   const { startGrpcServer } = await import('../frontends/grpc/grpc-server.ts')
-  return startGrpcServer({ service, address, tls, identify, admit, onFailure })
+  return startGrpcServer({ ...options, service, address })
 }

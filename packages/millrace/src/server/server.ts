@@ -1,7 +1,9 @@
 /**
- * Assembles a server: a segment store, a controller that is a client of it, and their ports. Inside the process they communicate
- * over a network in memory; ports are opened only if `listen` is given.
+ * Assembles a server: a segment store, a controller that is a client of it, admission control and the listeners. The parts
+ * communicate over an in-memory network. Ports are opened only if `listen` is given.
  */
+import { type Budget, budgetOf } from '../admission/budget.ts'
+import { AdmissionControl } from '../admission/control.ts'
 import { deferred } from '../base/deferred.ts'
 import type { Address, Clock, Host, ServerTls } from '../base/host.ts'
 import { LoopDelay, type LoopDelays } from './monitoring/loop-delay.ts'
@@ -44,41 +46,56 @@ import { listenForRequests, socketFiles, startHolding } from './socket-files.ts'
 export const STORE_ADDRESS: Address = { host: 'store.millrace', port: 1 }
 export const CONTROLLER_ADDRESS: Address = { host: 'controller.millrace', port: 1 }
 
+/** Options of {@link startServer}. */
 export interface ServerOptions {
+  /** The clock, disk and network to use. Pass `nodeHost()`. */
   readonly host: Host
+  /** The data directory. */
   readonly data: string
+  /** Sizes the block cache and all memory for traffic. Default: 256 MiB. Smaller values than 16 MiB count as 16 MiB. */
   readonly memoryBytes?: number | undefined
-  /** Memory for streams, writers and tables, see `StateMemory`. Without limit if absent. */
+  /**
+   * The limit on client connections, on all ports together. Default: one per 32 KiB of `memoryBytes`, at least 2,048,
+   * and below the descriptor limit of the process.
+   */
+  readonly maxConnections?: number | undefined
+  /** The limit on memory for streams, writers and tables, in bytes. Default: no limit. */
   readonly stateBytesMax?: number | undefined
+  /** The number of segment containers of a new store. Default: 16. It cannot be changed later. */
   readonly containers?: number | undefined
+  /** The name that another process sees when it finds the directory locked. */
   readonly holder?: string | undefined
-  /** Whether a directory without a store is refused. Otherwise a new one is made there. */
+  /** Refuse a directory without a store, instead of creating one there. */
   readonly mustExist?: boolean | undefined
-  /** Ports for clients outside the process; none if absent. */
+  /** Ports for clients outside the process. Default: none. */
   readonly listen?: {
+    /** The gRPC port. Port 0 picks a free one. */
     readonly controller: Address
+    /** The port for appends and reads. Port 0 picks a free one. */
     readonly segmentStore: Address
+    /** The segment store address to give to clients. Default: the host that they connected to. */
     readonly advertise?: { readonly host: string; readonly port: number | undefined } | undefined
-    /** The protocol of the controller's port: gRPC unless given; `local` between the nodes of a simulation. */
+    /** The protocol of the controller's port. Default: gRPC. Simulations use `local`. */
     readonly transport?: 'grpc' | 'local'
-    /** Finds out who calls. Absent: nobody is asked, and everybody may do everything. */
+    /** Enables authentication. Without it, every client has all rights. */
     readonly logins?: LoginSource | undefined
-    /** Encrypts both ports. Asked for each connection, so that the certificate can be replaced. */
+    /** Enables TLS on both ports. Called for each connection, so that the certificate can be replaced. */
     readonly tls?: (() => ServerTls) | undefined
   }
   /**
-   * Called when a server with ports needs the directory. It waits until the promise has settled, by when this server has to be closed. Absent:
-   * the directory is not given away.
+   * Called when a server with ports asks for the directory. This server must be closed by the time the promise settles.
+   * Without this option, the directory is not handed over.
    */
   readonly handOver?: (() => Promise<void>) | undefined
-  /** The retention of new streams that have no policy of their own. */
+  /** The retention policy of new streams that have none of their own. Default: keep everything. */
   readonly retention?: Retention | undefined
-  /** How many bytes each of these scopes may have. The oldest events go. */
+  /** Size limits in bytes, by scope. The oldest events of a scope over its limit are deleted. */
   readonly scopeSizes?: ReadonlyMap<string, number> | undefined
-  /** Settings for streams that scale automatically; missing ones have their defaults. */
+  /** Overrides the default settings of auto-scaling. */
   readonly autoScaling?: Partial<AutoScaleSettings> | undefined
+  /** Receives events for the operator's log. The server itself prints nothing. */
   readonly onEvent?: (event: ServerEvent) => void
-  /** Whether readers of groups are watched. Without it, they depend on each other, as with Pravega's own server. For tests. */
+  /** For tests. With `false`, readers in a group must detect each other's failures, as with Pravega's own server. */
   readonly watchesReaders?: boolean | undefined
   /** For tests. */
   readonly log?: SegmentStoreOptions['log']
@@ -91,19 +108,24 @@ export type ServerEvent =
   | { readonly kind: 'replaying'; readonly doneBytes: number; readonly totalBytes: number }
   | { readonly kind: 'connection-broken'; readonly remote: string; readonly reason: Error }
   | { readonly kind: 'call-failed'; readonly rpc: string; readonly error: unknown }
+  /** A container is quarantined, usually because of corruption. */
   | { readonly kind: 'container-shut'; readonly container: number; readonly error: Error }
-  /** Damage was found in the log, but the lost bytes are known from elsewhere. */
+  /** Corruption was found in the log, and repaired from a second copy. */
   | { readonly kind: 'repaired'; readonly error: Error }
+  /** The log has failed, for example in an fsync. The server serves nothing until it is restarted. */
   | { readonly kind: 'store-failed'; readonly error: Error }
   | { readonly kind: 'auto-scaling'; readonly event: AutoScaleEvent }
   | { readonly kind: 'retention'; readonly event: RetentionEvent }
   | { readonly kind: 'clock'; readonly event: ClockEvent }
   | { readonly kind: 'audit'; readonly event: AuditEvent }
 
+/** A running server. */
 export interface Server {
-  /** The host with the network inside the process added: it has the names that end in `.millrace`. */
+  /** The host, with the in-memory network added for names that end in `.millrace`. */
   readonly host: Host
   readonly store: SegmentStore
+  /** Shared by all listeners. A further listener opens its flows here. */
+  readonly admission: AdmissionControl
   /** Addresses with the actual ports; undefined without `listen`. */
   readonly controllerAddress: Address | undefined
   readonly segmentStoreAddress: Address | undefined
@@ -112,23 +134,20 @@ export interface Server {
   readonly autoScales: AutoScaleCounts
   /** Counts what retention has done since the start. */
   readonly retention: RetentionCounts
-  /** What clients take now. */
+  /** Counts what clients hold now. */
   stats(): ServerStats
   /** Delays of the event loop since the previous call, in microseconds. */
   takeLoopDelay(): LoopDelays
   /** Creates a client that reaches the controller inside the process. */
   connectController(): ControllerClient
-  /** The controller itself, for those who only ask. Its answers are not copied: thousands of them may share one long list. */
+  /** The controller itself, for queries. Do not modify its replies: they are not copied. */
   readonly controller: ControllerService
   readonly groupReplicas: GroupReplicas
   /** Finishes running requests, makes their results durable, and releases the directory. */
   close(): Promise<void>
 }
 
-export interface ServerStats extends ConnectionStats, ControllerStats {
-  /** Memory of all gRPC calls under way. */
-  readonly callBytes: number
-}
+export type ServerStats = ConnectionStats & ControllerStats
 
 export interface AutoScaleCounts {
   readonly splits: number
@@ -141,7 +160,14 @@ export interface RetentionCounts {
   readonly failures: number
 }
 
-/** Rejects with `DiskError` `locked` if another process holds the directory; with `listen` only if that one has ports, too. */
+/**
+ * Opens or creates the store in `data`, replays its log, and starts serving.
+ *
+ * @throws `DiskError` with code `locked` if another process holds the directory. A server with `listen` takes the directory
+ *   over from an embedded store without ports.
+ * @throws `NetworkError` with code `in-use` if a port is taken.
+ * @throws `LogError` if the files have an unknown version, or are too corrupt to open.
+ */
 export async function startServer(options: ServerOptions): Promise<Server> {
   if (options.listen === undefined) return start(options)
   return startHolding(options.host, options.data, () => start(options))
@@ -170,53 +196,64 @@ async function start(options: ServerOptions): Promise<Server> {
     clock: delay.watch(real.clock),
     network: overlayNetwork(memoryNetwork(real.clock), real.network),
   }
+  const admission = new AdmissionControl(host.clock, budgetFor(options))
   const closing: (() => Promise<void>)[] = []
-  let locks: AccessControl | undefined
-  let front: Listeners | undefined
+  let access: AccessControl | undefined
+  let listeners: Listeners | undefined
   /** Socket files, for other processes in the same directory. */
-  let door: Listeners | undefined
+  let localListeners: Listeners | undefined
   let interrupt = (): void => undefined
   let closed: Promise<void> | undefined
   const close = (): Promise<void> => (closed ??= closeAll())
   const closeAll = async (): Promise<void> => {
-    // The ports wait for the calls that are under way.
+    // Otherwise the listeners would wait for long-running calls.
     interrupt()
     // Closes the ports first, then the parts in reverse order. If one fails to close, the others are still closed.
     const failures: unknown[] = []
-    for (const open of [front, door]) if (open !== undefined) closing.push(() => open.close())
+    for (const open of [listeners, localListeners]) if (open !== undefined) closing.push(() => open.close())
     for (const step of closing.toReversed()) await step().catch((error: unknown) => failures.push(error))
     if (failures.length > 0) throw failures[0]
   }
   const onFailure: ListenersOptions['onFailure'] = (failure) => onEvent({ kind: 'call-failed', ...failure })
+  const onBroken = (remote: string, reason: Error): void =>
+    onEvent({ kind: 'connection-broken', remote, reason })
   const onHeld = async (): Promise<void> => {
     if (listen?.logins !== undefined) {
       const onAudit = (event: AuditEvent): void => onEvent({ kind: 'audit', event })
-      // Loaded only where somebody may be asked who they are.
+      // Loaded only if authentication can be enabled.
       const { AccessControl } = await import('./access-control.ts')
-      const opened = await AccessControl.open({ host, logins: listen.logins, onAudit, front: () => front })
+      const opened = await AccessControl.open({
+        host,
+        logins: listen.logins,
+        onAudit,
+        listeners: () => listeners,
+      })
       closing.push(async () => opened.close())
-      locks = opened
+      access = opened
     }
     if (listen !== undefined)
-      front = await openListeners({
+      listeners = await openListeners({
         ...listen,
         host,
-        identify: locks?.identify,
-        admit: locks?.admit,
+        admission,
+        onBroken,
+        identify: access?.identify,
+        admit: access?.admit,
         onFailure,
       })
     // Not every file system has sockets. Without them, other processes find the directory locked.
-    door = await openListeners({
+    localListeners = await openListeners({
       ...socketFiles(data),
       host,
+      admission,
       transport: 'local',
-      identify: locks?.identifyNeighbour,
+      identify: access?.identifyNeighbour,
       onFailure,
     }).catch(() => undefined)
     const files = await shareFiles(host, data, started.promise)
     closing.push(() => files.close())
     if (options.handOver === undefined) return
-    // From now on, since nobody else can say who holds the directory.
+    // Listens before the log is replayed, so that a second process learns who holds the directory.
     const requests = await listenForRequests(host, data, async () => {
       await started.promise
       await options.handOver?.()
@@ -233,31 +270,36 @@ async function start(options: ServerOptions): Promise<Server> {
     const segmentServer = await startSegmentServer({
       host,
       store,
+      admission,
       inside: STORE_ADDRESS,
       ...(options.watchesReaders === false ? {} : { groupWriters: readers }),
       createTransactionSegment: (segment) => controller.createTransactionSegment(segment),
-      onBroken: (remote, reason) => onEvent({ kind: 'connection-broken', remote, reason }),
+      onBroken,
     })
     closing.push(() => segmentServer.close())
     closing.push(async () => readers.close())
     const segments = createSegmentCalls({ host, locate: STORE_ADDRESS })
     closing.push(() => segments.close())
-    const controller = startController({ options, host, store, segments, front, onEvent })
+    const controller = startController({ options, host, store, segments, listeners, onEvent })
     interrupt = () => controller.interrupt()
     closing.push(() => closeController({ clock: host.clock, store, segments, controller }))
-    const service = locks?.watchDeletions(controller.service) ?? controller.service
+    const service = access?.watchDeletions(controller.service) ?? controller.service
     const local = await startLocalServer({ host, service, address: CONTROLLER_ADDRESS })
     closing.push(() => local.close())
     // A failed store no longer answers.
     await Promise.race([controller.catchUp(), storeFailed.promise])
-    door?.serve({ controller: service, takeConnection: (connection) => segmentServer.take(connection) })
-    locks?.watch(segmentServer)
-    front?.serve({
-      controller: locks?.guard(service) ?? service,
-      takeConnection: (connection) => (locks ?? segmentServer).take(connection),
+    localListeners?.serve({
+      controller: service,
+      takeConnection: (connection) => segmentServer.take(connection),
+    })
+    access?.watch(segmentServer)
+    listeners?.serve({
+      controller: access?.guard(service) ?? service,
+      takeConnection: (connection) => (access ?? segmentServer).take(connection),
     })
     started.resolve(store)
     return serverOf({
+      admission,
       host,
       store,
       segmentServer,
@@ -266,7 +308,7 @@ async function start(options: ServerOptions): Promise<Server> {
       delay,
       autoScales,
       retention,
-      front,
+      listeners,
       close,
     })
   } catch (error) {
@@ -274,6 +316,14 @@ async function start(options: ServerOptions): Promise<Server> {
     await close().catch(() => undefined)
     throw error
   }
+}
+
+function budgetFor({ host, listen, memoryBytes, maxConnections }: ServerOptions): Budget {
+  const budget = budgetOf(memoryBytes)
+  if (maxConnections !== undefined) return { ...budget, connections: maxConnections }
+  // Asking for the descriptor limit takes milliseconds, which an embedded store without ports need not spend.
+  const possible = listen === undefined ? undefined : host.network.connectionsMax?.()
+  return { ...budget, connections: Math.min(budget.connections, possible ?? Infinity) }
 }
 
 /** `onHeld` is called when the directory is locked, before the log is read. */
@@ -285,7 +335,7 @@ async function openStore(
   return openSegmentStore({
     host,
     directory: data,
-    ...(options.memoryBytes === undefined ? {} : { memoryBytesMax: options.memoryBytes }),
+    cacheBytesMax: budgetOf(options.memoryBytes).cache,
     stateBytesMax: options.stateBytesMax,
     ...(options.containers === undefined ? {} : { containers: options.containers }),
     mustExist: options.mustExist,
@@ -301,9 +351,9 @@ async function openStore(
   })
 }
 
-const LOOK_MS = 100
+const POLL_MS = 100
 
-/** A store that has failed no longer answers, and one without room may wait for ever: then the controller must not wait for its calls. */
+/** A store that has failed or is out of disk space may never answer, so the controller must not wait for its requests then. */
 async function closeController(parts: {
   readonly clock: Clock
   readonly store: SegmentStore
@@ -315,7 +365,7 @@ async function closeController(parts: {
   const closing = controller.close().finally(() => closed.abort())
   closing.catch(() => undefined)
   while (!closed.signal.aborted && store.failure === undefined && !store.isDiskFull)
-    await pause(clock, LOOK_MS, closed.signal)
+    await pause(clock, POLL_MS, closed.signal)
   if (!closed.signal.aborted) await segments.close()
   await closing
 }
@@ -332,19 +382,19 @@ function startController(parts: {
   host: Host
   store: SegmentStore
   segments: SegmentCalls
-  front: Listeners | undefined
+  listeners: Listeners | undefined
   onEvent: (event: ServerEvent) => void
 }): Controller {
-  const { options, host, store, segments, front, onEvent } = parts
+  const { options, host, store, segments, listeners, onEvent } = parts
   const advertise = options.listen?.advertise
   const controller = createController({
     host,
     segments,
     containers: store.containers.length,
-    locate: locator({ inside: STORE_ADDRESS, outside: front?.segmentStoreAddress, advertise }),
+    locate: locator({ inside: STORE_ADDRESS, outside: listeners?.segmentStoreAddress, advertise }),
     self: locator({
       inside: CONTROLLER_ADDRESS,
-      outside: front?.controllerAddress,
+      outside: listeners?.controllerAddress,
       advertise: advertise === undefined ? undefined : { ...advertise, port: undefined },
     }),
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
@@ -374,27 +424,29 @@ function startController(parts: {
 function serverOf(parts: {
   host: Host
   store: SegmentStore
+  admission: AdmissionControl
   segmentServer: SegmentServer
   controller: Controller
   groupReplicas: GroupReplicas
   delay: LoopDelay
   autoScales: AutoScaleCounts
   retention: RetentionCounts
-  front: Listeners | undefined
+  listeners: Listeners | undefined
   close: () => Promise<void>
 }): Server {
-  const { host, store, segmentServer, controller, autoScales, retention, front, close } = parts
+  const { host, store, segmentServer, controller, autoScales, retention, listeners, close } = parts
   return {
     host,
     store,
+    admission: parts.admission,
     autoScales,
     retention,
-    controllerAddress: front?.controllerAddress,
-    segmentStoreAddress: front?.segmentStoreAddress,
+    controllerAddress: listeners?.controllerAddress,
+    segmentStoreAddress: listeners?.segmentStoreAddress,
     get connections(): number {
       return segmentServer.stats().connections
     },
-    stats: () => ({ ...segmentServer.stats(), ...controller.stats(), callBytes: front?.callBytes ?? 0 }),
+    stats: () => ({ ...segmentServer.stats(), ...controller.stats() }),
     takeLoopDelay: () => parts.delay.take(),
     connectController: () => connectLocalController(host, CONTROLLER_ADDRESS),
     controller: controller.service,

@@ -16,7 +16,7 @@ import { dirname, resolve } from 'node:path'
 import { assert } from '../assert.ts'
 import { type Disk, DiskError, type DiskErrorCode, type File } from '../host.ts'
 import { Mutex } from '../mutex.ts'
-import { useReservedFile } from './file-room.ts'
+import { useReservedDescriptor } from './descriptors.ts'
 import { lockDirectory, OTHER_OWNER } from './lock.ts'
 
 const { O_CREAT, O_DIRECTORY, O_DSYNC, O_EXCL, O_RDONLY, O_RDWR } = fs.constants
@@ -273,7 +273,7 @@ async function open(path: string, flags: number): Promise<number> {
     try {
       return await attempt<number>(path, 'open', (done) => fs.open(path, flags, 0o600, done))
     } catch (error) {
-      if (!hasTooManyFiles(errnoOf(error)) || !useReservedFile()) throw error
+      if (!hasTooManyFiles(errnoOf(error)) || !useReservedDescriptor()) throw error
     }
   }
 }

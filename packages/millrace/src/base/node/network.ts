@@ -1,7 +1,6 @@
 /**
- * TCP by node:net. All writes to a connection in one turn of the event loop are sent with one system call: connections with
- * queued bytes are in a list that is flushed after the turn's input has been handled. Node needs time for each buffer, so small
- * neighbouring ones are first copied into one.
+ * TCP on node:net. All writes to a connection in one loop iteration go out in one system call, after the input of that
+ * iteration has been handled. Node has a cost per buffer, so small adjacent buffers are first copied into one.
  */
 import { fstatSync } from 'node:fs'
 import * as net from 'node:net'
@@ -19,7 +18,7 @@ import {
   showAddress,
 } from '../host.ts'
 import { nodeClock } from './clock.ts'
-import { noteKnown, noteStranger, reserveFiles } from './file-room.ts'
+import { connectionsMax, reserveDescriptors } from './descriptors.ts'
 import { connectName, listenName } from './socket-file.ts'
 import { socketStates } from './tcp-table.ts'
 
@@ -30,21 +29,21 @@ const UNSENT_BYTES_MAX = 1024 * 1024
 const COPY_BYTES_MAX = 2048
 const COPIED_RUN_BYTES_MAX = 64 * 1024
 
-/** What is read at a time. A connection that has to wait keeps it, and there may be thousands of them. */
+/** The size of one read. Each paused connection may buffer this much. */
 const READ_BYTES_MAX = 256 * 1024
 
 /** How long the peer may still send after `end`. Closing at once could make it lose the last bytes that were sent to it. */
 const LINGER_MS = 1000
 
-/** For every port. Otherwise workers of `node:cluster` would share one, and each get some of its connections. */
+/** Options for every port. Without `exclusive`, workers of `node:cluster` would share a port and split its connections. */
 export const LISTENING = { exclusive: true, backlog: 4096 } as const
 const KEEP_ALIVE_MS = 60_000
 /**
- * How long Node waits for each address of a name but the last, which is often one of a kind that this machine cannot reach. By itself it waits
- * 250 ms, which is too short for slow links.
+ * How long to try each address of a host name before the next one (Happy Eyeballs, RFC 8305). Node's default of 250 ms
+ * is too short for slow links.
  */
 const ADDRESS_MS = 1000
-/** For connections that others have made. */
+/** TCP keepalive for accepted connections. */
 const PROBES = { quietMs: 3000, everyMs: 1000, times: 3 }
 
 const CODES: Readonly<Record<string, NetworkErrorCode>> = {
@@ -65,7 +64,7 @@ const CODES: Readonly<Record<string, NetworkErrorCode>> = {
 /** All connections read into this memory. By itself, Node allocates 64 KiB for each read, even of a few bytes. */
 const readBuffer: Buffer = Buffer.allocUnsafeSlow(READ_BYTES_MAX)
 
-/** The option with which a socket reads there. */
+/** Makes a socket read into `readBuffer`. */
 function onread(socket: () => net.Socket): net.OnReadOpts {
   const callback = (length: number): boolean => {
     socket().emit('data', readBuffer.subarray(0, length))
@@ -75,18 +74,18 @@ function onread(socket: () => net.Socket): net.OnReadOpts {
 }
 
 /**
- * Has the system ask the other one for a sign of life while a connection is quiet, and close it when none comes. It answers as long as the
- * process lives, even if that is busy. Before version 24, Node asks ten times, whatever it is told.
+ * Enables TCP keepalive. The peer's kernel answers the probes even while its process is busy. Before version 24, Node
+ * ignores the count and sends ten probes.
  */
 function probe(socket: net.Socket): void {
   socket.setKeepAlive(true, PROBES.quietMs, PROBES.everyMs, PROBES.times)
 }
 
-/** What Node does not document. Its own timeouts look at `writeQueueSize`, too. */
+/** Undocumented parts of Node. Its own timeouts also use `writeQueueSize`. */
 type NetHandle =
   | {
       readonly useUserBuffer?: unknown
-      /** Bytes that the handle was given, and those of them that it still has. */
+      /** Bytes written to the handle, and how many of them are still queued. */
       readonly bytesWritten?: number
       readonly writeQueueSize?: number
       readonly fd?: number
@@ -99,8 +98,8 @@ function handleOf(socket: object): NetHandle {
 }
 
 /**
- * Node has this option only for sockets that it does not accept. So a new socket gets the handle of the accepted one, of which nothing else
- * is used. This is not documented: where the parts are not as expected, the accepted socket stays in use, and Node allocates.
+ * Node offers `onread` only for outgoing sockets, so the handle of an accepted socket moves to a new one. This relies on
+ * internals. If they differ, the accepted socket stays in use, and Node allocates for each read.
  */
 function readingHere(accepted: net.Socket): net.Socket {
   const handle = handleOf(accepted)
@@ -119,20 +118,23 @@ export const nodeNetwork: Network = networkWith(readingHere)
 /** `prepare` may replace a socket that was accepted. */
 export function networkWith(prepare: (accepted: net.Socket) => net.Socket): Network {
   return {
-    async listen(address, onConnection, { tls } = {}) {
+    async listen(address, onConnection, { tls, guard } = {}) {
       if (tls === undefined)
         return listen(address, prepare, (socket, addresses) =>
           onConnection(new NodeConnection(socket, addresses)),
         )
       const { acceptTls } = await import('./tls.ts')
       const { tuneTls } = await import('./tls-records.ts')
-      const acceptor = acceptTls(tls, ({ socket, ...known }) =>
-        onConnection(new NodeConnection(tuneTls(socket, known.carrier), known)),
+      const acceptor = acceptTls(
+        tls,
+        ({ socket, ...known }) => onConnection(new NodeConnection(tuneTls(socket, known.carrier), known)),
+        guard,
       )
       const { address: bound, close } = await listen(address, (accepted) => accepted, acceptor.accept)
       return { address: bound, close: () => close().finally(acceptor.close) }
     },
     connect,
+    connectionsMax,
   }
 }
 
@@ -146,19 +148,15 @@ function listen(
     const server = net.createServer(
       { allowHalfOpen: true, noDelay: true, pauseOnConnect: true },
       (accepted) => {
-        if (!reserveFiles()) return void accepted.destroy()
+        if (!reserveDescriptors()) return void accepted.destroy()
         probe(accepted)
         if (file !== undefined) accepted.unref()
-        const socket = prepare(accepted)
-        // Whoever reaches a socket file may open the store itself.
-        if (file === undefined) noteStranger(socket)
-        onSocket(socket, file && { local: address, remote: address })
+        onSocket(prepare(accepted), file && { local: address, remote: address })
       },
     )
     const onError = (error: NodeJS.ErrnoException): void => {
       file?.remove()
-      const reason = error.code === 'EADDRINUSE' ? 'another program listens there' : error.message
-      reject(networkError(`Cannot listen on ${showAddress(address)}: ${reason}`, error))
+      reject(listenError(address, error))
     }
     server.once('error', onError)
     const where = file === undefined ? address : { path: file.name }
@@ -186,6 +184,11 @@ function listen(
       resolve({ address: { host: address.host, port }, close })
     })
   })
+}
+
+export function listenError(address: Address, error: NodeJS.ErrnoException): NetworkError {
+  const reason = error.code === 'EADDRINUSE' ? 'the address is in use' : error.message
+  return networkError(`Cannot listen on ${showAddress(address)}: ${reason}`, error)
 }
 
 async function connect(address: Address, { signal, tls }: ConnectOptions = {}): Promise<Connection> {
@@ -251,9 +254,9 @@ interface Queued {
   readonly release: (() => void) | undefined
 }
 
-/** What a socket does not tell itself. */
+/** Facts that cannot be read from the socket. */
 interface Known extends Partial<Pick<Connection, 'local' | 'remote' | 'peer'>> {
-  /** The socket below one that encrypts. */
+  /** The TCP socket below a TLS socket. */
   readonly carrier?: net.Socket
 }
 
@@ -274,7 +277,7 @@ class NodeConnection implements Connection {
   #error: Error | undefined
   #closed = false
 
-  /** The socket must be paused. Sockets with a file do not know their addresses. */
+  /** The socket must be paused. Unix domain sockets do not know their addresses. */
   constructor(socket: net.Socket, { local, remote, peer, carrier = socket }: Known = {}) {
     this.#socket = socket
     this.#carrier = carrier
@@ -361,16 +364,11 @@ class NodeConnection implements Connection {
     else this.#socket.unref()
   }
 
-  setKnown(user?: string): void {
-    if (noteKnown(this.#socket, user)) return
-    this.destroy(new NetworkError('closed', `${user} has too many connections to leave some to others`))
-  }
-
   end(): void {
     if (this.#finishing || this.#closed) return
     this.#finishing = true
     this.#ending = true
-    // Bytes that were written in this turn are sent first.
+    // Bytes that were written in this loop iteration are sent first.
     if (this.#queue.length === 0) flushLater(this)
   }
 
@@ -378,7 +376,7 @@ class NodeConnection implements Connection {
     if (this.#closed || this.#socket.destroyed) return
     this.#finishing = true
     this.#error ??= reason
-    // Socket files know no such difference.
+    // Unix domain sockets have no reset.
     if (breaks && !isSocketFile(this.remote)) this.#carrier.resetAndDestroy()
     else this.#socket.destroy()
   }
@@ -395,7 +393,7 @@ class NodeConnection implements Connection {
         bytes += data.length
         if (release !== undefined) releases.push(release)
       }
-      // TLS copies whatever is written together, into memory that is new each time. So it gets what can be written at once.
+      // TLS copies each vectored write into new memory, so it gets larger single buffers instead.
       const isSecure = this.#carrier !== this.#socket
       const buffers = merge(queue, isSecure ? COPIED_RUN_BYTES_MAX : COPY_BYTES_MAX)
       const last = buffers.pop()
@@ -422,7 +420,7 @@ class NodeConnection implements Connection {
     this.#unsentBytes -= bytes
     for (const release of releases) release()
     if (!this.#drainOwed || this.#unsentBytes > 0 || this.#finishing || this.#closed) return
-    // The connection is broken, and `closed` will be called. Until then nobody should go on as if the peer had taken the bytes.
+    // The connection is broken, and `closed` will follow. A `drain` would suggest that the peer has received the bytes.
     if (!this.#socket.writable) return
     this.#drainOwed = false
     this.#handler?.drain?.()

@@ -26,14 +26,14 @@ networkSuite('Node with TLS', (scenario) => {
   return scenario({ ...nodeHost(), network }, { directory: '', hostName: '127.0.0.1' })
 })
 
-test('a client accepts only a certificate of its authority, for the host, and of today', async (t) => {
+test('tls: a client accepts only a certificate of its authority, for the host, and of today', async (t) => {
   const expired = serverCertificate(['127.0.0.1'], days(-2, -1))
   const cases: readonly [server: ServerTls, client: ClientTls, problem: RegExp][] = [
-    [SERVER, {}, /127\.0\.0\.1:\d+ is not from an authority that this program trusts/],
-    [SERVER, { ca: makeAuthority('Others', days(-1, 1)).cert }, /is not from an authority/],
+    [SERVER, {}, /127\.0\.0\.1:\d+ is not signed by a trusted CA/],
+    [SERVER, { ca: makeAuthority('Others', days(-1, 1)).cert }, /is not signed by a trusted CA/],
     [serverCertificate(['example.org']), CLIENT, /is for DNS:example\.org, not for 127\.0\.0\.1$/],
     [SERVER, { ...CLIENT, serverName: 'example.org' }, /is for .*localhost, not for example\.org$/],
-    [clientCertificate('localhost'), { ...CLIENT, serverName: 'localhost' }, /was not made for a server/],
+    [clientCertificate('localhost'), { ...CLIENT, serverName: 'localhost' }, /is not a server certificate/],
     [expired, CLIENT, /has expired/],
     [serverCertificate(['127.0.0.1'], days(1, 2)), CLIENT, /is not valid yet, or the clock/],
   ]
@@ -46,7 +46,7 @@ test('a client accepts only a certificate of its authority, for the host, and of
   near.destroy()
 })
 
-test('a server with an authority for clients knows their names, and takes no others', async (t) => {
+test('tls: a server with an authority for clients knows their names, and takes no others', async (t) => {
   const { listener, accepted } = await listen(t, { ...SERVER, clientCa: AUTHORITY.cert })
   const stranger = clientCertificate('reports', makeAuthority('Others', days(-1, 1)))
   for (const certificate of [{}, stranger]) {
@@ -61,7 +61,7 @@ test('a server with an authority for clients knows their names, and takes no oth
   near.destroy()
 })
 
-test('clients with a certificate of an earlier authority are disconnected once there is another one', async (t) => {
+test('tls: clients with a certificate of an earlier authority are disconnected once there is another one', async (t) => {
   let clientCa = AUTHORITY.cert
   const { connect } = await serve(t, () => ({ ...SERVER, clientCa }))
   const near = await connect(clientCertificate('reports'))
@@ -69,7 +69,7 @@ test('clients with a certificate of an earlier authority are disconnected once t
   await closed(near)
 })
 
-test('so they are if the new authority comes together with a certificate whose key is still missing', async (t) => {
+test('tls: a new CA disconnects old clients even while the new server key is missing', async (t) => {
   let current: ServerTls = { ...SERVER, clientCa: AUTHORITY.cert }
   const { connect } = await serve(t, () => current)
   const near = await connect(clientCertificate('reports'))
@@ -80,7 +80,7 @@ test('so they are if the new authority comes together with a certificate whose k
   await closed(near)
 })
 
-test('a server that gets its first authority for clients while it runs takes only their certificates from then on', async (t) => {
+test('tls: a server that gets its first authority for clients while it runs takes only their certificates from then on', async (t) => {
   let current: ServerTls = SERVER
   const { connect, peers } = await serve(t, () => current)
   const early = await connect()
@@ -94,7 +94,7 @@ test('a server that gets its first authority for clients while it runs takes onl
   deepStrictEqual(peers, [undefined, 'reports'])
 })
 
-test('a client is disconnected when its certificate expires, and not before', async (t) => {
+test('tls: a client is disconnected when its certificate expires, and not before', async (t) => {
   const { connect, peers } = await serve(t, () => ({ ...SERVER, clientCa: AUTHORITY.cert }))
   // Certificates count in whole seconds.
   const toMs = Math.ceil(Date.now() / 1000) * 1000 + 2000
@@ -103,7 +103,7 @@ test('a client is disconnected when its certificate expires, and not before', as
   deepStrictEqual(peers, ['reports'])
 })
 
-test('whoever connects again has to show a certificate again', async (t) => {
+test('tls: a client cannot skip its certificate by resuming a session', async (t) => {
   const options = tlsServerOptions({ ...SERVER, clientCa: AUTHORITY.cert })
   const server = tls.createServer({ ...options, rejectUnauthorized: false }, (socket) => {
     socket.on('error', () => undefined).end(String(socket.authorized))
@@ -122,28 +122,29 @@ test('whoever connects again has to show a certificate again', async (t) => {
   ok(session !== undefined)
 })
 
-test('a handshake ends when its time is up, or when the client goes', async (t) => {
-  for (const handshakeMsMax of [20, 600_000]) {
+test('tls: the guard can abort a handshake, and is told when a client leaves', async (t) => {
+  for (const isAborted of [true, false]) {
+    const ended = deferred<void>()
     const acceptor = acceptTls(
       () => SERVER,
-      () => ok(false, 'nobody has finished'),
-      { handshakeMsMax },
+      () => ok(false, 'No handshake completes'),
+      (abort) => {
+        if (isAborted) void setImmediate().then(abort)
+        return () => ended.resolve()
+      },
     )
     const server = net.createServer({ allowHalfOpen: true }, (socket) => acceptor.accept(socket))
     await once(server.listen(0, '127.0.0.1'), 'listening')
     t.after(() => server.close())
-    const client = net.connect((server.address() as net.AddressInfo).port)
-    // The first bytes of a long greeting.
-    client.write(Buffer.from('160301020001', 'hex'))
-    if (handshakeMsMax > 20) client.end()
-    await once(
-      client.resume().on('error', () => undefined),
-      'close',
-    )
+    const client = net.connect((server.address() as net.AddressInfo).port).on('error', () => undefined)
+    // The first bytes of a long ClientHello.
+    client.resume().write(Buffer.from('160301020001', 'hex'))
+    if (!isAborted) client.end()
+    await Promise.all([ended.promise, new Promise((resolve) => client.once('close', resolve))])
   }
 })
 
-test('who does not speak TLS, or says nothing, holds up nobody', async (t) => {
+test('tls: a silent or plaintext client holds up no other', async (t) => {
   const { listener } = await listen(t, SERVER)
   const silent = net.connect(listener.address)
   const plain = net.connect(listener.address)
@@ -163,7 +164,7 @@ test('who does not speak TLS, or says nothing, holds up nobody', async (t) => {
   )
 })
 
-test('a server without TLS is named as such', async (t) => {
+test('tls: a server without TLS is named as such', async (t) => {
   const server = net.createServer((socket) => socket.end('HTTP/1.1 400 Bad Request\r\n\r\n'))
   await once(server.listen(0, '127.0.0.1'), 'listening')
   t.after(() => server.close())
@@ -174,7 +175,7 @@ test('a server without TLS is named as such', async (t) => {
   })
 })
 
-test('a server that ends during the handshake may return', async (t) => {
+test('tls: a server that ends during the handshake may return', async (t) => {
   const server = net.createServer((socket) => socket.destroy())
   await once(server.listen(0, '127.0.0.1'), 'listening')
   t.after(() => server.close())
@@ -185,7 +186,7 @@ test('a server that ends during the handshake may return', async (t) => {
   })
 })
 
-test('a server that says nothing can be given up', async (t) => {
+test('tls: a handshake with a silent server can be aborted', async (t) => {
   const server = net.createServer()
   await once(server.listen(0, '127.0.0.1'), 'listening')
   t.after(() => server.close())
@@ -205,7 +206,7 @@ test('a server that says nothing can be given up', async (t) => {
   )
 })
 
-test('a new certificate is for new connections, and open ones go on', async (t) => {
+test('tls: a new certificate is for new connections, and open ones go on', async (t) => {
   let current: ServerTls = SERVER
   const accepted: Connection[] = []
   const listener = await nodeNetwork.listen(
@@ -225,7 +226,7 @@ test('a new certificate is for new connections, and open ones go on', async (t) 
   for (const connection of [before, after, ...accepted]) connection.destroy()
 })
 
-test('large writes arrive in few pieces, and a reader that pauses gets no more until it goes on', async (t) => {
+test('tls: large writes arrive in few pieces, and a reader that pauses gets no more until it goes on', async (t) => {
   const { listener, accepted } = await listen(t, SERVER)
   const near = await nodeNetwork.connect(listener.address, { tls: CLIENT })
   near.start({ data: () => undefined, closed: () => undefined })
@@ -257,7 +258,7 @@ test('large writes arrive in few pieces, and a reader that pauses gets no more u
   ok(received.length < 800, `${received.length} pieces`)
 })
 
-test('what is sent to a connection that is not started stays with its client, also if some of it came with the handshake', async (t) => {
+test('tls: what is sent to a connection that is not started stays with its client, also if some of it came with the handshake', async (t) => {
   const { listener, accepted } = await listen(t, SERVER)
   const socket = tls.connect({ ...listener.address, ca: AUTHORITY.cert }).on('error', () => undefined)
   t.after(() => socket.destroy())
@@ -272,33 +273,7 @@ test('what is sent to a connection that is not started stays with its client, al
   ok(mebibytes < 64)
 })
 
-test('of those who send one byte in each record, one is read in each turn, and all that they send arrives', async (t) => {
-  const [clients, records] = [8, 12_000]
-  const connections: Connection[] = []
-  const listener = await nodeNetwork.listen({ host: '127.0.0.1', port: 0 }, (one) => connections.push(one), {
-    tls: () => SERVER,
-  })
-  t.after(() => listener.close())
-  for (let client = 0; client < clients; client++) {
-    const socket = tls.connect({ ...listener.address, ca: AUTHORITY.cert })
-    t.after(() => socket.destroy())
-    await once(socket, 'secureConnect')
-    for (let record = 0; record < records; record++)
-      await new Promise((resolve) => socket.write('x', resolve))
-  }
-  let bytes = 0
-  for (const one of connections)
-    one.start({ data: ({ length }) => (bytes += length), closed: () => undefined })
-  const turns: number[] = []
-  for (let before = 0; bytes < clients * records; before = bytes) {
-    await setImmediate()
-    if (bytes > before) turns.push(bytes - before)
-  }
-  // Each is read once before anything is known of it. A read has some 2,800 of them.
-  ok(turns.length > 3 * clients && Math.max(...turns.slice(clients)) < 6000, turns.join())
-})
-
-test('an encrypted connection tells whether the other machine answers', async (t) => {
+test('tls: an encrypted connection tells whether the other machine answers', async (t) => {
   const { listener, accepted } = await listen(t, SERVER)
   const near = await nodeNetwork.connect(listener.address, { tls: CLIENT })
   t.after(() => near.destroy())

@@ -1,10 +1,11 @@
-/** TLS by node:tls, over sockets that are connected. Loaded only when somebody uses it. */
+/** TLS by node:tls, over sockets that are connected. Loaded on first use. */
 import { constants, X509Certificate } from 'node:crypto'
 import * as net from 'node:net'
 import * as tls from 'node:tls'
 import {
   type Address,
   type ClientTls,
+  type HandshakeGuard,
   NetworkError,
   type ServerTls,
   showAddress,
@@ -14,59 +15,37 @@ import {
 import { untilAborted } from '../waiting.ts'
 import { nodeClock } from './clock.ts'
 
-/** A client that has not finished its handshake by then is disconnected. */
-const HANDSHAKE_MS_MAX = 10_000
-
-/** Honest clients change their keys after gigabytes, or once an hour. */
-const NEW_KEYS_FREE = 20
-const MS_PER_NEW_KEY = 1000
-
-/** The shorter key is as good, and takes a tenth less of the processor. */
+/** AES-128 is as secure in practice as AES-256, and takes a tenth less CPU. */
 const CIPHERS = `TLS_AES_128_GCM_SHA256:${tls.DEFAULT_CIPHERS}`
 
-export function createTlsServer(current: () => ServerTls, options: tls.TlsOptions): tls.Server {
-  return guarded(tls.createServer({ ...tlsServerOptions(current()), ...options }), current)
-}
-
-/** For every server that speaks TLS: its certificate is the one in force when a client connects, and no client keeps it busy with handshakes. */
-export function guarded<S extends tls.Server>(server: S, current: () => ServerTls): S {
+/** Creates a server that uses the current certificate for each new connection. `guard` limits the handshakes. */
+export function createTlsServer(
+  current: () => ServerTls,
+  guard: HandshakeGuard | undefined,
+  options: tls.TlsOptions = {},
+): tls.Server {
+  const server = tls.createServer({ ...tlsServerOptions(current()), ...options })
   renewCertificate(server, current)
   watchExpiry(server)
-  server.on('secureConnection', limitNewKeys)
-  // Node closes the socket after most errors, but not when the time is up.
+  if (guard !== undefined) guardHandshakes(server, guard)
+  // Node closes the socket after most errors, but not after a timeout.
   return server.on('tlsClientError', (_error, socket) => socket.destroy())
 }
 
-/** What Node does not document. */
-interface KeyHandle {
-  onhandshakestart: () => void
-  onkeylog: () => void
-  enableKeylogCallback?: () => void
+function guardHandshakes(server: tls.Server, guard: HandshakeGuard): void {
+  const ends = new WeakMap<net.Socket, () => void>()
+  server.on('connection', (carrier: net.Socket) => {
+    if (carrier.destroyed) return
+    const end = guard(() => carrier.destroy())
+    ends.set(carrier, end)
+    carrier.once('close', end)
+  })
+  server.on('secureConnection', (socket) => ends.get(carrierOf(socket))?.())
 }
 
-/**
- * Disconnects a client that asks for new keys by another handshake, or again and again as TLS 1.3 does. Such requests take time, also if they are
- * refused, and no other limit sees them: nothing of them arrives here.
- */
-function limitNewKeys(socket: tls.TLSSocket): void {
-  const { _handle: handle } = socket as unknown as { readonly _handle?: KeyHandle | null }
-  if (handle?.enableKeylogCallback === undefined) return
-  const carrier = carrierOf(socket)
-  const sinceMs = nodeClock.monotonicMs()
-  let count = 0
-  handle.onkeylog = () => {
-    if (++count > NEW_KEYS_FREE + (nodeClock.monotonicMs() - sinceMs) / MS_PER_NEW_KEY) carrier.destroy()
-  }
-  // Another handshake is refused, but only when its first message has come, which may take millions of records.
-  handle.onhandshakestart =
-    socket.getProtocol() === 'TLSv1.3' ? handle.onkeylog : () => void carrier.destroy()
-  handle.enableKeylogCallback()
-}
-
-/** For `tls.createServer`, and for those of HTTP that are made of it. */
 export function tlsServerOptions({ cert, key, clientCa }: ServerTls): tls.TlsOptions {
   const { SSL_OP_NO_RENEGOTIATION, SSL_OP_NO_TICKET } = constants
-  // Node 22 takes whoever resumes a session for authorized, even without a certificate. So each connection has to show one.
+  // Node 22 treats a resumed session as authorized even without a certificate, so session tickets are off.
   const clients = {
     ca: clientCa,
     requestCert: true,
@@ -76,22 +55,21 @@ export function tlsServerOptions({ cert, key, clientCa }: ServerTls): tls.TlsOpt
     cert,
     key,
     ciphers: CIPHERS,
-    handshakeTimeout: HANDSHAKE_MS_MAX,
     secureOptions: SSL_OP_NO_RENEGOTIATION,
     ...(clientCa === undefined ? {} : clients),
   }
 }
 
-/** How often to look whether there is another authority for clients, and whether their certificates have expired. */
-const LOOK_MS = 1000
+/** How often to check for a new client CA and for expired client certificates. */
+const CHECK_MS = 1000
 
 /**
- * Gives new connections the certificate that is in force by then. One that cannot be used is passed over. With another authority for clients, those that
- * the earlier one has let in are disconnected: its certificates may have been stolen. Goes on until the server closes.
+ * Gives new connections the current certificate, and ignores one that cannot be used. A new client CA closes all
+ * connections, because certificates of the old CA may have been stolen.
  */
 function renewCertificate(server: tls.Server, current: () => ServerTls): void {
   let known = current()
-  let authorityInForce = known.clientCa
+  let activeCa = known.clientCa
   const sockets = new Set<net.Socket>()
   const renew = (): void => {
     const next = current()
@@ -99,20 +77,20 @@ function renewCertificate(server: tls.Server, current: () => ServerTls): void {
     known = next
     if (problemOf({ ...next, ca: next.clientCa }) !== undefined) return
     server.setSecureContext(tlsServerOptions(next))
-    // It is no part of the context. Node reads it for each connection.
+    // This option is not part of the secure context. Node reads it for each connection.
     Object.assign(server, { requestCert: next.clientCa !== undefined })
-    if (next.clientCa !== authorityInForce) for (const socket of sockets) socket.destroy()
-    authorityInForce = next.clientCa
+    if (next.clientCa !== activeCa) for (const socket of sockets) socket.destroy()
+    activeCa = next.clientCa
   }
   server.prependListener('connection', (socket: net.Socket) => {
     renew()
     sockets.add(socket)
     socket.once('close', () => sockets.delete(socket))
   })
-  keepLooking(server, renew)
+  poll(server, renew)
 }
 
-/** TLS itself looks at the certificate of a client only in the handshake. */
+/** Closes connections whose client certificate has expired. TLS itself checks it only in the handshake. */
 function watchExpiry(server: tls.Server): void {
   const ends = new Map<net.Socket, number>()
   server.on('secureConnection', (socket) => {
@@ -121,21 +99,21 @@ function watchExpiry(server: tls.Server): void {
     ends.set(carrier, Date.parse(socket.getPeerCertificate().valid_to))
     carrier.once('close', () => ends.delete(carrier))
   })
-  keepLooking(server, () => {
+  poll(server, () => {
     const nowMs = nodeClock.now()
     for (const [carrier, endMs] of ends) if (nowMs > endMs) carrier.destroy()
   })
 }
 
-function keepLooking(server: tls.Server, look: () => void): void {
-  const timer = setInterval(look, LOOK_MS).unref()
+function poll(server: tls.Server, check: () => void): void {
+  const timer = setInterval(check, CHECK_MS).unref()
   server.once('close', () => clearInterval(timer))
 }
 
 export interface TlsAcceptor {
   /** Begins a handshake on a socket that was accepted. */
   accept(socket: net.Socket): void
-  /** Ends the handshakes that are under way. */
+  /** Aborts the handshakes in progress. */
   close(): void
 }
 
@@ -151,33 +129,33 @@ export interface Secured {
 export function acceptTls(
   current: () => ServerTls,
   onSecure: (secured: Secured) => void,
-  { handshakeMsMax = HANDSHAKE_MS_MAX }: { readonly handshakeMsMax?: number } = {},
+  guard?: HandshakeGuard,
 ): TlsAcceptor {
-  // It does not listen, but is given its connections.
-  const server = createTlsServer(current, { handshakeTimeout: handshakeMsMax })
-  const greeting = new Set<net.Socket>()
+  // This server does not listen. It is handed its connections.
+  const server = createTlsServer(current, guard)
+  const handshaking = new Set<net.Socket>()
   server.on('secureConnection', (socket) => {
     const carrier = carrierOf(socket)
-    greeting.delete(carrier)
+    handshaking.delete(carrier)
     socket.allowHalfOpen = true
     onSecure({ socket, carrier, peer: peerOf(socket) })
   })
   return {
     accept(socket) {
-      greeting.add(socket)
-      // Who ends the connection during the handshake has gone. Node gives the setting to the socket above this one.
+      handshaking.add(socket)
+      // A client that half-closes during the handshake is gone. Node copies this setting to the TLS socket.
       socket.allowHalfOpen = false
-      socket.once('close', () => greeting.delete(socket))
+      socket.once('close', () => handshaking.delete(socket))
       server.emit('connection', socket)
     },
     close() {
-      for (const socket of greeting) socket.destroy()
+      for (const socket of handshaking) socket.destroy()
       server.close()
     },
   }
 }
 
-/** Node has always kept it there, but does not document it. */
+/** The TCP socket below a TLS socket. The property is undocumented, but has been stable in all Node versions. */
 function carrierOf(socket: net.Socket): net.Socket {
   return (socket as { readonly _parent?: net.Socket })._parent ?? socket
 }
@@ -196,7 +174,7 @@ export function startTls<T>(
     readonly address: Address
     readonly tls: ClientTls
     readonly signal?: AbortSignal | undefined
-    /** What is spoken over the connection, as ALPN names it. */
+    /** The ALPN name of the protocol. */
     readonly protocol?: string | undefined
   },
   onSecure: (socket: tls.TLSSocket) => T,
@@ -211,7 +189,7 @@ export function startTls<T>(
         cert,
         key,
         host: serverName,
-        // The protocol has no addresses here.
+        // SNI does not allow IP addresses (RFC 6066, section 3).
         servername: net.isIP(serverName) === 0 ? serverName : '',
         ...(protocol === undefined ? {} : { ALPNProtocols: [protocol] }),
       })
@@ -232,12 +210,12 @@ export function startTls<T>(
 /** What is wrong with the options of a client; undefined if nothing is. */
 export function problemOf({ ca, cert, key }: ClientTls): string | undefined {
   try {
-    // Node takes anything for an authority, and then trusts nobody.
+    // Node accepts any text as a CA, and then rejects every certificate.
     if (ca !== undefined) void new X509Certificate(ca)
   } catch {
     return '`ca` has no certificate in PEM form (BEGIN CERTIFICATE)'
   }
-  if ((cert === undefined) !== (key === undefined)) return '`cert` and `key` belong together'
+  if ((cert === undefined) !== (key === undefined)) return '`cert` and `key` must be set together'
   try {
     tls.createSecureContext({ ca, cert, key })
     return undefined
@@ -246,7 +224,7 @@ export function problemOf({ ca, cert, key }: ClientTls): string | undefined {
   }
 }
 
-/** As node:tls describes it. */
+/** An error of node:tls. */
 type TlsFailure = NodeJS.ErrnoException & {
   readonly reason?: string
   readonly host?: string
@@ -265,12 +243,12 @@ function failureOf(error: NodeJS.ErrnoException, server: string, refusal: unknow
   if (code === 'CERT_HAS_EXPIRED') return because(`The certificate of ${server} has expired`)
   if (code === 'CERT_NOT_YET_VALID')
     return because(`The certificate of ${server} is not valid yet, or the clock of this machine is wrong`)
-  if (code === 'INVALID_PURPOSE') return because(`The certificate of ${server} was not made for a server`)
+  if (code === 'INVALID_PURPOSE') return because(`The certificate of ${server} is not a server certificate`)
   // Node sets it only for certificates.
   if (typeof refusal === 'string')
     return because(
-      `The certificate of ${server} is not from an authority that this program trusts (${code}). ` +
-        'Name the one that has signed it with `ca`, or with --tls-ca on the command line',
+      `The certificate of ${server} is not signed by a trusted CA (${code}). ` +
+        'Pass the CA certificate as `ca`, or as --tls-ca on the command line',
     )
   if (code.includes('_ALERT_')) return because(`${server} refuses this client: ${reason}`, 'refused')
   if (code.startsWith('ERR_SSL_')) return because(`${server} does not speak TLS: ${reason}`, 'no-tls')

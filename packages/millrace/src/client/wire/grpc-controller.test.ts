@@ -3,6 +3,8 @@ import { once } from 'node:events'
 import { constants, createServer as createHttp2Server } from 'node:http2'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
+import { AdmissionControl } from '../../admission/control.ts'
+import { nodeClock } from '../../base/node/clock.ts'
 import { startGrpcServer } from '../../frontends/grpc/grpc-server.ts'
 import { type ControllerClient, ControllerError, serviceOf } from '../../protocol/controller/service.ts'
 import { connectGrpcController } from './grpc-controller.ts'
@@ -13,6 +15,7 @@ async function behindProxy(
   { silentFirst }: { silentFirst: boolean },
 ): Promise<{ client: ControllerClient; sockets: readonly Socket[] }> {
   const server = await startGrpcServer({
+    admission: new AdmissionControl(nodeClock),
     service: serviceOf(async () => ({ exists: true })),
     address: { host: '127.0.0.1', port: 0 },
   })

@@ -1,6 +1,7 @@
 /** Controller calls that open, ping, commit, abort and list transactions. */
 import {
   PingTxnStatus,
+  type SegmentRange,
   TxnResponse,
   TxnState,
   TxnStatus,
@@ -25,6 +26,8 @@ type TransactionCalls = Pick<
 >
 
 export function transactionCalls(scopes: Scopes, transactions: Transactions): TransactionCalls {
+  // One fsync can complete a thousand creations, and the list of a wide stream takes megabytes.
+  const shared = new WeakMap<object, readonly SegmentRange[]>()
   return {
     async createTransaction({ streamInfo, lease }) {
       const { scope, stream } = streamInfo
@@ -32,7 +35,8 @@ export function transactionCalls(scopes: Scopes, transactions: Transactions): Tr
       if (open === undefined) throw new ControllerError('not-found', `There is no stream ${scope}/${stream}`)
       const { id, segments } = await transactions.create(open, stream, Number(lease))
       const { high: highBits, low: lowBits } = longsOfUuid(id)
-      const activeSegments = segments.map((segment) => rangeOf(streamInfo, segment))
+      const activeSegments = shared.get(segments) ?? segments.map((segment) => rangeOf(streamInfo, segment))
+      shared.set(segments, activeSegments)
       return { txnId: { highBits, lowBits }, activeSegments, delegationToken: '' }
     },
 

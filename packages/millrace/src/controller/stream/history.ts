@@ -146,8 +146,17 @@ export function isInEpoch({ epoch: createdIn, sealedIn = Infinity }: StreamSegme
 }
 
 export function currentSegments(history: History): readonly StreamSegment[] {
-  return history.segments.filter(({ sealedIn }) => sealedIn === undefined).toSorted(byKey)
+  const { segments } = history
+  let current = currentOf.get(segments)
+  if (current === undefined) {
+    current = segments.filter(({ sealedIn }) => sealedIn === undefined).toSorted(byKey)
+    currentOf.set(segments, current)
+  }
+  return current
 }
+
+/** Concurrent calls on a wide stream share one list. */
+const currentOf = new WeakMap<History['segments'], readonly StreamSegment[]>()
 
 /** Known segments that were open in at least one of these epochs, in no order. */
 export function* segmentsBetweenEpochs(

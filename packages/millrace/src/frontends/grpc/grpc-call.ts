@@ -1,15 +1,15 @@
 /**
- * One call over gRPC: a request on a stream of HTTP/2, and its answer. The limits of its connection are in `grpc-connection.ts`.
+ * One gRPC call: a request on an HTTP/2 stream, and its reply. The format is that of "gRPC over HTTP2" (PROTOCOL-HTTP2.md).
+ *
+ * The request and the reply count as `session` memory of the flow. The work in between counts as `inFlight`.
  */
 import type { IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
 import { gunzipSync, inflateSync } from 'node:zlib'
-import type { ByteBudget } from '../../base/byte-budget.ts'
+import type { Flow } from '../../admission/flow.ts'
 import type { Address } from '../../base/host.ts'
-import type { Turns } from '../../base/sharing/turns.ts'
-import { GRPC_CODES, GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
-import type { CreateTxnRequest } from '../../protocol/controller/messages.ts'
-import { accountOf, type Identity } from '../../protocol/access/identity.ts'
+import type { Identity } from '../../protocol/access/identity.ts'
 import { isForAnybody } from '../../protocol/access/rights.ts'
+import { GRPC_CODES, GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
 import {
   type Admit,
   AUTHORIZATION,
@@ -19,296 +19,257 @@ import {
   type ControllerService,
   type Identify,
 } from '../../protocol/controller/service.ts'
-import type { AbandonedWork } from './abandoned-work.ts'
-import type { CallPace } from './call-pace.ts'
 
 export interface CallOptions {
   readonly service: ControllerService
-  /** Finds out who calls. */
+  /** Authenticates the caller. */
   readonly identify?: Identify | undefined
+  /** Refuses a caller before its request is decoded. */
   readonly admit?: Admit | undefined
   /** Called when a call fails through no fault of the client. */
   readonly onFailure?: (failure: { rpc: string; error: unknown }) => void
   /** For tests. */
   readonly arrivalMs?: number
-  readonly wholeArrivalMs?: number
 }
 
-/** Largest request, also when it is decompressed. */
+/** The largest request, before and after decompression. */
 const REQUEST_BYTES_MAX = 4 * 1024 * 1024
-/** A request that has not arrived is given up when nothing more of it has come for so long. */
-const ARRIVAL_MS = 10_000
-/** The same if it has not arrived as a whole by then. The largest one needs 70 KB/s. */
-const WHOLE_ARRIVAL_MS = 60_000
-/** What a call takes besides its headers, its request and its answer, and what a piece of a request takes besides its bytes. */
-const CALL_BYTES = 8 * 1024
+/** A request must arrive in full within this time. The largest one needs 70 KB/s. */
+const ARRIVAL_MS = 60_000
+/** The overhead of a call, and of each piece of its request. */
+const CALL_BYTES = 4 * 1024
 const PIECE_BYTES = 256
+/** A request of many small elements grows by this factor when it is decoded. */
+const DECODED_PER_BYTE = 32
+/** Charged in advance for a reply that is a list: the segments of a wide stream take megabytes. */
+const LIST_BYTES = 4 * 1024 * 1024
+/** `createTransaction` also returns a list, but all its replies for a stream share that list. */
+const RETURNS_LIST = /^(get(?!ControllerServerList|URI|DelegationToken)|list|scale$)/
+/** Calls that are charged more than this wait in a lane of their own. */
+const SMALL_CALL_BYTES = 32 * 1024
 
-/**
- * Requests up to this length are small. A larger one, and a compressed one, which may unfold to any length, can have thousands of parts. They take up to
- * some 100 ms to read, and megabytes until the call is done.
- */
-const SMALL_REQUEST_BYTES = 1024
-
-/** Calls that read lists, which may have megabytes. */
-const READS_LISTS = /^(get(?!ControllerServerList|URI)|list|scale$|createTransaction$)/
-
-/**
- * Transactions begin with a write to the disk, so programs begin many at once. They may, on streams that had so short an answer last time.
- */
-const SHORT_BYTES = 16 * 1024
-const SHORT_MAX = 10_000
-
-/** Java's clients take headers of 8 KiB, and a character may need nine bytes there. */
+/** Java clients accept 8 KiB of headers, and a percent-encoded character can take nine bytes. */
 const MESSAGE_LENGTH_MAX = 800
 
 const methods: ReadonlyMap<string | undefined, GrpcMethod> = new Map(
   GRPC_METHODS.map((method) => [method.path, method]),
 )
 
+export type Lane = 'reply' | 'small' | 'large'
+
+/** Work of a call that waits for event-loop time, and for `bytes` of the `inFlight` pool. */
+export interface Step {
+  readonly bytes: number
+  run(): void
+}
+
 export interface CallConnection {
-  /** What all connections share. */
-  readonly all: {
-    readonly options: CallOptions
-    /** Reads of lists and large requests, counted until they are done. */
-    readonly turns: Turns
-    readonly pace: CallPace
-    /** Streams whose last transaction had a short answer. */
-    readonly shortStreams: Set<string>
-    readonly abandoned: AbandonedWork
-  }
-  /** Clients need a certificate, and this one has none that the server accepts. */
+  readonly options: CallOptions
+  readonly flow: Flow
+  /** The server requires a client certificate, and this client has no valid one. */
   readonly lacksCertificate: boolean
   readonly localAddress: Address | undefined
   readonly remoteAddress: Address | undefined
   /** See `Identify`. */
   readonly peer: string | undefined
-  /** Reads of lists and large requests, counted until their answers are taken. */
-  readonly lists: ByteBudget
-  /** Accounts for memory; a negative number gives it back. */
-  take(bytes: number): void
-  /** Its client is no stranger any more, but this user, if anybody is asked. */
-  admit(identity: Identity | undefined): void
-  /** Resolves when a call may be checked. Undefined if it need not wait, see `CallPace`. */
-  turnToBeChecked(signal: AbortSignal): Promise<void> | undefined
-  /** Called when it is known whether a call is admitted. */
-  countCall(isRefused: boolean): void
-}
-
-/** What is known of a call before its request has arrived. */
-interface Admitted {
-  readonly method: GrpcMethod
-  readonly context: CallContext
+  /** The identity is undefined on a server without authentication. */
+  onAuthenticated(identity: Identity | undefined): void
+  /** Runs a step now, or when the flow allows it. Returns a function that cancels it. */
+  schedule(lane: Lane, step: Step): () => void
+  /** Charges an encoded reply. A negative number releases it. */
+  countUnsent(bytes: number): void
 }
 
 /** Shared, because every call ends with it, and creating an error costs more than the call. */
-const CANCELLED = new Error('The caller stopped waiting')
+const CANCELLED = new Error('The client cancelled the call')
 
 export class GrpcCall {
   readonly #connection: CallConnection
   readonly #stream: ServerHttp2Stream
   readonly #headers: IncomingHttpHeaders
   readonly #closed = new AbortController()
-  /** The request as it came: compressed or not, 4 bytes of length, message. */
+  readonly #headerBytes: number = CALL_BYTES
+  /** The request as it arrived: a compression flag, 4 bytes of length, and the message. */
   #pieces: Buffer[] = []
   #length = 0
-  #bytes = 0
-  readonly #headerBytes: number = 0
-  readonly #admitted: Promise<Admitted>
+  #sessionBytes = 0
+  #unsentBytes = 0
+  #cancelStep: (() => void) | undefined
 
   constructor(connection: CallConnection, stream: ServerHttp2Stream, headers: IncomingHttpHeaders) {
     this.#connection = connection
     this.#stream = stream
     this.#headers = headers
     for (const name in headers) this.#headerBytes += name.length + String(headers[name]).length
-    this.#take(CALL_BYTES + this.#headerBytes)
-    const { arrivalMs = ARRIVAL_MS, wholeArrivalMs = WHOLE_ARRIVAL_MS } = connection.all.options
-    const giveUp = (): void => this.#refuse(new ControllerError('unavailable', 'The request has not arrived'))
-    // Not the time-out of the stream: it outlives a connection that is cut, and keeps all of its memory.
-    const timers = [arrivalMs, wholeArrivalMs].map((ms) => setTimeout(giveUp, ms).unref())
+    const timeOut = (): void =>
+      this.#refuse(new ControllerError('unavailable', 'The request did not arrive in time'))
+    // Not the stream's own timeout: that outlives a closed connection, and keeps all of its memory.
+    const timer = setTimeout(timeOut, connection.options.arrivalMs ?? ARRIVAL_MS).unref()
     stream.once('close', () => {
-      timers.forEach(clearTimeout)
+      clearTimeout(timer)
       this.#pieces = []
-      this.#take(-this.#bytes)
+      this.#cancelStep?.()
       this.#closed.abort(CANCELLED)
+      this.#hold(-this.#sessionBytes)
+      connection.countUnsent(-this.#unsentBytes)
     })
-    // Nothing can be told to the client any more, and `close` follows.
+    // The client can no longer be told, and `close` follows.
     stream.on('error', () => undefined)
-    stream.on('data', (piece: Buffer) => {
-      timers[0]!.refresh()
-      this.#onData(piece)
-    })
+    stream.on('data', (piece: Buffer) => this.#onData(piece))
     stream.once('end', () => {
-      timers.forEach(clearTimeout)
+      clearTimeout(timer)
       void this.#serve()
     })
-    this.#admitted =
-      connection.turnToBeChecked(this.#closed.signal)?.then(() => this.#admit()) ?? this.#admit()
-    // Reported when the request has arrived, as clients expect.
-    void this.#admitted.then(
-      () => connection.countCall(false),
-      (error: unknown) => connection.countCall(error !== CANCELLED),
-    )
+    this.#hold(CALL_BYTES + this.#headerBytes)
   }
 
-  #take(bytes: number): void {
-    this.#bytes += bytes
-    this.#connection.take(bytes)
+  /** Charges `session` memory until the stream closes. */
+  #hold(bytes: number): void {
+    this.#sessionBytes += bytes
+    this.#connection.flow.charge('session', bytes)
   }
 
   #onData(piece: Buffer): void {
     this.#length += piece.length
     if (this.#length > 5 + REQUEST_BYTES_MAX) return this.#refuse(tooLong())
-    // The piece is a view of all that was read with it, and a small buffer would be one of Node's pool.
+    // The piece is a view of the whole chunk that was read, and a pooled copy would pin Node's pool.
     const own = Buffer.allocUnsafeSlow(piece.length)
     piece.copy(own)
     this.#pieces.push(own)
-    this.#take(PIECE_BYTES + piece.length)
-  }
-
-  async #admit(): Promise<Admitted> {
-    const { options } = this.#connection.all
-    const method = methods.get(this.#headers[':path'])
-    if (this.#connection.lacksCertificate)
-      throw new ControllerError(
-        'unauthenticated',
-        'This server takes only clients with a certificate of its authority',
-      )
-    if (method === undefined)
-      throw new ControllerError('unimplemented', `There is no call ${this.#headers[':path']}`)
-    const context = await this.#context()
-    options.admit?.(method.rpc, context)
-    if (!isForAnybody(method.rpc)) this.#connection.admit(context.identity)
-    return { method, context }
+    this.#hold(PIECE_BYTES + piece.length)
   }
 
   async #serve(): Promise<void> {
-    const { options } = this.#connection.all
+    const { options, flow, lacksCertificate } = this.#connection
+    const method = methods.get(this.#headers[':path'])
     try {
-      const { method, context } = await this.#admitted
-      if (this.#isSlowToDecode(method) || this.#readsList(method)) await this.#callInTurn(method, context)
-      else await this.#call(method)
+      if (lacksCertificate)
+        throw new ControllerError(
+          'unauthenticated',
+          'This server requires a client certificate signed by its CA',
+        )
+      if (method === undefined)
+        throw new ControllerError('unimplemented', `Unknown method ${this.#headers[':path']}`)
+      const isPublic = isForAnybody(method.rpc)
+      // Authenticates first, so that the work is charged to the right principal.
+      if (flow.isAnonymous && !isPublic)
+        await this.#inFlight(this.#headerBytes, () => this.#authenticate(method))
+      const requestBytes = this.#headerBytes + (isPublic ? 0 : this.#decodedBytes)
+      const listBytes = RETURNS_LIST.test(method.rpc) ? LIST_BYTES : 0
+      const response = await this.#inFlight(requestBytes + listBytes, () => this.#call(method, requestBytes))
+      await this.#replyWhenReady(method, response, listBytes)
     } catch (error) {
       if (!this.#isOpen) return
-      if (!(error instanceof ControllerError))
-        options.onFailure?.({ rpc: methods.get(this.#headers[':path'])?.rpc ?? '', error })
+      if (!(error instanceof ControllerError)) options.onFailure?.({ rpc: method?.rpc ?? '', error })
       this.#refuse(error)
     }
   }
 
-  /** What strangers may ask is never decoded. It must take no turn either: each of their connections would have a share of the places. */
-  #isSlowToDecode({ rpc }: GrpcMethod): boolean {
-    return !isForAnybody(rpc) && (this.#length > SMALL_REQUEST_BYTES || this.#isCompressed)
+  /** An upper estimate. The limit on elements per request bounds the overhead of decoding. */
+  get #decodedBytes(): number {
+    if (this.#isCompressed) return 2 * REQUEST_BYTES_MAX
+    return Math.min(this.#length * DECODED_PER_BYTE, this.#length + REQUEST_BYTES_MAX)
   }
 
   get #isCompressed(): boolean {
     return (this.#pieces.find(({ length }) => length > 0)?.[0] ?? 0) !== 0
   }
 
-  #readsList(method: GrpcMethod): boolean {
-    if (method.rpc !== 'createTransaction') return READS_LISTS.test(method.rpc)
-    return !this.#connection.all.shortStreams.has(streamOf(method.decodeRequest(this.#message())))
-  }
-
-  async #callInTurn(method: GrpcMethod, { identity }: CallContext): Promise<void> {
-    const { lists } = this.#connection
-    const { turns, pace } = this.#connection.all
-    const { signal } = this.#closed
-    const whose = accountOf(identity) ?? this.#connection
-    await lists.acquire(1, { signal })
-    try {
-      const work = async (): Promise<void> => {
-        if (this.#isSlowToDecode(method)) await pace.turnToDecode(whose, signal)
-        await this.#call(method)
-        // Whoever has called meanwhile gets a turn, too.
-        await nextLoop()
+  /** Starts the work when the flow admits it, and charges the bytes until it ends. */
+  #inFlight<T>(bytes: number, work: () => Promise<T>): Promise<T> {
+    const { flow } = this.#connection
+    return this.#schedule(bytes > SMALL_CALL_BYTES ? 'large' : 'small', bytes, async () => {
+      flow.charge('inFlight', bytes)
+      try {
+        return await work()
+      } finally {
+        flow.charge('inFlight', -bytes)
       }
-      await turns.run(whose, work, signal)
-    } finally {
-      if (signal.aborted) lists.release(1)
-      else signal.addEventListener('abort', () => lists.release(1))
-    }
+    })
   }
 
-  async #call(method: GrpcMethod): Promise<void> {
-    if (!this.#isOpen) return
-    const { options, shortStreams, abandoned, pace } = this.#connection.all
-    // The request may have taken its time, and its turn as well. Who has lost their rights meanwhile must not use them any more.
-    const { context } = await this.#admit()
-    const whose = accountOf(context.identity) ?? this.#connection
-    abandoned.check(whose)
-    const begin = (): { request: object; response: Promise<object> } => {
-      const { request, bytes } = this.#takeRequest(method)
-      const onAbandoned = (work: Promise<unknown>): void =>
-        abandoned.add(whose, { bytes, headerBytes: this.#headerBytes }, work)
-      const call = { rpc: method.rpc, request, context: { ...context, onAbandoned } }
-      return { request, response: callByName(options.service, call) }
-    }
-    const { request, response } = this.#isSlowToDecode(method) ? pace.decode(begin) : begin()
-    const length = this.#answer(method, await response)
-    if (method.rpc !== 'createTransaction' || length === undefined) return
-    if (length > SHORT_BYTES) shortStreams.delete(streamOf(request))
-    else shortStreams.add(streamOf(request))
-    if (shortStreams.size > SHORT_MAX) shortStreams.clear()
+  /** Never settles if the call is cancelled before the work starts. */
+  #schedule<T>(lane: Lane, bytes: number, work: () => Promise<T>): Promise<T> {
+    return new Promise((resolve) => {
+      if (this.#isOpen)
+        this.#cancelStep = this.#connection.schedule(lane, { bytes, run: () => resolve(work()) })
+    })
   }
 
-  #takeRequest(method: GrpcMethod): { readonly request: object; readonly bytes: number } {
-    // A few bytes of a stranger may unfold to megabytes.
-    const message = isForAnybody(method.rpc) ? undefined : this.#message()
-    this.#pieces = []
-    return message === undefined
-      ? { request: {}, bytes: 0 }
-      : { request: method.decodeRequest(message), bytes: message.length }
-  }
-
-  #message(): Buffer {
-    const body = Buffer.concat(this.#pieces)
-    if (body.length < 5 || body.readUInt32BE(1) !== body.length - 5)
-      throw new ControllerError('invalid-argument', 'A call has exactly one message')
-    const message = body.subarray(5)
-    return this.#isCompressed ? decompress(message, this.#headers['grpc-encoding']) : message
-  }
-
-  async #context(): Promise<CallContext> {
-    const { localAddress, remoteAddress, peer, all } = this.#connection
-    const identity = await all.options.identify?.(
-      this.#headers[AUTHORIZATION],
-      remoteAddress,
-      peer,
-      this.#closed.signal,
-    )
+  async #authenticate({ rpc }: GrpcMethod): Promise<CallContext> {
+    const { localAddress, remoteAddress, peer, options } = this.#connection
+    const { signal } = this.#closed
+    const identity = await options.identify?.(this.#headers[AUTHORIZATION], remoteAddress, peer, signal)
     const metadata: Record<string, string> = {}
     for (const [name, value] of Object.entries(this.#headers))
       if (typeof value === 'string' && !name.startsWith(':') && name !== AUTHORIZATION) metadata[name] = value
-    return {
-      authority: this.#headers[':authority'] ?? this.#headers.host,
-      localAddress,
-      remoteAddress,
-      identity,
-      metadata,
-      signal: this.#closed.signal,
+    const authority = this.#headers[':authority'] ?? this.#headers.host
+    const context = { authority, localAddress, remoteAddress, identity, metadata, signal }
+    options.admit?.(rpc, context)
+    if (!isForAnybody(rpc)) this.#connection.onAuthenticated(identity)
+    return context
+  }
+
+  async #call(method: GrpcMethod, requestBytes: number): Promise<object> {
+    const { options, flow } = this.#connection
+    // Authenticates after any wait: a principal that has lost its rights meanwhile must not use them.
+    const context = await this.#authenticate(method)
+    if (!this.#isOpen) throw CANCELLED
+    // Work that continues after a cancellation still holds the request.
+    const onAbandoned = (work: Promise<unknown>): void => {
+      const release = (): void => flow.charge('inFlight', -requestBytes)
+      flow.charge('inFlight', requestBytes)
+      work.then(release, release)
+    }
+    const startMs = performance.now()
+    try {
+      const request = this.#takeRequest(method)
+      return callByName(options.service, { rpc: method.rpc, request, context: { ...context, onAbandoned } })
+    } finally {
+      flow.spend(performance.now() - startMs)
     }
   }
 
-  /** False once the call is answered, or its client has gone. */
+  #takeRequest(method: GrpcMethod): object {
+    const { length } = this.#pieces
+    const isCompressed = this.#isCompressed
+    const body = Buffer.concat(this.#pieces.splice(0))
+    this.#hold(-(body.length + length * PIECE_BYTES))
+    // Nothing from an unauthenticated client is decoded: a few bytes can expand to megabytes.
+    if (isForAnybody(method.rpc)) return {}
+    if (body.length < 5 || body.readUInt32BE(1) !== body.length - 5)
+      throw new ControllerError('invalid-argument', 'A call must have exactly one message')
+    const message = body.subarray(5)
+    return method.decodeRequest(isCompressed ? decompress(message, this.#headers['grpc-encoding']) : message)
+  }
+
+  /** False once the call is answered or cancelled. */
   get #isOpen(): boolean {
     const { destroyed, closed, headersSent } = this.#stream
     return !destroyed && !closed && !headersSent
   }
 
-  /** Returns the length of the answer, unless the client has gone. */
-  #answer(method: GrpcMethod, response: object): number | undefined {
-    if (!this.#isOpen) return undefined
-    const message = method.encodeResponse(response)
+  /** A reply that waits for its client is `session` memory. As `inFlight` it would block the other clients of the principal. */
+  #replyWhenReady(method: GrpcMethod, response: object, listBytes: number): Promise<void> {
+    let heldBytes = 0
+    const sent = this.#schedule('reply', 0, async () => {
+      this.#hold(-heldBytes)
+      this.#reply(method.encodeResponse(response))
+    })
+    if (this.#isOpen) this.#hold((heldBytes = listBytes))
+    return sent
+  }
+
+  #reply(message: Uint8Array): void {
+    this.#unsentBytes = message.length
+    this.#connection.countUnsent(message.length)
+    if (!this.#isOpen) return
     const head = Buffer.alloc(5)
     head.writeUInt32BE(message.length, 1)
-    this.#take(message.length)
-    if (!this.#isOpen) return undefined
     const stream = this.#stream
     stream.respond(HEADERS, { waitForTrailers: true })
     stream.once('wantTrailers', () => stream.sendTrailers({ 'grpc-status': '0' }))
     stream.end(Buffer.concat([head, message]))
-    return message.length
   }
 
   #refuse(error: unknown): void {
@@ -322,27 +283,21 @@ export class GrpcCall {
   }
 }
 
-function nextLoop(): Promise<void> {
-  return new Promise((resolve) => void setImmediate(resolve))
-}
-
 const HEADERS = { ':status': 200, 'content-type': 'application/grpc' }
 
-function streamOf(request: object): string {
-  const { scope, stream } = (request as CreateTxnRequest).streamInfo
-  return `${scope}/${stream}`
-}
-
 function tooLong(): ControllerError {
-  return new ControllerError('invalid-argument', `A request has more than ${REQUEST_BYTES_MAX} bytes`)
+  return new ControllerError(
+    'invalid-argument',
+    `The request exceeds the limit of ${REQUEST_BYTES_MAX} bytes`,
+  )
 }
 
-/** Where the message is cut, half a character may be left, which `encodeURI` does not take: a buffer replaces it. */
+/** Truncation can leave half a surrogate pair, which `encodeURI` rejects. The round trip through a buffer replaces it. */
 function headerText(message: string): string {
   return encodeURI(Buffer.from(message.slice(0, MESSAGE_LENGTH_MAX)).toString())
 }
 
-/** Blocks while it works, some 10 ms at most. So only one message at a time takes memory that is not accounted for. */
+/** Blocks for about 10 ms at most. */
 function decompress(message: Buffer, encoding: unknown): Buffer {
   const limit = { maxOutputLength: REQUEST_BYTES_MAX }
   try {
@@ -350,9 +305,12 @@ function decompress(message: Buffer, encoding: unknown): Buffer {
     if (encoding === 'deflate') return inflateSync(message, limit)
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE') throw tooLong()
-    throw new ControllerError('invalid-argument', `The request is not compressed with ${encoding}`, {
+    throw new ControllerError('invalid-argument', `The request is not valid ${encoding} data`, {
       cause: error,
     })
   }
-  throw new ControllerError('unimplemented', `Requests cannot be compressed with '${String(encoding)}'`)
+  throw new ControllerError(
+    'unimplemented',
+    `Unsupported grpc-encoding '${String(encoding)}'. Use gzip or deflate`,
+  )
 }

@@ -1,12 +1,14 @@
-import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { once } from 'node:events'
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, type Settings } from 'node:http2'
-import { createConnection, type Socket } from 'node:net'
+import { createConnection } from 'node:net'
 import { Duplex } from 'node:stream'
 import { test, type TestContext } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate as nextLoopIteration, setTimeout as sleep } from 'node:timers/promises'
 import { connect as connectTls } from 'node:tls'
 import { gzipSync } from 'node:zlib'
+import { budgetOf } from '../../admission/budget.ts'
+import { AdmissionControl } from '../../admission/control.ts'
 import { deferred } from '../../base/deferred.ts'
 import { NetworkError } from '../../base/host.ts'
 import { nodeClock } from '../../base/node/clock.ts'
@@ -29,8 +31,10 @@ async function serveWith(
   t: TestContext,
   handler: Handler,
   options: Partial<GrpcServerOptions> = {},
-): Promise<{ server: GrpcServer; client: ControllerClient }> {
+): Promise<{ server: GrpcServer; client: ControllerClient; admission: AdmissionControl }> {
+  const { admission = new AdmissionControl(nodeClock) } = options
   const server = await startGrpcServer({
+    admission,
     service: serviceOf(handler),
     address: { host: '127.0.0.1', port: 0 },
     graceMs: 200,
@@ -40,15 +44,15 @@ async function serveWith(
   t.after(async () => {
     await client.close()
     await server.close()
-    // Streams of HTTP/2 close some turns after their connections.
-    for (let turn = 0; turn < 100 && server.callBytes > 0; turn++)
-      await new Promise((resolve) => setImmediate(resolve))
-    strictEqual(server.callBytes, 0)
+    // Sockets and streams close a few loop iterations later.
+    const held = (): number[] => [admission.stats().session, admission.stats().connections]
+    for (let iteration = 0; iteration < 100 && held().some(Boolean); iteration++) await nextLoopIteration()
+    deepStrictEqual(held(), [0, 0])
   })
-  return { server, client }
+  return { server, client, admission }
 }
 
-test('all 46 calls reach the service, each as itself', async (t) => {
+test('grpc: all 46 calls reach the service, each as itself', async (t) => {
   const seen: RpcName[] = []
   const { client } = await serveWith(t, async (rpc) => {
     seen.push(rpc)
@@ -61,7 +65,7 @@ test('all 46 calls reach the service, each as itself', async (t) => {
   deepStrictEqual(seen, RPC_NAMES)
 })
 
-test('requests and responses arrive unchanged, with the addresses and metadata of the caller', async (t) => {
+test('grpc: requests and responses arrive unchanged, with the addresses and metadata of the caller', async (t) => {
   let context: CallContext = {}
   const { server, client } = await serveWith(t, async (_rpc, request, called) => {
     context = called
@@ -95,7 +99,7 @@ test('pravega.md 38: an error keeps its code and message', async (t) => {
   await rejects(client.scale({} as never), { code: 'unknown', message: 'a bug' })
 })
 
-test('an aborted call ends for the client and for the service', async (t) => {
+test('grpc: an aborted call ends for the client and for the service', async (t) => {
   const abort = new AbortController()
   let aborted: Promise<unknown> | undefined
   const { client } = await serveWith(t, async (_rpc, _request, { signal }) => {
@@ -132,13 +136,26 @@ function framed(message: Buffer, { compressed = false, length = message.length }
   return Buffer.concat([head, message])
 }
 
+/** Makes a call with an empty request, and resolves with its `grpc-status`. */
+function statusOf(session: ClientHttp2Session, rpc: RpcName, headers: object): Promise<unknown> {
+  const stream = begin(session, rpc, headers)
+    .resume()
+    .end(framed(Buffer.alloc(0)))
+  return new Promise((resolve) => {
+    const onHeaders = ({ 'grpc-status': status }: Record<string, unknown>): void => {
+      if (status !== undefined) resolve(status)
+    }
+    stream.on('response', onHeaders).on('trailers', onHeaders)
+  })
+}
+
 /** Resolves when the server has seen everything that was sent. */
 async function seen(session: ClientHttp2Session): Promise<void> {
   // The first ping overtakes what waits to be sent.
   for (let count = 0; count < 2; count++) await new Promise((resolve) => session.ping(resolve))
 }
 
-test('a message that is cut inside a character, or longer than a header, reaches the client', async (t) => {
+test('grpc: a message that is cut inside a character, or longer than a header, reaches the client', async (t) => {
   const { client } = await serveWith(t, async (rpc) => {
     throw new ControllerError('not-found', rpc === 'scale' ? '\u{1F600}'.slice(0, 1) : 'é'.repeat(100_000))
   })
@@ -146,7 +163,7 @@ test('a message that is cut inside a character, or longer than a header, reaches
   await rejects(client.createScope({ scope: 'a' }), { code: 'not-found', message: /^é{500,}$/ })
 })
 
-test('requests that are too long, not whole or compressed in an unknown way are refused', async (t) => {
+test('grpc: requests that are too long, not whole or compressed in an unknown way are refused', async (t) => {
   const { server, client } = await serveWith(t, async () => ({ exists: true }))
   const session = await connectRude(t, server)
   const refused = async (encoding: string, ...pieces: Buffer[]): Promise<unknown> => {
@@ -155,22 +172,22 @@ test('requests that are too long, not whole or compressed in an unknown way are 
     const [headers] = (await once(stream, 'response')) as [Record<string, string>]
     return `${headers['grpc-status']} ${decodeURI(headers['grpc-message']!)}`
   }
-  const tooLong = '3 A request has more than 4194304 bytes'
+  const tooLong = '3 The request exceeds the limit of 4194304 bytes'
   const zeros = Buffer.alloc(5 * 2 ** 20)
   strictEqual(await refused('identity', framed(zeros)), tooLong)
   strictEqual(await refused('gzip', framed(gzipSync(zeros), { compressed: true })), tooLong)
   strictEqual(await refused('identity', framed(zeros, { length: 7 })), tooLong)
   const half = framed(Buffer.from('ab'), { length: 4 })
-  strictEqual(await refused('identity', half), '3 A call has exactly one message')
-  strictEqual(await refused('identity'), '3 A call has exactly one message')
+  strictEqual(await refused('identity', half), '3 A call must have exactly one message')
+  strictEqual(await refused('identity'), '3 A call must have exactly one message')
   const unknown = framed(Buffer.from('ab'), { compressed: true })
-  strictEqual(await refused('snappy', unknown), "12 Requests cannot be compressed with 'snappy'")
-  strictEqual(await refused('gzip', unknown), '3 The request is not compressed with gzip')
+  strictEqual(await refused('snappy', unknown), "12 Unsupported grpc-encoding 'snappy'. Use gzip or deflate")
+  strictEqual(await refused('gzip', unknown), '3 The request is not valid gzip data')
   deepStrictEqual(await client.checkScopeExists({ scope: 'a' }), { exists: true })
 })
 
-/** Whoever gives a name is known by it. */
-const locked: Partial<GrpcServerOptions> = {
+/** Accepts any name as a credential. */
+const secured: Partial<GrpcServerOptions> = {
   identify: async (name) => (name === undefined ? undefined : { name, permissionOn: () => undefined }),
   admit: (rpc, { identity }) => {
     if (identity === undefined && rpc !== 'getControllerServerList')
@@ -179,8 +196,8 @@ const locked: Partial<GrpcServerOptions> = {
   },
 }
 
-test('nothing is unpacked or decoded for those who have not said who they are', async (t) => {
-  const { server } = await serveWith(t, async () => ({}), locked)
+test('grpc: nothing from an unauthenticated client is decompressed or decoded', async (t) => {
+  const { server } = await serveWith(t, async () => ({}), secured)
   const session = await connectRude(t, server)
   const codeOf = async (rpc: RpcName, headers: object): Promise<unknown> => {
     const stream = begin(session, rpc, { 'grpc-encoding': 'gzip', ...headers })
@@ -193,249 +210,150 @@ test('nothing is unpacked or decoded for those who have not said who they are', 
   strictEqual(await codeOf('listScopes', { authorization: 'alice' }), '3')
 })
 
-test('a client that takes no answers has four lists read for it, and others are served', async (t) => {
-  let reads = 0
-  const { server, client } = await serveWith(t, async (rpc) => {
-    if (rpc === 'listScopes') reads++
-    return { scopes: ['a'] }
+test('grpc: a client that reads no replies gets few of them encoded, and others are served', async (t) => {
+  const scopes = ['a'.repeat(1_000_000)]
+  let lists = 0
+  const { server, client, admission } = await serveWith(t, async () => {
+    lists++
+    return { scopes }
   })
   const session = await connectRude(t, server, { initialWindowSize: 0 })
-  const streams = Array.from({ length: 20 }, () => begin(session, 'listScopes').end(framed(Buffer.alloc(0))))
-  await seen(session)
-  strictEqual(reads, 4)
-  deepStrictEqual((await client.listScopes({})).scopes, ['a'])
-  strictEqual(reads, 5)
-  streams[0]!.close()
-  await once(streams[0]!, 'close')
-  await seen(session)
-  strictEqual(reads, 6)
+  const streams = Array.from({ length: 100 }, () => begin(session, 'listScopes').end(framed(Buffer.alloc(0))))
+  while (lists < 5) await seen(session)
+  for (let round = 0; round < 20; round++) await seen(session)
+  ok(lists < 12, `${lists} lists were built`)
+  strictEqual(admission.stats().inFlight, 0)
+  deepStrictEqual((await client.listScopes({})).scopes, scopes)
+  session.settings({ initialWindowSize: 2 ** 20 })
+  await Promise.all(streams.map((stream) => once(stream.resume(), 'close')))
+  strictEqual(lists, 101)
 })
 
-test('of large and compressed requests four of a connection are read at a time, each in a turn of its own', async (t) => {
-  let turn = 0
-  let goesOn = true
-  t.after(() => {
-    goesOn = false
-  })
-  const count = (): void => {
-    turn++
-    if (goesOn) setImmediate(count)
-  }
-  count()
-  const turns: number[] = []
+test('grpc: large and compressed requests are charged before they are decoded', async (t) => {
+  let calls = 0
+  const done = deferred<object>()
   const { server, client } = await serveWith(t, async (rpc) => {
     if (rpc !== 'createScope') return { exists: true }
-    turns.push(turn)
-    return new Promise(() => undefined)
+    calls++
+    return done.promise
   })
   const { encodeRequest } = GRPC_METHODS.find(({ rpc }) => rpc === 'createScope')!
-  const large = framed(encodeRequest({ scope: 'a'.repeat(2000) }))
+  const large = framed(encodeRequest({ scope: 'a'.repeat(130_000) }))
   const compressed = framed(gzipSync(encodeRequest({ scope: 'a' })), { compressed: true })
   const oddlyFlagged = Buffer.from(compressed).fill(2, 0, 1)
-  for (const message of [large, compressed, oddlyFlagged]) {
+  for (const [message, expected] of [
+    [large, 5],
+    [compressed, 2],
+    [oddlyFlagged, 2],
+  ] as const) {
     const session = await connectRude(t, server)
-    for (let call = 0; call < 20; call++)
-      begin(session, 'createScope', { 'grpc-encoding': 'gzip' })
-        .on('error', () => undefined)
-        .end(message)
-    for (const before = turns.length; turns.length < before + 4; ) await seen(session)
-    for (let round = 0; round < 10; round++) await seen(session)
+    calls = 0
+    for (let call = 0; call < 10; call++)
+      begin(session, 'createScope', { 'grpc-encoding': 'gzip' }).end(message)
+    while (calls < expected) await seen(session)
+    for (let round = 0; round < 30; round++) await seen(session)
+    strictEqual(calls, expected)
   }
-  strictEqual(turns.length, 12)
-  strictEqual(new Set(turns).size, 12)
   deepStrictEqual(await client.checkScopeExists({ scope: 'a' }), { exists: true })
+  done.resolve({})
 })
 
-test('large requests that block the event loop leave most of its time to others, even if they are refused', async (t) => {
-  const BLOCK_MS = 50
-  const beganMs: number[] = []
-  const { client } = await serveWith(t, async () => {
-    beganMs.push(performance.now())
-    while (performance.now() < beganMs.at(-1)! + BLOCK_MS);
-    throw new ControllerError('permission-denied', 'Not yours')
-  })
-  const call = (): Promise<void> => rejects(client.createScope({ scope: 'a'.repeat(2000) }), /Not yours/)
-  await Promise.all([call(), call(), call(), call()])
-  ok(beganMs[3]! - beganMs[0]! > 3 * 3 * BLOCK_MS, beganMs.join())
-})
-
-test('a client begins four transactions at a time on a wide stream, and as many as it likes on others', async (t) => {
-  const info = { scope: 'a', stream: 'b' }
-  const segment = { segmentId: { streamInfo: info, segmentId: 0n }, minKey: 0, maxKey: 1 }
-  let width = 1000
-  let begun = 0
-  const { server, client } = await serveWith(t, async () => {
-    begun++
-    const activeSegments = Array.from({ length: width }, () => segment)
-    return { txnId: { highBits: 0n, lowBits: 0n }, activeSegments, delegationToken: '' }
-  })
-  const request = { streamInfo: info, lease: 1n, scaleGracePeriod: 0n }
-  const { encodeRequest } = GRPC_METHODS.find(({ rpc }) => rpc === 'createTransaction')!
-  const message = framed(Buffer.from(encodeRequest(request)))
-  const begunAtOnce = async (): Promise<number> => {
-    const session = await connectRude(t, server, { initialWindowSize: 0 })
-    begun = 0
-    for (let call = 0; call < 20; call++) begin(session, 'createTransaction').end(message)
-    for (let turn = 0; turn < 10; turn++) await seen(session)
-    return begun
+test("grpc: one user's slow list calls block neither other users nor its own small calls", async (t) => {
+  const started: string[] = []
+  const done = deferred<object>()
+  const handler: Handler = async (rpc, _request, { identity }) => {
+    if (rpc !== 'listScopes') return { exists: true }
+    started.push(identity!.name)
+    return done.promise
   }
-  strictEqual(await begunAtOnce(), 4)
-  width = 1
-  await client.createTransaction(request)
-  strictEqual(await begunAtOnce(), 20)
-  width = 1000
-  await client.createTransaction(request)
-  strictEqual(await begunAtOnce(), 4)
-})
-
-test('the server reads at most 16 lists at a time, and one caller with many connections leaves some of them to others', async (t) => {
-  const reads: { readonly name: string | undefined; readonly end: () => void }[] = []
-  const { server } = await serveWith(
-    t,
-    (_rpc, _request, { identity }) =>
-      new Promise((resolve) => {
-        reads.push({ name: identity?.name, end: () => resolve({ scopes: [] }) })
-      }),
-    locked,
-  )
-  const call = async (name: string): Promise<void> => {
+  const { server } = await serveWith(t, handler, secured)
+  const list = async (authorization: string): Promise<ClientHttp2Session> => {
     const session = await connectRude(t, server)
-    for (let i = 0; i < 4; i++)
-      begin(session, 'listScopes', { authorization: name })
-        .resume()
-        .end(framed(Buffer.alloc(0)))
-    for (let turn = 0; turn < 10; turn++) await seen(session)
+    for (let call = 0; call < 3; call++) void statusOf(session, 'listScopes', { authorization })
+    await seen(session)
+    return session
   }
-  for (let connection = 0; connection < 8; connection++) await call('eve')
-  await call('alice')
-  const first = reads.map(({ name }) => name)
-  deepStrictEqual(first, [...Array.from({ length: 12 }, () => 'eve'), 'alice', 'alice', 'alice'])
-  for (let done = 0; done < 36; done++) {
-    while (reads.length <= done) await new Promise((resolve) => setImmediate(resolve))
-    ok(reads.length - done <= 16)
-    reads[done]!.end()
-  }
+  for (let connection = 0; connection < 7; connection++) await list('eve')
+  while (started.length < 12) await nextLoopIteration()
+  strictEqual(await statusOf(await list('eve'), 'checkScopeExists', { authorization: 'eve' }), '0')
+  const ofAlice = await list('alice')
+  while (!started.includes('alice')) await seen(ofAlice)
+  strictEqual(started.filter((name) => name === 'eve').length, 12)
+  done.resolve({ scopes: [] })
+  while (started.length < 27) await seen(ofAlice)
 })
 
-test('strangers take none of the places for lists and large requests', async (t) => {
-  const called: RpcName[] = []
-  const ended = deferred<object>()
-  const handler: Handler = (rpc) => {
-    called.push(rpc)
-    return ended.promise
-  }
-  const { server } = await serveWith(t, handler, locked)
-  const call = async (rpc: RpcName, headers: object, compressed: boolean): Promise<void> => {
-    const session = await connectRude(t, server)
-    begin(session, rpc, headers)
-      .resume()
-      .end(framed(Buffer.alloc(0), { compressed }))
-    for (let turn = 0; turn < 10; turn++) await seen(session)
-  }
-  for (let connection = 0; connection < 20; connection++) await call('getControllerServerList', {}, true)
-  await call('listScopes', { authorization: 'alice' }, false)
-  const last = called.at(-1)
-  ended.resolve({})
-  strictEqual(last, 'listScopes')
-})
-
-test('a client that never ends its calls loses its connection when they take too much memory', async (t) => {
-  const { server, client } = await serveWith(t, async () => ({ exists: true }))
+test('grpc: a client that never finishes its requests is evicted', async (t) => {
+  const broken: string[] = []
+  const { server, client } = await serveWith(t, async () => ({ exists: true }), {
+    admission: new AdmissionControl(nodeClock, budgetOf(0)),
+    onBroken: (_remote, { message }) => broken.push(message),
+  })
   const session = await connectRude(t, server)
+  strictEqual(await statusOf(session, 'checkScopeExists', {}), '0')
   const closed = new Promise((resolve) => session.once('close', resolve))
   const most = framed(Buffer.alloc(4 * 2 ** 20 - 1), { length: 4 * 2 ** 20 })
   for (let i = 0; i < 20; i++) begin(session, 'createScope').write(most)
   deepStrictEqual(await client.checkScopeExists({ scope: 'a' }), { exists: true })
   await closed
+  match(broken.join(), /^Session memory is full.*64 MiB/)
   deepStrictEqual(await client.checkScopeExists({ scope: 'a' }), { exists: true })
 })
 
-test('a request that does not go on arriving is given up, and its client may go on', async (t) => {
-  const { server } = await serveWith(t, async () => ({ exists: true }), { arrivalMs: 20 })
+test('grpc: a request that does not arrive in time is refused, and its connection stays open', async (t) => {
+  const { server, admission } = await serveWith(t, async () => ({ exists: true }), { arrivalMs: 20 })
   const session = await connectRude(t, server)
   const stream = begin(session, 'createScope')
   stream.resume().write(Buffer.alloc(3))
   const [headers] = (await once(stream, 'response')) as [Record<string, string>]
   strictEqual(headers['grpc-status'], '14')
   await once(stream, 'close')
-  strictEqual(server.callBytes, 0)
+  while (admission.stats().session > 0) await nextLoopIteration()
   ok(!session.destroyed)
 })
 
-test('a request that goes on arriving for too long is given up', async (t) => {
-  const { server } = await serveWith(t, async () => ({ exists: true }), { wholeArrivalMs: 50 })
-  const session = await connectRude(t, server)
-  const stream = begin(session, 'createScope').resume()
-  const drip = setInterval(() => stream.write(Buffer.alloc(1)), 5)
-  const [headers] = (await once(stream, 'response')) as [Record<string, string>]
-  clearInterval(drip)
-  strictEqual(headers['grpc-status'], '14')
-})
-
-test('large calls that were given up count for their user until their work ends', async (t) => {
-  const work = deferred<void>()
-  let abort = new AbortController()
-  let abandoned = deferred<void>()
-  const { client } = await serveWith(
-    t,
-    async (rpc, _request, { signal, onAbandoned }) => {
-      if (rpc !== 'createScope') return { exists: true }
-      abort.abort(new Error('enough'))
-      await once(signal!, 'abort')
-      onAbandoned!(work.promise)
-      abandoned.resolve()
-      return { status: 0 }
-    },
-    { ...locked, identify: async (name = '') => ({ name, permissionOn: () => undefined }) },
-  )
-  const as = (authorization: string): CallContext => ({ metadata: { authorization } })
-  for (let call = 0; call < 4; call++) {
-    ;[abort, abandoned] = [new AbortController(), deferred<void>()]
-    await rejects(
-      client.createScope({ scope: 'a'.repeat(300_000) }, { ...as('eve'), signal: abort.signal }),
-      /enough/,
-    )
-    await abandoned.promise
-  }
-  await rejects(client.checkScopeExists({ scope: 'a' }, as('eve')), {
-    code: 'unavailable',
-    message: /given up/,
+test('grpc: a cancelled call stays charged until its work ends', async (t) => {
+  const [work, abandoned] = [deferred<void>(), deferred<void>()]
+  const abort = new AbortController()
+  const { client, admission } = await serveWith(t, async (_rpc, _request, { signal, onAbandoned }) => {
+    abort.abort(new Error('enough'))
+    await once(signal!, 'abort')
+    onAbandoned!(work.promise)
+    abandoned.resolve()
+    return { status: 0 }
   })
-  await client.checkScopeExists({ scope: 'a' }, as('bob'))
+  await rejects(client.createScope({ scope: 'a'.repeat(300_000) }, { signal: abort.signal }), /enough/)
+  await abandoned.promise
+  await nextLoopIteration()
+  ok(admission.stats().inFlight > 300_000)
   work.resolve()
-  await client.checkScopeExists({ scope: 'a' }, as('eve'))
 })
 
-test('who loses their rights while a call is held open cannot use them any more', async (t) => {
+test('grpc: a call that has waited is not executed with rights that were revoked meanwhile', async (t) => {
   const users = new Set(['alice'])
-  const { server } = await serveWith(t, async () => ({ scopes: [] }), {
-    ...locked,
+  const done = deferred<object>()
+  let lists = 0
+  const handler: Handler = () => {
+    lists++
+    return done.promise
+  }
+  const { server } = await serveWith(t, handler, {
+    ...secured,
     identify: async (name = '') => (users.has(name) ? { name, permissionOn: () => undefined } : undefined),
   })
-  const session = await connectRude(t, server, { initialWindowSize: 0 })
-  const calls = Array.from({ length: 5 }, () => begin(session, 'listScopes', { authorization: 'alice' }))
-  const statuses = calls.map(async (call) => {
-    const [headers] = (await once(call.resume(), 'response')) as [Record<string, string>]
-    return headers['grpc-status']
-  })
-  const request = framed(Buffer.alloc(0))
-  // The last one has come late, and the one before waits until an answer is taken.
-  for (const call of calls.slice(0, 4)) call.end(request)
-  calls[4]!.write(request.subarray(0, 3))
-  await Promise.all(statuses.slice(0, 4))
-  const waiting = begin(session, 'listScopes', { authorization: 'alice' }).end(request)
-  const answered = once(waiting.resume(), 'response') as Promise<[Record<string, string>]>
-  await seen(session)
+  const session = await connectRude(t, server)
+  const statuses = Array.from({ length: 5 }, () =>
+    statusOf(session, 'listScopes', { authorization: 'alice' }),
+  )
+  while (lists < 4) await seen(session)
   users.delete('alice')
-  calls[0]!.close()
-  strictEqual((await answered)[0]['grpc-status'], '16')
-  calls[4]!.end(request.subarray(3))
-  strictEqual(await statuses[4], '16')
+  done.resolve({ scopes: [] })
+  deepStrictEqual(await Promise.all(statuses), ['0', '0', '0', '0', '16'])
 })
 
-test('whoever is not admitted again after their rights have changed or ended loses their connection', async (t) => {
+test('grpc: closes a connection that does not re-authenticate after revocation or expiry', async (t) => {
   const { server } = await serveWith(t, async () => ({ scopes: [] }), {
-    ...locked,
+    ...secured,
     identify: async (name = '') => ({
       name,
       untilMs: name === 'ending' ? Date.now() : undefined,
@@ -456,7 +374,7 @@ test('whoever is not admitted again after their rights have changed or ended los
   }
   const ofBob = await connectAs('bob')
   const ofEve = [await connectAs('eve'), await connectAs('eve/app'), await connectAs('eve', 'bob')]
-  server.noteChanged(new Set(['eve']))
+  server.onRightsChanged(new Set(['eve']))
   await Promise.all([
     ...ofEve.map((one) => once(one, 'close')),
     connectAs('ending').then((one) => once(one, 'close')),
@@ -465,63 +383,20 @@ test('whoever is not admitted again after their rights have changed or ended los
   ok(!ofBob.closed)
 })
 
-test('a connection takes no more calls after many that were refused, and clients go on with another one', async (t) => {
-  const { server, client } = await serveWith(t, async () => ({ exists: true }), {
-    ...locked,
-    strangerPauseMs: 1000,
-  })
-  const session = await connectRude(t, server)
-  const closed = once(session, 'close')
-  const ask = async (): Promise<unknown> => {
-    const stream = begin(session, 'createScope')
-      .resume()
-      .end(framed(Buffer.alloc(0)))
-    const [headers] = (await once(stream, 'response')) as [Record<string, string>]
-    return headers['grpc-status']
-  }
-  const gone = once(session, 'goaway')
-  for (let call = 0; call < 100; call++) strictEqual(await ask(), '16')
-  await gone
-  await closed
-  // Each is refused as before, also those that are made while the connection changes.
-  const calls = Array.from({ length: 150 }, () => client.checkScopeExists({ scope: 'a' }))
-  await Promise.all(calls.map((call) => rejects(call, { code: 'unauthenticated' })))
-  for (let call = 0; call < 250; call++)
-    await rejects(client.checkScopeExists({ scope: 'a' }), { code: 'unauthenticated' })
-})
-
-test('strangers are refused at a pace, however often they connect anew', async (t) => {
-  const { server } = await serveWith(t, async () => ({ exists: true }), locked)
-  const startMs = performance.now()
-  for (let connection = 0; connection < 4; connection++) {
-    const session = await connectRude(t, server)
-    for (let round = 0; round < 9; round++) {
-      const calls = Array.from({ length: 10 }, () =>
-        begin(session, 'createScope')
-          .resume()
-          .end(framed(Buffer.alloc(0))),
-      )
-      await Promise.all(calls.map((call) => once(call, 'response')))
-    }
-  }
-  // A slow machine only takes longer.
-  ok(performance.now() - startMs > (360 - 100 - 10) * 5)
-})
-
-test('whoever is admitted may have many calls under way, and be refused as often as they like', async (t) => {
+test('grpc: an authenticated connection may have many calls in flight, and survives refusals', async (t) => {
   let finish: (() => void) | undefined
   const finished = new Promise<void>((resolve) => {
     finish = resolve
   })
-  let underWay = 0
+  let inFlight = 0
   const { server } = await serveWith(
     t,
     async () => {
-      if (++underWay === 500) finish?.()
+      if (++inFlight === 500) finish?.()
       await finished
       return { exists: true }
     },
-    locked,
+    secured,
   )
   const session = await connectRude(t, server)
   const ask = async (headers: object): Promise<unknown> => {
@@ -537,73 +412,23 @@ test('whoever is admitted may have many calls under way, and be refused as often
   ok(!session.closed)
 })
 
-test('the more connections a user has, the fewer calls each may have under way', async (t) => {
-  const { server } = await serveWith(t, async () => ({ exists: true }), locked)
-  const callsMaxFor = async (authorization: string): Promise<unknown> => {
-    const session = await connectRude(t, server)
-    strictEqual(session.remoteSettings.maxConcurrentStreams, 10)
-    const changed = once(session, 'remoteSettings')
-    begin(session, 'checkScopeExists', { authorization })
-      .resume()
-      .end(framed(Buffer.alloc(0)))
-    await changed
-    sessions.push(session)
-    return session.remoteSettings.maxConcurrentStreams
-  }
-  const sessions: ClientHttp2Session[] = []
-  strictEqual(await callsMaxFor('eve'), 1000)
-  strictEqual(await callsMaxFor('eve'), 500)
-  strictEqual(await callsMaxFor('eve'), 333)
-  strictEqual(await callsMaxFor('alice'), 1000)
-  for (const session of sessions.splice(0)) {
-    session.destroy()
-    await once(session, 'close')
-  }
-  await seen(await connectRude(t, server))
-  strictEqual(await callsMaxFor('eve'), 1000)
-})
-
-test('strangers have ten calls of a connection handled at a time', async (t) => {
+test('grpc: an anonymous connection has at most 100 calls in flight', async (t) => {
   let begun = 0
   const handler: Handler = async () => {
     begun++
     return new Promise(() => undefined)
   }
-  const { server } = await serveWith(t, handler, locked)
+  const { server } = await serveWith(t, handler, secured)
   const session = await connectRude(t, server)
-  for (let call = 0; call < 20; call++) begin(session, 'getControllerServerList').end(framed(Buffer.alloc(0)))
+  for (let call = 0; call < 120; call++)
+    begin(session, 'getControllerServerList').end(framed(Buffer.alloc(0)))
+  while (begun < 100) await seen(session)
   for (let round = 0; round < 10; round++) await seen(session)
-  strictEqual(begun, 10)
+  strictEqual(begun, 100)
 })
 
-test('the address that takes the most memory of strangers loses a connection, not a newcomer with several calls', async (t) => {
-  const { server } = await serveWith(t, async () => ({ exists: true }), locked)
-  const { port } = server.address
-  const elsewhere = (): Socket => createConnection({ host: '127.0.0.1', port, localAddress: '127.0.0.2' })
-  for (let count = 0; count < 800; count++) {
-    const session = connect(`http://127.0.0.1:${port}`, { createConnection: elsewhere }).on(
-      'error',
-      () => undefined,
-    )
-    t.after(() => session.destroy())
-    begin(session, 'getControllerServerList').write(Buffer.alloc(14_000))
-    await once(session, 'remoteSettings')
-    await seen(session)
-  }
-  const newcomer = await connectRude(t, server)
-  const headers = { authorization: 'alice', padding: 'x'.repeat(3000) }
-  const statuses = Array.from({ length: 10 }, async () => {
-    const call = begin(newcomer, 'checkScopeExists', headers)
-      .resume()
-      .end(framed(Buffer.alloc(0)))
-    const [trailers] = await Promise.race([once(call, 'trailers'), once(call, 'close')])
-    return (trailers as Record<string, string> | undefined)?.['grpc-status']
-  })
-  deepStrictEqual(await Promise.all(statuses), Array<string>(10).fill('0'))
-})
-
-test('strangers with more unfinished calls than there is memory for shut out nobody', async (t) => {
-  const { server } = await serveWith(t, async () => ({ exists: true }), locked)
+test('grpc: anonymous clients with unfinished requests are evicted, and users are served', async (t) => {
+  const { server } = await serveWith(t, async () => ({ exists: true }), secured)
   const alice = await connectRude(t, server)
   const ask = async (session: ClientHttp2Session): Promise<unknown> => {
     const stream = begin(session, 'checkScopeExists', { authorization: 'alice' })
@@ -612,11 +437,11 @@ test('strangers with more unfinished calls than there is memory for shut out nob
     return headers['grpc-status'] ?? 'served'
   }
   strictEqual(await ask(alice), 'served')
-  // She takes far more than any stranger.
+  // She takes far more than any anonymous client.
   const large = begin(alice, 'createScope', { authorization: 'alice' })
   large.write(framed(Buffer.alloc(2 ** 20), { length: 4 * 2 ** 20 }))
   let closed = 0
-  for (let stranger = 0; stranger < 30; stranger++) {
+  for (let client = 0; client < 30; client++) {
     const session = await connectRude(t, server)
     session.once('close', () => closed++)
     for (let call = 0; call < 10; call++)
@@ -650,8 +475,11 @@ const FLOODS: Record<string, (nth: number) => Buffer> = {
 }
 
 for (const [what, nthOf] of Object.entries(FLOODS))
-  test(`whoever sends ${what} is read a little at a time, and others are served meanwhile`, async (t) => {
-    const { server, client } = await serveWith(t, async () => ({ exists: true }))
+  test(`grpc: a flood of ${what} is parsed in slices, and others are served meanwhile`, async (t) => {
+    // Every slice takes a millisecond on this clock, however fast the machine is.
+    let nowMs = 0
+    const admission = new AdmissionControl({ ...nodeClock, monotonicMs: () => nowMs++ })
+    const { server, client } = await serveWith(t, async () => ({ exists: true }), { admission })
     await client.checkScopeExists({ scope: 'a' })
     const socket = createConnection(server.address.port)
     t.after(() => socket.destroy())
@@ -659,42 +487,40 @@ for (const [what, nthOf] of Object.entries(FLOODS))
     let received = ''
     socket.on('data', (chunk: Buffer) => (received += chunk.toString('hex')))
     const ping = 'feedfacefeedface'
-    const flood = Array.from({ length: 900 }, (_, nth) => nthOf(nth))
+    const flood = Array.from({ length: what.startsWith('calls') ? 900 : 5000 }, (_, nth) => nthOf(nth))
     socket.write(Buffer.concat([PREFACE, begins(1), ...flood, frame(6, 0, ping, 0)]))
-    const startMs = performance.now()
     let served = 0
     for (; !received.includes(ping); served++) await client.checkScopeExists({ scope: 'a' })
-    // A slow machine only takes longer.
-    ok(performance.now() - startMs > 40 && served > 1, `${served} calls were served`)
+    ok(served > 1, `${served} calls were served`)
   })
 
-test('what a client sends faster than it is read stays with the client', async (t) => {
-  const { server } = await serveWith(t, async () => ({}))
+test('grpc: input that arrives faster than it is parsed stays in the kernel', async (t) => {
+  const { server, admission } = await serveWith(t, async () => ({}))
   const socket = createConnection(server.address.port)
   t.after(() => socket.destroy())
   socket.on('error', () => undefined).resume()
-  socket.write(Buffer.concat([PREFACE, Buffer.alloc(9 * 2 ** 22, frame(99, 0, '', 0))]))
-  let most = 0
-  while (most < 128 * 1024) most = Math.max(most, await sleep(1, server.callBytes))
-  for (let turn = 0; turn < 100; turn++) most = Math.max(most, await sleep(1, server.callBytes))
-  ok(most < 300_000, `${most} bytes are taken`)
+  socket.write(Buffer.concat([PREFACE, Buffer.alloc(13 * 2 ** 22, frame(8, 0, '00000001', 0))]))
+  while (admission.stats().session < 128 * 1024) await nextLoopIteration()
+  for (let iteration = 0; iteration < 100; iteration++) {
+    await nextLoopIteration()
+    ok(admission.stats().session < 400_000)
+  }
   ok(socket.writableLength > 0 && !socket.destroyed)
   socket.resetAndDestroy()
 })
 
-test('a client that answers no ping loses its connection, also after it has said that it goes away', async (t) => {
-  const { server } = await serveWith(t, async () => ({}), { pingMs: 50 })
+test('grpc: a client that answers no ping loses its connection, also after it has said that it goes away', async (t) => {
+  const { server, admission } = await serveWith(t, async () => ({}), { pingMs: 50 })
   for (const frames of [[], [frame(7, 0, '0000000000000000', 0)]]) {
     const socket = createConnection(server.address.port).on('error', () => undefined)
     t.after(() => socket.destroy())
-    const begunMs = performance.now()
     socket.resume().write(Buffer.concat([PREFACE, begins(1), ...frames]))
     await new Promise((resolve) => socket.once('close', resolve))
-    ok(performance.now() - begunMs < 9000, 'It has lasted until its call was given up')
   }
+  strictEqual(admission.stats().evictions, 0, 'The authentication deadline did not close them')
 })
 
-test('a client loses its connection when its certificate expires', async (t) => {
+test('grpc: a client loses its connection when its certificate expires', async (t) => {
   const tls = { ...serverCertificate(), clientCa: AUTHORITY.cert }
   const { server } = await serveWith(t, async () => ({}), { pingMs: 200, tls: () => tls })
   const certificate = clientCertificate('ann', AUTHORITY, days(-1, 1))
@@ -707,7 +533,7 @@ test('a client loses its connection when its certificate expires', async (t) => 
   await new Promise((resolve) => session.once('close', resolve))
 })
 
-test('a client loses its connection with the first record of TLS that is forged', async (t) => {
+test('grpc: a client loses its connection with the first record of TLS that is forged', async (t) => {
   const tls = serverCertificate()
   const { server } = await serveWith(t, async () => ({}), { tls: () => tls })
   const carrier = createConnection(server.address.port).on('error', () => undefined)
@@ -726,15 +552,15 @@ test('a client loses its connection with the first record of TLS that is forged'
   ok(mebibytes < 64)
 })
 
-test('the names of headers count as memory of a call', async (t) => {
-  const { server } = await serveWith(t, async () => ({}))
+test('grpc: the names of headers count as memory of a call', async (t) => {
+  const { server, admission } = await serveWith(t, async () => ({}))
   const session = await connectRude(t, server)
   begin(session, 'createScope', { ['x'.repeat(15_000)]: '' })
   await seen(session)
-  ok(server.callBytes > 15_000)
+  ok(admission.stats().session > 15_000)
 })
 
-test('a call is understood however its bytes are cut', async (t) => {
+test('grpc: a call is understood however its bytes are cut', async (t) => {
   const { server } = await serveWith(t, async () => ({ exists: true }))
   const socket = createConnection({ port: server.address.port, noDelay: true })
   const bytewise = new Duplex({
@@ -758,7 +584,7 @@ test('a call is understood however its bytes are cut', async (t) => {
   session.destroy()
 })
 
-test('a client may begin a hundred calls before it knows how many the server takes', async (t) => {
+test('grpc: a client may begin a hundred calls before it knows how many the server takes', async (t) => {
   const { server } = await serveWith(t, async () => ({ exists: true }))
   const session = connect(`http://127.0.0.1:${server.address.port}`)
   t.after(() => session.destroy())
@@ -786,9 +612,13 @@ test('pravega.md 57: a client may send keepalive pings as often as it likes', as
   deepStrictEqual(await client.checkScopeExists({ scope: 'a' }), { exists: true })
 })
 
-test('a port in use is reported by a typed error that names it', async (t) => {
+test('grpc: a port in use is reported by a typed error that names it', async (t) => {
   const { server } = await serveWith(t, async () => ({}))
-  const again = startGrpcServer({ service: serviceOf(async () => ({})), address: server.address })
+  const again = startGrpcServer({
+    admission: new AdmissionControl(nodeClock),
+    service: serviceOf(async () => ({})),
+    address: server.address,
+  })
   await rejects(again, (error) => {
     ok(error instanceof NetworkError)
     strictEqual(error.code, 'in-use')
@@ -797,9 +627,9 @@ test('a port in use is reported by a typed error that names it', async (t) => {
   })
 })
 
-test('closing waits for calls under way', async (t) => {
+test('grpc: closing waits for calls in flight', async (t) => {
   let started: (() => void) | undefined
-  const underWay = new Promise<void>((resolve) => {
+  const inFlight = new Promise<void>((resolve) => {
     started = resolve
   })
   let finish: (() => void) | undefined
@@ -811,7 +641,7 @@ test('closing waits for calls under way', async (t) => {
     return { status: 2 }
   })
   const call = client.createScope({ scope: 'a' })
-  await underWay
+  await inFlight
   const closed = server.close()
   finish?.()
   deepStrictEqual(await call, { status: 2 })
@@ -819,7 +649,7 @@ test('closing waits for calls under way', async (t) => {
   await rejects(client.createScope({ scope: 'a' }), { code: 'unavailable' })
 })
 
-test('closing does not wait for a client that ignores it', async (t) => {
+test('grpc: closing does not wait for a client that ignores it', async (t) => {
   const { server } = await serveWith(t, () => new Promise(() => undefined))
   const session = await connectRude(t, server)
   begin(session, 'createScope').end(framed(Buffer.alloc(0)))
@@ -827,9 +657,10 @@ test('closing does not wait for a client that ignores it', async (t) => {
   await server.close()
 })
 
-test('with several addresses, a call goes to a server that answers', async (t) => {
+test('grpc: with several addresses, a call goes to a server that answers', async (t) => {
   const { server } = await serveWith(t, async () => ({ exists: true }))
   const closed = await startGrpcServer({
+    admission: new AdmissionControl(nodeClock),
     service: serviceOf(async () => ({})),
     address: { host: '127.0.0.1', port: 0 },
   })

@@ -7,18 +7,24 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
 import { WRITER_ID } from '../../testing/stores/segments.ts'
+import type { AdmissionControl } from '../../admission/control.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { type SegmentServer, type SegmentServerOptions, startSegmentServer } from './segment-server.ts'
 
 async function serve(
   world: World,
   options: Partial<SegmentServerOptions> = {},
-): Promise<{ store: SegmentStore; server: SegmentServer; client: WireClient }> {
+): Promise<{ store: SegmentStore; admission: AdmissionControl; server: SegmentServer; client: WireClient }> {
   const { host } = world.node('server')
   const inside = { host: 'server', port: 1 }
-  const { store } = memoryStore(host)
-  const server = await startSegmentServer({ host, store, inside, ...options })
-  return { store, server, client: await WireClient.connect(world.node('client').host.network, inside) }
+  const { store, admission } = memoryStore(host)
+  const server = await startSegmentServer({ host, store, admission, inside, ...options })
+  return {
+    store,
+    admission,
+    server,
+    client: await WireClient.connect(world.node('client').host.network, inside),
+  }
 }
 
 test('pravega.md 87: a writer that asks for a missing segment again and again makes little work', async () => {
@@ -41,9 +47,9 @@ test('pravega.md 87: a writer that asks for a missing segment again and again ma
   })
 })
 
-test('the segment of a large event has none of its own, whose name would be longer still', async () => {
+test('appends: the segment of a large event has none of its own, whose name would be longer still', async () => {
   await simulate(1, async (world) => {
-    const { store, server, client } = await serve(world)
+    const { store, admission, server, client } = await serve(world)
     const name = 'shop/orders/0.#epoch.0'
     store.containerOf(name).submit({ kind: 'create', name, type: 'stream', attributes: [] })
     const request = {
@@ -59,15 +65,15 @@ test('the segment of a large event has none of its own, whose name would be long
       { kind: 'delete-segment', requestId: requestIdOf(2), segment, delegationToken: '' },
       'segment-deleted',
     )
-    ok(server.stats().writerBytes > 0, 'Its name counts as long as the connection keeps it')
+    ok(admission.stats().session > 0, 'Its name counts as long as the connection keeps it')
     client.connection.destroy()
     await world.sleep(1000)
-    ok(server.stats().writerBytes === 0)
+    ok(admission.stats().session === 0)
     await server.close()
   })
 })
 
-test('a large event is refused if its parts would be in another container than its segment', async () => {
+test('appends: a large event is refused if its parts would be in another container than its segment', async () => {
   await simulate(1, async (world) => {
     const { store, server, client } = await serve(world)
     // With what the server appends, such a name is long enough for that of a transaction's segment.

@@ -1,6 +1,6 @@
 /**
- * The writers of one connection and their appends. An append waits while it is not known whether there is room for it, and the
- * connection then takes no further requests. While the segment of a transaction is created, only its writer waits.
+ * The writers of one connection and their appends. An append is held while the log cannot tell yet whether the disk has
+ * space for it, and the connection then stops reading. While a transaction segment is created, only its writer waits.
  */
 import { totalLength } from '../../base/received-bytes.ts'
 import { isTransactionSegment } from '../../protocol/names.ts'
@@ -14,15 +14,15 @@ import { isFullFor, weightIn } from './disk-full.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { type SessionAppend, WriterSession } from './writer-session.ts'
 
-/** With more writers, the connection forgets those of deleted segments. Each transaction leaves some. */
+/** With more writers than this, the connection drops those of deleted segments. Each transaction leaves some behind. */
 const SESSIONS_MAX_FIRST = 1024
 
-/** Segments of transactions that are created for one connection at the same time. All of them compete with the requests of others. */
+/** Concurrent creations of transaction segments for one connection. */
 const CREATIONS_MAX = 32
 
 /**
- * Pause before the answer that a writer's segment does not exist. Pravega's Rust client asks again at once, for as long as its program
- * keeps the writer: after a restart of the server, one that has kept a few transactions would take most of a core (pravega.md 87).
+ * Delay before telling Pravega's Rust client that a writer's segment does not exist. It retries immediately for as long as
+ * the writer exists, so a few old transactions would take most of a CPU after a server restart (pravega.md 87).
  */
 const MISSING_PAUSE_MS = 1000
 
@@ -39,7 +39,7 @@ export class Appends {
   readonly #shared: SharedByWriters
   readonly #sessions = new Map<string, WriterSession>()
   #sessionsMax = SESSIONS_MAX_FIRST
-  /** An append that waits until it is known whether there is room for it. */
+  /** An append that waits until the log knows whether the disk has space for it. */
   #held: { readonly session: WriterSession; readonly append: SessionAppend } | undefined
   /** Ids of writers for which the segment of a transaction is being created. */
   readonly #creating = new Set<string>()
@@ -55,7 +55,7 @@ export class Appends {
     return this.#creating.has(writerId)
   }
 
-  /** Whether appends have to wait until the disk has room, or has caught up, or segments are created. */
+  /** Whether appends must wait for disk space, or for segments to be created. */
   get awaitDisk(): boolean {
     return (
       this.#creating.size >= CREATIONS_MAX ||
@@ -64,7 +64,7 @@ export class Appends {
     )
   }
 
-  /** Whether a writer has to show another token. */
+  /** Whether the token of a writer has expired. */
   get needToken(): boolean {
     for (const session of this.#sessions.values()) if (!session.stillAuthorized()) return true
     return false
@@ -94,7 +94,7 @@ export class Appends {
   setUp(message: Message<'setup-append'>, { mayCreate = true }: { mayCreate?: boolean } = {}): void {
     const { requestId, writerId, segment: name } = message
     const container = this.#connection.store.containerOf(name)
-    if (this.#connection.refuseShut(container, requestId, name)) return
+    if (this.#connection.refuseIfFailed(container, requestId, name)) return
     const earlier = this.#sessions.get(writerId)
     if (earlier !== undefined) this.#forget(earlier)
     const found = container.find(name)
@@ -128,7 +128,7 @@ export class Appends {
     const key = writerKey(session)
     this.#shared.writers.get(key)?.replace()
     this.#shared.writers.set(key, session)
-    this.#connection.countWriters(weightOf(session))
+    this.#connection.flow.charge('session', bytesOf(session))
     this.#connection.answer(container, {
       kind: 'append-setup',
       requestId,
@@ -164,13 +164,13 @@ export class Appends {
     const { segment } = session
     const length = totalLength(data)
     if (length > APPEND_BYTES_MAX) {
-      const problem = `An append has ${length} bytes, at most ${APPEND_BYTES_MAX} are possible`
+      const problem = `An append has ${length} bytes, but the limit is ${APPEND_BYTES_MAX}`
       this.#connection.reply(errorMessage(requestId, segment.name, problem))
       return this.#connection.failAfterReply(new Error(problem))
     }
     if (session.isOfGroup) {
       const isOvertaken = expectedOffset >= 0 && expectedOffset !== segment.length
-      this.#connection.noteGroupWrite(segment.name, data, { isOvertaken })
+      this.#connection.reportGroupWrite(segment.name, data, { isOvertaken })
     }
     this.#submit(session, {
       kind: 'append',
@@ -187,7 +187,7 @@ export class Appends {
 
   #submit(session: WriterSession, append: SessionAppend): void {
     const { requestId, segment, writerId } = append
-    // There was room when it was set up, but so there was for thousands of others.
+    // Checked again: thousands of writers may have passed the check at set-up without appending yet.
     const shortage = segment.sealed || segment.deleted ? undefined : this.#shortageFor(segment, writerId)
     if (shortage !== undefined)
       return session.refuse(append, memoryFullReply(requestId, segment.name, shortage))
@@ -200,7 +200,7 @@ export class Appends {
     session.refuse(append, fullReply(requestId, segment.name))
   }
 
-  /** Why there is no memory for a new writer of the segment. A plain attribute of its id takes less than the writer that an append makes of it. */
+  /** Why the segment cannot get a new writer, if state memory is full. A plain attribute with the writer's id does not count as one. */
   #shortageFor({ name, writers }: Segment, writerId: string): string | undefined {
     return writers.get(writerId) === undefined ? this.#connection.memoryShortage(name) : undefined
   }
@@ -211,7 +211,7 @@ export class Appends {
     return isFullFor(diskSpace, weightIn(segment.name, length)) ? diskSpace : 'open'
   }
 
-  /** Forgets writers whose segment was already deleted at the last call. So late appends still get an answer. */
+  /** Drops writers whose segment was already deleted at the previous call. The delay lets late appends get a reply. */
   #forgetSessions(): void {
     for (const session of this.#sessions.values()) if (session.markIfDeleted()) this.#forget(session)
     this.#sessionsMax = Math.max(SESSIONS_MAX_FIRST, 2 * this.#sessions.size)
@@ -220,15 +220,15 @@ export class Appends {
   #forget(session: WriterSession): void {
     session.end()
     this.#sessions.delete(session.writerId)
-    this.#connection.countWriters(-weightOf(session))
+    this.#connection.flow.charge('session', -bytesOf(session))
     const key = writerKey(session)
     if (this.#shared.writers.get(key) === session) this.#shared.writers.delete(key)
   }
 }
 
-/** In writers. Once its segment is deleted, only the session keeps the name in memory. */
-function weightOf({ segment }: WriterSession): number {
-  return 1 + (2 * segment.name.length) / WRITER_SESSION_BYTES
+/** Includes the segment name, which only the session keeps in memory once the segment is deleted. */
+function bytesOf({ segment }: WriterSession): number {
+  return WRITER_SESSION_BYTES + 2 * segment.name.length
 }
 
 function writerKey(session: WriterSession): string {

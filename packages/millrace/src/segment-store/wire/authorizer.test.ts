@@ -20,7 +20,7 @@ async function serve(t: TestContext, tokens?: TokenCheck): Promise<Record<'insid
   const real = nodeHost()
   const network = memoryNetwork(real.clock)
   const host = { ...real, network }
-  const server = await startSegmentServer({ host, store: memoryStore(host).store, inside: INSIDE })
+  const server = await startSegmentServer({ host, ...memoryStore(host), inside: INSIDE })
   t.after(() => server.close())
   await network.listen(OUTSIDE, (connection) => server.take(connection, tokens))
   return {
@@ -55,7 +55,7 @@ const requests = (Object.keys(COMMANDS) as CommandKind[]).filter((kind) => {
   return names.includes('delegationToken') && kind !== 'flush-to-storage'
 })
 
-test('no request from outside the process reaches a table of the controller', async (t) => {
+test('authorizer: no request from outside the process reaches a table of the controller', async (t) => {
   const { inside, outside } = await serve(t)
   await inside.call(request('create-table-segment'), 'segment-created')
   await inside.call(request('update-table-entries'), 'table-entries-updated')
@@ -101,7 +101,7 @@ function codeOf(reply: AnyMessage | undefined): number | undefined {
   return reply?.kind === 'auth-token-check-failed' ? reply.errorCode : undefined
 }
 
-test('each request needs a token for what it does with the stream', () => {
+test('authorizer: each request needs a token for what it does with the stream', () => {
   const authorizer = new Authorizer(tokens)
   const segment = 'shop/orders/0.#epoch.0'
   const names = { segment, parentSegment: segment, target: segment, source: segment, sources: [segment] }
@@ -122,7 +122,7 @@ test('each request needs a token for what it does with the stream', () => {
   }
 })
 
-test('an attempt on the system scope is reported like any refusal', () => {
+test('authorizer: an attempt on the system scope is reported like any refusal', () => {
   const outcomes: string[] = []
   const authorizer = new Authorizer(tokens, ({ call, resource, outcome }) =>
     outcomes.push(`${call} ${resource} ${outcome}`),
@@ -131,7 +131,7 @@ test('an attempt on the system scope is reported like any refusal', () => {
   deepStrictEqual(outcomes, ['delete-segment prn::/scope:_system refused'])
 })
 
-test('a writer or a waiting read goes on until its token ends, and only until there are users if it has none', () => {
+test('authorizer: a writer or a waiting read goes on until its token ends, and only until there are users if it has none', () => {
   let isGood = true
   const state = { areNeeded: false }
   const authorizer = new Authorizer({
@@ -150,7 +150,7 @@ test('a writer or a waiting read goes on until its token ends, and only until th
   strictEqual(new Authorizer(undefined).stillAuthorized('')(), true)
 })
 
-test('a large request is refused without reading more of it than its names and its token', async (t) => {
+test('authorizer: a large request is refused without reading more of it than its names and its token', async (t) => {
   const { inside, outside } = await serve(t, tokens)
   const segment = 'shop/prices/0.#epoch.0'
   await inside.call(request('create-table-segment', { segment }), 'segment-created')
@@ -166,7 +166,7 @@ test('a large request is refused without reading more of it than its names and i
   strictEqual(errorCode, 0)
 })
 
-test('names of many segments are read only for clients that have shown a good token', async (t) => {
+test('authorizer: names of many segments are read only for clients that have shown a good token', async (t) => {
   const { outside } = await serve(t, tokens)
   const segment = 'shop/orders/0.#epoch.0'
   const sources = Array.from({ length: 1000 }, () => segment)
@@ -183,7 +183,7 @@ test('names of many segments are read only for clients that have shown a good to
   await outside.call(merge, 'no-such-segment')
 })
 
-test('a stranger who sends a large answer instead of a request is disconnected before it is read', async (t) => {
+test('authorizer: an anonymous client that sends a large reply as a request is disconnected before it is decoded', async (t) => {
   const { outside } = await serve(t, tokens)
   const merges = Array.from({ length: 1000 }, () => ({ source: 'shop/orders/0', newTargetWriteOffset: 0 }))
   outside.send(request('segments-batch-merged', { target: 'shop/orders/0', merges }))

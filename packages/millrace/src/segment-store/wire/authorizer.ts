@@ -1,6 +1,6 @@
 /**
- * Decides what a client outside this process may do. Nobody reaches the system scope with the controller's tables. Where access is controlled, each request
- * shows a token for what it wants.
+ * Authorizes the requests of a client outside the process. No such client can reach the system scope, which holds the
+ * controller's tables. With authentication enabled, each request must carry a delegation token for what it does.
  */
 import { showRight } from '../../protocol/access/access-list.ts'
 import type { AuditedRequest, Claim, TokenCheck } from '../../protocol/access/claims.ts'
@@ -10,7 +10,7 @@ import { changesStream, needsToken, rightsOfRequest, segmentsOf } from '../../pr
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 
-/** Codes of `auth-token-check-failed`. After the second one, clients ask for another token and try again. */
+/** Codes of `auth-token-check-failed`. After `ENDED`, clients fetch a new token and retry. */
 const REFUSED = 0
 const ENDED = 1
 
@@ -25,51 +25,43 @@ const CHANGES_MADE: ReadonlySet<AnyMessage['kind']> = new Set([
 ])
 
 export class Authorizer {
-  /** Undefined: whoever reaches the connection may do everything else. */
+  /** Undefined if the client needs no token. */
   readonly #tokens: TokenCheck | undefined
-  /** That of the request in hand. */
+  /** The claim of the current request. */
   #claim: Claim | undefined
   #user: string | undefined
-  /** The last good token of `#user`, for whom the connection counts; undefined again when they may have lost their rights. */
+  /** The latest valid token of `#user`. Reset when that user may have lost rights. */
   #proof: Claim | undefined
   readonly #onAudit: ((request: AuditedRequest) => void) | undefined
-  #onKnown: ((user?: string) => void) | undefined
   readonly #isOpen = (): boolean => this.#tokens?.areNeeded !== true
 
-  /** `onKnown` is called as soon as the client has shown a good token, or when it need not. */
-  constructor(
-    tokens?: TokenCheck,
-    onAudit?: (request: AuditedRequest) => void,
-    onKnown?: (user?: string) => void,
-  ) {
+  constructor(tokens?: TokenCheck, onAudit?: (request: AuditedRequest) => void) {
     this.#tokens = tokens
     this.#onAudit = onAudit
-    if (this.#isOpen()) onKnown?.()
-    else this.#onKnown = onKnown
   }
 
-  /** Whether the client has never shown a good token where it has to. */
-  get isOfStranger(): boolean {
+  /** Whether the client needs a token and has never presented a valid one. */
+  get isAnonymous(): boolean {
     return this.#user === undefined && !this.#isOpen()
   }
 
-  /** Whether the client has shown no good token since it may have lost its rights. */
-  get isInDoubt(): boolean {
+  /** Whether the client has presented no valid token since its rights last changed. */
+  get isUnverified(): boolean {
     return this.#proof === undefined && !this.#isOpen()
   }
 
-  /** To be called every second, also if no rights have changed: a login may have ended. */
+  /** Call every second, even if no rights have changed, because a login can expire. */
   review(names: ReadonlySet<string>): void {
     if (isConcerned(this.#proof?.name, names) || this.#proof?.hasLoginEnded?.() === true)
       this.#proof = undefined
   }
 
-  /** Whose token the client has shown first. */
+  /** The principal of the first valid token. The connection is charged to it. */
   get user(): string | undefined {
     return this.#user
   }
 
-  /** Whether a request is allowed, by the fields up to its token. */
+  /** Whether a request is allowed, judged by its fields up to the token. Writes no audit record. */
   admits(head: AnyMessage): boolean {
     return this.#refusalOf(head, () => undefined) === undefined
   }
@@ -99,7 +91,7 @@ export class Authorizer {
     this.#claim = undefined
     if (this.#isOpen()) return undefined
     const claim = this.#claimOf(delegationToken)
-    if (claim === 'ended') return refusal(ENDED, 'The token has ended')
+    if (claim === 'ended') return refusal(ENDED, 'The token has expired or was revoked')
     const missing = firstMissing(rightsOfRequest(message), claim)
     if (missing === undefined) return undefined
     const { resource } = missing
@@ -112,10 +104,10 @@ export class Authorizer {
     return refusal(REFUSED, `it does not have the right to ${showRight(missing)}`)
   }
 
-  /** Hears the answer to a request that was allowed. Whoever may write can also destroy events here, without asking the controller. */
-  noteAnswer(message: AnyMessage, answer: AnyMessage): void {
+  /** Audits a change. A client with write access can truncate or delete a segment directly, bypassing the controller. */
+  auditChange(message: AnyMessage, answer: AnyMessage): void {
     const isDone = CHANGES_MADE.has(answer.kind)
-    // The merges before the one that failed are made.
+    // A batch that fails may still have done some of its merges.
     if (!isDone && message.kind !== 'merge-segments-batch') return
     if (!needsToken(message) || !changesStream(message)) return
     const [right] = rightsOfRequest(message)
@@ -128,7 +120,7 @@ export class Authorizer {
     })
   }
 
-  /** Tells a writer or a read that was admitted with this token whether it may go on. */
+  /** Returns a function that tells whether the token of a writer or a read is still valid. */
   stillAuthorized(token: string): () => boolean {
     if (this.#isOpen()) return this.#isOpen
     const claim = this.#claimOf(token)
@@ -139,7 +131,6 @@ export class Authorizer {
     const claim = this.#tokens?.check(token) ?? 'refused'
     if (typeof claim === 'string') return claim
     this.#claim = claim
-    if (this.#user === undefined) this.#onKnown?.(accountOf(claim))
     this.#user ??= accountOf(claim)
     if (this.#user === accountOf(claim)) this.#proof = claim
     return claim

@@ -1,8 +1,9 @@
-/** Many clients together take limited memory, and do not stop each other. */
+/** The segment server charges what its clients hold to admission control. */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
+import type { AdmissionControl } from '../../admission/control.ts'
 import type { TokenCheck } from '../../protocol/access/claims.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
 import { LONG_MIN, type Message } from '../../protocol/wire/commands.ts'
@@ -13,14 +14,7 @@ import { memoryStore } from '../../testing/stores/memory-store.ts'
 import { timelessHost } from '../../testing/stores/timeless-host.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { allDurable, appendTo, WRITER_ID } from '../../testing/stores/segments.ts'
-import {
-  READ_BYTES_SHORT,
-  READS_FEW,
-  READS_MAX,
-  READS_OF_ALL_MAX,
-  UNTAKEN_REPLIES_BYTES_MAX,
-  WRITER_SESSION_BYTES,
-} from '../limits.ts'
+import { READ_BYTES_SHORT, READS_MAX, WRITER_SESSION_BYTES } from '../limits.ts'
 import { BLOCK_BYTES_MAX } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { type SegmentServer, startSegmentServer } from './segment-server.ts'
@@ -37,6 +31,7 @@ const head = { requestId: requestIdOf(1), delegationToken: '' }
 interface Setting {
   readonly store: SegmentStore
   readonly log: MemoryLog
+  readonly admission: AdmissionControl
   readonly server: SegmentServer
   readonly clients: readonly WireClient[]
   /** Lets the server handle everything that has arrived. */
@@ -50,8 +45,8 @@ async function serve(
   { tokens, memoryBytesMax = 16 * MIB }: { tokens?: TokenCheck; memoryBytesMax?: number } = {},
 ): Promise<Setting> {
   const host = timelessHost()
-  const { store, log } = memoryStore(host, { memoryBytesMax })
-  const server = await startSegmentServer({ host, store, inside })
+  const { store, log, admission } = memoryStore(host, { memoryBytesMax })
+  const server = await startSegmentServer({ host, store, admission, inside })
   t.after(() => server.close())
   await host.network.listen(address, (connection) => server.take(connection, tokens))
   const clients = await Promise.all(
@@ -60,7 +55,7 @@ async function serve(
   const turns = async (): Promise<void> => {
     for (let i = 0; i < 8; i++) await new Promise<void>((resolve) => host.clock.defer(resolve))
   }
-  return { store, log, server, clients, turns }
+  return { store, log, admission, server, clients, turns }
 }
 
 function createSegment(store: SegmentStore, name: string): void {
@@ -82,7 +77,7 @@ function usedHeap(): number {
   return getHeapStatistics().used_heap_size
 }
 
-test('writers of deleted segments take about the memory that they count for', async (t) => {
+test('memory: writers of deleted segments take about as much as they are charged', async (t) => {
   const { store, clients, turns } = await serve(t, 20)
   const writers = Array.from({ length: 1000 }, (_, i) => String(i).padEnd(16))
   for (const client of clients)
@@ -99,7 +94,7 @@ test('writers of deleted segments take about the memory that they count for', as
   ok(each > 100 && each < 1.5 * WRITER_SESSION_BYTES, `${each} bytes for each writer`)
 })
 
-test('large appends that arrive slowly go on together as far as there is room for them', async (t) => {
+test('memory: large appends wait for a reservation, and all of them complete', async (t) => {
   const { store, server, clients, turns } = await serve(t, 8)
   for (const [i, client] of clients.entries()) {
     const segment = `shop/orders/${i}.#epoch.0`
@@ -117,7 +112,7 @@ test('large appends that arrive slowly go on together as far as there is room fo
   })
   for (const { connection } of clients) connection.write(frame.subarray(0, 700_000))
   await turns()
-  strictEqual(server.stats().pausedConnections, 5)
+  strictEqual(server.stats().pausedConnections, 4)
   for (const { connection } of clients) connection.write(frame.subarray(700_000))
   for (const client of clients) await client.receive('data-appended')
 })
@@ -127,7 +122,7 @@ function readRequest(segment: string, fields: Partial<Message<'read-segment'>> =
   return encodeMessage({ kind: 'read-segment', ...head, segment, offset: 0, suggestedLength: MIB, ...fields })
 }
 
-test('long names of segments that do not exist are not kept', async (t) => {
+test('memory: long names of segments that do not exist are not kept', async (t) => {
   const { clients } = await serve(t, 1)
   const before = usedHeap()
   for (let i = 0; i < 500; i++) {
@@ -138,7 +133,7 @@ test('long names of segments that do not exist are not kept', async (t) => {
   ok(bytes < 5000, `each name takes ${bytes} bytes`)
 })
 
-test('reads that wait keep no delegation tokens', async (t) => {
+test('memory: reads that wait keep no delegation tokens', async (t) => {
   const { store, server, clients, turns } = await serve(t, 1)
   createSegment(store, QUIET)
   const before = usedHeap()
@@ -150,61 +145,26 @@ test('reads that wait keep no delegation tokens', async (t) => {
   ok(bytes < 10_000, `each read takes ${bytes} bytes`)
 })
 
-test('all connections together have a limited number of reads open, and beyond it each has a few', async (t) => {
-  const { store, server, clients, turns } = await serve(t, 15)
+test('memory: parked reads are limited per connection, and evict their client when they fill the session pool', async (t) => {
+  const { store, admission, server, clients, turns } = await serve(t, 12)
   createSegment(store, QUIET)
-  const reads = Buffer.concat(Array.from({ length: READS_MAX }, () => readRequest(QUIET)))
-  const [last, slow, ...greedy] = clients as [WireClient, WireClient, ...WireClient[]]
-  for (const { connection } of greedy) connection.write(reads)
+  const reads = (length: number): Buffer => Buffer.concat(Array.from({ length }, () => readRequest(QUIET)))
+  const [modest, ...greedy] = clients as [WireClient, WireClient, ...WireClient[]]
+  modest.connection.write(reads(100))
+  greedy[0].connection.write(reads(READS_MAX + 10))
   await turns()
-  strictEqual(server.stats().reads, READS_OF_ALL_MAX)
-  strictEqual(greedy.at(-1)!.pending.length, greedy.length * READS_MAX - READS_OF_ALL_MAX)
-
-  last.connection.write(reads.subarray(0, (reads.length / READS_MAX) * 2 * READS_FEW))
+  deepStrictEqual([server.stats().reads, greedy[0].pending.length], [100 + READS_MAX, 10])
+  for (const { connection } of greedy.slice(1)) connection.write(reads(READS_MAX))
   await turns()
-  strictEqual(last.pending.length, READS_FEW)
-
-  const busy = 'shop/orders/1.#epoch.0'
-  createSegment(store, busy)
-  for (const eventNumber of [1, 2])
-    appendTo(store.containerOf(busy), busy, { eventNumber, data: Buffer.alloc(MIB) })
-  slow.connection.pause()
-  for (let i = 0; i < 30; i++) slow.connection.write(readRequest(busy))
-  await turns()
-  ok(server.stats().reads <= READS_OF_ALL_MAX + 2 * READS_FEW, `${server.stats().reads} reads are open`)
-  slow.connection.resume()
-  for (let i = 0; i < 30; i++) await slow.receive('segment-read')
+  const { session, evictions } = admission.stats()
+  ok(session <= admission.budget.session && evictions > 0)
+  await modest.call({ kind: 'keep-alive' }, 'keep-alive')
   for (const { connection } of clients) connection.destroy()
   await turns()
-  strictEqual(server.stats().reads, 0)
+  deepStrictEqual([server.stats().reads, admission.stats().session], [0, 0])
 })
 
-test('a user with very many reads leaves some to others', async (t) => {
-  const tokens: TokenCheck = {
-    areNeeded: true,
-    check: (name) => ({
-      name,
-      resource: 'prn::/scope:shop/stream:orders',
-      permission: 'read',
-      isGood: () => true,
-    }),
-  }
-  const { store, clients, turns } = await serve(t, 14, { tokens })
-  createSegment(store, QUIET)
-  const readsOf = (user: string, length: number): Buffer => {
-    const read = { kind: 'read-segment', ...head, segment: QUIET, offset: 0, suggestedLength: 1 } as const
-    return Buffer.concat(Array.from({ length }, () => encodeMessage({ ...read, delegationToken: user })))
-  }
-  const [honest, ...greedy] = clients as [WireClient, ...WireClient[]]
-  for (const { connection } of greedy) connection.write(readsOf('eve', READS_MAX))
-  await turns()
-  ok(greedy.at(-1)!.pending.length > 0)
-  honest.connection.write(readsOf('ann', 100))
-  await turns()
-  strictEqual(honest.pending.length, 0)
-})
-
-test('reads that an append cannot answer are few, and a change of attributes wakes none', async (t) => {
+test('memory: reads that an append cannot answer are few, and a change of attributes wakes none', async (t) => {
   const { store, server, clients, turns } = await serve(t, 1)
   const [client] = clients as [WireClient]
   const container = store.containerOf(QUIET)
@@ -234,8 +194,8 @@ test('reads that an append cannot answer are few, and a change of attributes wak
   while (server.stats().reads > 0) await turns()
 })
 
-test('the keys of listings that wait for the disk count as memory of their requests', async (t) => {
-  const { server, log, clients, turns } = await serve(t, 1)
+test('memory: the keys of listings that wait for the disk count as memory of their requests', async (t) => {
+  const { admission, log, clients, turns } = await serve(t, 1)
   const [client] = clients as [WireClient]
   const table = await createTable(client)
   const entries = Array.from({ length: 100 }, (_, nth) => ({
@@ -253,15 +213,15 @@ test('the keys of listings that wait for the disk count as memory of their reque
     { kind: 'read-table-keys', ...table, suggestedCount: 100, args },
   )
   await turns()
-  ok(server.stats().requestBytes > 800_000, `${server.stats().requestBytes} bytes are open`)
+  ok(admission.stats().inFlight > 800_000, `${admission.stats().inFlight} bytes are open`)
   log.automatic = true
   log.settle()
   await client.receive('table-entries-updated')
   await client.receive('table-keys-read')
 })
 
-test('clients that take no replies leave limited memory in these, however many they are, and get all of them later', async (t) => {
-  const { store, clients, turns } = await serve(t, 40)
+test('memory: slow consumers hold limited reply memory, and get all replies later', async (t) => {
+  const { store, admission, clients, turns } = await serve(t, 40)
   const busy = 'shop/orders/1.#epoch.0'
   createSegment(store, busy)
   for (const eventNumber of [1, 2])
@@ -272,7 +232,7 @@ test('clients that take no replies leave limited memory in these, however many t
     for (let i = 0; i < 20; i++) connection.write(readRequest(busy))
   }
   await turns()
-  const { replyBytes, replyBytesMax } = store.stats()
+  const [replyBytes, replyBytesMax] = [admission.stats().reply, admission.budget.reply]
   ok(replyBytes <= replyBytesMax + 2 * MIB, `${replyBytes} bytes of replies wait`)
   honest.connection.write(readRequest(busy))
   ok((await honest.receive('segment-read')).data.length > 0)
@@ -281,11 +241,11 @@ test('clients that take no replies leave limited memory in these, however many t
     for (let i = 0; i < 20; i++) ok((await client.receive('segment-read')).data.length > 0)
   }
   await turns()
-  strictEqual(store.stats().replyBytes, 0)
+  strictEqual(admission.stats().reply, 0)
 })
 
-test('when clients leave too many small replies untaken, those with most of them are disconnected', async (t) => {
-  const { store, server, clients, turns } = await serve(t, 80)
+test('memory: clients that leave small replies unread are evicted when the session pool is full', async (t) => {
+  const { admission, server, clients, turns } = await serve(t, 80)
   const [honest, ...deaf] = clients as [WireClient, ...WireClient[]]
   const table = await createTable(honest)
   const entry = { key: Buffer.from('key'), version: LONG_MIN }
@@ -300,19 +260,19 @@ test('when clients leave too many small replies untaken, those with most of them
     for (let i = 0; i < 80; i++) connection.write(ask)
     await turns()
   }
-  const { replyBytes } = store.stats()
-  ok(replyBytes <= UNTAKEN_REPLIES_BYTES_MAX, `${replyBytes} bytes of replies wait`)
+  const { session } = admission.stats()
+  ok(session <= admission.budget.session, `${session} bytes of replies wait`)
   const { connections } = server.stats()
-  ok(connections > 50 && connections < 80, `${connections} connections are left`)
+  ok(connections > 40 && connections < 80, `${connections} connections are left`)
   honest.connection.write(ask)
   await honest.receive('table-read')
 })
 
-test('clients that take no reply for a minute are closed once others wait for the memory', async () => {
+test('memory: a client that reads nothing for a minute is closed once reply memory is exhausted', async () => {
   await simulate('untaken', async (world) => {
     const { host } = world.node('server')
-    const { store } = memoryStore(host, { memoryBytesMax: 16 * MIB })
-    const server = await startSegmentServer({ host, store, inside })
+    const { store, admission } = memoryStore(host, { memoryBytesMax: 16 * MIB })
+    const server = await startSegmentServer({ host, store, admission, inside })
     await host.network.listen({ host: 'server', port: 2 }, (connection) => server.take(connection))
     const segment = 'shop/orders/0.#epoch.0'
     createSegment(store, segment)
@@ -335,7 +295,7 @@ test('clients that take no reply for a minute are closed once others wait for th
   })
 })
 
-test('the requests of a connection that has failed are not carried out', async (t) => {
+test('memory: requests behind a protocol error are not executed', async (t) => {
   const { store, clients, turns } = await serve(t, 1)
   createSegment(store, 'shop/a')
   const [client] = clients
@@ -355,7 +315,7 @@ test('the requests of a connection that has failed are not carried out', async (
   ok(store.containerOf('shop/a').find('shop/a') !== undefined)
 })
 
-test('a user who takes no replies, on however many connections, does not shorten those of others', async (t) => {
+test("memory: a user's unread replies do not shorten the replies of other users", async (t) => {
   const tokens: TokenCheck = {
     areNeeded: true,
     check: (name) => ({
@@ -365,7 +325,7 @@ test('a user who takes no replies, on however many connections, does not shorten
       isGood: () => true,
     }),
   }
-  const { store, clients, turns } = await serve(t, 40, { tokens, memoryBytesMax: 64 * MIB })
+  const { store, admission, clients, turns } = await serve(t, 40, { tokens, memoryBytesMax: 64 * MIB })
   const busy = 'shop/orders/1.#epoch.0'
   createSegment(store, busy)
   for (const eventNumber of [1, 2])
@@ -376,7 +336,7 @@ test('a user who takes no replies, on however many connections, does not shorten
     for (let i = 0; i < 20; i++) connection.write(readRequest(busy, { delegationToken: 'eve' }))
   }
   await turns()
-  const { replyBytes, replyBytesMax } = store.stats()
+  const [replyBytes, replyBytesMax] = [admission.stats().reply, admission.budget.reply]
   ok(replyBytes > replyBytesMax / 2 && replyBytes < replyBytesMax, `${replyBytes} bytes of replies wait`)
   honest.connection.write(readRequest(busy, { delegationToken: 'alice' }))
   strictEqual((await honest.receive('segment-read')).data.length, MIB)
@@ -384,10 +344,10 @@ test('a user who takes no replies, on however many connections, does not shorten
   strictEqual((await late.receive('segment-read')).data.length, READ_BYTES_SHORT)
   for (const { connection } of clients) connection.destroy()
   await turns()
-  strictEqual(store.stats().replyBytes, 0)
+  strictEqual(admission.stats().reply, 0)
 })
 
-test('whoever asks for thousands of single old bytes leaves the disk to others', async (t) => {
+test('memory: reads of single bytes are charged whole blocks', async (t) => {
   const { store, clients, turns } = await serve(t, 1)
   createSegment(store, QUIET)
   const container = store.containerOf(QUIET)
@@ -421,45 +381,40 @@ test('whoever asks for thousands of single old bytes leaves the disk to others',
   for (const go of waiting) go()
 })
 
-test('an answer that is held back keeps no request open, and counts as a reply until it is sent or its client has gone', async (t) => {
-  const { store, server, clients, turns } = await serve(t, 1)
+test('memory: a delayed reply is not in flight, but is charged until it is sent or dropped', async (t) => {
+  const { admission, clients, turns } = await serve(t, 1)
   const client = clients[0]!
   await client.call({ kind: 'hello', highVersion: 15, lowVersion: 5 }, 'hello')
   const segment = `shop/orders/${'9'.repeat(50_000)}`
   client.send({ kind: 'setup-append', ...head, writerId: WRITER_ID, segment })
   await turns()
-  strictEqual(server.stats().requestBytes, 0)
-  ok(store.stats().replyBytes > 50_000)
+  strictEqual(admission.stats().inFlight, 0)
+  ok(admission.stats().session > 50_000)
   client.connection.destroy()
   await turns()
-  strictEqual(store.stats().replyBytes, 0)
+  strictEqual(admission.stats().session, 0)
 })
 
-test('large answers for many connections at once count before they are encoded', async (t) => {
-  const { store, clients, turns } = await serve(t, 41)
+test('memory: large replies that wait for one fsync are charged before they are encoded', async (t) => {
+  const { admission, log, clients, turns } = await serve(t, 41)
   const [honest, ...deaf] = clients as [WireClient, ...WireClient[]]
   const table = await createTable(honest)
   const entry = { key: Buffer.from('key'), version: LONG_MIN }
-  let encoded = 0
   const entries = [{ ...entry, value: Buffer.alloc(1_000_000) }]
-  await honest.call(
-    { kind: 'update-table-entries', ...table, entries, tableSegmentOffset: -1 },
-    'table-entries-updated',
-  )
+  log.automatic = false
+  honest.send({ kind: 'update-table-entries', ...table, entries, tableSegmentOffset: -1 })
+  await turns()
   const ask = { kind: 'read-table', ...table, keys: Array.from({ length: 15 }, () => entry) } as const
-  const before = process.memoryUsage().arrayBuffers
   for (const client of deaf) {
     client.connection.pause()
     client.send(ask)
   }
-  for (let turn = 0; turn < 10; turn++) {
-    await new Promise((resolve) => setImmediate(resolve))
-    encoded = Math.max(encoded, process.memoryUsage().arrayBuffers - before)
-  }
-  ok(encoded < 3 * UNTAKEN_REPLIES_BYTES_MAX, `${encoded} bytes were taken`)
+  await turns()
+  const { inFlight } = admission.stats()
+  ok(inFlight > 15_000_000 && inFlight < 48 * MIB, `${inFlight} bytes are in flight`)
   for (const { connection } of deaf) connection.destroy()
-  await turns()
+  log.automatic = true
+  log.settle()
+  await honest.receive('table-entries-updated')
   strictEqual((await honest.call(ask, 'table-read')).entries.length, 15)
-  await turns()
-  strictEqual(store.stats().replyBytes, 0)
 })

@@ -11,7 +11,7 @@ import type { World } from '../../testing/sim/world.ts'
 import { memoryStore } from '../../testing/stores/memory-store.ts'
 import { type SegmentServer, startSegmentServer } from './segment-server.ts'
 
-test('once a megabyte is under way, small changes wait until it is known whether there is room for them', async () => {
+test('full disk: with a megabyte in flight, small changes wait until the log knows that they fit', async () => {
   await simulate('small changes', async (world) => {
     const { store, log, server, client } = await waitingServer(world)
     const segment = 'shop/prices'
@@ -31,7 +31,7 @@ test('once a megabyte is under way, small changes wait until it is known whether
   })
 })
 
-test('requests that wait for room are not decoded yet, which may take ten times their bytes', async () => {
+test('full disk: requests that wait for space stay encoded', async () => {
   await simulate('waiting', async (world) => {
     const { store, log, server, client } = await waitingServer(world)
     const segment = 'shop/prices'
@@ -51,7 +51,7 @@ test('requests that wait for room are not decoded yet, which may take ten times 
   })
 })
 
-test('no room is made for a request that is not allowed', async () => {
+test('full disk: a refused request reserves no space', async () => {
   await simulate('refused', async (world) => {
     const { server, client } = await waitingServer(world, { areNeeded: true, check: () => 'refused' })
     const keys = [{ key: Buffer.alloc(400_000), version: LONG_MIN }]
@@ -74,8 +74,8 @@ async function waitingServer(
   const node = world.node('server').host
   const host = { ...node, network: memoryNetwork(node.clock) }
   const stored = memoryStore(host, {})
-  const { store, log } = stored
-  const server = await startSegmentServer({ host, store, inside: { host: 'store', port: 1 } })
+  const { store, log, admission } = stored
+  const server = await startSegmentServer({ host, store, admission, inside: { host: 'store', port: 1 } })
   const outside = { host: 'store', port: 2 }
   await host.network.listen(outside, (connection) => server.take(connection, tokens))
   const client = await WireClient.connect(host.network, outside)

@@ -1,4 +1,4 @@
-/** What a full volume still takes: whatever frees room, and small changes as long as they leave some for that. */
+/** Decides what a full disk still accepts: requests that free space, and small changes while enough reserve is left for those. */
 import { groupOfStream, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { type AnyMessage, type CommandKind, LONG_MIN } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
@@ -7,16 +7,16 @@ import type { DiskSpace } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
 
-/** While no more is under way, small changes do not wait for the next file of the log: the smallest reserve of a server, 4 MiB, has room for them. */
+/** With no more than this in flight, small changes do not wait for the next log file. They fit into the smallest reserve, 4 MiB. */
 const UNCERTAIN_BYTES_MAX = 4 * SMALL_CHANGE_BYTES_MAX
 
 /**
- * What a change is to a full volume. Truncating, sealing and deleting rest on what the controller stores, so that is `needed`. `small` changes
- * are taken as long as they leave room for that.
+ * The priority of a change on a full disk. The controller's writes are `needed`, because truncating, sealing and deleting
+ * depend on them. `small` changes are accepted while they leave space for those.
  */
 type Weight = 'needed' | 'small' | 'other'
 
-/** Whether the volume has no room for a change. */
+/** Whether a change must be refused for lack of space. */
 export function isFullFor(diskSpace: DiskSpace, weight: Weight): boolean {
   switch (diskSpace) {
     case 'open':
@@ -42,7 +42,7 @@ function weightOf(bytes: number): Weight {
   return bytes <= SMALL_CHANGE_BYTES_MAX ? 'small' : 'other'
 }
 
-/** Whether a request may add to what is always in memory, see `StateMemory`. */
+/** Whether a request can add to state memory. See `StateMemory`. */
 export function addsToMemory(container: Pick<Container, 'find'>, message: AnyMessage): boolean {
   switch (message.kind) {
     case 'create-segment':
@@ -56,7 +56,7 @@ export function addsToMemory(container: Pick<Container, 'find'>, message: AnyMes
       // Otherwise it only replaces one, as readers of groups do.
       return message.expectedValue === LONG_MIN
     case 'merge-segments':
-      // That of a large event adds one part and one attribute, which take less than its source gives back.
+      // The merge of a large event adds one part and one attribute, which take less than its source releases.
       return message.attributeUpdates.length > 1 || (container.find(message.source)?.runs.length ?? 0) > 0
     default:
       return false
@@ -81,13 +81,13 @@ interface Requested {
   readonly from: 'inside' | 'outside'
 }
 
-/** Whether the volume has no room for a request of so many bytes. It always has some for what reads, truncates, seals or deletes. */
+/** Whether a request must be refused for lack of space. Reads, truncations, seals and deletions never are. */
 export function isDiskFull(store: SegmentStore, message: AnyMessage, requested: Requested): boolean {
   const weight = weightOfRequest(store, message, requested)
   return weight !== undefined && isFullFor(store.diskSpace(requested.bytes), weight)
 }
 
-/** Whether a request has to wait until it is known whether there is room for it. The controller never does: others may wait for it. */
+/** Whether a request must wait until the log knows that it fits. The controller never waits, because others wait for it. */
 export function waitsForDiskSpace(
   store: SegmentStore,
   kind: CommandKind,
@@ -95,7 +95,7 @@ export function waitsForDiskSpace(
 ): boolean {
   if (from === 'inside') return false
   const isBusy = store.inFlightBytes > UNCERTAIN_BYTES_MAX
-  // It is never refused, but can be repeated without end. Checkpoints have to keep up with it, or it would use up the reserve.
+  // Truncations are never refused. Checkpoints must keep up with them, or they would use up the reserve.
   if (kind === 'truncate-segment') return isBusy && store.isDiskFull
   if (!CHANGES.has(kind)) return false
   const isHarmless = bytes <= SMALL_CHANGE_BYTES_MAX && !isBusy
@@ -113,7 +113,7 @@ function weightOfRequest(
     case 'create-segment':
     case 'create-table-segment':
       if (store.containerOf(segment).find(segment) !== undefined) return undefined
-      // The controller creates no stream on a full disk. But it has to end a scale: until then the stream cannot be truncated.
+      // The controller creates no stream on a full disk. But it must finish a scale: until then the stream cannot be truncated.
       return from === 'inside' ? 'needed' : weightIn(segment, bytes)
     case 'create-transient-segment':
     case 'update-table-entries':

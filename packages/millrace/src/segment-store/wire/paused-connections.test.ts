@@ -9,10 +9,10 @@ import { WRITER_ID } from '../../testing/stores/segments.ts'
 import { PausedConnections } from './paused-connections.ts'
 import { startSegmentServer } from './segment-server.ts'
 
-test('however many answers leave together, each paused connection is asked once whether it may go on', async () => {
+test('backpressure: however many answers leave together, each paused connection is asked once whether it may go on', async () => {
   const paused = new PausedConnections(nodeClock)
   let asked = 0
-  paused.add({ regulate: () => asked++, showLife: () => undefined })
+  paused.add({ regulate: () => asked++, sendKeepAlive: () => undefined })
   for (let answers = 0; answers < 1000; answers++) paused.regulateSoon()
   await Promise.resolve()
   strictEqual(asked, 1)
@@ -27,7 +27,7 @@ async function sendSlowly(highVersion: number): Promise<string[]> {
   await simulate(1, async (world) => {
     const { host } = world.node('server')
     const inside = { host: 'server', port: 1 }
-    await startSegmentServer({ host, store: memoryStore(host).store, inside })
+    await startSegmentServer({ host, ...memoryStore(host), inside })
     const client = new WireClient(await world.node('client').host.network.connect(inside))
     await client.call({ kind: 'hello', highVersion, lowVersion: 5 }, 'hello')
     const request = encodeMessage({ kind: 'append-block', writerId: WRITER_ID, data: Buffer.alloc(100_000) })
@@ -40,7 +40,7 @@ async function sendSlowly(highVersion: number): Promise<string[]> {
   return said
 }
 
-test('a client whose request takes long to arrive hears that the server is alive', async () => {
+test('backpressure: a client whose request takes long to arrive hears that the server is alive', async () => {
   const said = await sendSlowly(16)
   ok(said.length >= 10 && said.every((kind) => kind === 'keep-alive'))
 })

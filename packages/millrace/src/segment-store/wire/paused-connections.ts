@@ -1,22 +1,22 @@
 import type { Clock, Timer } from '../../base/host.ts'
 
 interface PausableConnection {
-  /** Looks again whether the connection may take requests. */
+  /** Checks again whether the connection may read requests. */
   regulate(): void
-  /** Tells the client that the server is alive, unless it has something else to read. */
-  showLife(): void
+  /** Sends a keep-alive, unless the client has unread replies. */
+  sendKeepAlive(): void
 }
 
-/** Clients give up a connection that is silent for 2 s after they have sent a keep-alive, or for longer if it is not for a reader group. */
-export const SHOW_LIFE_MS = 1000
+/** Readers in a group drop a connection that is silent for 2 s after their keep-alive. Other clients wait longer. */
+export const KEEP_ALIVE_MS = 1000
 
-/** Connections from which the server takes no requests for now, nor keep-alives. So it sends some itself. */
+/** Connections that are not being read. The server cannot answer their keep-alives, so it sends its own. */
 export class PausedConnections {
   readonly #clock: Clock
   readonly #connections = new Set<PausableConnection>()
   #isDue = false
-  /** Set while there may be any. Under load, connections pause for moments again and again, and all share one timer. */
-  #lifeTimer: Timer | undefined
+  /** One timer for all connections, because under load they pause briefly and often. */
+  #keepAliveTimer: Timer | undefined
   #isClosed = false
 
   constructor(clock: Clock) {
@@ -33,14 +33,14 @@ export class PausedConnections {
 
   add(connection: PausableConnection): void {
     this.#connections.add(connection)
-    if (this.#lifeTimer === undefined) this.#showLifeSoon()
+    if (this.#keepAliveTimer === undefined) this.#scheduleKeepAlives()
   }
 
   delete(connection: PausableConnection): void {
     this.#connections.delete(connection)
   }
 
-  /** Asks each of them whether it must still wait: once for all answers that leave together, since there may be thousands of both. */
+  /** Rechecks each connection, once per batch of replies. There can be thousands of both. */
   regulateSoon(): void {
     if (this.#isDue || this.#connections.size === 0) return
     this.#isDue = true
@@ -53,16 +53,16 @@ export class PausedConnections {
   /** The server closes: all connections are about to end. */
   close(): void {
     this.#isClosed = true
-    this.#lifeTimer?.cancel()
+    this.#keepAliveTimer?.cancel()
   }
 
-  #showLifeSoon(): void {
-    this.#lifeTimer = undefined
+  #scheduleKeepAlives(): void {
+    this.#keepAliveTimer = undefined
     if (this.#connections.size === 0 || this.#isClosed) return
-    const showLife = (): void => {
-      for (const connection of this.#connections) connection.showLife()
-      this.#showLifeSoon()
+    const send = (): void => {
+      for (const connection of this.#connections) connection.sendKeepAlive()
+      this.#scheduleKeepAlives()
     }
-    this.#lifeTimer = this.#clock.setTimer(SHOW_LIFE_MS, showLife, { weak: true })
+    this.#keepAliveTimer = this.#clock.setTimer(KEEP_ALIVE_MS, send, { weak: true })
   }
 }

@@ -1,30 +1,24 @@
 /**
- * The reads of one connection. A reply is made only when the socket has room for it. All connections share a limit for the memory
- * of replies that are not sent yet. Beyond it, or beyond the share of its user, each connection gets one reply at a time: a short copy that pins
- * no blocks of the cache. So clients that take no replies take little memory, and cannot stop the others.
+ * The reads of one connection. A reply is built only when the socket can take it, and counts against the `reply` pool until
+ * it is sent. Over its share of that pool, a connection gets one short reply at a time, as a copy that pins no cache
+ * block. Slow consumers therefore hold little memory, and cannot stop other clients.
  */
-import type { FairShare } from '../../base/fair-share.ts'
 import { encodeSegmentRead, segmentReadBytes, writeSegmentRead } from '../../protocol/wire/bulk.ts'
 import type { Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
 import type { ReadRequest, ReadResult } from '../container/reader.ts'
 import type { Segment } from '../state/segment.ts'
-import { READ_BYTES_MAX, READ_BYTES_SHORT, READS_FEW, READS_MAX, READS_IN_FLIGHT_MAX } from '../limits.ts'
+import { READ_BYTES_MAX, READ_BYTES_SHORT, READS_MAX, READS_IN_FLIGHT_MAX } from '../limits.ts'
 import { BLOCK_BYTES_MAX, LogError } from '../log/durable-log.ts'
-import { damageReply, errorMessage, refusalReply } from './replies.ts'
+import { corruptionReply, errorMessage, refusalReply } from './replies.ts'
 import type { ClientConnection } from './client-connection.ts'
 
-/** What the reads of all connections share. */
-export interface SharedByReads {
-  /** Reads that are not answered yet, also those that wait at the end of a segment, by the users who asked. */
-  readonly reads: FairShare<string | undefined>
-  /** Bytes of replies that clients have not taken yet, by the users who asked. */
-  readonly readReplies: FairShare<string | undefined>
-}
+/** Memory of a read without a reply yet. */
+const PENDING_READ_BYTES = 1700
 
 /**
- * Buffers for short replies, by their size. These are most of what slow clients and readers at the tail get. As garbage, thousands of them would take
- * more memory than the rest of the server. None is more than four times as large as its reply.
+ * Pooled buffers for short replies, which slow consumers and tail readers get by the thousand. As garbage they would take
+ * more memory than the rest of the server. A buffer is at most four times as large as its reply.
  */
 const SPARE_FRAMES = [1 / 16, 1 / 4, 1].map((share) => ({
   bytes: (READ_BYTES_SHORT + 1024) * share,
@@ -34,28 +28,26 @@ const SPARE_FRAMES_MAX = 64
 
 export class Reads {
   readonly #connection: ClientConnection
-  readonly #shared: SharedByReads
   readonly #pending = new Set<PendingRead>()
-  #waitingForRoom: (() => void)[] = []
+  #waitingForCapacity: (() => void)[] = []
   /** Reads that did not begin at the end of their segment. */
-  #underWay = 0
+  #inFlight = 0
   /** Bytes that were granted to reads whose replies are not in the socket yet. */
   #grantedBytes = 0
   /** Bytes of replies that the socket has not sent yet. */
   #unsentBytes = 0
 
-  constructor(connection: ClientConnection, shared: SharedByReads) {
+  constructor(connection: ClientConnection) {
     this.#connection = connection
-    this.#shared = shared
   }
 
-  /** Whether so many reads are under way that no further requests should be taken. */
+  get pending(): number {
+    return this.#pending.size
+  }
+
+  /** Whether so many reads are in flight that the connection must stop reading requests. */
   get areMany(): boolean {
-    return this.#underWay > 0 && this.#underWay >= Math.min(READS_IN_FLIGHT_MAX, this.#readsMax)
-  }
-
-  get #readsMax(): number {
-    return this.#mayTakeMore(this.#shared.reads) ? READS_MAX : READS_FEW
+    return this.#inFlight >= READS_IN_FLIGHT_MAX
   }
 
   read(message: Message<'read-segment'>): void {
@@ -64,7 +56,7 @@ export class Reads {
     const container = connection.store.containerOf(name)
     const segment = container.find(name)
     if (segment === undefined) {
-      if (connection.refuseShut(container, requestId, name)) return
+      if (connection.refuseIfFailed(container, requestId, name)) return
       const refused = { code: 'no-such-segment', segment: name } as const
       return connection.answer(container, refusalReply(refused, requestId, offset))
     }
@@ -73,7 +65,7 @@ export class Reads {
         errorMessage(requestId, name, `A read of ${suggestedLength} bytes at ${offset}`),
       )
     const isAtTail = offset >= segment.durableLength && !segment.sealed && !segment.deleted
-    if (isAtTail && this.#pending.size >= this.#readsMax) {
+    if (isAtTail && this.#pending.size >= READS_MAX) {
       const data = Buffer.alloc(0)
       return connection.reply({
         kind: 'segment-read',
@@ -86,25 +78,23 @@ export class Reads {
       })
     }
     const stillAuthorized = connection.stillAuthorized(message.delegationToken)
-    const { user } = connection
     const read = new PendingRead(this, {
       segment,
       offset,
       requestId,
       suggested: suggestedLength,
-      user,
       stillAuthorized,
     })
     void this.#answer(container, read, isAtTail)
   }
 
-  /** Waits without the message, whose token may have 64 KiB. */
+  /** Separate from `read`, so that a parked read does not keep the message: its token can have 64 KiB. */
   async #answer(container: Container, read: PendingRead, isAtTail: boolean): Promise<void> {
     const connection = this.#connection
     const { segment, offset, requestId } = read
-    if (!isAtTail) this.#underWay++
+    if (!isAtTail) this.#inFlight++
     this.#pending.add(read)
-    this.#shared.reads.take(read.user, 1)
+    connection.flow.charge('session', PENDING_READ_BYTES)
     try {
       const answer = await container.read(read)
       if (!('refused' in answer)) this.#reply(read, answer)
@@ -112,31 +102,31 @@ export class Reads {
         connection.answer(container, refusalReply(answer.refused, requestId, offset))
       else if (answer.refused.code === 'truncated')
         connection.reply(refusalReply(answer.refused, requestId, offset))
-      else connection.refuseShut(container, requestId, segment.name)
+      else connection.refuseIfFailed(container, requestId, segment.name)
     } catch (error) {
       if (!(error instanceof LogError)) {
-        // An error in the program. The client would only ask again if it heard nothing of it.
+        // A bug. Without a reply, the client would retry forever.
         connection.reply(errorMessage(requestId, segment.name, `The read failed: ${String(error)}`))
         connection.failAfterReply(error as Error)
-      } else if (error === container.failure) connection.refuseShut(container, requestId, segment.name)
-      else if (error.code === 'damaged') connection.reply(damageReply(error, requestId, segment.name))
+      } else if (error === container.failure) connection.refuseIfFailed(container, requestId, segment.name)
+      else if (error.code === 'damaged') connection.reply(corruptionReply(error, requestId, segment.name))
       else connection.fail(error)
     }
     this.#pending.delete(read)
-    this.#shared.reads.take(read.user, -1)
-    if (!isAtTail && this.#underWay-- >= READS_FEW) connection.regulate()
+    connection.flow.charge('session', -PENDING_READ_BYTES)
+    if (!isAtTail && this.#inFlight-- >= READS_IN_FLIGHT_MAX) connection.regulate()
     this.#release(read)
   }
 
-  /** Whether a read has to show another token. */
+  /** Whether the token of a pending read has expired. */
   get needToken(): boolean {
     for (const read of this.#pending) if (!read.stillAuthorized()) return true
     return false
   }
 
-  /** The socket has room again. */
+  /** The socket accepts data again. */
   resume(): void {
-    for (const resume of this.#waitingForRoom.splice(0)) resume()
+    for (const resume of this.#waitingForCapacity.splice(0)) resume()
   }
 
   /** The connection is closed. */
@@ -147,57 +137,39 @@ export class Reads {
 
   /** Returns how many bytes a read may reply with now; 0 while earlier replies wait for the socket. */
   grant(read: PendingRead): number {
-    const { congested } = this.#connection
-    const isCrowded = this.areCrowded
-    if (isCrowded && this.#unsentBytes > 0) return 0
-    const bytesMax = isCrowded ? READ_BYTES_SHORT : READ_BYTES_MAX
+    const { congested, flow } = this.#connection
+    const isOverShare = !flow.hasCapacity('reply')
+    if (isOverShare && this.#unsentBytes > 0) return 0
+    const bytesMax = isOverShare ? READ_BYTES_SHORT : READ_BYTES_MAX
     const bytes = Math.max(Math.min(read.suggested, bytesMax), 1)
-    // Until it is answered, a read of a single byte takes a whole block of memory, and the disk as long as for one.
+    // Even a read of one byte loads a whole block.
     const held = Math.max(bytes, BLOCK_BYTES_MAX)
     if (congested || (this.#grantedBytes > 0 && this.#grantedBytes + held > bytesMax)) return 0
     read.granted = held
     this.#grantedBytes += held
-    this.#count(read, held)
+    flow.charge('reply', held)
     return bytes
   }
 
   capacityGrown(): Promise<void> {
     return new Promise((resolve) => {
-      this.#waitingForRoom.push(resolve)
+      this.#waitingForCapacity.push(resolve)
     })
   }
 
   #release(read: PendingRead): void {
     this.#grantedBytes -= read.granted
-    this.#count(read, -read.granted)
+    this.#connection.flow.charge('reply', -read.granted)
     this.#resumeNext()
   }
 
   #resumeNext(): void {
-    if (!this.#connection.congested) this.#waitingForRoom.shift()?.()
+    if (!this.#connection.congested) this.#waitingForCapacity.shift()?.()
   }
 
-  /**
-   * Whether replies have to be short, since too much memory is in those that clients do not take. Whoever holds most of it is first, so that nobody
-   * slows down the reads of others by taking no replies, on however many connections.
-   */
-  get areCrowded(): boolean {
-    return !this.#mayTakeMore(this.#shared.readReplies)
-  }
-
-  #mayTakeMore(shares: FairShare<string | undefined>): boolean {
-    const { user } = this.#connection
-    return user === undefined ? shares.taken < shares.total : shares.mayTakeMore(user)
-  }
-
-  #count({ user }: PendingRead, bytes: number): void {
-    this.#connection.store.replies.bytes += bytes
-    this.#shared.readReplies.take(user, bytes)
-  }
-
-  #countReply(read: PendingRead, bytes: number): void {
+  #countReply(bytes: number): void {
     this.#unsentBytes += bytes
-    this.#count(read, bytes)
+    this.#connection.flow.charge('reply', bytes)
     if (bytes < 0) this.#resumeNext()
   }
 
@@ -207,8 +179,8 @@ export class Reads {
     const head = { segment: segment.name, offset, atTail, endOfSegment, requestId }
     const connection = this.#connection
     connection.store.loads.traffic.read(segment, offset, length)
-    this.#countReply(read, length)
-    // A few bytes on loan would keep whole blocks of the cache in memory.
+    this.#countReply(length)
+    // A short reply is copied. As a view it would pin whole cache blocks.
     if (length <= READ_BYTES_SHORT) {
       const size = segmentReadBytes(head, length)
       const spare = SPARE_FRAMES.find(({ bytes }) => size <= bytes && size >= bytes / 4)
@@ -219,7 +191,7 @@ export class Reads {
       writeSegmentRead(buffer, head, slices)
       release()
       return connection.sendPiece(buffer.subarray(0, size), () => {
-        this.#countReply(read, -length)
+        this.#countReply(-length)
         if (spare !== undefined && spare.buffers.length < SPARE_FRAMES_MAX) spare.buffers.push(buffer)
       })
     }
@@ -227,7 +199,7 @@ export class Reads {
     const last = pieces.length - 1
     const sent = (): void => {
       release()
-      this.#countReply(read, -length)
+      this.#countReply(-length)
     }
     // The pieces between the first and the last one are blocks of the cache, pinned until the last piece is sent.
     for (const [index, piece] of pieces.entries())
@@ -246,8 +218,6 @@ class PendingRead implements ReadRequest {
   granted = 0
   #cancelled = false
   readonly suggested: number
-  /** Whose memory the reply takes. */
-  readonly user: string | undefined
   readonly #reads: Reads
 
   constructor(
@@ -257,7 +227,6 @@ class PendingRead implements ReadRequest {
       offset: number
       requestId: string
       suggested: number
-      user: string | undefined
       stillAuthorized: () => boolean
     },
   ) {
@@ -266,7 +235,6 @@ class PendingRead implements ReadRequest {
     this.offset = options.offset
     this.requestId = options.requestId
     this.suggested = options.suggested
-    this.user = options.user
     this.stillAuthorized = options.stillAuthorized
   }
 

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { heldBy } from './replies.ts'
 
-test('what a reply holds includes its keys, entries and merges', () => {
+test('replies: what a reply holds includes its keys, entries and merges', () => {
   const head = { requestId: '00000000', segment: 'a/b/0' }
   const name = 'x'.repeat(1000)
   const items = Array.from({ length: 100 })

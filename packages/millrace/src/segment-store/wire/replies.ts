@@ -6,7 +6,7 @@ import { ITEM_BYTES, ITEMS_MAX } from '../limits.ts'
 import type { LogError } from '../log/durable-log.ts'
 import { unreachable } from '../../base/assert.ts'
 
-/** Codes of `error-message`: the request is at fault, or not. */
+/** Codes of `error-message`: a client error, and any other error. */
 const ILLEGAL_ARGUMENT = 0
 const UNSPECIFIED = -1
 
@@ -44,7 +44,7 @@ export function refusalReply(refused: Refusal, requestId: string, offset: Long =
 }
 
 export function tooManyItems(count: number): string {
-  return `The request has ${count} items, at most ${ITEMS_MAX} are possible; divide it`
+  return `The request has ${count} items, but the limit is ${ITEMS_MAX}. Split it`
 }
 
 /** Longer messages are cut, since they may contain long names from the request. */
@@ -66,10 +66,10 @@ export function errorMessage(
 }
 
 /**
- * The client gets a reply instead of a closed connection, after which it would only try again. `intact` is what can still be read of
- * the segment, if its container is damaged.
+ * Reports corruption with a reply, because a client would retry after a closed connection. `intact` is the part of the
+ * segment that is still readable, if its container is quarantined.
  */
-export function damageReply(
+export function corruptionReply(
   failure: LogError,
   requestId: string,
   segment: string,
@@ -79,7 +79,7 @@ export function damageReply(
 }
 
 /**
- * For a writer whose segment could not be created because the store is damaged or full: asking again would not help. Undefined after
+ * For a writer whose segment could not be created because of corruption or a full disk: a retry would not help. Undefined after
  * other errors.
  */
 export function notCreatedReply(error: unknown, requestId: string, segment: string): AnyMessage | undefined {
@@ -95,7 +95,7 @@ export function fullReply(requestId: string, segment: string): AnyMessage {
     segment,
     codedMessage(
       'disk-full',
-      'the store has no room for another file; free space on its volume, or allow its process more open files',
+      'the store cannot create another file; free space on its volume, or raise the open-file limit of its process',
     ),
     UNSPECIFIED,
   )
@@ -112,14 +112,14 @@ export function unsupportedReply(requestId: string, operationName: string): AnyM
 /** The value of an attribute that is not set. */
 export const NULL_ATTRIBUTE: Long = LONG_MIN
 
-/** Entries, keys or merges: there may be thousands, each of which is an object until the answer is sent. */
+/** Counts the entries, keys or merges of a reply. Each is an object in memory until the reply is encoded. */
 export function itemsOf(message: AnyMessage): number {
   let items = 0
   for (const field of Object.values(message)) if (Array.isArray(field)) items += field.length
   return items
 }
 
-/** Memory that a reply takes until it is encoded. The table of its entries may have others by now. */
+/** Memory that a reply takes until it is encoded. Values count too, because the table may have replaced them meanwhile. */
 export function heldBy(reply: Buffer | AnyMessage): number {
   return Buffer.isBuffer(reply) ? 0 : ITEM_BYTES * (1 + itemsOf(reply)) + payloadOf(reply)
 }
@@ -128,15 +128,8 @@ export function heldBy(reply: Buffer | AnyMessage): number {
 export function payloadOf(reply: AnyMessage): number {
   let bytes = 0
   for (const field of Object.values(reply)) if (typeof field === 'string') bytes += field.length
-  if ('entries' in reply) for (const { value } of reply.entries) bytes += value.length
+  if ('entries' in reply) for (const { key, value } of reply.entries) bytes += key.length + value.length
   if ('merges' in reply) for (const { source } of reply.merges) bytes += source.length
-  return bytes + keyBytesOf(reply)
-}
-
-/** Unlike the values, which are those of the table, the keys of a listing are copies. */
-export function keyBytesOf(reply: AnyMessage): number {
-  let bytes = 0
-  if ('entries' in reply) for (const { key } of reply.entries) bytes += key.length
   if ('keys' in reply) for (const { key } of reply.keys) bytes += key.length
   return bytes
 }

@@ -20,7 +20,7 @@ import type { AttributeValue, SegmentType } from '../state/operation.ts'
 import { errorMessage, NULL_ATTRIBUTE, refusalReply, tooManyItems } from './replies.ts'
 import type { ClientConnection } from './client-connection.ts'
 
-/** Carries out a request. Returns the reply, which has to wait for `whenDurable`; undefined for other messages. */
+/** Executes a request. Returns the reply, which has to wait for `whenDurable`; undefined for other messages. */
 export function answerSegmentRequest(
   connection: ClientConnection,
   container: Container,
@@ -75,8 +75,8 @@ export function answerSegmentRequest(
 }
 
 /**
- * What a damaged container can still answer for certain: a sealed segment has its final length and index. Its attributes may have changed; by that
- * refusal the controller's `requireHealthy` knows of the damage.
+ * What a quarantined container can still answer with certainty: a sealed segment has its final length and index. Its
+ * attributes may have changed, so requests for them are refused. The controller's `requireHealthy` relies on that.
  */
 export function finalAnswer(container: Container, message: AnyMessage): AnyMessage | undefined {
   if (container.failure?.code !== 'damaged' || !('segment' in message)) return undefined
@@ -111,14 +111,14 @@ export function create(
   const { requestId, segment: name, type } = segment
   const length = Buffer.byteLength(name)
   if (length === 0) return errorMessage(requestId, name, 'A segment needs a name')
-  // Half of a character cannot be stored as it is, and two such names would become the same.
+  // An unpaired surrogate cannot be stored as it is, and two such names would become the same.
   if (!name.isWellFormed())
-    return errorMessage(requestId, name, 'The name of the segment has half a character')
+    return errorMessage(requestId, name, 'The name of the segment has an unpaired surrogate')
   if (length > SEGMENT_NAME_BYTES_MAX)
     return errorMessage(
       requestId,
       name,
-      `The name of the segment has ${length} bytes, at most ${SEGMENT_NAME_BYTES_MAX} are possible`,
+      `The name of the segment has ${length} bytes, but the limit is ${SEGMENT_NAME_BYTES_MAX}`,
     )
   return change(
     container,
@@ -140,14 +140,14 @@ function createTransient(
   if (parent.type === 'transient')
     return errorMessage(requestId, parentSegment, 'The parts of a large event cannot have parts of their own')
   const name = transientSegmentName(parentSegment, writerId, randomUuid(connection.store.host.random))
-  // Of a parent whose name only looks like that of a transaction's segment.
+  // This happens if the parent's name only looks like that of a transaction segment.
   if (connection.store.containerOf(name) !== container)
     return errorMessage(requestId, parentSegment, 'A segment with this name cannot have large events')
-  if (!connection.noteTransient(name))
+  if (!connection.trackTransient(name))
     return errorMessage(
       requestId,
       parentSegment,
-      `A connection may have ${TRANSIENTS_MAX} large events under way`,
+      `A connection may have ${TRANSIENTS_MAX} large events in flight`,
     )
   return change(
     container,

@@ -1,5 +1,7 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
+import { budgetOf } from '../../admission/budget.ts'
+import { AdmissionControl } from '../../admission/control.ts'
 import type { Host } from '../../base/host.ts'
 import { deferred } from '../../base/deferred.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
@@ -31,38 +33,57 @@ interface Setting {
   readonly server: SegmentServer
   readonly store: SegmentStore
   readonly log: MemoryLog
+  readonly admission: AdmissionControl
   readonly broken: string[]
   connect(): Promise<WireClient>
+  /** Connects as a client outside the process. */
+  connectOutside(): Promise<WireClient>
 }
 
 async function serve(
   t: TestContext,
   options: {
     log?: MemoryLog
-    memoryBytesMax?: number
     createTransactionSegment?: (segment: string) => Promise<void>
-    writerSessionsBytesMax?: number
+    sessionBytes?: number
   } = {},
 ): Promise<Setting> {
   const host = timelessHost()
   const { store, log } = memoryStore(host, options)
+  const budget = budgetOf(16 * 1024 * 1024)
+  const admission = new AdmissionControl(host.clock, {
+    ...budget,
+    session: options.sessionBytes ?? budget.session,
+  })
   const broken: string[] = []
   const onBroken = (_: string, reason: Error): void => void broken.push(reason.message)
-  const server = await startSegmentServer({ ...options, host, store, inside: address, onBroken })
+  const server = await startSegmentServer({ ...options, host, store, admission, inside: address, onBroken })
   const clients: WireClient[] = []
   t.after(async () => {
     await server.close()
     for (const { connection } of clients) connection.destroy()
     await turns(host)
-    const { inFlightBytes, replyBytes, pinnedBytes } = store.stats()
-    deepStrictEqual(leftIn({ ...server.stats(), inFlightBytes, replyBytes, pinnedBytes }), [])
+    const { inFlightBytes, pinnedBytes } = store.stats()
+    const { evictions: _, ...admitted } = admission.stats()
+    deepStrictEqual(leftIn({ ...server.stats(), ...admitted, inFlightBytes, pinnedBytes }), [])
   })
-  const connect = async (): Promise<WireClient> => {
-    const client = await WireClient.connect(host.network, address)
+  const outside = { ...address, port: 3 }
+  await host.network.listen(outside, (connection) => server.take(connection))
+  const connector = (to: typeof address) => async (): Promise<WireClient> => {
+    const client = await WireClient.connect(host.network, to)
     clients.push(client)
     return client
   }
-  return { host, server, store, log, broken, connect }
+  return {
+    host,
+    server,
+    store,
+    log,
+    admission,
+    broken,
+    connect: connector(address),
+    connectOutside: connector(outside),
+  }
 }
 
 async function createSegment(client: WireClient, name = segment): Promise<void> {
@@ -147,7 +168,7 @@ test('pravega.md 1: hello is answered with versions 16 and 5, and must be the fi
   await future.closed
 })
 
-test('an event is acknowledged and can be read only when it is durable', async (t) => {
+test('wire: an event is acknowledged and can be read only when it is durable', async (t) => {
   const { host, log, connect } = await serve(t)
   const client = await connect()
   await createSegment(client)
@@ -191,7 +212,7 @@ test('pravega.md 5, 6: of an append block, whole events and both parts of the la
   strictEqual(await read(client), 'wholeabcdefmore')
 })
 
-test('a block that does not fit its end costs the connection, and nothing of it is stored', async (t) => {
+test('wire: a block that does not fit its end costs the connection, and nothing of it is stored', async (t) => {
   const { connect, broken } = await serve(t)
   const good = await connect()
   await createSegment(good)
@@ -228,7 +249,7 @@ test('pravega.md 7, 13: a block end needs no block, and appends of one sync get 
   deepStrictEqual([next.previousEventNumber, next.eventNumber], [5, 6])
 })
 
-test('a segment of an open transaction is created when its first writer asks for it', async (t) => {
+test('wire: a segment of an open transaction is created when its first writer asks for it', async (t) => {
   const part = (digit: string): string => `${segment}#transaction.${digit.repeat(32)}`
   const asked: string[] = []
   const { connect } = await serve(t, {
@@ -249,7 +270,7 @@ test('a segment of an open transaction is created when its first writer asks for
   deepStrictEqual(asked, [part('a'), part('b')])
 })
 
-test('while the segment of a transaction is created, only its writer waits', async (t) => {
+test('wire: while the segment of a transaction is created, only its writer waits', async (t) => {
   const part = `${segment}#transaction.${'a'.repeat(32)}`
   const creation = deferred<void>()
   const { connect } = await serve(t, {
@@ -272,7 +293,7 @@ test('while the segment of a transaction is created, only its writer waits', asy
   deepStrictEqual([await read(client, 0, part), await read(client)], ['early', 'xy'])
 })
 
-test('if damage or a full disk prevents the segment of a transaction, only its writer is refused', async (t) => {
+test('wire: if corruption or a full disk prevents a transaction segment, only its writer is refused', async (t) => {
   let code = ''
   const { connect } = await serve(t, {
     createTransactionSegment: async () => {
@@ -346,7 +367,7 @@ test('pravega.md 11, 12: a writer gets its last event number on any connection, 
   strictEqual((await setUp(after, segment, 'writer-2-2-2-2-2')).lastEventNumber, LONG_MIN)
 })
 
-test('when a writer is set up on another connection, the answer includes its earlier appends, and a later one closes the old connection', async (t) => {
+test('wire: when a writer is set up on another connection, the answer includes its earlier appends, and a later one closes the old connection', async (t) => {
   const { host, log, connect } = await serve(t)
   const old = await connect()
   await createSegment(old)
@@ -492,7 +513,7 @@ test('pravega.md 17: a large event is collected in a segment of its own, which i
   strictEqual(await read(await again.connect()), 'beforelarge')
 })
 
-test('a connection forgets large events that are complete, while others go on', async (t) => {
+test('wire: a connection forgets large events that are complete, while others go on', async (t) => {
   const { host, store, connect } = await serve(t)
   const client = await connect()
   await createSegment(client)
@@ -575,7 +596,7 @@ test('pravega.md 22: a read at the tail waits for bytes, a seal or a truncation,
   deepStrictEqual([end.data.length, end.endOfSegment, end.offset], [0, true, 3])
 })
 
-test('a read at the tail ends when the segment is deleted', async (t) => {
+test('wire: a read at the tail ends when the segment is deleted', async (t) => {
   const { host, connect } = await serve(t)
   const client = await connect()
   await createSegment(client)
@@ -619,7 +640,7 @@ test('pravega.md 25, 26: truncation moves the start of a segment, and replies fo
   strictEqual((await info(client)).startOffset, 6)
 })
 
-test('a segment gets no name that could not be stored as it is', async (t) => {
+test('wire: a segment gets no name that could not be stored as it is', async (t) => {
   const client = await (await serve(t)).connect()
   for (const name of ['', 'shop/\ud800', 'x'.repeat(1025)]) {
     const request = { requestId: requestId(), segment: name, targetRate: 0, scaleType: 0, delegationToken }
@@ -674,7 +695,7 @@ test('pravega.md 55: attributes are Long.MIN when not set, and change only from 
   strictEqual(await value(), LONG_MIN)
 })
 
-test('a merge can depend on attributes, and the bytes of the merged segment are read from the target', async (t) => {
+test('wire: a merge can depend on attributes, and the bytes of the merged segment are read from the target', async (t) => {
   const { store, log, connect } = await serve(t)
   const client = await connect()
   const source = `${segment}#transaction.${'0'.repeat(31)}1`
@@ -704,7 +725,7 @@ test('a merge can depend on attributes, and the bytes of the merged segment are 
   strictEqual(await read(await again.connect()), 'outerinnerafter')
 })
 
-test('malformed frames close the connection, and commands that only servers send are refused', async (t) => {
+test('wire: malformed frames close the connection, and commands that only servers send are refused', async (t) => {
   const { host, connect, broken } = await serve(t)
   const raw = await connect()
   raw.connection.write(Buffer.from('7fffffff00000000', 'hex'))
@@ -730,7 +751,7 @@ test('malformed frames close the connection, and commands that only servers send
   strictEqual((await info(await connect())).writeOffset, 0)
 })
 
-test('frames may be cut anywhere', async (t) => {
+test('wire: frames may be cut anywhere', async (t) => {
   const { connect } = await serve(t)
   const client = await connect()
   await createSegment(client)
@@ -740,7 +761,7 @@ test('frames may be cut anywhere', async (t) => {
   strictEqual(await read(client), 'bytewise')
 })
 
-test('a failed sync acknowledges nothing, answers nothing, and ends the connections', async (t) => {
+test('wire: a failed sync acknowledges nothing, answers nothing, and ends the connections', async (t) => {
   const { host, log, connect, broken } = await serve(t)
   const client = await connect()
   await createSegment(client)
@@ -757,7 +778,7 @@ test('a failed sync acknowledges nothing, answers nothing, and ends the connecti
   await next.closed
 })
 
-test('an append to a segment that was sealed before the set-up is refused after a pause, which delays no other answer', async (t) => {
+test('wire: an append to a segment that was sealed before the set-up is refused after a pause, which delays no other answer', async (t) => {
   const { host, connect } = await serve(t)
   const client = await connect()
   await createSegment(client)
@@ -772,7 +793,7 @@ test('an append to a segment that was sealed before the set-up is refused after 
   strictEqual((await client.receive('segment-is-sealed')).segment, segment)
 })
 
-test('writers of deleted segments are forgotten after a while, and late appends are answered until then', async (t) => {
+test('wire: writers of deleted segments are forgotten after a while, and late appends are answered until then', async (t) => {
   const { connect, broken } = await serve(t)
   const client = await connect()
   const writerOf = (index: number): string => `writer-${index}`.padEnd(16, '-')
@@ -794,9 +815,9 @@ test('writers of deleted segments are forgotten after a while, and late appends 
   ok(broken.some((reason) => reason.includes('not set up on this connection')))
 })
 
-test('when all clients together have set up too many writers, the one with most of them is disconnected', async (t) => {
-  const writerSessionsBytesMax = 100 * (WRITER_SESSION_BYTES + 2 * segment.length)
-  const { broken, connect } = await serve(t, { writerSessionsBytesMax })
+test('wire: when writers fill the session pool, the connection with most of them is evicted', async (t) => {
+  const sessionBytes = 100.9 * (WRITER_SESSION_BYTES + 2 * segment.length)
+  const { broken, connectOutside: connect } = await serve(t, { sessionBytes })
   const honest = await connect()
   await createSegment(honest)
   await setUp(honest)
@@ -806,11 +827,11 @@ test('when all clients together have set up too many writers, the one with most 
   deepStrictEqual(broken, [])
   await setUp(honest, segment, 'one writer more ')
   await greedy.closed
-  match(broken.join(), /has set up more writers than any other/)
+  match(broken.join(), /^Session memory is full/)
   for (let writer = 0; writer < 90; writer++) await setUp(honest, segment, `honest-${writer}`.padEnd(16))
 })
 
-test('on a full disk appends are refused as such, and other requests go on', async (t) => {
+test('wire: on a full disk appends are refused as such, and other requests go on', async (t) => {
   const { log, connect } = await serve(t)
   const client = await connect()
   await createSegment(client)
@@ -832,31 +853,9 @@ test('on a full disk appends are refused as such, and other requests go on', asy
   await client.receive('data-appended')
 })
 
-test('a client that does not take its replies is not served further, and takes little memory', async (t) => {
-  const { host, store, connect } = await serve(t)
-  const writer = await connect()
-  await createSegment(writer)
-  await setUp(writer)
-  const data = Buffer.alloc(1024 * 1024, 'x')
-  for (let i = 1; i <= 6; i++) {
-    writer.send({ ...blockEnd('', i), data })
-    await writer.receive('data-appended')
-  }
-  const stalled = await connect()
-  stalled.connection.pause()
-  for (let i = 0; i < 100; i++) stalled.send(readRequest(0, { suggestedLength: 2 ** 21 }))
-  await turns(host)
-  ok(store.stats().replyBytes <= 4 * 1024 * 1024, `${store.stats().replyBytes} bytes of replies wait`)
-  strictEqual((await read(writer)).length, 1000)
-  stalled.connection.resume()
-  for (let i = 0; i < 100; i++) ok((await stalled.receive('segment-read')).data.length > 0)
-  await turns(host)
-  strictEqual(store.stats().replyBytes, 0)
-})
-
-test('appends that wait for the disk keep their bytes, and count for the memory of unfinished frames', async (t) => {
+test('wire: appends that wait for disk space keep their bytes, and are charged for them', async (t) => {
   const log = new SlowLog()
-  const { host, server, store, connect } = await serve(t, { log, memoryBytesMax: 16 * 1024 * 1024 })
+  const { host, admission, store, connectOutside: connect } = await serve(t, { log })
   const clients = await Promise.all(Array.from({ length: 10 }, connect))
   for (const [i, client] of clients.entries()) {
     await createSegment(client, `shop/orders/${i}.#epoch.0`)
@@ -866,23 +865,19 @@ test('appends that wait for the disk keep their bytes, and count for the memory 
   log.slow = true
   for (const client of clients) client.send({ ...blockEnd('', 1), data })
   await turns(host)
-  const { unfinishedBytes } = server.stats()
-  ok(unfinishedBytes >= data.length, `${unfinishedBytes} bytes count`)
+  const { receive, session } = admission.stats()
+  ok(receive + session >= 4 * data.length, `${receive + session} bytes are charged`)
   log.slow = false
   store.onDiskSpace()
   for (const client of clients) await client.receive('data-appended')
   ok(/^x+$/.test(await read(clients[0]!, 0, 'shop/orders/0.#epoch.0')))
 })
 
-test('a large request waits until it is known whether there is room for it', async (t) => {
+test('wire: a large request waits until the log knows that it fits', async (t) => {
   const log = new SlowLog()
   log.slow = true
-  const { host, server, store } = await serve(t, { log })
-  const outside = { ...address, port: 2 }
-  const listener = await host.network.listen(outside, server.take)
-  t.after(() => listener.close())
-  const client = await WireClient.connect(host.network, outside)
-  t.after(() => client.connection.destroy())
+  const { host, store, connectOutside } = await serve(t, { log })
+  const client = await connectOutside()
   const keys = Array.from({ length: 50 }, () => ({ key: Buffer.alloc(8000), version: LONG_MIN }))
   const request = { requestId: requestId(), segment, delegationToken, tableSegmentOffset: -1 }
   client.send({ kind: 'remove-table-keys', ...request, keys })
@@ -894,26 +889,21 @@ test('a large request waits until it is known whether there is room for it', asy
   match((await client.receive('error-message')).message, /^disk-full: /)
 })
 
-test('while the disk hangs, questions of all clients together take limited memory, and the next client is served', async (t) => {
-  const { host, server, store, log, connect } = await serve(t)
+test('wire: while the disk hangs, requests in flight are bounded, and a new client is served', async (t) => {
+  const { host, store, admission, log, connect, connectOutside } = await serve(t)
   const controller = await connect()
-  const outside = { ...address, port: 2 }
-  const listener = await host.network.listen(outside, server.take)
-  t.after(() => listener.close())
   log.automatic = false
   for (const container of store.containers)
     container.submit({ kind: 'create', name: segment, type: 'stream', attributes: [] })
   const name = segment.padEnd(60_000, 'x')
-  const greedy = await Promise.all(
-    Array.from({ length: 20 }, () => WireClient.connect(host.network, outside)),
-  )
+  const greedy = await Promise.all(Array.from({ length: 20 }, connectOutside))
   for (const client of greedy)
     for (let i = 0; i < 10; i++)
       client.send({ kind: 'get-stream-segment-info', requestId: requestId(), segment: name, delegationToken })
   await turns(host)
-  const { requestBytes } = server.stats()
-  ok(requestBytes < store.inFlightBytesMax + 20 * 2 * name.length, `${requestBytes} bytes are open`)
-  for (const client of [controller, await WireClient.connect(host.network, outside)])
+  const { inFlight } = admission.stats()
+  ok(inFlight < admission.budget.inFlight + 20 * 3 * name.length, `${inFlight} bytes are in flight`)
+  for (const client of [controller, await connectOutside()])
     await client.call({ kind: 'keep-alive' }, 'keep-alive')
   log.automatic = true
   log.settle()
@@ -921,7 +911,7 @@ test('while the disk hangs, questions of all clients together take limited memor
   for (const { connection } of greedy) connection.destroy()
 })
 
-test('bytes that are no longer in memory are read from the log', async (t) => {
+test('wire: bytes that are no longer in memory are read from the log', async (t) => {
   const { store, log, connect } = await serve(t)
   const client = await connect()
   await createSegment(client)
@@ -945,7 +935,7 @@ test('bytes that are no longer in memory are read from the log', async (t) => {
   deepStrictEqual([...log.pinsOf(store.containerOf(segment).id)], [3, 4, 5, 6])
 })
 
-test('a client that asks for old bytes faster than they are read has a limited number of reads under way', async (t) => {
+test('wire: reads in flight are limited per connection', async (t) => {
   const { host, connect } = await serve(t)
   const client = await connect()
   await createSegment(client)
@@ -968,13 +958,14 @@ test('a client that asks for old bytes faster than they are read has a limited n
   }
 })
 
-test('a server that is closed waits no longer for a client that has gone without its last replies', async () => {
+test('wire: a server that is closed waits no longer for a client that has gone without its last replies', async () => {
   await simulate(1, async (world) => {
     const node = world.node('server')
-    const { store, log } = memoryStore(node.host)
+    const { store, log, admission } = memoryStore(node.host)
     const server = await startSegmentServer({
       host: node.host,
       store,
+      admission,
       inside: { host: 'server', port: 1 },
     })
     const client = await WireClient.connect(world.node('client').host.network, { host: 'server', port: 1 })

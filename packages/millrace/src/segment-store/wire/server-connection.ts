@@ -1,13 +1,14 @@
 /**
- * The connection of one client. Its requests are carried out in the order in which they arrive, except that a writer may have to wait
- * for its segment while others go on. They are answered when everything that the answers depend on is durable. A client that breaks the protocol loses its connection; others are not affected.
+ * One client connection of the segment store. Requests run in the order of arrival, except that one writer may wait for
+ * its segment to be created. A reply is sent when everything that it depends on is durable. A protocol error closes only
+ * this connection.
  *
- * The server stops taking requests from a client that does not take its replies, and while too much memory is in requests of this
- * client, or of all clients, that are not durable yet.
+ * The connection stops reading while its flow is blocked, while the client does not read its replies, or while a request
+ * waits for disk space.
  */
-import type { ConnectionMemory } from '../../base/sharing/connection-memory.ts'
-import type { Connection, Timer } from '../../base/host.ts'
-import { addressPrefix } from '../../base/address-prefix.ts'
+import type { AdmissionControl } from '../../admission/control.ts'
+import { EVERYONE, type Flow, type FlowHandler } from '../../admission/flow.ts'
+import { type Connection, showAddress, type Timer } from '../../base/host.ts'
 import { totalLength } from '../../base/received-bytes.ts'
 import { needsToken, segmentsOf } from '../../protocol/access/rights.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
@@ -21,133 +22,122 @@ import {
 } from '../../protocol/wire/commands.ts'
 import { FrameReader } from '../../protocol/wire/frame-reader.ts'
 import type { Container } from '../container/container.ts'
-import {
-  CONNECTION_BYTES_MAX,
-  ITEM_BYTES,
-  OPERATION_BYTES,
-  TRANSIENTS_MAX,
-  WRITER_SESSION_BYTES,
-} from '../limits.ts'
+import { ITEM_BYTES, OPERATION_BYTES, TRANSIENTS_MAX, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import type { Authorizer } from './authorizer.ts'
 import { Appends, type SharedByWriters } from './appends.ts'
 import type { ClientConnection } from './client-connection.ts'
-import { ANYBODY, BYTES_PER_MESSAGE, ConnectionTurn, type LoopShares, STRANGERS } from './loop-shares.ts'
 import { Outbox } from './outbox.ts'
-import { type PausedConnections, SHOW_LIFE_MS } from './paused-connections.ts'
-import { Reads, type SharedByReads } from './reads.ts'
-import { damageReply, fullReply, itemsOf, keyBytesOf, memoryFullReply, unsupportedReply } from './replies.ts'
+import { type PausedConnections, KEEP_ALIVE_MS } from './paused-connections.ts'
+import { Reads } from './reads.ts'
+import {
+  corruptionReply,
+  fullReply,
+  itemsOf,
+  memoryFullReply,
+  payloadOf,
+  unsupportedReply,
+} from './replies.ts'
 import { addsToMemory, waitsForDiskSpace, isDiskFull } from './disk-full.ts'
 import { answerSegmentRequest, finalAnswer } from './segment-requests.ts'
 import { answerTableRequest } from './table-requests.ts'
-import type { UnfinishedFrames } from './unfinished-frames.ts'
 
+/** The token of a longer request is checked before the rest is decoded. */
 const LARGE_REQUEST_BYTES = 16 * 1024
-/** The name of a transient segment stays with its connection for a while, and takes as much memory as so many writers. */
-const WRITERS_PER_TRANSIENT = 2
-const HELLO_MS_MAX = 30_000
-const STRANGER_MS_MAX = 30_000
+/** A connection keeps the name of each transient segment for a while. */
+const TRANSIENT_BYTES = 2 * WRITER_SESSION_BYTES
+/** How long a client may stay without a new token after its rights have changed. */
+const UNVERIFIED_MS_MAX = 30_000
+/** How long a closing connection waits for the client to read its last replies. */
 const LAST_REPLIES_MS_MAX = 10_000
 const ANSWER_MS = 1000
-const UNTAKEN_MS_MAX = 60_000
-/** What Pravega's Rust client says hello with. It sends no keep-alives, and takes one for the answer to its request (pravega.md 88). */
+/** How long a client may read nothing while the `reply` pool is exhausted. */
+const UNREAD_MS_MAX = 60_000
+/** The version in the hello of Pravega's Rust client. It would mistake a keep-alive for a reply (pravega.md 88). */
 const RUST_VERSION = 15
 
 /** What the connections of a server share. */
-export interface ConnectionGroup extends SharedByWriters, SharedByReads {
+export interface ConnectionGroup extends SharedByWriters {
   readonly store: SegmentStore
+  readonly admission: AdmissionControl
   readonly paused: PausedConnections
-  readonly shares: LoopShares
-  /** See `Outbox`. */
-  readonly replyShares: LoopShares
-  readonly unfinished: UnfinishedFrames
-  /** Memory of requests that are not answered yet, also those of connections that have closed. */
-  readonly requests: { bytes: number }
-  /** Memory of writers that are set up. */
-  readonly writerMemory: ConnectionMemory<ServerConnection>
-  /** Memory of replies that clients have not taken, except those to reads. */
-  readonly replyMemory: ConnectionMemory<ServerConnection>
   readonly groupWriters: GroupWriters | undefined
   readonly onClosed: (connection: ServerConnection, reason: Error | undefined) => void
 }
 
-/** Hears who writes to the states of reader groups, except for clients in this process. */
+/** Observes writes to the state of reader groups by clients outside the process. */
 export interface GroupWriters {
   wrote(connection: WriterConnection, write: GroupWrite): void
   closed(connection: WriterConnection, by: ClosedBy): void
 }
 
-/** It is not known yet whether it is accepted. */
+/** A write that has not been accepted or refused yet. */
 export interface GroupWrite {
   readonly segment: string
-  /** Only good during the call. */
+  /** Valid only during the call. */
   readonly events: readonly Uint8Array[]
-  /** It will be refused, because others have written since its author last read the state. */
+  /** The write will be refused, because the state has changed since its author read it. */
   readonly isOvertaken: boolean
 }
 
 export type WriterConnection = Pick<Connection, 'isAnswered'> & { readonly user: string | undefined }
 
-/** The system of a client that has died ends its connections, as the client would. */
+/** The kernel closes the connections of a process that has died, which counts as `client`. */
 export type ClosedBy = 'client' | 'network' | 'server'
 
 export class ServerConnection implements ClientConnection {
   readonly store: SegmentStore
+  readonly flow: Flow
   readonly #group: ConnectionGroup
   readonly #connection: Connection
-  /** Absent if the client is in this process, as the controller is: then it may do everything. */
+  /** Absent for a client inside the process, such as the controller, which has all rights. */
   readonly #authorizer: Authorizer | undefined
   readonly #frames = new FrameReader({ beforeHello: true })
-  readonly #turn: ConnectionTurn
   readonly #outbox: Outbox
   readonly #reads: Reads
   readonly #appends: Appends
   /** Segments that are deleted when the connection is closed. */
   readonly #transients = new Set<string>()
-  /** A message of a writer whose segment is still being created, or one for which there may be no room. It is handled next. */
-  #early: { readonly message: () => AnyMessage | Append; readonly mustWait: () => boolean } | undefined
+  /** A message that waits for disk space, or for its writer's segment to be created. It is handled next. */
+  #held: { readonly message: () => AnyMessage | Append; readonly mustWait: () => boolean } | undefined
   #toAcknowledge: { flush(): void }[] = []
-  #bytesOpen = 0
+  /** The length of the latest request. */
   #requestBytes = 0
-  /** Set while the connection waits until others have finished their frames. */
-  #crowded = false
-  /** Since when a request has been arriving, or since the last sign of life meanwhile. */
+  /** Input that is charged to the `session` pool. */
+  #bufferedBytes = 0
+  /** When the request that is arriving began, or when the last keep-alive was sent since. */
   #receivingSinceMs: number | undefined
   #receivedMs = 0
+  #isGreeted = false
   #isRust = false
   #closed = false
   /** Set when the connection will close after its last replies. Further requests are ignored. */
   #ending = false
   #reason: Error | undefined
-  /** Since when it is known that the client has shown no token where it has to. */
-  #inDoubtSinceMs: number | undefined
-  /** Closes the connection unless the client says hello, or takes its last replies, in time. */
-  #deadline: Timer | undefined
+  #unverifiedSinceMs: number | undefined
+  #lastRepliesTimer: Timer | undefined
 
   constructor(group: ConnectionGroup, connection: Connection, authorizer?: Authorizer) {
     this.#group = group
     this.#authorizer = authorizer
     this.store = group.store
-    this.#reads = new Reads(this, group)
+    this.#reads = new Reads(this)
     this.#appends = new Appends(this, group)
     this.#connection = connection
-    const { clock } = this.store.host
-    this.#turn = new ConnectionTurn(group.shares, clock, () => this.regulate())
+    const handler: FlowHandler = {
+      resume: () => this.#handleFrames(),
+      evict: (reason) => this.fail(reason),
+      isWaitingForServer: () => this.#waitsForDisk,
+    }
+    this.flow = this.isInside ? group.admission.openSystem(handler) : group.admission.open(handler)
     this.#outbox = new Outbox({
-      clock,
+      clock: this.store.host.clock,
       socket: connection,
-      shares: group.replyShares,
-      whose: () => this.#whose,
-      count: (bytes) => this.#countReply(bytes),
+      count: (bytes) => this.flow.charge('session', bytes),
       onCongested: () => this.regulate(),
       onFree: () => this.#onRepliesSent(),
       onFailure: (error) => this.fail(error),
     })
-    this.#deadline = clock.setTimer(
-      HELLO_MS_MAX,
-      () => this.fail(new Error(`No hello within ${HELLO_MS_MAX} ms`)),
-      { weak: true },
-    )
     connection.setKeepsAlive(false)
     connection.start({
       data: (chunk) => this.#onData(chunk),
@@ -157,41 +147,42 @@ export class ServerConnection implements ClientConnection {
   }
 
   get remote(): string {
-    return `${this.#connection.remote.host}:${this.#connection.remote.port}`
+    return showAddress(this.#connection.remote)
   }
 
-  /** Bytes on their way to a machine far away look as if it did not answer. But then something has come from it just now. */
+  get pendingReads(): number {
+    return this.#reads.pending
+  }
+
+  /** Whether the client's machine is reachable. On a slow link bytes are always unacknowledged, so recent input counts too. */
   async isAnswered(): Promise<boolean> {
     const silentMs = this.store.host.clock.monotonicMs() - this.#receivedMs
     return silentMs < ANSWER_MS || (await this.#connection.isAnswered())
   }
 
   /**
-   * Closes the connection if a client relies on a token that has ended. It connects again, with another one. Strangers lose theirs after a while:
-   * they could take all that there are. So do those whose rights have `changed`, unless they show another token.
+   * Closes the connection if a writer or a read relies on an expired token. The client reconnects with a new one. A
+   * principal whose rights have `changed` must present a new token soon, or it would keep its share of the connections.
    */
   checkToken(changed: ReadonlySet<string>): void {
-    if (this.#ending) return
+    if (this.#ending || this.#authorizer === undefined) return
     if (this.#appends.needToken || this.#reads.needToken) return this.dismiss()
-    if (this.#authorizer === undefined) return
-    if (!this.#authorizer.isInDoubt) this.#inDoubtSinceMs = undefined
+    if (!this.#authorizer.isUnverified) this.#unverifiedSinceMs = undefined
     this.#authorizer.review(changed)
-    if (!this.#authorizer.isInDoubt) return
+    if (!this.#authorizer.isUnverified) return
     const nowMs = this.store.host.clock.monotonicMs()
-    this.#inDoubtSinceMs ??= nowMs
-    if (nowMs - this.#inDoubtSinceMs < STRANGER_MS_MAX) return
-    if (this.#authorizer.isOfStranger) this.fail(new Error(`No valid token within ${STRANGER_MS_MAX} ms`))
-    else this.dismiss()
+    this.#unverifiedSinceMs ??= nowMs
+    if (nowMs - this.#unverifiedSinceMs >= UNVERIFIED_MS_MAX) this.dismiss()
   }
 
-  /** Closes the connection once all replies are sent, or when the client does not take them. */
+  /** Closes the connection once all replies are handed to the socket, or after a timeout. */
   close(): void {
     this.#ending = true
     if (this.#outbox.isEmpty) this.#connection.end()
     else this.#destroySoon()
   }
 
-  /** For a client that has no right to stay. It could do so by not taking what the socket holds. */
+  /** Like `close`, but the client cannot keep the connection by leaving the socket's buffer unread. */
   dismiss(): void {
     this.close()
     this.#destroySoon()
@@ -200,11 +191,8 @@ export class ServerConnection implements ClientConnection {
   #destroySoon(): void {
     if (this.#closed) return
     const destroy = (): void => this.#connection.destroy(this.#reason)
-    this.#deadline?.cancel()
-    this.#deadline = this.store.host.clock.setTimer(LAST_REPLIES_MS_MAX, destroy, { weak: true })
+    this.#lastRepliesTimer ??= this.store.host.clock.setTimer(LAST_REPLIES_MS_MAX, destroy, { weak: true })
   }
-
-  // What sessions, requests and reads need.
 
   stillAuthorized(token: string): () => boolean {
     return this.#authorizer?.stillAuthorized(token) ?? always
@@ -216,10 +204,6 @@ export class ServerConnection implements ClientConnection {
 
   get user(): string | undefined {
     return this.#authorizer?.user
-  }
-
-  get strangerFrom(): string | undefined {
-    return this.#authorizer?.isOfStranger === true ? addressPrefix(this.#connection.remote) : undefined
   }
 
   get isInside(): boolean {
@@ -243,11 +227,11 @@ export class ServerConnection implements ClientConnection {
   }
 
   answer(container: Container, message: AnyMessage, pauseMs = 0): void {
-    const bytes = this.#requestBytes + OPERATION_BYTES + itemsOf(message) * ITEM_BYTES + keyBytesOf(message)
+    const bytes = this.#requestBytes + OPERATION_BYTES + itemsOf(message) * ITEM_BYTES + payloadOf(message)
     this.charge(bytes)
     container.whenDurable({
       settle: (failure) => {
-        // Before any pause: all clients wait while too many requests are open.
+        // Released before any pause, because other clients may be waiting for the memory.
         this.charge(-bytes)
         if (failure !== undefined) this.fail(failure)
         else if (pauseMs === 0) this.reply(message)
@@ -256,46 +240,42 @@ export class ServerConnection implements ClientConnection {
     })
   }
 
-  noteGroupWrite(segment: string, events: readonly Uint8Array[], outcome: { isOvertaken: boolean }): void {
+  reportGroupWrite(segment: string, events: readonly Uint8Array[], outcome: { isOvertaken: boolean }): void {
     if (!this.isInside) this.#group.groupWriters?.wrote(this, { segment, events, ...outcome })
   }
 
-  noteTransient(name: string): boolean {
+  trackTransient(name: string): boolean {
     // Most earlier ones are merged by now. Checking two of them for each new one keeps the set small.
     let checks = 2
     for (const earlier of this.#transients) {
       if (checks-- === 0) break
       this.#transients.delete(earlier)
       if (this.store.containerOf(earlier).find(earlier) !== undefined) this.#transients.add(earlier)
-      else this.countWriters(-WRITERS_PER_TRANSIENT)
+      else this.flow.charge('session', -TRANSIENT_BYTES)
     }
     if (this.#transients.size >= TRANSIENTS_MAX) return false
     if (this.#transients.has(name)) return true
     this.#transients.add(name)
-    this.countWriters(WRITERS_PER_TRANSIENT)
+    this.flow.charge('session', TRANSIENT_BYTES)
     return true
   }
 
   acknowledgeSoon(session: { flush(): void }): void {
-    // Not queueMicrotask, which libraries that fake timers replace, too.
+    // Not queueMicrotask, which fake-timer libraries replace.
     if (this.#toAcknowledge.length === 0) void Promise.resolve().then(() => this.#acknowledge())
     this.#toAcknowledge.push(session)
   }
 
   charge(bytes: number): void {
-    this.#bytesOpen += bytes
-    this.#group.requests.bytes += bytes
+    this.flow.charge('inFlight', bytes)
+    // Bytes that became durable can also change the answer of `diskSpace`.
     if (bytes < 0) this.#group.paused.regulateSoon()
-  }
-
-  countWriters(change: number): void {
-    this.#group.writerMemory.add(this, change * WRITER_SESSION_BYTES)
   }
 
   fail(error: Error): void {
     if (this.#closed) return
     this.#ending = true
-    // At once: much more may be handled before the connection is closed.
+    // Frees the replies now: many more requests may be handled before the `closed` event.
     this.#outbox.close()
     this.#connection.destroy(error)
   }
@@ -303,12 +283,6 @@ export class ServerConnection implements ClientConnection {
   failAfterReply(error: Error): void {
     this.#reason ??= error
     this.dismiss()
-  }
-
-  /** Makes the connection wait while too many frames are incomplete. */
-  setCrowded(crowded: boolean): void {
-    this.#crowded = crowded
-    this.regulate()
   }
 
   regulate(): void {
@@ -322,60 +296,40 @@ export class ServerConnection implements ClientConnection {
     }
     paused.delete(this)
     this.#connection.resume()
-    // Later, since this may be called while a container settles its answers.
+    // Deferred, because this can be called while a container is completing requests.
     void Promise.resolve().then(() => this.#handleFrames())
   }
 
-  /** On a slow link, the keep-alives of the client have to wait until its large request has arrived. */
-  #showLifeWhile(isReceiving: boolean): void {
+  /** On a slow link, the client's own keep-alives are stuck behind its large request. */
+  #keepAliveWhile(isReceiving: boolean): void {
     if (!isReceiving) {
       this.#receivingSinceMs = undefined
       return
     }
     const nowMs = this.store.host.clock.monotonicMs()
     this.#receivingSinceMs ??= nowMs
-    if (nowMs - this.#receivingSinceMs < SHOW_LIFE_MS) return
+    if (nowMs - this.#receivingSinceMs < KEEP_ALIVE_MS) return
     this.#receivingSinceMs = nowMs
-    this.showLife()
+    this.sendKeepAlive()
   }
 
-  showLife(): void {
-    this.#endIfStuck()
-    const isGreeted = this.#deadline === undefined
-    if (isGreeted && !this.#isRust && !this.congested) this.reply({ kind: 'keep-alive' })
-  }
-
-  /** Ends the connection if its client takes nothing for long, and so keeps memory from clients that read. */
-  #endIfStuck(): void {
-    const { store } = this
-    const othersWait = store.replies.bytes > store.replyBytesMax || this.#reads.areCrowded
-    if (this.#outbox.untakenMs() >= UNTAKEN_MS_MAX && othersWait)
-      this.fail(new Error(`It has taken no reply for ${UNTAKEN_MS_MAX} ms, while others waited for memory`))
+  sendKeepAlive(): void {
+    const isHoarding = this.#outbox.unreadMs() >= UNREAD_MS_MAX && !this.flow.hasCapacity('reply')
+    if (isHoarding)
+      this.fail(
+        new Error(
+          `Slow consumer: it has read no reply for ${UNREAD_MS_MAX / 1000} s, and reply memory is exhausted`,
+        ),
+      )
+    else if (this.#isGreeted && !this.#isRust && !this.congested) this.reply({ kind: 'keep-alive' })
   }
 
   get #mustWait(): boolean {
-    return this.#turn.isWaiting || this.congested || this.#crowded || this.#reads.areMany || this.awaitsDisk
+    return this.flow.isBlocked || this.congested || this.#waitsForDisk
   }
 
-  get awaitsDisk(): boolean {
-    const { store } = this
-    // The controller goes on whatever others have open: they may wait for it.
-    const open = this.isInside ? 0 : this.#group.requests.bytes
-    return (
-      this.#early?.mustWait() === true ||
-      this.#bytesOpen > CONNECTION_BYTES_MAX ||
-      this.#appends.awaitDisk ||
-      (this.#bytesOpen > 0 && Math.max(open, store.inFlightBytes) > store.inFlightBytesMax) ||
-      // Clients that have nothing open share some more.
-      open > store.inFlightBytesMax + CONNECTION_BYTES_MAX
-    )
-  }
-
-  /** These replies cannot be shortened like those to reads. */
-  #countReply(bytes: number): void {
-    this.store.replies.bytes += bytes
-    // The controller must not lose its connection because of others.
-    if (!this.isInside) this.#group.replyMemory.add(this, bytes)
+  get #waitsForDisk(): boolean {
+    return this.#held?.mustWait() === true || this.#appends.awaitDisk || this.#reads.areMany
   }
 
   #onData(chunk: Buffer): void {
@@ -386,49 +340,45 @@ export class ServerConnection implements ClientConnection {
     } catch (error) {
       return this.#protocolFailed(error)
     }
-    const whose = this.#whose
-    if (whose !== undefined) this.#turn.noteArrival(whose)
     this.#handleFrames()
   }
 
-  /** Whose share of the event loop its requests take. Undefined for the controller. */
-  get #whose(): string | undefined {
-    const authorizer = this.#authorizer
-    if (authorizer === undefined) return undefined
-    return authorizer.isOfStranger ? STRANGERS : (authorizer.user ?? ANYBODY)
-  }
-
-  /** Handles the frames that have come, until the client has to wait. */
+  /** Handles the frames that have arrived, until the connection has to wait. */
   #handleFrames(): void {
-    const { clock } = this.store.host
-    const startMs = clock.monotonicMs()
-    let whose = this.#whose
+    const frames = this.#frames
     try {
-      while (!this.#closed && !this.#ending && !this.#mustWait) {
-        if (this.#appends.submitHeld()) continue
-        const message = this.#early?.message() ?? this.#nextMessage()
-        if (message === undefined) break
-        this.#early = undefined
-        this.#handle(message)
-        if (whose === STRANGERS) whose = this.#whose
-        if (whose === undefined) continue
-        this.#turn.noteHandled(whose, this.#requestBytes, startMs)
-        if (message.kind !== 'append' && message.kind !== 'read-segment')
-          this.#turn.waitIfOverTime(whose, startMs)
-      }
+      this.flow.run(this.#handleNext)
     } catch (error) {
       this.#protocolFailed(error)
     }
-    this.#frames.keep()
-    const heldBytes = this.#appends.heldBytes + (this.#early === undefined ? 0 : this.#requestBytes)
-    const { bufferedBytes, missingBytes } = this.#frames
-    if (!this.#closed && !this.#ending)
-      this.#group.unfinished.note(this, bufferedBytes + heldBytes, missingBytes)
-    // At once: thousands more may be read before the connection is closed.
-    if (this.#ending) this.#frames.discard()
-    if (whose !== undefined) this.#group.shares.use(whose, clock.monotonicMs() - startMs)
-    this.#showLifeWhile(missingBytes > 0)
+    frames.keep()
+    // Frees the input now: thousands of other sockets may be read before the `closed` event.
+    if (this.#ending) frames.discard()
+    const { bufferedBytes, missingBytes } = frames
+    if (missingBytes > 0 && !this.#ending) this.flow.expect(bufferedBytes + missingBytes, bufferedBytes)
+    const chargedBefore = this.#bufferedBytes
+    this.#bufferedBytes = Math.max(0, bufferedBytes + this.#heldBytes - this.flow.reservedBytes)
+    this.flow.charge('session', this.#bufferedBytes - chargedBefore)
+    this.#keepAliveWhile(missingBytes > 0)
     this.regulate()
+  }
+
+  /** Returns false if there is nothing to handle now. */
+  readonly #handleNext = (): boolean => {
+    if (this.#closed || this.#ending || this.#mustWait) return false
+    if (!this.#appends.submitHeld()) {
+      const message = this.#held?.message() ?? this.#nextMessage()
+      if (message === undefined) return false
+      this.#held = undefined
+      this.#handle(message)
+    }
+    // A request that is held keeps its reservation.
+    if (this.#heldBytes === 0) this.flow.expect(0)
+    return true
+  }
+
+  get #heldBytes(): number {
+    return this.#held === undefined ? this.#appends.heldBytes : this.#requestBytes
   }
 
   #nextMessage(): AnyMessage | Append | undefined {
@@ -439,36 +389,26 @@ export class ServerConnection implements ClientConnection {
     if (append !== undefined) return append
     const refused = this.#refusedHead(frame)
     if (refused !== undefined) return refused
-    this.#meetStranger(frame)
     const { kind } = frame
     const requested = { bytes: this.#requestBytes, from: this.#from }
     const mustWait = (): boolean => waitsForDiskSpace(this.store, kind, requested)
-    if (!this.#turn.waitsAsNew(this.user) && !mustWait()) return decodeMessage(frame)
-    // Decoded, it may take ten times the memory.
+    if (!mustWait()) return decodeMessage(frame)
+    // Held in encoded form: decoded, it can take ten times the memory.
     const own = { ...frame, payload: [Buffer.concat(frame.payload)] }
-    this.#early = { message: () => decodeMessage(own), mustWait }
+    this.#held = { message: () => decodeMessage(own), mustWait }
     return undefined
   }
 
-  /** Looks at the token before the rest is decoded, so that a request waits for the share of its user as it came. Short ones are not worth it. */
-  #meetStranger(frame: WireFrame): void {
-    if (this.#authorizer?.isOfStranger !== true || this.#requestBytes <= BYTES_PER_MESSAGE) return
-    const head = decodeHead(frame)
-    if (head !== undefined) this.#authorizer.admits(head)
-  }
-
-  /** The first fields of a large request that is not allowed. Strangers could make the server decode thousands of entries, and find room for them. */
+  /** The leading fields of a large request that will be refused. This spares decoding thousands of entries for an anonymous client. */
   #refusedHead(frame: WireFrame): AnyMessage | undefined {
     if (this.#authorizer === undefined || this.#requestBytes <= LARGE_REQUEST_BYTES) return undefined
     const head = decodeHead(frame)
-    const { isOfStranger } = this.#authorizer
-    if (head === undefined && isOfStranger)
-      throw new ProtocolError('malformed', `${frame.kind} is no request`)
-    // Whoever merges many segments shows the token behind their names, but has shown one before.
+    const { isAnonymous } = this.#authorizer
+    if (head === undefined && isAnonymous)
+      throw new ProtocolError('malformed', `${frame.kind} is not a request`)
+    // A batch merge has its token after the segment names, so only authenticated clients may send a large one.
     const isWhole = frame.kind !== 'merge-segments-batch'
-    return head !== undefined && (isWhole || isOfStranger) && !this.#authorizer.admits(head)
-      ? head
-      : undefined
+    return head !== undefined && (isWhole || isAnonymous) && !this.#authorizer.admits(head) ? head : undefined
   }
 
   #protocolFailed(error: unknown): void {
@@ -480,15 +420,16 @@ export class ServerConnection implements ClientConnection {
     if (this.#closed || this.#ending) return
     if ('writerId' in message && this.#appends.isCreatingFor(message.writerId)) {
       const { writerId } = message
-      const early = message.kind === 'append' ? withOwnData(message) : message
-      this.#early = { message: () => early, mustWait: () => this.#appends.isCreatingFor(writerId) }
+      const own = message.kind === 'append' ? withOwnData(message) : message
+      this.#held = { message: () => own, mustWait: () => this.#appends.isCreatingFor(writerId) }
       return
     }
     if (message.kind === 'append') return this.#appends.append(message)
     const refusal = this.#authorizer?.refusalOf(message)
-    const mustWait = this.#turn.waitsAsNew(this.user)
+    if (this.flow.isAnonymous && this.#authorizer?.isAnonymous === false)
+      this.flow.assign(this.user ?? EVERYONE)
+    if (this.#ending) return
     if (refusal !== undefined) return this.reply(refusal)
-    if (mustWait) return void (this.#early = { message: () => message, mustWait: () => false })
     switch (message.kind) {
       case 'hello':
         return this.#hello(message)
@@ -504,24 +445,23 @@ export class ServerConnection implements ClientConnection {
   }
 
   #hello(message: Message<'hello'>): void {
-    this.#deadline?.cancel()
-    this.#deadline = undefined
+    this.#isGreeted = true
     this.#isRust = message.highVersion === RUST_VERSION
     this.reply({ kind: 'hello', highVersion: WIRE_VERSION, lowVersion: WIRE_VERSION_OLDEST })
     if (message.lowVersion <= WIRE_VERSION && message.highVersion >= WIRE_VERSION_OLDEST) return
     this.#connection.end()
   }
 
-  /** See `StateMemory`. The controller decides itself, and what it has begun must come to an end. */
+  /** See `StateMemory`. The controller does its own check, and must be able to finish what it has started. */
   memoryShortage(segment: string): string | undefined {
     return this.isInside ? undefined : this.store.stateMemory.shortage(segment)
   }
 
-  refuseShut(container: Container, requestId: string, segment: string): boolean {
+  refuseIfFailed(container: Container, requestId: string, segment: string): boolean {
     const { failure } = container
     if (failure === undefined) return false
     if (failure.code === 'damaged')
-      this.reply(damageReply(failure, requestId, segment, container.intactPart(segment)))
+      this.reply(corruptionReply(failure, requestId, segment, container.intactPart(segment)))
     else this.fail(failure)
     return true
   }
@@ -531,15 +471,15 @@ export class ServerConnection implements ClientConnection {
   }
 
   #request(message: AnyMessage): void {
-    if (!('requestId' in message)) return this.fail(new Error(`${message.kind} is no request`))
+    if (!('requestId' in message)) return this.fail(new Error(`${message.kind} is not a request`))
     const { requestId } = message
-    // Replies name segments, too, and nobody has looked at the rights for them.
+    // A client may send a reply as if it were a request. That names a segment too, but was not authorized.
     const [segment] = needsToken(message) ? segmentsOf(message) : []
     if (segment !== undefined) {
       const container = this.store.containerOf(segment)
       const final = finalAnswer(container, message)
       if (final !== undefined) return this.reply(final)
-      if (this.refuseShut(container, requestId, segment)) return
+      if (this.refuseIfFailed(container, requestId, segment)) return
       if (isDiskFull(this.store, message, { bytes: this.#requestBytes, from: this.#from }))
         return this.reply(fullReply(requestId, segment))
       const shortage = addsToMemory(container, message) ? this.memoryShortage(segment) : undefined
@@ -547,7 +487,7 @@ export class ServerConnection implements ClientConnection {
       const answer =
         answerSegmentRequest(this, container, message) ?? answerTableRequest(this, container, message)
       if (answer !== undefined) {
-        this.#authorizer?.noteAnswer(message, answer)
+        this.#authorizer?.auditChange(message, answer)
         return this.answer(container, answer)
       }
     }
@@ -568,12 +508,11 @@ export class ServerConnection implements ClientConnection {
 
   #onClosed(error: Error | undefined): void {
     this.#closed = true
-    this.#deadline?.cancel()
+    this.#lastRepliesTimer?.cancel()
+    this.flow.close()
     this.#outbox.close()
     this.#reads.cancel()
-    this.#group.unfinished.note(this, 0)
     this.#group.paused.delete(this)
-    this.#turn.close()
     this.#appends.close()
     this.#dropTransients()
     const by = error === undefined ? 'client' : 'network'
@@ -581,21 +520,13 @@ export class ServerConnection implements ClientConnection {
     this.#group.onClosed(this, error ?? this.#reason)
   }
 
-  /** Somebody may close hundreds of connections at once, each with a thousand of them. */
   #dropTransients(): void {
-    if (this.#transients.size === 0) return
-    this.countWriters(-WRITERS_PER_TRANSIENT * this.#transients.size)
-    const drop = (): void => {
-      for (const name of this.#transients) {
-        const container = this.store.containerOf(name)
-        if (container.failure !== undefined || this.store.closed) continue
-        if (container.find(name)?.type === 'transient')
-          container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
-      }
+    for (const name of this.#transients) {
+      const container = this.store.containerOf(name)
+      if (container.failure !== undefined || this.store.closed) continue
+      if (container.find(name)?.type === 'transient')
+        container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
     }
-    const whose = this.#whose
-    if (whose === undefined) drop()
-    else this.#group.shares.run(whose, drop)
   }
 }
 

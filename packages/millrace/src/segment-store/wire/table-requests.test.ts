@@ -6,7 +6,6 @@ import { memoryStore } from '../../testing/stores/memory-store.ts'
 import { timelessHost } from '../../testing/stores/timeless-host.ts'
 import { WireClient } from '../../testing/harness/wire-client.ts'
 import { Table } from '../state/table.ts'
-import { UNTAKEN_REPLIES_BYTES_MAX } from '../limits.ts'
 import { startSegmentServer } from './segment-server.ts'
 import { answerTableRequest } from './table-requests.ts'
 
@@ -22,8 +21,8 @@ const head = (): { requestId: string; segment: string; delegationToken: string }
 
 async function openTable(t: TestContext): Promise<WireClient> {
   const host = timelessHost()
-  const { store } = memoryStore(host)
-  const server = await startSegmentServer({ host, store, inside: address })
+  const { store, admission } = memoryStore(host)
+  const server = await startSegmentServer({ host, store, admission, inside: address })
   t.after(() => server.close())
   const client = await WireClient.connect(host.network, address)
   await client.call(
@@ -119,7 +118,7 @@ test('pravega.md 49: a batch of which one condition fails changes nothing', asyn
   await put(client, ['a', '2', version])
 })
 
-test('keys are removed if their version fits, all or none', async (t) => {
+test('tables: keys are removed if their version fits, all or none', async (t) => {
   const client = await openTable(t)
   const [a, b] = await put(client, ['a', '1'], ['b', '2'])
   await client.call(
@@ -169,7 +168,7 @@ test('pravega.md 52: a request may delete a table only if it is empty', async (t
   await client.call(drop(false), 'no-such-segment')
 })
 
-test('keys and entries are listed in pages, and an empty page follows the last one', async (t) => {
+test('tables: keys and entries are listed in pages, and an empty page follows the last one', async (t) => {
   const client = await openTable(t)
   for (let i = 0; i < 25; i++) await put(client, [`key-${i}`, `value-${i}`])
   const seen: string[] = []
@@ -199,7 +198,7 @@ test('keys and entries are listed in pages, and an empty page follows the last o
   strictEqual(all.entries.length, 25)
 })
 
-test('the changes since a position come in order, and with them the position of the end', async (t) => {
+test('tables: the changes since a position come in order, and with them the position of the end', async (t) => {
   const client = await openTable(t)
   await put(client, ['a', '1'], ['b', '1'])
   const delta = async (fromPosition: number): Promise<Message<'table-entries-delta-read'>> =>
@@ -218,12 +217,12 @@ test('the changes since a position come in order, and with them the position of 
   strictEqual((await delta(second.lastPosition)).entries.length, 0)
 })
 
-test('an entry that is too large is refused with the limit, and so are tables with keys of a fixed length', async (t) => {
+test('tables: an entry that is too large is refused with the limit, and so are tables with keys of a fixed length', async (t) => {
   const client = await openTable(t)
-  match((await client.call(update([['', 'x']]), 'error-message')).message, /a byte at least/)
+  match((await client.call(update([['', 'x']]), 'error-message')).message, /must not be empty/)
   match(
     (await client.call(update([['k'.repeat(8193), 'x']]), 'error-message')).message,
-    /8193 bytes, at most 8192/,
+    /8193 bytes, but the limit is 8192/,
   )
   const value = 'v'.repeat(1024 * 1024 - 8191)
   match((await client.call(update([['k', value]]), 'error-message')).message, /at most 1040384/)
@@ -261,7 +260,7 @@ test('pravega.md 80: the length of a segment includes accepted changes, and the 
   strictEqual((await client.receive('table-segment-info')).entryCount, 1)
 })
 
-test('a table takes no appends, and its bytes cannot be read', async (t) => {
+test('tables: a table takes no appends, and its bytes cannot be read', async (t) => {
   const client = await openTable(t)
   const writerId = 'writer-1-1-1-1-1'
   await client.call({ kind: 'setup-append', ...head(), writerId }, 'append-setup')
@@ -286,10 +285,10 @@ test('a table takes no appends, and its bytes cannot be read', async (t) => {
   match((await client.call(read, 'error-message')).message, /table/)
 })
 
-test('listings that wait for the disk count for the memory of their entries, so only some are made at a time', async (t) => {
+test('tables: listings that wait for the disk count for the memory of their entries, so only some are made at a time', async (t) => {
   const host = timelessHost()
-  const { store, log } = memoryStore(host)
-  const server = await startSegmentServer({ host, store, inside: address })
+  const { store, log, admission } = memoryStore(host)
+  const server = await startSegmentServer({ host, store, admission, inside: address })
   t.after(() => server.close())
   const client = await WireClient.connect(host.network, address)
   const table = { sortedDeprecated: false, keyLength: 0, rolloverBytes: 0 }
@@ -315,13 +314,14 @@ test('listings that wait for the disk count for the memory of their entries, so 
   for (let i = 0; i < 200; i++) strictEqual((await client.receive('table-keys-read')).keys.length, 1000)
 })
 
-test('clients that ask for much of a table and take no reply are disconnected before they take all memory', async (t) => {
+test('tables: clients that ask for much of a table and take no reply are disconnected before they take all memory', async (t) => {
   const host = timelessHost()
-  const { store } = memoryStore(host, { memoryBytesMax: 16 * 1024 * 1024 })
+  const { store, admission } = memoryStore(host, { memoryBytesMax: 16 * 1024 * 1024 })
   const broken: string[] = []
   const server = await startSegmentServer({
     host,
     store,
+    admission,
     inside: address,
     onBroken: (_, reason) => broken.push(reason.message),
   })
@@ -339,16 +339,16 @@ test('clients that ask for much of a table and take no reply are disconnected be
     greedy.send({ kind: 'read-table', ...head(), keys })
     for (let turn = 0; turn < 8; turn++) await new Promise<void>((resolve) => host.clock.defer(resolve))
   }
-  match(broken.join(), /leaves more replies untaken/)
-  const { replyBytes } = store.stats()
-  ok(replyBytes > 0 && replyBytes <= UNTAKEN_REPLIES_BYTES_MAX, `${replyBytes} bytes of replies wait`)
+  match(broken.join(), /Session memory is full/)
+  const { session } = admission.stats()
+  ok(session > 0 && session <= admission.budget.session, `${session} bytes of replies wait`)
   strictEqual((await client.call({ kind: 'read-table', ...head(), keys }, 'table-read')).entries.length, 14)
 })
 
-test('entries in replies that wait for a client count, also if the table has others by now', async () => {
+test('tables: entries in replies that wait for a client count, also if the table has others by now', async () => {
   const host = timelessHost()
-  const { store, log } = memoryStore(host)
-  const server = await startSegmentServer({ host, store, inside: address })
+  const { store, log, admission } = memoryStore(host)
+  const server = await startSegmentServer({ host, store, admission, inside: address })
   const turns = async (): Promise<void> => {
     for (let turn = 0; turn < 30; turn++) await new Promise<void>((resolve) => host.clock.defer(resolve))
   }
@@ -373,14 +373,14 @@ test('entries in replies that wait for a client count, also if the table has oth
   log.automatic = true
   log.settle()
   await turns()
-  ok(store.stats().replyBytes > 2_500_000, `${store.stats().replyBytes} bytes`)
+  ok(admission.stats().session > 2_500_000, `${admission.stats().session} bytes`)
   client.connection.destroy()
   await turns()
-  strictEqual(store.stats().replyBytes, 0)
+  strictEqual(admission.stats().session, 0)
   await server.close()
 })
 
-test('a reply keeps neither the values of the keys that it lists nor its request in memory', () => {
+test('tables: a reply keeps neither the values of the keys that it lists nor its request in memory', () => {
   const container = memoryStore(timelessHost()).store.containerOf(segment)
   const request = Buffer.alloc(100_000, 'k')
   const entry = { key: request.subarray(0, 1), version: LONG_MIN }

@@ -18,7 +18,7 @@ const READ_REPLY_BYTES_MAX = 15 * 1024 * 1024
 /** What an entry takes in a reply besides its key and value: lengths and the version. */
 const REPLY_ENTRY_BYTES = 28
 
-/** Carries out a request. Returns the reply, which has to wait for `whenDurable`; undefined for other messages. */
+/** Executes a request. Returns the reply, which has to wait for `whenDurable`; undefined for other messages. */
 export function answerTableRequest(
   connection: ClientConnection,
   container: Container,
@@ -44,7 +44,7 @@ export function answerTableRequest(
     case 'read-table-keys':
     case 'read-table-entries':
     case 'read-table-entries-delta':
-      return look(container, message)
+      return query(container, message)
     default:
       return undefined
   }
@@ -74,7 +74,7 @@ function remove(container: Container, message: Message<'remove-table-keys'>): An
   )
 }
 
-type Question = Message<
+type Query = Message<
   | 'get-table-segment-info'
   | 'read-table'
   | 'read-table-keys'
@@ -82,12 +82,12 @@ type Question = Message<
   | 'read-table-entries-delta'
 >
 
-function look(container: Container, message: Question): AnyMessage {
+function query(container: Container, message: Query): AnyMessage {
   const { requestId, segment: name } = message
   const segment = container.find(name)
   if (segment === undefined) return refusalReply({ code: 'no-such-segment', segment: name }, requestId)
   const { table } = segment
-  if (table === undefined) return errorMessage(requestId, name, 'It is no table')
+  if (table === undefined) return errorMessage(requestId, name, 'The segment is not a table')
   switch (message.kind) {
     case 'get-table-segment-info':
       return {
@@ -144,7 +144,7 @@ function list(table: Table, message: Message<'read-table-keys'> | Message<'read-
   continuationToken.writeBigInt64BE(BigInt(next))
   if (message.kind === 'read-table-entries')
     return { kind: 'table-entries-read', requestId, segment, entries, continuationToken }
-  // Without their values, which the reply would keep in memory although they do not count.
+  // Drops the values, which the reply would otherwise keep in memory without being charged for them.
   const keys = entries.map(({ key, version }) => ({ key, version }))
   return { kind: 'table-keys-read', requestId, segment, keys, continuationToken }
 }
@@ -185,11 +185,11 @@ function sizeProblem(
 ): string | undefined {
   if (entries.length > ITEMS_MAX) return tooManyItems(entries.length)
   for (const { key, value = EMPTY } of entries) {
-    if (key.length === 0) return 'A key must have a byte at least'
+    if (key.length === 0) return 'A key must not be empty'
     if (key.length > TABLE_KEY_BYTES_MAX)
-      return `A key has ${key.length} bytes, at most ${TABLE_KEY_BYTES_MAX} are possible`
+      return `A key has ${key.length} bytes, but the limit is ${TABLE_KEY_BYTES_MAX}`
     if (value.length > TABLE_VALUE_BYTES_MAX)
-      return `A value has ${value.length} bytes, at most ${TABLE_VALUE_BYTES_MAX} are possible`
+      return `A value has ${value.length} bytes, but the limit is ${TABLE_VALUE_BYTES_MAX}`
   }
   return undefined
 }

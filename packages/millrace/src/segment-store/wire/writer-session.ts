@@ -16,7 +16,7 @@ import type { ClientConnection } from './client-connection.ts'
 
 export type SessionAppend = AppendRequest & { readonly requestId: string }
 
-/** An append that the container has taken: its data is no longer good. */
+/** An append that the container has taken: its data is no longer valid. */
 type TakenAppend = Omit<SessionAppend, 'data'>
 
 interface PendingAppend {
@@ -29,7 +29,7 @@ interface PendingAppend {
 
 /**
  * Pause before the answer that a segment is sealed, if it was sealed before its writer was set up. Without it, Pravega's Java
- * client waits for ever in about one of 900 commits after scales: `addToInflight` checks for such an answer, then starts to wait
+ * client waits forever in about one of 900 commits after scales: `addToInflight` checks for such an answer, then starts to wait
  * for the next one, and misses an answer that arrives in between. The pause is short, since Java's writers handle sealed segments
  * one after the other.
  */
@@ -87,8 +87,8 @@ export class WriterSession implements Waiting {
   }
 
   /**
-   * Closes the connection at the next append, since the writer was set up on another one. That request may have come late, from a
-   * connection that the client has given up: then this client is alive, and would wait for ever for its answers.
+   * Closes the connection at the next append, since the writer was set up on another one. That set-up may be a late one,
+   * from a connection that the client has abandoned. The client would then wait forever for replies on this one.
    */
   replace(): void {
     this.#isReplaced = true
@@ -108,7 +108,7 @@ export class WriterSession implements Waiting {
     }
   }
 
-  /** Refuses an append for which there is no room. Those before it may be stored, so their acknowledgements go first. */
+  /** Refuses an append for lack of disk space or memory. Earlier appends may be stored, so their acknowledgements go first. */
   refuse(append: SessionAppend, reply: AnyMessage): void {
     if (this.#takesMore()) this.#expectAnswer(append, reply)
   }

@@ -5,7 +5,6 @@ import { connect, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { connect as connectTls } from 'node:tls'
 import type { Certificate, ServerTls } from '../../base/host.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import { createStore } from '../../client/store.ts'
@@ -19,7 +18,12 @@ async function serve(
   options: { readonly tls?: () => ServerTls } = {},
 ): Promise<{ server: Server; port: number; get(path: string): Promise<[number, string]> }> {
   const data = await mkdtemp(join(tmpdir(), 'millrace-http-'))
-  const server = await startServer({ host: nodeHost(), data, log: { fileBytesFirst: 64 * 1024 } })
+  const server = await startServer({
+    host: nodeHost(),
+    data,
+    maxConnections: 50,
+    log: { fileBytesFirst: 64 * 1024 },
+  })
   const http = await startHttp(server, { host: '127.0.0.1', port: 0 }, options)
   t.after(async () => {
     await http.close()
@@ -42,7 +46,7 @@ function answerOrEnd(socket: Socket): Promise<'answer' | 'closed'> {
   )
 }
 
-test('a running server is healthy and ready, and serves metrics', async (t) => {
+test('http: a running server is healthy and ready, and serves metrics', async (t) => {
   const { server, get } = await serve(t)
   const controller = server.connectController()
   await controller.createScope({ scope: 'shop' })
@@ -59,7 +63,7 @@ test('a running server is healthy and ready, and serves metrics', async (t) => {
   strictEqual((await get('/other'))[0], 404)
 })
 
-test('whoever asks for metrics again and again without waiting for the answers is disconnected', async (t) => {
+test('http: a client that pipelines requests is disconnected', async (t) => {
   const { port, get } = await serve(t)
   const socket = connect(port, '127.0.0.1').on('error', () => undefined)
   socket.write('GET /metrics HTTP/1.1\r\nHost: here\r\n\r\n'.repeat(100))
@@ -67,7 +71,7 @@ test('whoever asks for metrics again and again without waiting for the answers i
   for (let nth = 0; nth < 10; nth++) strictEqual((await get('/metrics'))[0], 200)
 })
 
-test('metrics have the figures of each stream and group, also for several callers at once', async (t) => {
+test('http: metrics cover each stream and group, also for concurrent scrapes', async (t) => {
   const { server, get } = await serve(t)
   const store = createStore({ host: server.host, controller: server.connectController() })
   const orders = store.stream<string>('shop/orders', { key: null })
@@ -84,7 +88,7 @@ test('metrics have the figures of each stream and group, also for several caller
   }
 })
 
-test('with TLS anybody may ask for the health, but metrics need a certificate if clients do', async (t) => {
+test('http: with mTLS, probes need no client certificate, but metrics do', async (t) => {
   const certificate = { ...serverCertificate(), clientCa: AUTHORITY.cert }
   const { port } = await serve(t, { tls: () => certificate })
   const status = (path: string, client: Partial<Certificate> = {}): Promise<number | undefined> =>
@@ -101,51 +105,22 @@ test('with TLS anybody may ask for the health, but metrics need a certificate if
   strictEqual(await status('/metrics', clientCertificate('prometheus')), 200)
 })
 
-test('a caller that sends many requests at once is disconnected, also if Node would answer them itself', async (t) => {
-  const { port } = await serve(t)
-  const socket = connect(port, '127.0.0.1').on('error', () => undefined)
-  t.after(() => socket.destroy())
-  socket.write('GET /healthz HTTP/1.1\r\nHost: here\r\nExpect: x\r\n\r\n'.repeat(100))
-  strictEqual(await answerOrEnd(socket), 'closed')
-})
-
-test('a caller that sends more than 16 KiB before it has an answer is disconnected', async (t) => {
-  const { port } = await serve(t)
-  const socket = connect(port, '127.0.0.1').on('error', () => undefined)
-  t.after(() => socket.destroy())
-  socket.write(`${'\r\n'.repeat(10_000)}GET /healthz HTTP/1.1\r\nHost: here\r\n\r\n`)
-  strictEqual(await answerOrEnd(socket), 'closed')
-})
-
-test('a caller that sends byte after byte and asks nothing is disconnected', async (t) => {
-  const certificate = serverCertificate()
-  const { port } = await serve(t, { tls: () => certificate })
-  const socket = connectTls({ host: '127.0.0.1', port, ca: AUTHORITY.cert }).on('error', () => undefined)
-  t.after(() => socket.destroy())
-  let bytes = 0
-  for (socket.resume(); bytes < 5000 && !socket.destroyed; bytes++)
-    await new Promise((resolve) => socket.write('\n', resolve))
-  ok(bytes < 5000)
-})
-
-test('a caller that opens connections without end gets 50 of them, and others are answered', async (t) => {
+test('http: idle connections count against the connection limit, and do not lock out a probe', async (t) => {
   const { port, get } = await serve(t)
-  const refused = Array.from({ length: 60 }, () => {
+  const idle = Array.from({ length: 60 }, () => {
     const socket = connect(port, '127.0.0.1').on('error', () => undefined)
     socket.write('GET /healthz HTTP/1.1\r\nHost: ')
-    return new Promise((resolve) => {
-      socket.once('close', resolve)
-    })
+    return new Promise((resolve) => socket.once('close', resolve))
   })
   let count = 0
   await new Promise<void>((resolve) => {
-    for (const one of refused) void one.then(() => ++count === 10 && resolve())
+    for (const one of idle) void one.then(() => ++count === 10 && resolve())
   })
-  strictEqual(count, 10)
   strictEqual((await get('/healthz'))[0], 200)
+  match((await get('/metrics'))[1], /^millrace_evicted_connections_total 1[12]$/m)
 })
 
-test('/readyz reports a container that stays shut; both endpoints report a failed log', async (t) => {
+test('http: /readyz reports a quarantined container, and both probes report a failed log', async (t) => {
   const { server, get } = await serve(t)
   server.store.containers[3]!.fail(new LogError('damaged', 'log-0000000001 at 8192 is damaged'))
   const [status, text] = await get('/readyz')

@@ -1,4 +1,5 @@
 /** Renders the server's metrics in the Prometheus text format. */
+import { totalBytesOf } from '../../admission/budget.ts'
 import { visitInSlices } from '../../base/slices.ts'
 import { parseScopedName } from '../../protocol/names.ts'
 import type { Traffic } from '../../segment-store/load/traffic.ts'
@@ -100,6 +101,33 @@ function ofVolume(volume: Volume | undefined): Family[] {
   ]
 }
 
+function ofAdmission({ admission }: Server): Family[] {
+  const { budget } = admission
+  const used = admission.stats()
+  return [
+    gauge('connections', used.connections, 'Client connections on all ports'),
+    gauge('connections_max', budget.connections, 'Limit of connections (--max-connections)'),
+    counter('evicted_connections_total', used.evictions, 'Connections closed by admission control'),
+    gauge('receive_bytes', used.receive, 'Memory reserved for large requests that are still arriving'),
+    gauge('receive_bytes_max', budget.receive, 'Above this limit, large requests wait'),
+    gauge(
+      'in_flight_bytes',
+      used.inFlight,
+      'Memory of requests in flight, mostly appends that wait for fsync',
+    ),
+    gauge('in_flight_bytes_max', budget.inFlight, 'Above this limit, the server stops reading requests'),
+    gauge('reply_bytes', used.reply, 'Event data that was read and is not sent yet'),
+    gauge('reply_bytes_max', budget.reply, 'Above this limit, replies to reads are shorter'),
+    gauge('session_bytes', used.session, 'Memory of writers, parked reads, other replies and buffered input'),
+    gauge('session_bytes_max', budget.session, 'Above this limit, the largest connections are evicted'),
+    gauge(
+      'traffic_bytes_max',
+      totalBytesOf(budget),
+      'Memory of the cache, all pools and all connections at their limits',
+    ),
+  ]
+}
+
 function ofServer(server: Server): Family[] {
   const stats = server.store.stats()
   const taken = server.stats()
@@ -135,25 +163,17 @@ function ofServer(server: Server): Family[] {
     gauge('cache_bytes', stats.cacheBytes, 'Event bytes in memory'),
     gauge('cache_bytes_max', stats.cacheBytesMax, 'Limit of cache_bytes'),
     gauge('pinned_bytes', stats.pinnedBytes, 'Event bytes in memory that are being written or sent'),
-    gauge('in_flight_bytes', stats.inFlightBytes, 'Appended bytes that are not durable yet'),
-    gauge('in_flight_bytes_max', stats.inFlightBytesMax, 'Above this limit the server stops reading appends'),
-    gauge('reply_bytes', stats.replyBytes, 'Bytes of replies that clients have not received yet'),
-    gauge('reply_bytes_max', stats.replyBytesMax, 'Above this limit replies to reads are shorter'),
     gauge('state_bytes', server.store.stateMemory.bytes, 'Estimated memory for streams, writers and tables'),
     gauge(
       'state_bytes_max',
       server.store.stateMemory.bytesMax,
       'Limit of state_bytes, above which creation fails; one scope may use three quarters',
     ),
-    gauge('connections', taken.connections, 'Connections to the segment store'),
+    ...ofAdmission(server),
     gauge('paused_connections', taken.pausedConnections, 'Connections that must wait before they send more'),
     gauge('writers', taken.writers, 'Writers that may append to a segment'),
-    gauge('writer_bytes', taken.writerBytes, 'Memory of the writers that were set up'),
     gauge('reads', taken.reads, 'Reads in flight, including tail reads'),
-    gauge('request_bytes', taken.requestBytes, 'Memory of requests without an answer'),
-    gauge('unfinished_request_bytes', taken.unfinishedBytes, 'Large requests that have arrived only in part'),
     gauge('controller_calls', taken.calls, 'Controller calls in flight, including background work'),
-    gauge('controller_call_bytes', taken.callBytes, 'Memory of gRPC calls in flight'),
     gauge(
       'controller_changes',
       taken.changes,

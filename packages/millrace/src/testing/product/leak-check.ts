@@ -66,12 +66,13 @@ export async function untilNothingHeld(world: World, nodes: readonly SimNode[] =
 
 function leftInServer(server: Server): string[] {
   const { connections, ...taken } = server.stats()
-  const { inFlightBytes, replyBytes, pinnedBytes } = server.store.stats()
+  const { inFlightBytes, pinnedBytes } = server.store.stats()
+  const { evictions: _, ...admitted } = server.admission.stats()
   const transients = server.store.containers.flatMap((container) => container.transientSegments())
   // The controller keeps its own connection.
   const clients = Math.max(connections - 1, 0)
   const full = Number(server.store.isDiskFull)
-  return [...leftIn({ clients, ...taken, inFlightBytes, replyBytes, pinnedBytes, full }), ...transients]
+  return [...leftIn({ clients, ...taken, ...admitted, inFlightBytes, pinnedBytes, full }), ...transients]
 }
 
 /** Log files without live bytes, if there are more than the log should keep. */

@@ -1,4 +1,6 @@
 /** A segment store over a log in memory. */
+import { budgetOf } from '../../admission/budget.ts'
+import { AdmissionControl } from '../../admission/control.ts'
 import type { Host } from '../../base/host.ts'
 import { BlockCache } from '../../segment-store/container/block-cache.ts'
 import { Container } from '../../segment-store/container/container.ts'
@@ -11,6 +13,8 @@ import { MemoryLog } from './memory-log.ts'
 export interface MemoryStore {
   readonly store: SegmentStore
   readonly log: MemoryLog
+  /** For a segment server on this store. */
+  readonly admission: AdmissionControl
 }
 
 /** Opens a store. If `log` is given, the store recovers from it. */
@@ -19,7 +23,8 @@ export function memoryStore(
   options: { log?: MemoryLog; containers?: number; memoryBytesMax?: number } = {},
 ): MemoryStore {
   const { log = new MemoryLog(), containers: count = 4, memoryBytesMax = 16 * 1024 * 1024 } = options
-  const cache = new BlockCache({ bytesMax: memoryBytesMax / 2 })
+  const budget = budgetOf(memoryBytesMax)
+  const cache = new BlockCache({ bytesMax: budget.cache })
   const inFlight = { bytes: 0 }
   const loads = new SegmentLoads(host.clock)
   const time = new StoreTime(host)
@@ -51,7 +56,6 @@ export function memoryStore(
     loads,
     stateMemory: new StateMemory(),
     containers,
-    memoryBytesMax,
   })
-  return { store, log }
+  return { store, log, admission: new AdmissionControl(host.clock, budget) }
 }

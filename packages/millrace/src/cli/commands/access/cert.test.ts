@@ -80,7 +80,7 @@ test('a server with these certificates serves commands that know its authority',
       match(stranger.stderr, /^This server takes only clients with a certificate of its authority/)
       const unsure = await millrace([...command, '--server', ready.controller])
       strictEqual(unsure.status, 1)
-      match(unsure.stderr, /is not from an authority that this program trusts.*--tls-ca/)
+      match(unsure.stderr, /is not signed by a trusted CA.*--tls-ca/)
     }
   }))
 
@@ -147,6 +147,6 @@ test('a server does not start with a key that does not belong to its certificate
     const half = await millrace(['serve', '--data', join(folder, 'data'), ...files.slice(0, 2)])
     deepStrictEqual(
       [half.status, half.stderr],
-      [2, 'TLS needs a private key, too: name its file with --tls-key\n'],
+      [2, 'TLS also needs a private key. Pass its file as --tls-key\n'],
     )
   }))

@@ -144,6 +144,7 @@ async function start(
     host: nodeHost(),
     data: config.data,
     memoryBytes: config.memoryBytes,
+    maxConnections: config.maxConnections,
     stateBytesMax: halfOfHeap(),
     containers: config.containers,
     retention: config.retention,

@@ -3,10 +3,8 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { EventEmitter } from 'node:events'
-import type { Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
-import { noteKnown, noteStranger } from './file-room.ts'
+import { connectionsMax } from './descriptors.ts'
 
 const PROGRAM = `
   const { closeSync, openSync } = await import('node:fs')
@@ -14,7 +12,6 @@ const PROGRAM = `
   const { disk, network } = nodeHost()
   const listener = await network.listen({ host: '127.0.0.1', port: 0 }, (connection) => {
     connection.start({ data() {}, closed() {} })
-    if (process.argv[3] === 'known') connection.setKnown()
     connection.write(Buffer.from('accepted'))
   })
   const connect = async () => {
@@ -41,45 +38,24 @@ const PROGRAM = `
 
 const AUDIT = `
   const { openSync, readFileSync } = await import('node:fs')
-  const { reserveFiles } = await import(process.argv[1])
+  const { reserveDescriptors } = await import(process.argv[1])
   const { auditFile } = await import(process.argv[2])
   const { stdout } = process
-  reserveFiles()
+  reserveDescriptors()
   try {
     for (;;) openSync('/dev/null')
   } catch {}
   await auditFile(process.argv[3]).write([{ call: 'sealStream' }])
   stdout.write(readFileSync(process.argv[3]))`
 
-const USERS = `
-  const { EventEmitter } = await import('node:events')
-  const { noteKnown, noteStranger } = await import(process.argv[1])
-  let port = 0
-  const connect = (user) => {
-    const socket = Object.assign(new EventEmitter(), { localPort: 1, remoteAddress: 'a', remotePort: ++port, destroy() {} })
-    noteStranger(socket)
-    return noteKnown(socket, user) ? socket : undefined
-  }
-  const connectAll = (user) => {
-    const open = []
-    for (let socket = connect(user); socket !== undefined; socket = connect(user)) open.push(socket)
-    return open
-  }
-  const greedy = connectAll('greedy')
-  console.log(greedy.length, connectAll('modest').length)
-  for (const socket of greedy) socket.emit('close')
-  console.log(connectAll('greedy').length > 0.6 * greedy.length)`
-
-test('the first user who connects does not make the server ask for the names of all connected addresses', (t) => {
+test('descriptors: reading the limit does no DNS lookups', (t) => {
   const report: { excludeNetwork?: boolean; getReport: () => object } = process.report
   const asksForNames: boolean[] = []
   t.mock.method(report, 'getReport', () => {
     asksForNames.push(report.excludeNetwork !== true)
     return {}
   })
-  const socket = Object.assign(new EventEmitter(), { localPort: 1, remoteAddress: 'a', remotePort: 1 })
-  noteStranger(socket as unknown as Socket)
-  noteKnown(socket as unknown as Socket, 'user')
+  strictEqual(connectionsMax(), Infinity)
   deepStrictEqual(asksForNames, [false])
   strictEqual(report.excludeNetwork, false)
 })
@@ -97,43 +73,23 @@ if (existsSync('/bin/sh')) {
     t.after(() => rmSync(directory, { recursive: true }))
     return join(directory, 'file')
   }
-  const connectWhileFull = (t: TestContext, client: 'known' | 'stranger'): string =>
-    runWithFewFiles(PROGRAM, urlOf('host.ts'), newPath(t), client)
 
-  test('the audit log is written with as many files open as allowed', (t) => {
-    const modules = ['file-room.ts', '../../server/audit-log.ts'].map(urlOf)
+  test('descriptors: the audit log is written at the descriptor limit', (t) => {
+    const modules = ['descriptors.ts', '../../server/audit-log.ts'].map(urlOf)
     strictEqual(runWithFewFiles(AUDIT, ...modules, newPath(t)), '{"call":"sealStream"}')
   })
 
-  test('a user who opens all the connections they can leaves some to others', () => {
-    strictEqual(runWithFewFiles(USERS, urlOf('file-room.ts')), '102 26, true')
+  test('descriptors: the default connection limit leaves descriptors for the store', () => {
+    strictEqual(
+      runWithFewFiles(
+        'console.log(String((await import(process.argv[1])).connectionsMax()))',
+        urlOf('descriptors.ts'),
+      ),
+      '72',
+    )
   })
 
-  test('with as many files open as allowed the disk can still open some, and connections are refused', (t) => {
-    strictEqual(connectWhileFull(t, 'known'), `${before}, refused, accepted`)
-  })
-
-  test('the connection of a stranger is closed for another one when there are no more files', (t) => {
-    strictEqual(connectWhileFull(t, 'stranger'), `${before}, accepted, accepted`)
+  test('descriptors: at the limit the disk can still open files, and connections are refused', (t) => {
+    strictEqual(runWithFewFiles(PROGRAM, urlOf('host.ts'), newPath(t)), `${before}, refused, accepted`)
   })
 }
-
-test('a connection from the same port to another address of the server is another one', () => {
-  const socketAt = (localAddress: string): Socket =>
-    Object.assign(new EventEmitter(), {
-      localAddress,
-      localPort: 1,
-      remoteAddress: 'a',
-      remotePort: 2,
-    }) as Socket
-  const [first, second] = [socketAt('one'), socketAt('other')]
-  for (const socket of [first, second]) noteStranger(socket)
-  second.emit('close')
-  noteKnown(first, 'ann')
-  strictEqual(
-    first.listenerCount('close'),
-    2,
-    'It was still known as that of a stranger, and counts for its user now',
-  )
-  first.emit('close')
-})

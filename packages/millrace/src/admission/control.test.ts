@@ -1,0 +1,289 @@
+/** The promises of the threat model in SECURITY.md, for any listener. */
+import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Clock } from '../base/host.ts'
+import { simulate } from '../testing/sim/simulate.ts'
+import type { World } from '../testing/sim/world.ts'
+import { type Budget, budgetOf, POOLS, totalBytesOf } from './budget.ts'
+import { AdmissionControl, AUTHENTICATION_MS } from './control.ts'
+import { EVERYONE, type Flow } from './flow.ts'
+
+const MIB = 1024 * 1024
+
+class Client {
+  readonly flow: Flow
+  resumes = 0
+  evicted: string | undefined
+  waitsForServer = false
+  onResume = (): void => undefined
+
+  /** Anonymous without a principal. */
+  constructor(control: AdmissionControl, principal?: string) {
+    const handler = {
+      resume: (): void => {
+        this.resumes++
+        this.onResume()
+      },
+      evict: ({ message }: Error): void => void (this.evicted = message),
+      isWaitingForServer: () => this.waitsForServer,
+    }
+    this.flow = principal === 'system' ? control.openSystem(handler) : control.open(handler)
+    if (principal !== undefined) this.flow.assign(principal)
+  }
+}
+
+interface Setting {
+  readonly world: World
+  readonly control: AdmissionControl
+  connect(principal?: string): Client
+  connectMany(count: number, principal?: string): Client[]
+}
+
+/** Runs with the default budget, and checks that closed flows leave no timer, connection or evictable memory behind. */
+async function withControl(
+  scenario: (setting: Setting) => Promise<void>,
+  budget: Partial<Budget> = {},
+): Promise<void> {
+  await simulate(1, async (world) => {
+    const node = world.node('server')
+    const control = new AdmissionControl(node.host.clock, { ...budgetOf(), ...budget })
+    const clients: Client[] = []
+    const connect = (principal?: string): Client => clients[clients.push(new Client(control, principal)) - 1]!
+    const connectMany = (length: number, principal?: string): Client[] =>
+      Array.from({ length }, () => connect(principal))
+    await scenario({ world, control, connect, connectMany })
+    for (const { flow } of clients) flow.close()
+    await world.sleep(1)
+    const { connections, receive, session } = control.stats()
+    deepStrictEqual([connections, receive, session, node.held], [0, 0, 0, []])
+  })
+}
+
+const evictedOf = (clients: readonly Client[]): number[] =>
+  clients.flatMap(({ evicted }, index) => (evicted === undefined ? [] : [index]))
+
+test('budget: every limit follows from the memory setting', () => {
+  const budget = budgetOf(256 * MIB)
+  deepStrictEqual(
+    [budget.cache, ...POOLS.map((pool) => budget[pool])].map((bytes) => bytes / MIB),
+    [128, 64, 64, 32, 256],
+  )
+  strictEqual(budget.connections, 8192)
+  strictEqual(totalBytesOf(budget) / MIB, 816)
+  deepStrictEqual([budgetOf(1).session / MIB, budgetOf(1).inFlight / MIB], [64, 4])
+})
+
+test('connections: an anonymous one is closed at the deadline, and an authenticated one stays', () =>
+  withControl(async ({ world, connect, control }) => {
+    const clients = [connect(), connect('ann'), connect('system')]
+    let aborts = 0
+    control.guard(() => aborts++)
+    control.guard(() => aborts++)()
+    await world.sleep(AUTHENTICATION_MS - 1000)
+    deepStrictEqual([evictedOf(clients), aborts], [[], 0])
+    await world.sleep(2000)
+    deepStrictEqual([evictedOf(clients), aborts], [[0], 1])
+  }))
+
+test('connections: at the limit the oldest anonymous one goes, so that a user can still connect', () =>
+  withControl(
+    async ({ connect, connectMany, control }) => {
+      const clients = [connect('ann'), ...connectMany(101), connect('bob')]
+      deepStrictEqual(evictedOf(clients), [1, 2, 3])
+      match(clients[1]!.evicted!, /limit of 100 connections \(--max-connections\)/)
+      deepStrictEqual([control.stats().connections, control.stats().evictions], [100, 3])
+    },
+    { connections: 100 },
+  ))
+
+test('connections: one user leaves some to others, and an open server keeps some for health checks', async () => {
+  const admitted = (clients: readonly Client[]): number => clients.length - evictedOf(clients).length
+  const limit = { connections: 160 }
+  await withControl(async ({ connectMany }) => {
+    const ofEve = connectMany(200, 'eve')
+    deepStrictEqual([admitted(ofEve), admitted(connectMany(10, 'ann'))], [113, 10])
+    match(ofEve.at(-1)!.evicted!, /^Too many connections: eve /)
+  }, limit)
+  await withControl(async ({ connectMany }) => {
+    deepStrictEqual([admitted(connectMany(200, EVERYONE)), admitted(connectMany(10))], [150, 10])
+  }, limit)
+})
+
+test('in flight: a greedy user is blocked on all its connections, while other users and the controller continue', () =>
+  withControl(async ({ world, connect, connectMany, control }) => {
+    const ofEve = connectMany(10, 'eve')
+    for (const { flow } of ofEve) while (flow.admits(MIB)) flow.charge('inFlight', MIB)
+    strictEqual(control.stats().inFlight, 48 * MIB)
+    ok(connect('ann').flow.admits(MIB))
+    const system = connect('system').flow
+    while (!system.isBlocked) system.charge('inFlight', MIB)
+    strictEqual(control.stats().inFlight, (48 + 16) * MIB)
+    const waiter = ofEve.at(-1)!
+    ofEve[0]!.flow.charge('inFlight', -MIB)
+    await world.sleep(1)
+    deepStrictEqual([waiter.resumes, waiter.flow.admits(MIB)], [1, true])
+  }))
+
+test('in flight: light flows pass a full pool, up to a fixed overdraft', () =>
+  withControl(async ({ connectMany, control }) => {
+    for (const { flow } of connectMany(5, EVERYONE)) while (flow.admits(MIB)) flow.charge('inFlight', MIB)
+    for (const { flow } of connectMany(2000, EVERYONE)) if (!flow.isBlocked) flow.charge('inFlight', MIB / 64)
+    strictEqual(control.stats().inFlight, (64 + 16) * MIB)
+  }))
+
+test('in flight: reconnecting does not reset the share of work that is still running', () =>
+  withControl(async ({ connect, control }) => {
+    for (let attempt = 0; attempt < 100; attempt++) {
+      const { flow } = connect('eve')
+      if (flow.admits(MIB)) flow.charge('inFlight', MIB)
+      flow.close()
+    }
+    strictEqual(control.stats().inFlight, 48 * MIB)
+  }))
+
+test('receive: large requests wait for a reservation, and small ones do not', () =>
+  withControl(async ({ world, connect, connectMany }) => {
+    const ofEve = connectMany(4, 'eve')
+    const others = [connect('eve'), connect('ann')]
+    for (const { flow } of ofEve) flow.expect(16 * MIB)
+    others[0]!.flow.expect(60_000)
+    others[1]!.flow.expect(16 * MIB)
+    const blocked = (): boolean[] => [...ofEve, ...others].map(({ flow }) => flow.isBlocked)
+    deepStrictEqual(blocked(), [false, false, false, true, false, false])
+    ofEve[0]!.flow.expect(0)
+    await world.sleep(1)
+    deepStrictEqual([blocked().includes(true), ofEve[3]!.resumes], [false, 1])
+  }))
+
+test('receive: requests that grow after their first part do not deadlock', () =>
+  withControl(async ({ world, connectMany }) => {
+    const clients = connectMany(8, EVERYONE)
+    for (const { flow } of clients) flow.expect(8 * MIB)
+    for (const { flow } of clients.toReversed()) flow.expect(16 * MIB)
+    for (const { flow } of clients) {
+      ok(!flow.isBlocked)
+      flow.expect(0)
+      await world.sleep(1)
+    }
+  }))
+
+test('receive: while others wait, only a holder that has stopped sending is closed', () =>
+  withControl(async ({ world, connectMany }) => {
+    const clients = connectMany(6, EVERYONE)
+    const [, sending, pausedByServer] = clients as [Client, Client, Client]
+    pausedByServer.waitsForServer = true
+    for (const { flow } of clients.slice(0, 3)) flow.expect(22 * MIB)
+    await world.sleep(60_000)
+    deepStrictEqual(evictedOf(clients), [])
+    for (const { flow } of clients.slice(3)) flow.expect(22 * MIB)
+    for (let second = 1; second <= 25; second++) {
+      sending.flow.expect(22 * MIB, second * 10_000)
+      await world.sleep(1000)
+    }
+    deepStrictEqual(evictedOf(clients), [0])
+    match(clients[0]!.evicted!, /^Stalled request/)
+  }))
+
+test('session: a full pool evicts the largest flow of the largest principal, and never the controller', () =>
+  withControl(async ({ connect, control }) => {
+    const sizes = [
+      ['system', 300],
+      ['ann', 100],
+      ['eve', 50],
+      ['eve', 60],
+      ['eve', 46],
+      ['bob', 1],
+    ] as const
+    const clients = sizes.map(([principal, mebibytes]) => {
+      const client = connect(principal)
+      client.flow.charge('session', mebibytes * MIB)
+      return client
+    })
+    deepStrictEqual(evictedOf(clients), [3])
+    match(clients[3]!.evicted!, /\(eve\) holds 60 MiB .* limit is 256 MiB \(--memory\)/)
+    // The listener releases its own charges later. They must not count twice.
+    clients[3]!.flow.charge('session', -60 * MIB)
+    strictEqual(control.stats().session, (300 + 197) * MIB)
+  }))
+
+test('anonymous: flows hold little memory, reserve none, and evict no user', () =>
+  withControl(async ({ connect, connectMany, control }) => {
+    const ann = connect('ann')
+    ann.flow.charge('session', 200 * MIB)
+    const anonymous = connectMany(100)
+    for (const { flow } of anonymous) {
+      flow.expect(16 * MIB)
+      if (!flow.isBlocked) flow.charge('inFlight', MIB)
+      flow.charge('session', MIB)
+    }
+    const { receive, inFlight, session } = control.stats()
+    deepStrictEqual([receive, inFlight, session, ann.evicted], [0, 4 * MIB, 216 * MIB, undefined])
+    strictEqual(evictedOf(anonymous).at(-1), 83)
+  }))
+
+test('anonymous: charges move to the principal with the flow', () =>
+  withControl(async ({ connect }) => {
+    const [ann, other] = [connect(), connect()]
+    ann.flow.charge('session', 15 * MIB)
+    ann.flow.assign('ann')
+    other.flow.charge('session', 15 * MIB)
+    deepStrictEqual(evictedOf([ann, other]), [])
+  }))
+
+/** An event loop in which only work takes time. */
+class Loop {
+  nowMs = 0
+  readonly deferred: (() => void)[] = []
+  readonly clock: Clock = {
+    now: () => this.nowMs,
+    monotonicMs: () => this.nowMs,
+    setTimer: () => ({ cancel: () => undefined }),
+    defer: (callback) => void this.deferred.push(callback),
+  }
+
+  iterate(): void {
+    for (const callback of this.deferred.splice(0)) callback()
+  }
+}
+
+test('time: each principal gets its allowance per loop iteration, however many connections it has', () => {
+  const loop = new Loop()
+  const control = new AdmissionControl(loop.clock)
+  const flood = (principal: string | undefined, connections: number, stepMs: number): number[] => {
+    const usedMs = Array.from({ length: connections }, () => 0)
+    for (const index of usedMs.keys()) {
+      const client = new Client(control, principal)
+      client.onResume = () =>
+        client.flow.run(() => {
+          loop.nowMs += stepMs
+          usedMs[index]! += stepMs
+          return true
+        })
+      client.onResume()
+    }
+    return usedMs
+  }
+  const floods = [
+    flood('eve', 100, 0.5),
+    flood('slow', 100, 50),
+    flood(undefined, 20, 0.5),
+    flood('ann', 1, 0.5),
+  ]
+  for (let iteration = 0; iteration < 1000; iteration++) loop.iterate()
+  const perIteration = floods.map((usedMs) => Math.round(usedMs.reduce((sum, ms) => sum + ms) / 1000))
+  deepStrictEqual(perIteration, [20, 20, 2, 3])
+  for (const usedMs of floods) ok(Math.min(...usedMs) > 0.75 * Math.max(...usedMs))
+})
+
+test('time: light use never blocks a flow, and rarely costs a scheduling round', () => {
+  const loop = new Loop()
+  const { flow } = new Client(new AdmissionControl(loop.clock), 'ann')
+  let rounds = 0
+  for (let iteration = 0; iteration < 1000; iteration++) {
+    flow.spend(0.125)
+    ok(!flow.isBlocked)
+    rounds += loop.deferred.length
+    loop.iterate()
+  }
+  strictEqual(rounds, 50)
+})

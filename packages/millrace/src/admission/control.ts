@@ -1,0 +1,312 @@
+/**
+ * Admission control for all listeners of a server. A listener opens one `Flow` per connection, charges it for memory and
+ * event-loop time, and starts no request while the flow is blocked.
+ *
+ * Invariants:
+ * 1. Every charged byte belongs to one flow, and through it to one principal.
+ * 2. The oldest reservation is always granted, so requests that arrive in two parts cannot deadlock.
+ * 3. Other principals never block or evict `system`.
+ */
+import type { Clock, Timer } from '../base/host.ts'
+import { type Budget, budgetOf, type Pool, POOLS } from './budget.ts'
+import type { Flow, FlowHandler } from './flow.ts'
+import { type Holder, noUsage, Pools, type Principal, type Usage } from './pools.ts'
+import { Scheduler, type Task } from './scheduler.ts'
+
+/** How long a connection may stay anonymous. The same limit applies to a TLS handshake. */
+export const AUTHENTICATION_MS = 30_000
+/** A flow yields to other flows after this much work. */
+const TIME_SLICE_MS = 2
+/** Smaller requests need no reservation. */
+const SMALL_REQUEST_BYTES = 64 * 1024
+/** While other flows wait for a reservation, a flow that holds one must receive this much per interval. */
+const PROGRESS = { bytes: 64 * 1024, ms: 10_000 }
+
+/** What clients hold now. Pools are in bytes. */
+export interface AdmissionStats extends Readonly<Usage> {
+  /** Connections from outside the process, on all ports. */
+  readonly connections: number
+  /** Connections that admission control has closed since the start. */
+  readonly evictions: number
+}
+
+export class AdmissionControl {
+  readonly #shared: Shared
+
+  constructor(clock: Clock, budget: Budget = budgetOf()) {
+    this.#shared = new Shared(clock, budget)
+  }
+
+  get budget(): Budget {
+    return this.#shared.pools.budget
+  }
+
+  /** Opens an anonymous flow. At the connection limit, this evicts the oldest anonymous one. */
+  open(handler: FlowHandler): Flow {
+    const { pools } = this.#shared
+    if (pools.connections >= pools.budget.connections) {
+      const [oldest] = pools.anonymous.flows
+      oldest?.evict(
+        `The server is at its limit of ${pools.budget.connections} connections (--max-connections), ` +
+          'and this is the oldest unauthenticated one',
+      )
+    }
+    return new OpenFlow(this.#shared, handler, pools.anonymous)
+  }
+
+  /** Opens a flow for a client inside the process. A front end must not use it for its clients. */
+  openSystem(handler: FlowHandler): Flow {
+    return new OpenFlow(this.#shared, handler, this.#shared.pools.system)
+  }
+
+  /**
+   * Applies the connection limit and the deadline to a connection that is not served yet, such as one in a TLS handshake.
+   * Call the returned function when it is served or closed.
+   */
+  readonly guard: (abort: () => void) => () => void = (abort) => {
+    const flow = this.open({ resume: () => undefined, evict: () => abort() })
+    return () => flow.close()
+  }
+
+  stats(): AdmissionStats {
+    const { pools, evictions } = this.#shared
+    const usage = noUsage()
+    for (const pool of POOLS) usage[pool] = pools.used[pool] + pools.system.bytes[pool]
+    return { ...usage, connections: pools.connections, evictions }
+  }
+}
+
+/** The state that all flows share. */
+class Shared {
+  readonly clock: Clock
+  readonly pools: Pools
+  readonly scheduler: Scheduler
+  /** Flows that hold or want a reservation, oldest first. */
+  readonly receiving = new Set<OpenFlow>()
+  /** Flows that wait for memory, oldest first. */
+  readonly starved = new Set<OpenFlow>()
+  evictions = 0
+  #isWakeDue = false
+  #progressTimer: Timer | undefined
+
+  constructor(clock: Clock, budget: Budget) {
+    this.clock = clock
+    this.pools = new Pools(budget)
+    this.scheduler = new Scheduler(clock)
+  }
+
+  /** Runs once per batch of releases: one fsync can complete thousands of requests. */
+  wakeSoon(): void {
+    if (this.#isWakeDue || this.starved.size === 0) return
+    this.#isWakeDue = true
+    // Not queueMicrotask, which fake-timer libraries replace.
+    void Promise.resolve().then(() => {
+      this.#isWakeDue = false
+      for (const flow of Array.from(this.starved)) flow.wake()
+    })
+  }
+
+  /** Without this check, a few clients that never finish their requests would hold the `receive` pool forever. */
+  watchProgress(): void {
+    const check = (): void => {
+      this.#progressTimer = undefined
+      const flows = [...this.receiving]
+      if (!flows.some((flow) => flow.lacksReservation)) return
+      this.watchProgress()
+      for (const flow of flows) flow.checkProgress()
+    }
+    this.#progressTimer ??= this.clock.setTimer(PROGRESS.ms, check, { weak: true })
+  }
+
+  stopReceiving(flow: OpenFlow): void {
+    this.receiving.delete(flow)
+    if (this.receiving.size > 0) return
+    this.#progressTimer?.cancel()
+    this.#progressTimer = undefined
+  }
+}
+
+class OpenFlow implements Flow, Holder, Task {
+  readonly bytes = noUsage()
+  readonly #shared: Shared
+  readonly #pools: Pools
+  readonly #handler: FlowHandler
+  readonly #deadline: Timer | undefined
+  #principal: Principal
+  /** The length of the large request that is arriving, or 0. */
+  #expected = 0
+  #arrived = 0
+  /** `#arrived` at the last progress check. Negative if the client has not had a full interval to send. */
+  #checked = -Infinity
+  /** The smallest request that was refused since the flow last resumed. */
+  #refusedBytes = Infinity
+  #isClosed = false
+
+  constructor(shared: Shared, handler: FlowHandler, principal: Principal) {
+    this.#shared = shared
+    this.#pools = shared.pools
+    this.#handler = handler
+    this.#principal = principal
+    principal.flows.add(this)
+    if (!this.isAnonymous) return
+    const expire = (): void =>
+      this.evict(`The client did not authenticate within ${AUTHENTICATION_MS / 1000} s`)
+    this.#deadline = shared.clock.setTimer(AUTHENTICATION_MS, expire, { weak: true })
+  }
+
+  get isAnonymous(): boolean {
+    return this.#principal === this.#pools.anonymous
+  }
+
+  get isBlocked(): boolean {
+    return !this.admits(0)
+  }
+
+  get reservedBytes(): number {
+    return this.bytes.receive
+  }
+
+  get lacksReservation(): boolean {
+    return this.bytes.receive < this.#expected
+  }
+
+  admits(bytes: number): boolean {
+    if (this.#isClosed || this.#isThrottled()) return false
+    if (this.#hasMemory(bytes)) return true
+    this.#refusedBytes = Math.min(this.#refusedBytes, bytes)
+    this.#shared.starved.add(this)
+    return false
+  }
+
+  assign(name: string): void {
+    if (this.#isClosed || !this.isAnonymous) return
+    const pools = this.#pools
+    const principal = pools.join(name, this)
+    if (principal === undefined)
+      return this.evict(
+        `Too many connections: ${name.replace('\0', '')} has used its share of the limit of ` +
+          `${pools.budget.connections} (--max-connections)`,
+      )
+    this.#deadline?.cancel()
+    for (const pool of POOLS) {
+      pools.add(pools.anonymous, pool, -this.bytes[pool])
+      pools.add(principal, pool, this.bytes[pool])
+    }
+    pools.leave(pools.anonymous, this)
+    this.#principal = principal
+    if (pools.anonymous.time.queue.delete(this)) this.#yield()
+    this.#shared.wakeSoon()
+  }
+
+  charge(pool: Pool, bytes: number): void {
+    if (bytes === 0 || (this.#isClosed && pool === 'session')) return
+    this.bytes[pool] += bytes
+    this.#pools.add(this.#principal, pool, bytes)
+    if (pool === 'session') {
+      if (bytes > 0) this.#pools.shed()
+    } else if (bytes < 0 && pool !== 'reply') this.#shared.wakeSoon()
+  }
+
+  hasCapacity(pool: Pool): boolean {
+    return this.#pools.hasCapacity(this.#principal, pool)
+  }
+
+  expect(length: number, arrived = 0): void {
+    if (length > SMALL_REQUEST_BYTES) {
+      // Anonymous flows must not make others wait. Their input counts as `session` memory instead.
+      if (this.#isClosed || this.isAnonymous || this.#principal === this.#pools.system) return
+      this.#expected = length
+      this.#arrived = arrived
+      this.#shared.receiving.add(this)
+      this.#reserve()
+    } else if (this.#expected > 0) {
+      this.#expected = 0
+      this.#shared.stopReceiving(this)
+      this.charge('receive', -this.bytes.receive)
+      // The next flow may be the oldest now, even if no memory was released.
+      this.#shared.wakeSoon()
+    }
+  }
+
+  run(step: () => boolean): void {
+    const { clock } = this.#shared
+    const startMs = clock.monotonicMs()
+    try {
+      while (!this.#isClosed && !this.#isThrottled() && step()) {
+        if (this.#principal === this.#pools.system) continue
+        if (clock.monotonicMs() - startMs > TIME_SLICE_MS) this.#yield()
+      }
+    } finally {
+      this.spend(clock.monotonicMs() - startMs)
+    }
+  }
+
+  spend(ms: number): void {
+    this.#shared.scheduler.spend(this.#principal.time, ms)
+  }
+
+  close(): void {
+    if (this.#isClosed) return
+    this.expect(0)
+    this.charge('session', -this.bytes.session)
+    this.#isClosed = true
+    this.#deadline?.cancel()
+    this.#shared.starved.delete(this)
+    this.#principal.time.queue.delete(this)
+    this.#pools.leave(this.#principal, this)
+  }
+
+  evict(reason: string): void {
+    if (this.#isClosed) return
+    this.#shared.evictions++
+    this.close()
+    this.#handler.evict(new Error(reason))
+  }
+
+  /** The scheduler has time for this flow. */
+  resume(): void {
+    this.#handler.resume()
+  }
+
+  /** Memory was released. */
+  wake(): void {
+    if (!this.#hasMemory(this.#refusedBytes) || !this.#shared.starved.delete(this)) return
+    this.#refusedBytes = Infinity
+    this.#handler.resume()
+  }
+
+  checkProgress(): void {
+    const isExcused =
+      this.lacksReservation || this.#shared.starved.has(this) || this.#handler.isWaitingForServer?.() === true
+    const progress = this.#arrived - this.#checked
+    this.#checked = isExcused ? -Infinity : this.#arrived
+    if (isExcused || progress >= PROGRESS.bytes) return
+    this.evict(
+      `Stalled request: ${progress} bytes arrived in ${PROGRESS.ms / 1000} s, while other clients waited for its memory`,
+    )
+  }
+
+  #hasMemory(bytes: number): boolean {
+    this.#reserve()
+    return !this.lacksReservation && this.#pools.admits(this.#principal, this, bytes)
+  }
+
+  #reserve(): void {
+    if (!this.lacksReservation) return
+    const [oldest] = this.#shared.receiving
+    if (oldest !== this && !this.hasCapacity('receive')) return this.#shared.watchProgress()
+    this.charge('receive', this.#expected - this.bytes.receive)
+    this.#checked = -Infinity
+  }
+
+  /** Joins the queue if the principal has no time left. */
+  #isThrottled(): boolean {
+    const { time } = this.#principal
+    if (time.isUsedUp) this.#yield()
+    return time.queue.size > 0 && time.queue.has(this)
+  }
+
+  #yield(): void {
+    if (!this.#isClosed) this.#shared.scheduler.enqueue(this.#principal.time, this)
+  }
+}

@@ -1,0 +1,58 @@
+/** The interface between a listener and admission control: one flow per connection. */
+import type { Pool } from './budget.ts'
+
+/** Every flow starts as this principal. No user name begins with a control character. */
+export const ANONYMOUS = '\0anonymous'
+/** All clients of a server without authentication. They may use each pool in full. */
+export const EVERYONE = '\0everyone'
+/** Clients inside the process, such as the controller. Other principals never block or evict them. */
+export const SYSTEM = '\0system'
+
+/** Implemented by the listener, for one connection. */
+export interface FlowHandler {
+  /** The flow was blocked and may be able to continue. Never called from within another call of this flow. */
+  resume(): void
+  /** The connection must close now. The flow is already closed. Any `charge`, of any flow, can cause this call. */
+  evict(reason: Error): void
+  /** Whether the listener has stopped reading for a reason that is not the client's fault, such as a slow disk. */
+  isWaitingForServer?(): boolean
+}
+
+export interface Flow {
+  readonly isAnonymous: boolean
+  /**
+   * Whether the listener must not start another request. It gets `resume` when that may have changed.
+   * The same as `!admits(0)`.
+   */
+  readonly isBlocked: boolean
+  /** Whether the listener may start a request that it will charge so many bytes of `inFlight`. If not, it gets `resume`. */
+  admits(bytes: number): boolean
+  /**
+   * Moves an anonymous flow and its charges to a principal, and cancels the authentication deadline. Does nothing for
+   * any other flow. Evicts the flow if the principal has too many connections.
+   */
+  assign(principal: string): void
+  /**
+   * A negative number releases. The listener releases `inFlight` and `reply` itself, also after `close`, because
+   * work and writes can outlast the connection.
+   */
+  charge(pool: Exclude<Pool, 'receive'>, bytes: number): void
+  /** Whether the principal is within its fair share of the pool. */
+  hasCapacity(pool: Pool): boolean
+  /**
+   * Declares the length of the request that is arriving, and how much of it has arrived. A large request blocks the flow
+   * until its length is reserved. The length may grow. Call `expect(0)` once the request is handled.
+   */
+  expect(length: number, arrived?: number): void
+  /** Bytes of `receive` that are reserved for the request that is arriving. */
+  readonly reservedBytes: number
+  /**
+   * Calls `step` until it returns false or the flow has used its time slice, and charges the event-loop time.
+   * In the second case the listener gets `resume`. This ignores memory: `step` asks `isBlocked` if it needs to.
+   */
+  run(step: () => boolean): void
+  /** Charges event-loop time that was used outside of `run`. */
+  spend(ms: number): void
+  /** Releases the connection slot and the pools `receive` and `session`. */
+  close(): void
+}

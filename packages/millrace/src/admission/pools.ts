@@ -1,0 +1,154 @@
+/** Accounts for connections and memory by principal, and decides who is over its share. */
+import { isWithinFairShare } from '../base/fair-share.ts'
+import {
+  ANONYMOUS_IN_FLIGHT_BYTES_MAX,
+  ANONYMOUS_SESSION_BYTES_MAX,
+  type Budget,
+  FLOW_IN_FLIGHT_BYTES_MAX,
+  type Pool,
+} from './budget.ts'
+import { ANONYMOUS, EVERYONE, SYSTEM } from './flow.ts'
+import { TimeAccount } from './scheduler.ts'
+
+/** Event-loop time per iteration. Node accepts one connection per iteration, so anonymous clients must keep it short. */
+const PRINCIPAL_MS = 20
+const ANONYMOUS_MS = 2
+/** A flow with no more than this in flight is light. */
+const LIGHT_BYTES = 64 * 1024
+/** This part of the connection limit is kept for clients that have yet to authenticate, and for health checks. */
+const ANONYMOUS_CONNECTIONS = 1 / 16
+/** Choosing whom to evict sorts flows. Freeing this part of the pool at a time makes that rare. */
+const EVICTED_PART = 1 / 16
+
+export type Usage = Record<Pool, number>
+
+export function noUsage(): Usage {
+  return { receive: 0, inFlight: 0, reply: 0, session: 0 }
+}
+
+/** A flow, as the pools see it. */
+export interface Holder {
+  readonly bytes: Usage
+  evict(reason: string): void
+}
+
+export class Principal {
+  readonly name: string
+  readonly bytes: Usage = noUsage()
+  /** Open flows, oldest first. */
+  readonly flows: Set<Holder> = new Set()
+  readonly time: TimeAccount
+
+  constructor(name: string) {
+    this.name = name
+    this.time = new TimeAccount(name === SYSTEM ? Infinity : name === ANONYMOUS ? ANONYMOUS_MS : PRINCIPAL_MS)
+  }
+
+  /** For messages. */
+  get label(): string {
+    return this.name.replace('\0', '')
+  }
+}
+
+export class Pools {
+  readonly budget: Budget
+  readonly anonymous: Principal = new Principal(ANONYMOUS)
+  readonly system: Principal = new Principal(SYSTEM)
+  /** Held by all principals except `system`, whose work clients may be waiting for. */
+  readonly used: Usage = noUsage()
+  /** Principals other than these two that hold a connection or memory. */
+  readonly #authenticated = new Map<string, Principal>()
+  #authenticatedFlows = 0
+
+  constructor(budget: Budget) {
+    this.budget = budget
+  }
+
+  get connections(): number {
+    return this.#authenticatedFlows + this.anonymous.flows.size
+  }
+
+  /** Adds an authenticated flow. Returns undefined if the principal has its share of the connections. */
+  join(name: string, flow: Holder): Principal | undefined {
+    const principal = this.#authenticated.get(name) ?? new Principal(name)
+    const limit = Math.floor(this.budget.connections * (1 - ANONYMOUS_CONNECTIONS))
+    if (!isWithinShare(principal, principal.flows.size, limit - this.#authenticatedFlows)) return undefined
+    this.#authenticated.set(name, principal)
+    this.#authenticatedFlows++
+    principal.flows.add(flow)
+    return principal
+  }
+
+  leave(principal: Principal, flow: Holder): void {
+    principal.flows.delete(flow)
+    if (principal !== this.anonymous && principal !== this.system) this.#authenticatedFlows--
+    this.#forgetIfIdle(principal)
+  }
+
+  add(principal: Principal, pool: Pool, bytes: number): void {
+    principal.bytes[pool] += bytes
+    if (principal !== this.system) this.used[pool] += bytes
+    if (principal.flows.size === 0) this.#forgetIfIdle(principal)
+  }
+
+  hasCapacity(principal: Principal, pool: Pool): boolean {
+    if (principal === this.system) return principal.bytes[pool] < this.budget[pool]
+    return isWithinShare(principal, principal.bytes[pool], this.budget[pool] - this.used[pool])
+  }
+
+  /** Whether a flow may start a request that takes so many bytes of `inFlight`. */
+  admits(principal: Principal, flow: Holder, bytes: number): boolean {
+    const held = flow.bytes.inFlight
+    if (held >= FLOW_IN_FLIGHT_BYTES_MAX) return false
+    if (principal === this.system) return true
+    if (principal === this.anonymous && principal.bytes.inFlight >= ANONYMOUS_IN_FLIGHT_BYTES_MAX)
+      return false
+    if (this.hasCapacity(principal, 'inFlight')) return true
+    // Light flows may overdraw the pool. While writers wait for the disk, others can still read, truncate and delete.
+    return held + bytes <= LIGHT_BYTES && this.used.inFlight < this.budget.inFlight + FLOW_IN_FLIGHT_BYTES_MAX
+  }
+
+  /** Evicts flows if the `session` pool is overfull. Backpressure cannot help: only its clients can release it. */
+  shed(): void {
+    const { anonymous, budget } = this
+    // Honest clients authenticate within moments, so the oldest anonymous flows go first.
+    if (anonymous.bytes.session > ANONYMOUS_SESSION_BYTES_MAX)
+      evict(anonymous, [...anonymous.flows], ANONYMOUS_SESSION_BYTES_MAX)
+    if (this.used.session <= budget.session) return
+    let largest = anonymous
+    for (const principal of this.#authenticated.values())
+      if (principal.bytes.session > largest.bytes.session) largest = principal
+    const flows = [...largest.flows].toSorted((a, b) => b.bytes.session - a.bytes.session)
+    evict(largest, flows, budget.session)
+  }
+
+  /** Work in flight keeps the principal, so that reconnecting does not reset its share. */
+  #forgetIfIdle(principal: Principal): void {
+    const { flows, bytes, name } = principal
+    const isIdle = flows.size === 0 && bytes.inFlight === 0 && bytes.reply === 0
+    if (isIdle && this.#authenticated.get(name) === principal) this.#authenticated.delete(name)
+  }
+}
+
+function isWithinShare({ name }: Principal, held: number, free: number): boolean {
+  return name === EVERYONE ? free > 0 : isWithinFairShare(held, free)
+}
+
+function evict(principal: Principal, flows: readonly Holder[], limit: number): void {
+  const setting = principal.name === ANONYMOUS ? 'for unauthenticated clients' : '(--memory)'
+  let toFree = limit * EVICTED_PART
+  for (const flow of flows) {
+    const held = flow.bytes.session
+    if (toFree <= 0) return
+    if (held === 0) continue
+    toFree -= held
+    flow.evict(
+      `Session memory is full: this connection (${principal.label}) holds ${showKib(held)} of unread replies, ` +
+        `buffered requests, writers and reads. The limit is ${showKib(limit)} ${setting}`,
+    )
+  }
+}
+
+function showKib(bytes: number): string {
+  return bytes < 2 ** 20 ? `${Math.ceil(bytes / 1024)} KiB` : `${Math.round(bytes / 2 ** 20)} MiB`
+}
