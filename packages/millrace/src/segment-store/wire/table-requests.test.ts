@@ -225,7 +225,7 @@ test('tables: an entry that is too large is refused with the limit, and so are t
     /8193 bytes, but the limit is 8192/,
   )
   const value = 'v'.repeat(1024 * 1024 - 8191)
-  match((await client.call(update([['k', value]]), 'error-message')).message, /at most 1040384/)
+  match((await client.call(update([['k', value]]), 'error-message')).message, /limit is 1040384/)
   await client.call(update([['k'.repeat(8192), value.slice(1)]]), 'table-entries-updated')
   const sorted = {
     kind: 'create-table-segment',
