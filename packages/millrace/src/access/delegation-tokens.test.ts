@@ -13,7 +13,7 @@ function tokensOf(host = nodeHost()): DelegationTokens {
   return new DelegationTokens(host, () => true)
 }
 
-test('a token says what its holder may do, as clients of Pravega expect it', () => {
+test('delegation tokens: carry the permission in the claim that Pravega clients expect', () => {
   const tokens = tokensOf()
   const token = tokens.issue(ORDERS, alice)
   const claim = tokens.check(token)
@@ -30,7 +30,7 @@ test('a token says what its holder may do, as clients of Pravega expect it', () 
   equal(new DelegationTokens(nodeHost(), () => false).issue(ORDERS, alice), '')
 })
 
-test('no token but those that were given out is good', () => {
+test('delegation tokens: forged and altered tokens are rejected', () => {
   const tokens = tokensOf()
   const token = tokens.issue(ORDERS, alice)
   for (let at = 0; at < token.length; at++)
@@ -53,7 +53,7 @@ test('no token but those that were given out is good', () => {
   equal(tokensOf().check(token), 'ended', 'a client of an earlier process asks for another one')
 })
 
-test('the key is replaced every hour, and no token ends because of that', async () => {
+test('delegation tokens: hourly key rotation invalidates no token', async () => {
   await simulate(
     'tokens',
     async (world) => {
@@ -73,7 +73,7 @@ test('the key is replaced every hour, and no token ends because of that', async 
   )
 })
 
-test('tokens last ten to twenty minutes, whatever happens to the clock, and those of one client end together', async () => {
+test('delegation tokens: last 10 to 20 minutes despite clock steps, and expire together per client', async () => {
   await simulate('tokens', async (world) => {
     const { host } = world.node('server')
     const tokens = tokensOf(host)
@@ -93,7 +93,7 @@ test('tokens last ten to twenty minutes, whatever happens to the clock, and thos
   })
 })
 
-test('tokens for what was deleted are worthless, and those of a caller whose rights change', () => {
+test('delegation tokens: are revoked when the resource is deleted or permissions change', () => {
   const tokens = tokensOf()
   const issue = (name: string): string =>
     tokens.issue({ resource: `prn::/scope:${name}`, permission: 'read' }, alice)
@@ -147,7 +147,7 @@ test('tokens for what was deleted are worthless, and those of a caller whose rig
   equal(tokens.check(ofTeam[1]!), 'ended')
 })
 
-test('a token ends with what its holder has shown', async () => {
+test('delegation tokens: expire with the credentials they were issued for', async () => {
   await simulate('short', async (world) => {
     const { host } = world.node('server')
     const tokens = tokensOf(host)
@@ -161,7 +161,7 @@ test('a token ends with what its holder has shown', async () => {
   })
 })
 
-test('a token is checked once, as long as it is among the last ten thousand', () => {
+test('delegation tokens: the last 10,000 verified tokens are cached', () => {
   const tokens = tokensOf()
   const token = tokens.issue(ORDERS, alice)
   const claim = tokens.check(token)
@@ -172,7 +172,7 @@ test('a token is checked once, as long as it is among the last ten thousand', ()
   equal(typeof tokens.check(token), 'object')
 })
 
-test('whoever has deleted ten thousand streams ends no tokens of another scope, whatever is deleted next', () => {
+test('delegation tokens: mass deletion in one scope revokes no tokens of another', () => {
   for (const next of ['prn::/scope:evil', 'prn::/scope:shop/stream:returns']) {
     const tokens = tokensOf()
     const token = tokens.issue(ORDERS, alice)

@@ -1,9 +1,9 @@
 /**
- * Delegation tokens: the controller gives them to its clients, who show them to the segment store. They are signed with keys that only this process has,
- * so none of an earlier process is good any more. A client that shows one is told to ask for another.
+ * The controller issues delegation tokens, and clients present them to the segment store. The signing keys exist only
+ * in this process, so a restart invalidates all tokens. A client with an invalid token is told to fetch a new one.
  *
- * They are JSON web tokens as Pravega's clients expect them, which only read when they end. All that a client gets end at the same time, since the segment store
- * closes a connection when one ends that it relies on.
+ * Tokens are JWTs, because Pravega's clients read their expiry. All tokens of one client expire together, because the
+ * segment store closes a connection whenever a token in use expires.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import type { Host } from '../base/host.ts'
@@ -12,15 +12,15 @@ import type { Claim, TokenCheck } from '../protocol/access/claims.ts'
 import { showPermission } from '../protocol/access/access-list.ts'
 import type { Right } from '../protocol/access/resources.ts'
 
-/** Each takes up to 2 KiB. */
+/** Size of the cache of verified tokens. An entry takes up to 2 KiB. */
 const CHECKED_MAX = 10_000
-/** A token is good for one to two of these. */
+/** A token is valid for one to two periods. */
 const PERIOD_MS = 10 * 60_000
-/** A key signs for so long, which is longer than a token lasts: so only the key before it is still needed. */
+/** Key rotation interval. It exceeds a token's lifetime, so only the current and previous keys are needed. */
 const KEY_MS = 6 * PERIOD_MS
 
-/** If more end within the life of a token, all those for the scope with the most become worthless together, or all that there are. */
-const ENDED_MAX = 10_000
+/** Revocations to track. Beyond that, all tokens of the scope with the most are revoked, or else all tokens. */
+const REVOKED_MAX = 10_000
 
 interface Payload {
   readonly sub: string
@@ -29,39 +29,39 @@ interface Payload {
   readonly aud: 'segmentstore'
   readonly iat: number
   readonly exp: number
-  /** The right; the same as the claim that has the resource's name, which is how Pravega writes it. */
+  /** Duplicates Pravega's claim, which is named after the resource. */
   readonly right: Right
-  /** Grows with each token. */
+  /** Sequence number, compared with revocations. */
   readonly seq: number
-  /** By the monotonic clock of this process, which nobody can set. */
+  /** Expiry by this process's monotonic clock, which is immune to clock steps. */
   readonly endsAtMs: number
-  /** See `Identity`. JSON has null for infinity. */
+  /** See `Identity`. JSON encodes infinity as null. */
   readonly untilMs: number | null | undefined
 }
 
 interface Key {
   readonly secret: Buffer
-  /** The first part of its tokens. Others are not looked at, whatever algorithm they name. */
+  /** The encoded JWT header. Tokens are matched to keys by it, so a client cannot choose the algorithm. */
   readonly header: string
   readonly madeAtMs: number
 }
 
 export class DelegationTokens implements TokenCheck {
-  /** Good tokens, oldest first. Here and not with each connection, of which there may be tens of thousands. */
+  /** Verified tokens, oldest first. The cache is shared, because there can be tens of thousands of connections. */
   readonly #checked = new Map<string, Claim>()
   readonly #host: Pick<Host, 'clock' | 'random'>
   readonly #areNeeded: () => boolean
-  /** Decides when the tokens of a holder end. */
+  /** Staggers the expiry times of different holders. */
   readonly #salt: Buffer
-  /** The newest one first. */
+  /** Newest first. */
   #keys: readonly Key[] = []
   #seq = 0
-  /** Tokens up to this one are worthless. */
-  #endedUpTo = 0
-  /** How often tokens were made worthless. */
-  #ends = 0
-  /** The same for tokens for these resources and all that is in them, and for those of these callers. The oldest entry comes first. */
-  readonly #ended = new Map<string, { readonly upTo: number; readonly atMs: number }>()
+  /** All tokens up to this sequence number are revoked. */
+  #revokedUpTo = 0
+  /** Counts revocations, so that cached results can be invalidated. */
+  #revocations = 0
+  /** Revocations by resource (including its contents) or by principal, oldest first. */
+  readonly #revoked = new Map<string, { readonly upTo: number; readonly atMs: number }>()
 
   constructor(host: Pick<Host, 'clock' | 'random'>, areNeeded: () => boolean) {
     this.#host = host
@@ -73,12 +73,12 @@ export class DelegationTokens implements TokenCheck {
     return this.#areNeeded()
   }
 
-  /** The number of a token that is issued later, for rights that were looked up now: if its holder loses them until then, it is worthless. */
+  /** Reserve a number when checking permissions. A revocation before the token is issued then still applies to it. */
   nextSeq(): number {
     return ++this.#seq
   }
 
-  /** Empty if no tokens are needed. `holder` is whose tokens end together, and `untilMs` the time at which they end in any case. */
+  /** Returns '' if authentication is off. Tokens of one `holder` expire together, and no later than `untilMs`. */
   issue(
     right: Right,
     options: {
@@ -141,7 +141,7 @@ export class DelegationTokens implements TokenCheck {
       return 'refused'
     const key = this.#keys.find((one) => one.header === header)
     if (key === undefined) return 'ended'
-    // As texts, since several of them would stand for the same bytes.
+    // Compare the encoded text: base64url has several encodings of the same bytes.
     const expected = Buffer.from(sign(key, `${header}.${payload}`))
     const given = Buffer.from(signature)
     if (given.length !== expected.length || !timingSafeEqual(given, expected)) return 'refused'
@@ -161,58 +161,58 @@ export class DelegationTokens implements TokenCheck {
   }
 
   /**
-   * Makes the tokens of a caller worthless, since they may have lost rights. Whoever still has theirs gets another token. With the owner of a token,
-   * such as `alice` of `alice/billing`, all tokens of that owner are meant, and with `oidc` all people of the company's login.
+   * Revokes the delegation tokens of a principal whose permissions changed. A client that is still authorized fetches a
+   * new one. `alice` also covers her API tokens, such as `alice/billing`, and `oidc` covers all OIDC users.
    */
   revokeForPrincipal(name: string): void {
-    this.#end(`of ${name}`)
+    this.#revoke(`of ${name}`)
   }
 
-  /** Makes the tokens for a stream or a scope worthless, since another one may get its name. */
+  /** Revokes the tokens for a deleted stream or scope, because its name can be reused. */
   revokeForResource(resource: string): void {
-    this.#end(resource)
+    this.#revoke(resource)
   }
 
-  #end(whose: string): void {
+  #revoke(subject: string): void {
     const nowMs = this.#host.clock.monotonicMs()
-    for (const [before, { atMs }] of this.#ended) {
+    for (const [before, { atMs }] of this.#revoked) {
       if (nowMs - atMs < 2 * PERIOD_MS) break
-      this.#ended.delete(before)
+      this.#revoked.delete(before)
     }
-    this.#ends++
-    this.#ended.delete(whose)
-    this.#ended.set(whose, { upTo: this.#seq, atMs: nowMs })
-    if (this.#ended.size <= ENDED_MAX) return
-    // Whoever deletes streams all day harms only those who use the same scope.
-    const byScope = Map.groupBy(this.#ended.keys(), (name) => /^(prn::\/scope:[^/]+)\//.exec(name)?.[1])
+    this.#revocations++
+    this.#revoked.delete(subject)
+    this.#revoked.set(subject, { upTo: this.#seq, atMs: nowMs })
+    if (this.#revoked.size <= REVOKED_MAX) return
+    // Collapse the busiest scope first, so that mass deletions affect only the clients of that scope.
+    const byScope = Map.groupBy(this.#revoked.keys(), (name) => /^(prn::\/scope:[^/]+)\//.exec(name)?.[1])
     byScope.delete(undefined)
     const [largest] = [...byScope].toSorted(([, one], [, other]) => other.length - one.length)
     if (largest?.[0] !== undefined) {
       const [scope, names] = largest
-      for (const name of [...names, scope]) this.#ended.delete(name)
-      this.#ended.set(scope, { upTo: this.#seq, atMs: nowMs })
+      for (const name of [...names, scope]) this.#revoked.delete(name)
+      this.#revoked.set(scope, { upTo: this.#seq, atMs: nowMs })
     }
-    if (this.#ended.size <= ENDED_MAX) return
-    this.#endedUpTo = this.#seq
-    this.#ended.clear()
+    if (this.#revoked.size <= REVOKED_MAX) return
+    this.#revokedUpTo = this.#seq
+    this.#revoked.clear()
   }
 
-  /** Every second it is asked for each writer and each read, of which there may be hundreds of thousands. */
+  /** The returned check must be cheap: it runs every second for each writer and pending read. */
   #isGoodWhile(token: { name: string; resource: string; seq: number; endsAtMs: number }): () => boolean {
-    let knownEnds: number | undefined
-    let isEnded = false
+    let knownRevocations: number | undefined
+    let isRevoked = false
     return () => {
-      if (knownEnds !== this.#ends) isEnded ||= this.#isEnded(token)
-      knownEnds = this.#ends
-      return !isEnded && this.#host.clock.monotonicMs() < token.endsAtMs
+      if (knownRevocations !== this.#revocations) isRevoked ||= this.#isRevoked(token)
+      knownRevocations = this.#revocations
+      return !isRevoked && this.#host.clock.monotonicMs() < token.endsAtMs
     }
   }
 
-  #isEnded({ name, resource, seq }: { name: string; resource: string; seq: number }): boolean {
-    if (seq <= this.#endedUpTo) return true
+  #isRevoked({ name, resource, seq }: { name: string; resource: string; seq: number }): boolean {
+    if (seq <= this.#revokedUpTo) return true
     const scope = resource.slice(0, resource.lastIndexOf('/'))
     const all = [resource, scope, `of ${name}`, `of ${parentOf(name)}`]
-    return all.some((whose) => seq <= (this.#ended.get(whose)?.upTo ?? 0))
+    return all.some((subject) => seq <= (this.#revoked.get(subject)?.upTo ?? 0))
   }
 }
 

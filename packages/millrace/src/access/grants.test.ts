@@ -23,7 +23,7 @@ function granted(...grants: readonly string[]): AccessList {
   }, [])
 }
 
-test('whoever may read a stream may use the reader groups that they are granted, and no other', () => {
+test('grants: a reader can use only the reader groups granted to it', () => {
   const list = granted('read shop/orders')
   equal(showAccessList(list), `${ORDERS},READ;prn::/scope:shop,READ`)
   equal(permissionOn(list, TEAM), undefined)
@@ -36,14 +36,14 @@ test('whoever may read a stream may use the reader groups that they are granted,
   deepEqual(showGrants(granted('update shop/table:prices')), ['update shop/table:prices'])
 })
 
-test('a scope is itself and all in it', () => {
+test('grants: a scope covers itself and its contents', () => {
   equal(showAccessList(granted('update shop')), 'prn::/scope:shop,READ_UPDATE;prn::/scope:shop/*,READ_UPDATE')
   equal(showAccessList(granted('update *')), 'prn::*,READ_UPDATE')
   for (const wrong of ['', 'a.*', 'a/b.*', 'a/b/c', 'a,b', 'a;b', 'a:b', 'prn::a,READ', 'prn::a;b'])
     throws(() => entriesFor(wrong, 'read'), { code: 'malformed' })
 })
 
-test('names with a * lead to nothing else', () => {
+test('grants: a wildcard matches nothing outside its resource', () => {
   const list = granted('read */orders', 'read sh*/cart*', 'read s*/group:team')
   equal(permissionOn(list, ORDERS), 'read')
   equal(permissionOn(list, 'prn::/scope:shop/stream:carts'), 'read')
@@ -54,14 +54,14 @@ test('names with a * lead to nothing else', () => {
   deepEqual(revoke(list, '*/orders'), granted('read sh*/cart*', 'read s*/group:team'))
 })
 
-test('a scope whose name goes on after a * cannot be granted, since it would fit streams of all others', () => {
+test('grants: rejects a scope wildcard that would match streams of other scopes', () => {
   for (const place of ['*-dev', 'a*b*']) throws(() => entriesFor(place, 'read'), /in other scopes/)
   equal(permissionOn(granted('read *-dev/*'), 'prn::/scope:bank/stream:keys-dev'), undefined)
   const written = ['prn::/scope:*-dev,READ', 'prn::/scope:.*,READ']
   deepEqual(showGrants(parseAccessList(written.join(';'))), written)
 })
 
-test('grants add up, in any order', () => {
+test('grants: accumulate in any order', () => {
   const grants = ['read shop', 'update shop/orders', 'read shop/orders', 'update other/*']
   for (const order of [grants, grants.toReversed()]) {
     const list = granted(...order)
@@ -71,7 +71,7 @@ test('grants add up, in any order', () => {
   }
 })
 
-test('whatever is granted and taken back, what remains is what was granted and not taken back', () => {
+test('grants: any sequence of grants and revocations leaves exactly the unrevoked grants', () => {
   const places = ['*', 'a', 'b', 'a/x', 'a/y', 'b/x', '*/x', 'a/*', 'a/group:g']
   const resources = [
     '/',
@@ -104,7 +104,7 @@ test('whatever is granted and taken back, what remains is what was granted and n
   fc.assert(fc.property(fc.array(step, { maxLength: 8 }), check), { numRuns: 2000 })
 })
 
-test('what is forbidden stays so, whatever is granted later, unless it is the same', () => {
+test('grants: a denial survives later grants, except one on the same resource', () => {
   const secret = 'prn::/scope:shop/stream:secret'
   const list = grant(granted('update shop'), parseAccessList(`${secret},NONE`))
   for (const later of ['update *', 'read *', 'update shop/se*'])
@@ -112,7 +112,7 @@ test('what is forbidden stays so, whatever is granted later, unless it is the sa
   equal(permissionOn(grant(list, entriesFor('shop/secret', 'read')), secret), 'update')
 })
 
-test('in lists of Pravega, what is granted or taken away changes nothing elsewhere, and lifts no ban', () => {
+test('grants: editing a Pravega list changes no other resource and lifts no denial', () => {
   const secret = 'prn::/scope:shop/stream:secret'
   const patterns = ['prn::*', 'prn::/scope:shop', 'prn::/scope:shop/*', ORDERS, secret]
   const entry = fc.record({
@@ -135,7 +135,7 @@ test('in lists of Pravega, what is granted or taken away changes nothing elsewhe
   deepEqual(revoke([...ban, { pattern: ORDERS, permission: 'read' }], 'shop/orders'), ban)
 })
 
-test('a ban elsewhere, or behind the entry that is raised, does not keep a grant from taking effect', () => {
+test('grants: an unrelated or later denial does not block a grant', () => {
   for (const [text, place] of [
     [`${ORDERS},READ;prn::/scope:shop,READ;prn::/scope:hr,NONE`, 'shop'],
     ['prn::/scope:shop/*,READ;prn::/scope:hr/*,NONE', 'shop/or*'],
@@ -144,7 +144,7 @@ test('a ban elsewhere, or behind the entry that is raised, does not keep a grant
     equal(permissionOn(grant(parseAccessList(text), entriesFor(place, 'update')), ORDERS), 'update', text)
 })
 
-test('what is taken away is what was granted for that place', () => {
+test('grants: revoke removes only the grant on that resource', () => {
   const all = granted('read shop/orders', 'update shop/carts', 'read shop')
   const some = revoke(all, 'shop/carts')
   equal(permissionOn(some, 'prn::/scope:shop/stream:carts'), 'read')
@@ -159,7 +159,7 @@ test('what is taken away is what was granted for that place', () => {
   deepEqual(showGrants(revoke(owner, 'shop')), ['read shop/orders'])
 })
 
-test('lists of Pravega are shown as people grant them where they could have', () => {
+test('grants: Pravega lists are formatted as grants where possible', () => {
   const text = `prn::/scope:shop/stream:secret,NONE;prn::/scope:a,READ;prn::/scope:b/*,READ;prn::*,READ`
   const list = parseAccessList(text)
   deepEqual(showGrants(list), [
@@ -177,7 +177,7 @@ test('lists of Pravega are shown as people grant them where they could have', ()
   )
 })
 
-test('what is granted is enough to read in a group, to write, and to make streams', async () => {
+test('grants: suffice to read in a group, write, and create streams', async () => {
   await simulate('grants', async (world) => {
     const access = {
       admin: granted('update *'),

@@ -1,6 +1,7 @@
 /**
- * What people grant and take away: `read shop/orders`. A place is `*` for everything, `shop` for a scope and all in it, `shop/orders` for a
- * stream, `shop/group:billing` for a reader group, or `shop/table:prices` for a table; names may have `*`. A resource of Pravega, `prn::...`, stands for itself.
+ * Translates grants such as `read shop/orders` to and from Pravega's access lists. A resource is `*` (everything),
+ * `shop` (a scope and its contents), `shop/orders` (a stream), `shop/group:billing` (a reader group) or
+ * `shop/table:prices` (a table). Names can contain `*`. Pravega's `prn::...` patterns are used as they are.
  */
 import {
   type AccessEntry,
@@ -12,36 +13,36 @@ import {
 import { includes, KINDS, type Permission, shorthandOf } from '../protocol/access/resources.ts'
 import { ProtocolError } from '../protocol/protocol-error.ts'
 
-/** Throws a `malformed` `ProtocolError` if the text is no place. */
-export function entriesFor(place: string, permission: Permission): AccessList {
-  if (place === '*') return [{ pattern: 'prn::*', permission }]
-  if (/^prn::[^,;]+$/.test(place)) return [{ pattern: place, permission }]
+/** Throws a `malformed` `ProtocolError` for an invalid resource. */
+export function entriesFor(resource: string, permission: Permission): AccessList {
+  if (resource === '*') return [{ pattern: 'prn::*', permission }]
+  if (/^prn::[^,;]+$/.test(resource)) return [{ pattern: resource, permission }]
   const [, scope, kind = 'stream', name] =
-    /^([\w.*-]+)(?:\/(?:(group|table):)?([\w.*-]+))?$/.exec(place) ?? []
+    /^([\w.*-]+)(?:\/(?:(group|table):)?([\w.*-]+))?$/.exec(resource) ?? []
   if (scope === undefined)
     throw new ProtocolError(
       'malformed',
-      `'${place}' is no place: use scope/stream, scope/group:name, scope for all in it, or '*'`,
+      `Invalid resource '${resource}'. Use scope/stream, scope/group:name, scope (with all its contents) or '*'`,
     )
-  const problem = problemOfStars(place)
-  if (problem !== undefined) throw new ProtocolError('malformed', `'${place}' cannot be granted: ${problem}`)
+  const problem = wildcardProblem(resource)
+  if (problem !== undefined) throw new ProtocolError('malformed', `Cannot grant '${resource}': ${problem}`)
   const within = `prn::/scope:${scope}`
   if (name === undefined) return [within, `${within}/*`].map((pattern) => ({ pattern, permission }))
   const entries: AccessList = [{ pattern: `${within}/${KINDS[kind]}:${name}`, permission }]
-  // To see the scope. A * at its end would fit all that is in it, too.
+  // Also make the scope visible, unless it has a wildcard, which would match everything inside the scope too.
   return scope.includes('*') ? entries : [...entries, { pattern: within, permission: 'read' }]
 }
 
-/** In an access list a `*` fits any characters, also those of the names within a scope. */
-function problemOfStars(place: string): string | undefined {
-  if (place.includes('.*')) return "access lists take '.*' for '*'"
-  if (place.includes('/') || !/\*[^*]/.test(place)) return undefined
-  return `it would also fit streams of such names in other scopes. '${place}/*' stands for the streams of these scopes`
+/** In an access list, `*` matches any characters, including the separator between a scope and its contents. */
+function wildcardProblem(resource: string): string | undefined {
+  if (resource.includes('.*')) return "access lists treat '.*' as '*'"
+  if (resource.includes('/') || !/\*[^*]/.test(resource)) return undefined
+  return `it would also match stream names in other scopes. Use '${resource}/*' for the streams of the matching scopes`
 }
 
 /**
- * The first entry that fits decides. So what forbids something comes first, and greater rights come before lesser ones. Nothing but an entry that
- * forbids takes rights away.
+ * Adds entries to an access list. The first matching entry wins, so denials go first, then `update`, then `read`.
+ * Only a denial (NONE) can reduce permissions.
  */
 export function grant(list: AccessList, more: AccessList): AccessList {
   let result = list
@@ -50,7 +51,7 @@ export function grant(list: AccessList, more: AccessList): AccessList {
     const before = result.find(({ pattern }) => pattern === entry.pattern)
     if (permission !== undefined && includes(before?.permission, permission)) continue
     const others = result.filter((other) => other !== before)
-    // Lists of Pravega may forbid something at any place. What comes behind the entry that is raised has not mattered for it.
+    // An imported list can have denials anywhere. Those after the entry being upgraded never applied to it.
     const earlier = before?.permission === undefined ? others : result.slice(0, result.indexOf(before))
     const forbids = earlier.findLastIndex(
       (other) => other.permission === undefined && mayOverlap(other.pattern, entry.pattern),
@@ -63,17 +64,17 @@ export function grant(list: AccessList, more: AccessList): AccessList {
   return result
 }
 
-/** Takes away what was granted for this place, but not what other places need, too. No entry gets a greater permission or an earlier place. */
-export function revoke(list: AccessList, place: string): AccessList {
-  const entries = entriesFor(place, 'read')
+/** Removes a grant, but keeps entries that other grants need. No entry gains a permission or moves forward. */
+export function revoke(list: AccessList, resource: string): AccessList {
+  const entries = entriesFor(resource, 'read')
   if (!list.some(({ pattern }) => pattern === entries[0]?.pattern)) return list
-  // What is forbidden stays so, unless it is named.
+  // A denial is removed only if it is named explicitly.
   const taken = list.filter(({ pattern, permission }) =>
     entries.some((entry, index) => entry.pattern === pattern && (index === 0 || permission !== undefined)),
   )
   const others = list.filter((entry) => !taken.includes(entry))
-  // A resource of Pravega stands for itself.
-  const needed = (place.startsWith('prn::') ? [] : others.flatMap(entriesWith)).filter((entry) =>
+  // A `prn::` pattern removes exactly that entry.
+  const needed = (resource.startsWith('prn::') ? [] : others.flatMap(entriesWith)).filter((entry) =>
     includes(permissionIn(taken, entry), 'read'),
   )
   const stays = ({ pattern, permission = 'read' }: AccessEntry): boolean =>
@@ -84,7 +85,7 @@ export function revoke(list: AccessList, place: string): AccessList {
   )
 }
 
-/** The entries that an earlier one makes void. */
+/** The `entries` that have no effect because an earlier entry of `list` matches first. */
 export function shadowedEntries(list: AccessList, entries: AccessList): AccessList {
   return entries.filter(
     ({ pattern, permission }) =>
@@ -92,7 +93,7 @@ export function shadowedEntries(list: AccessList, entries: AccessList): AccessLi
   )
 }
 
-/** As people write it, where they could have. */
+/** Formats an access list as grants where possible, and as Pravega's entries otherwise. */
 export function showGrants(list: AccessList): readonly string[] {
   const shown = new Set<AccessEntry>()
   const texts = list.flatMap((entry) => {
@@ -115,9 +116,9 @@ function permissionIn(list: AccessList, entry: AccessEntry | undefined): Permiss
   return list.find(({ pattern }) => pattern === entry?.pattern)?.permission
 }
 
-/** All entries of the grant that this one may come from. */
+/** All entries of the grant that would have produced this entry. */
 function entriesWith({ pattern, permission }: AccessEntry): AccessList {
-  const place = shorthandOf(pattern)
-  if (place === undefined || problemOfStars(place) !== undefined) return []
-  return permission === undefined ? [] : entriesFor(place, permission)
+  const resource = shorthandOf(pattern)
+  if (resource === undefined || wildcardProblem(resource) !== undefined) return []
+  return permission === undefined ? [] : entriesFor(resource, permission)
 }

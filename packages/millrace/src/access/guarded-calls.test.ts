@@ -23,7 +23,7 @@ function identity(name: string, list: string): Identity {
 }
 
 const PEOPLE: Readonly<Record<string, Identity | undefined>> = {
-  stranger: undefined,
+  anonymous: undefined,
   neighbour: identity('neighbour', 'prn::/scope:other,READ_UPDATE;prn::/scope:other/*,READ_UPDATE'),
   reader: identity('reader', 'prn::/scope:shop,READ;prn::/scope:shop/*,READ'),
   owner: identity('owner', 'prn::/scope:shop,READ_UPDATE;prn::/scope:shop/*,READ_UPDATE'),
@@ -32,7 +32,7 @@ const PEOPLE: Readonly<Record<string, Identity | undefined>> = {
 
 const streamInfo = { scope: 'shop', stream: 'orders' }
 const streamCut = { streamInfo, cut: new Map() }
-/** Has the names that any of the calls may have. */
+/** A request with every name field that any call uses. */
 const REQUEST = {
   ...streamInfo,
   streamInfo,
@@ -53,9 +53,9 @@ const REQUESTS: { readonly [N in RpcName]?: object } = {
   removeWriter: { stream: streamInfo, writer: '' },
 }
 
-/** The least of the people who may make each call. */
+/** The least privileged principal that is authorized for each call. */
 const LEAST: Readonly<Record<string, string>> = {
-  getControllerServerList: 'stranger',
+  getControllerServerList: 'anonymous',
   listScopes: 'neighbour',
   ...Object.fromEntries(
     ['createStream', 'updateStream', 'truncateStream', 'sealStream', 'deleteStream', 'scale'].map((rpc) => [
@@ -88,7 +88,7 @@ function guarded(answer: object, audit: AuditEvent[] = []): ControllerService {
   return guardCalls({ clock, service, tokens, onAudit: (event) => void audit.push(event) })
 }
 
-test('each call is for those who have its rights', async () => {
+test('authorization: each call requires its permissions', async () => {
   const calls = guarded(EMPTY_LISTS)
   const people = Object.keys(PEOPLE)
   for (const rpc of RPC_NAMES) {
@@ -106,7 +106,7 @@ test('each call is for those who have its rights', async () => {
   }
 })
 
-test('nobody gets at what the server keeps for itself, nor at names that look like a path', async () => {
+test('authorization: denies system resources and path-like names to every principal', async () => {
   const calls = guarded({})
   for (const scope of ['_system', 'shop/stream:orders', 'shop/stream:x,', '..', ''])
     for (const name of ['owner', 'admin']) {
@@ -118,7 +118,7 @@ test('nobody gets at what the server keeps for itself, nor at names that look li
     }
 })
 
-test('a list shows what the caller may read, and names nothing that is hidden', async () => {
+test('authorization: lists show only readable items and leak no hidden names', async () => {
   const all = ['hidden', 'other', 'secret', 'shop', 'zoo']
   const service = serviceOf(async (_, request) => {
     const { token } = (request as { continuationToken?: { token: string } }).continuationToken ?? {
@@ -137,7 +137,7 @@ test('a list shows what the caller may read, and names nothing that is hidden', 
   deepEqual((await calls.listScopes({}, { identity: PEOPLE['neighbour'] })).scopes, ['other'])
 })
 
-test('others go on while somebody lists what is hidden from them', async () => {
+test('authorization: listing many hidden items does not block other clients', async () => {
   let isOthersTurn = false
   let pages = 0
   const service = serviceOf(async () => {
@@ -151,7 +151,7 @@ test('others go on while somebody lists what is hidden from them', async () => {
   equal(isOthersTurn, true)
 })
 
-test('there is no token for a table in a scope that does not exist', async () => {
+test('authorization: issues no token for a table in a nonexistent scope', async () => {
   const ask = (exists: boolean): Promise<unknown> =>
     guarded({ delegationToken: '', exists }).getDelegationToken(
       { scope: 'shop', stream: 'prices_kvtable' },
@@ -161,7 +161,7 @@ test('there is no token for a table in a scope that does not exist', async () =>
   await rejects(ask(false), { code: 'not-found' })
 })
 
-test('whoever loses their rights during a call gets no good token by it', async () => {
+test('authorization: a revocation during a call also applies to the token that it returns', async () => {
   const tokens = new DelegationTokens(nodeHost(), () => true)
   const waiting = deferred<object>()
   const calls = guardCalls({
@@ -179,18 +179,18 @@ test('whoever loses their rights during a call gets no good token by it', async 
   equal(typeof tokens.check((await reader!).delegationToken), 'object')
 })
 
-test('whoever is refused hears what is missing, and every refusal and change is reported', async () => {
+test('authorization: a denial names the missing permission, and denials and changes are audited', async () => {
   const audit: AuditEvent[] = []
   const calls = guarded({ status: 0 }, audit)
   const remoteAddress = { host: '10.0.0.1', port: 1 }
   const context = (name: string): CallContext => ({ identity: PEOPLE[name], remoteAddress })
   await rejects(calls.sealStream(streamInfo, context('reader')), {
     message:
-      'reader does not have the right to update shop/orders (READ_UPDATE on prn::/scope:shop/stream:orders)',
+      'Permission denied: user "reader" needs `update` on shop/orders (READ_UPDATE on prn::/scope:shop/stream:orders)',
   })
   await calls.sealStream(streamInfo, context('owner'))
   await calls.getStreamConfiguration(streamInfo, context('owner'))
-  await rejects(calls.getStreamConfiguration(streamInfo, context('stranger')))
+  await rejects(calls.getStreamConfiguration(streamInfo, context('anonymous')))
   const resource = 'prn::/scope:shop/stream:orders'
   deepEqual(audit, [
     { who: 'reader', from: remoteAddress, call: 'sealStream', resource, outcome: 'refused' },
@@ -199,7 +199,7 @@ test('whoever is refused hears what is missing, and every refusal and change is 
   ])
 })
 
-test('what is created or deleted is reported with its name, although that takes a right on something larger', async () => {
+test('authorization: audits a create or delete under the resource name, not that of its parent', async () => {
   const audit: AuditEvent[] = []
   await guarded({ status: 0 }, audit).createStream(REQUEST as never, { identity: PEOPLE['owner'] })
   await guarded({ status: 0 }, audit).deleteScopeRecursive({ scope: 'shop' }, { identity: PEOPLE['admin'] })
@@ -209,7 +209,7 @@ test('what is created or deleted is reported with its name, although that takes 
   )
 })
 
-test('a change whose caller did not wait for it is not recorded as one that failed', async () => {
+test('authorization: audits a cancelled change as unknown, not as failed', async () => {
   const outcomes: string[] = []
   const guarded = guardCalls({
     clock,

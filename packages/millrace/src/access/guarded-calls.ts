@@ -1,4 +1,4 @@
-/** Asks the table of rights before each call to the controller, and gives out tokens for the segment store. */
+/** Authorizes and audits calls to the controller, and issues delegation tokens for the segment store. */
 import type { Address, Clock } from '../base/host.ts'
 import { nextLoopIteration } from '../base/waiting.ts'
 import { showRight } from '../protocol/access/access-list.ts'
@@ -36,13 +36,13 @@ export interface GuardOptions {
   readonly onAudit: (event: AuditEvent) => void
 }
 
-/** All changes answer it if they were made. */
+/** The status with which every mutating call reports success. */
 const SUCCESS = 0
 
-/** Events and transactions are data. They come too often, and who may write them is known from what is here. */
+/** Transactions and subscriber positions are data, not administration, and are too frequent to audit. */
 const AUDITED = /^(create|update|truncate|seal|delete|scale)(?!Transaction|SubscriberStreamCut)/
 
-/** Whoever has not said who they are may make only the calls for anybody. */
+/** Rejects an unauthenticated client, except for the calls that need no authentication. */
 export function admitCallers({ tokens, onAudit }: Pick<GuardOptions, 'tokens' | 'onAudit'>): Admit {
   return (rpc, { identity, remoteAddress }) => {
     if (!tokens.areNeeded || isForAnybody(rpc)) return undefined
@@ -50,7 +50,7 @@ export function admitCallers({ tokens, onAudit }: Pick<GuardOptions, 'tokens' | 
     onAudit({ who: undefined, from: remoteAddress, call: rpc, resource: '', outcome: 'refused' })
     throw new ControllerError(
       'unauthenticated',
-      'This server asks who you are: give `connect` your credentials, or use `millrace login` before other commands',
+      'Authentication required. In code, pass `credentials` to `connect`. On the command line, run `millrace login`.',
     )
   }
 }
@@ -65,7 +65,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
     const seq = tokens.nextSeq()
     const { remoteAddress } = context
     const needed = (CALL_RIGHTS[rpc] as (request: object) => readonly Right[])(request)
-    const missing = identity && needed.find((right) => !may(identity, right))
+    const missing = identity && needed.find((right) => !isAllowed(identity, right))
     const audit = (outcome: AuditEvent['outcome']): void =>
       onAudit({
         who: identity?.name,
@@ -101,14 +101,14 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
         }),
       }
     } catch (error) {
-      // The work goes on when its caller no longer waits.
+      // The operation continues after the client cancels, so it may still succeed.
       if (isAudited) audit(context.signal?.aborted === true ? 'unknown' : 'failed')
       throw error
     }
   })
 }
 
-function may(identity: Identity, { resource, or, permission }: Right): boolean {
+function isAllowed(identity: Identity, { resource, or, permission }: Right): boolean {
   const has = (one: string): boolean => includes(identity.permissionOn(one), permission)
   return has(resource) || (or !== undefined && has(or))
 }
@@ -118,17 +118,17 @@ function refusal(identity: Identity, missing: Right): ControllerError {
   const hint = identity.hint === undefined ? '' : `: ${identity.hint}`
   return new ControllerError(
     'permission-denied',
-    `${identity.name} does not have the right to ${right}${hint}`,
+    `Permission denied: user "${identity.name}" needs ${right}${hint}`,
   )
 }
 
-/** Each scope has its share of memory, so tables in invented ones could take all of it, where nobody would find them. */
+/** Memory is limited per scope. Tables in nonexistent scopes would evade that limit, and no listing would show them. */
 async function requireScope(service: ControllerService, scope: string): Promise<void> {
   if (!(await service.checkScopeExists({ scope })).exists)
-    throw new ControllerError('not-found', `There is no scope ${scope}: create it before its tables`)
+    throw new ControllerError('not-found', `Scope ${scope} does not exist. Create it before its tables`)
 }
 
-/** What the caller may do with the stream. A token to read is enough for whoever asks for one. */
+/** The caller's permission on the stream, reduced to `read` if that is all it asked for. */
 function rightInToken(rpc: RpcName, asked: StreamInfo, identity: Identity): Right {
   const resource = streamResource(asked.scope, asked.stream) ?? EVERYTHING
   const onlyReads = rpc === 'getDelegationToken' && asked.accessOperation === AccessOperation.READ
@@ -137,10 +137,10 @@ function rightInToken(rpc: RpcName, asked: StreamInfo, identity: Identity): Righ
 }
 
 interface List {
-  /** The field of the response that has the items. */
+  /** The response field that holds the items. */
   readonly items: string
   resourceOf(item: never): string | undefined
-  /** What stands for an item in the token for the next page. */
+  /** The continuation token for the page after this item. */
   nameOf(item: never): string
 }
 
@@ -150,7 +150,7 @@ const STREAMS: List = {
   nameOf: ({ stream }: StreamInfo) => stream,
 }
 
-/** Lists, of which callers get what they may read. */
+/** List calls. Their responses are filtered to the items that the caller has permission to read. */
 const LISTS: { readonly [N in RpcName]?: List } = {
   listScopes: { items: 'scopes', resourceOf: (scope: string) => scopeResource(scope), nameOf: String },
   listStreamsInScope: STREAMS,
@@ -164,8 +164,8 @@ const LISTS: { readonly [N in RpcName]?: List } = {
 }
 
 /**
- * Only an empty page is the last one (pravega.md 40), so pages of which the caller may see nothing are passed over. The token for the next page would
- * name the last item, which may be a hidden one.
+ * Returns the next page with a visible item. Fully hidden pages are skipped, because clients stop at an empty page
+ * (pravega.md 40). The continuation token is rewritten, because the original could name a hidden item.
  */
 async function visiblePart(
   { items, resourceOf, nameOf }: List,
@@ -186,7 +186,7 @@ async function visiblePart(
     const all = response[items] as readonly never[]
     const visible = all.filter((item) => {
       const resource = resourceOf(item)
-      return resource !== undefined && may(identity, { resource, permission: 'read' })
+      return resource !== undefined && isAllowed(identity, { resource, permission: 'read' })
     })
     const { continuationToken } = response
     if (continuationToken === undefined) return { ...response, [items]: visible }
@@ -197,7 +197,7 @@ async function visiblePart(
       return { ...response, [items]: visible, continuationToken: next }
     }
     page = { ...request, continuationToken }
-    // There may be hundreds of such pages in memory, and others must not wait for all of them.
+    // Hundreds of hidden pages may follow, all served from memory. Yield so that other clients are not blocked.
     await nextLoopIteration(clock)
   }
 }

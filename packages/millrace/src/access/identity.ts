@@ -1,48 +1,46 @@
-/** Finds out who calls. */
+/** The interfaces of authentication. */
 import type { Identify } from '../protocol/controller/service.ts'
 
 export type { Identity } from '../protocol/access/identity.ts'
 
 export interface Logins {
-  /** False while there are no users: then nobody is asked who they are, and everybody may do everything. */
+  /** False on a server without users, where every client has full access. */
   readonly isAuthEnabled: boolean
   /**
-   * `authorization` is the header of a call, such as `Basic YWxpY2U6c2VjcmV0`, and `from` the other end of its connection. Without a header, the name in the
-   * client's certificate tells who it is. Resolves with undefined if there is no such user. Rejects with a `ControllerError` `unauthenticated` if the header is
-   * wrong, which says neither why nor whether there is such a user, or with `unavailable` if the client should try again: so many others are being checked, or
-   * the company's login does not answer.
+   * Authenticates a call by its `authorization` header, such as `Basic YWxpY2U6c2VjcmV0`, or, without a header, by the
+   * name in the client certificate. Resolves with undefined for an anonymous client.
+   *
+   * Rejects with a `ControllerError`: `unauthenticated` for invalid credentials, without revealing whether the user
+   * exists, or `unavailable` if the client should retry (the hash queue is full, or the OIDC provider is down).
    */
   readonly identify: Identify
 }
 
 export interface OpenLogins extends Logins {
-  /** Resolves when every change that was made before is in force. */
+  /** Resolves when all earlier changes to the users file are in effect. */
   refresh(): Promise<void>
   close(): void
 }
 
-/** Whom the company's login knows. */
 export interface OidcUser {
-  /** For people to read. Somebody else may have it, too. */
+  /** Display name. Not necessarily unique. */
   readonly name: string
-  /** Only theirs, and never another one. */
+  /** The `sub` claim, which is unique and stable. */
   readonly subject: string
   readonly groups: readonly string[]
-  /** When the token ends, by the wall clock of this machine. */
+  /** When the token expires, by the local wall clock. */
   readonly untilMs: number
 }
 
-/** Why somebody is not known. */
 export interface TokenRejection {
-  /** `unreachable`: the issuer does not answer, and without it nobody can tell. */
+  /** `unreachable`: the token cannot be verified because the issuer does not respond. */
   readonly reason: 'wrong' | 'ended' | 'unreachable'
-  /** For the operator. */
+  /** For the operator's log. */
   readonly detail?: string
 }
 
-/** A company's login. */
 export interface IdentityProvider {
-  /** Whose token this is. */
+  /** Verifies a token and returns its user. */
   find(token: string): Promise<OidcUser | TokenRejection>
   close(): void
 }

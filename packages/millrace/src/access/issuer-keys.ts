@@ -1,23 +1,23 @@
-/** The public keys with which a company's login signs its tokens, as it publishes them (OpenID Connect Discovery). */
+/** Fetches and caches the signing keys (JWKS) of an OIDC issuer, using OpenID Connect Discovery. */
 import { createLocalJWKSet, type JSONWebKeySet } from 'jose'
 import type { Clock, Timer } from '../base/host.ts'
 import { pause } from '../base/waiting.ts'
 
-/** Keys that are older are read again, since one may have been withdrawn. */
+/** Keys are refetched at this interval, to notice withdrawn ones. */
 const FRESH_MS = 10 * 60_000
-/** However many tokens name keys that nobody knows, the issuer is not asked more often. Whoever has a new key may have to wait for so long. */
+/** Minimum time between fetches, however many tokens name unknown keys. A token with a new key may wait this long. */
 const EACH_MS = 5000
 
 export interface IssuerKeysOptions {
   readonly clock: Clock
-  /** Its address, which is also its name in tokens. */
+  /** The issuer's URL, as in the `iss` claim. */
   readonly issuer: string
   readonly fetchJson: (url: string, signal: AbortSignal) => Promise<unknown>
-  /** The issuer cannot be asked, and could be before. */
+  /** Called on the first failed fetch of an outage. */
   readonly onFailure: (error: Error) => void
 }
 
-/** Two are the same object if they have the same keys. */
+/** The object is reused while the keys are unchanged, so sets can be compared by identity. */
 export interface KeySet {
   readonly text: string
   readonly find: ReturnType<typeof createLocalJWKSet>
@@ -30,19 +30,19 @@ export class IssuerKeys {
   #hasFailed = false
   #timer: Timer | undefined
   #renewing: Promise<KeySet | undefined> | undefined
-  /** When the issuer was asked last. */
+  /** When the last fetch started. */
   #askedMs = Number.NEGATIVE_INFINITY
 
   constructor(options: IssuerKeysOptions) {
     this.#options = options
   }
 
-  /** What was read last, however long the issuer has not answered since. Undefined: nothing yet. */
+  /** The last fetched keys, which stay in use during an outage of the issuer. Undefined before the first fetch. */
   known(): KeySet | undefined {
     return this.#known
   }
 
-  /** Asks the issuer as soon as it may be asked, once for all who wait. Resolves with undefined if it does not answer as it should. */
+  /** Fetches the keys as soon as the rate limit allows. Callers share one fetch. Resolves with undefined on failure. */
   renew(): Promise<KeySet | undefined> {
     this.#renewing ??= this.#renew().finally(() => {
       this.#renewing = undefined
@@ -62,7 +62,7 @@ export class IssuerKeys {
     if (this.#closing.signal.aborted) return undefined
     this.#askedMs = clock.monotonicMs()
     this.#timer?.cancel()
-    // Not only when a token comes: that one would be checked with the old keys.
+    // Refresh on a timer. With lazy refresh, the first token after a quiet period would be checked against stale keys.
     this.#timer = clock.setTimer(FRESH_MS, () => void this.renew(), { weak: true })
     try {
       const keys = await this.#read()
@@ -83,12 +83,12 @@ export class IssuerKeys {
     const url = `${issuer.replace(/\/$/, '')}/.well-known/openid-configuration`
     const found = (await fetchJson(url, signal)) as { issuer?: unknown; jwks_uri?: unknown } | null
     if (found?.issuer !== issuer)
-      throw new Error(`${url} is about the issuer ${String(found?.issuer)}, not ${issuer}`)
+      throw new Error(`${url} names the issuer ${String(found?.issuer)}, but ${issuer} is configured`)
     const { jwks_uri: keys } = found
-    if (typeof keys !== 'string') throw new Error(`${url} does not say where the keys are`)
-    // Whoever could alter them on their way could be anybody.
+    if (typeof keys !== 'string') throw new Error(`${url} has no jwks_uri`)
+    // An attacker who can replace the keys in transit can impersonate any user.
     if (issuer.startsWith('https:') && !keys.startsWith('https:'))
-      throw new Error(`${url} says that the keys are at ${keys}, which is not encrypted`)
+      throw new Error(`${url} has the jwks_uri ${keys}, which does not use HTTPS`)
     return (await fetchJson(keys, signal)) as JSONWebKeySet
   }
 }

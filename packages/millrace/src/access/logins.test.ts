@@ -48,7 +48,7 @@ function isRefused(error: unknown): boolean {
   return error instanceof ControllerError && error.code === 'unauthenticated'
 }
 
-test('whoever knows a password is known, with what the file grants', async () => {
+test('logins: a valid password yields the permissions in the users file', async () => {
   const { logins } = await scene(
     `${userLine('alice', 'a:b', `${ORDERS},READ_UPDATE`)}bob:${pravegaHash('grün')}:`,
   )
@@ -60,7 +60,7 @@ test('whoever knows a password is known, with what the file grants', async () =>
   equal(await logins.identify(undefined, FROM), undefined)
 })
 
-test('a wrong name or password and a header of another form are refused alike, and reported without the secret', async () => {
+test('logins: all invalid credentials get the same error, and are reported without the secret', async () => {
   const { logins, events } = await scene(userLine('alice', 'right'))
   const right = basic('alice', 'right')
   await logins.identify(right, FROM)
@@ -90,7 +90,7 @@ test('a wrong name or password and a header of another form are refused alike, a
   equal(messages.size, 1)
 })
 
-test('without a file everybody may do everything, until there is one; then nobody gets in without a password until a restart', async () => {
+test('logins: a users file turns authentication on until the next restart', async () => {
   const { open, logins, change, changes } = await scene()
   equal(logins.isAuthEnabled, false)
   equal(await logins.identify(basic('alice', 'old clients send one'), FROM), undefined)
@@ -108,7 +108,7 @@ test('without a file everybody may do everything, until there is one; then nobod
   equal((await open()).isAuthEnabled, true)
 })
 
-test('who is removed, or has another password or other rights, is so at the next call', async () => {
+test('logins: removals and changes of password or permissions apply to the next call', async () => {
   const { logins, change } = await scene(userLine('alice', 'one') + userLine('bob', 'two'))
   const alice = basic('alice', 'one')
   await logins.identify(alice, FROM)
@@ -120,11 +120,11 @@ test('who is removed, or has another password or other rights, is so at the next
   equal((await logins.identify(basic('bob', 'two'), FROM))?.permissionOn(ORDERS), 'read')
 })
 
-test('a file with a wrong line changes nothing while the server runs, and refuses a start', async () => {
+test('logins: an invalid users file is ignored on reload, and fails a start', async () => {
   const { open, logins, change, changes, events } = await scene(userLine('alice', 'secret'))
   await change(`${userLine('bob', 'secret')}carol:x:`)
   const messages = events.map((event) => (event.kind === 'users-failed' ? event.error.message : event.kind))
-  deepEqual(messages, ['/users, line 2: what is between the first two colons is no hash of a password'])
+  deepEqual(messages, ['/users, line 2: the second field is not a password hash'])
   equal(changes(), 0)
   equal((await logins.identify(basic('alice', 'secret'), FROM))?.name, 'alice')
   await rejects(open(), { name: 'UsersError' })
@@ -133,7 +133,7 @@ test('a file with a wrong line changes nothing while the server runs, and refuse
   equal(changes(), 1)
 })
 
-test('many wrong passwords from an address keep out nobody else who comes from there', async () => {
+test('logins: repeated failures from an address do not lock out its users', async () => {
   const { logins, events } = await scene(userLine('alice', 'secret') + userLine('bob', 'secret'))
   for (let guess = 0; guess < 20; guess++)
     await rejects(logins.identify(basic('alice', `${guess}`), { ...FROM, port: guess }), isRefused)
@@ -141,7 +141,7 @@ test('many wrong passwords from an address keep out nobody else who comes from t
   for (const name of ['alice', 'bob']) equal((await logins.identify(basic(name, 'secret'), FROM))?.name, name)
 })
 
-test('a token may do what both its own list and that of its owner allow, until it ends or its owner goes', async () => {
+test("logins: an API token is limited by its own and its owner's permissions, and can expire", async () => {
   const secrets = [1, 2].map(() => newToken(nodeRandom))
   const [all = '', some = ''] = secrets.map((secret) => digestOfToken(secret))
   const untilMs = START_MS + 90_000
@@ -161,7 +161,7 @@ test('a token may do what both its own list and that of its owner allow, until i
   equal(await on(secrets[1]), 'read')
   equal(await on(secrets[1], 'prn::/'), undefined)
   equal(changes(), 1)
-  // What the segment store gets from the controller ends then, too.
+  // Delegation tokens expire at the same time.
   equal((await logins.identify(`Bearer ${secrets[1]}`, FROM))?.untilMs, untilMs)
   await time.advance(90_000)
   await rejects(on(secrets[1]), isRefused)
@@ -170,7 +170,7 @@ test('a token may do what both its own list and that of its owner allow, until i
   await rejects(on(secrets[0]), isRefused)
   await rejects(on(newToken(nodeRandom)), isRefused)
   await rejects(on(all), isRefused)
-  // No password fits the line of a token.
+  // A token's name cannot log in with a password.
   await rejects(logins.identify(basic('alice/all', secrets[0]!), FROM), isRefused)
   const refused = events.flatMap((event) => (event.kind === 'refused' ? [[event.user, event.reason]] : []))
   deepEqual(refused, [

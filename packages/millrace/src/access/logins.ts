@@ -1,4 +1,4 @@
-/** Knows who calls, by the file of users. */
+/** Authenticates clients against the users file and, if configured, an OIDC provider. */
 import type { Address, Host } from '../base/host.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import type { IdentityProvider, Identity, OpenLogins } from './identity.ts'
@@ -16,41 +16,44 @@ import {
 } from './users.ts'
 import { WatchedFile } from './watched-file.ts'
 
-/** Nobody has a name or a password that is longer. */
+/** Enough for the longest valid user name and password. */
 const HEADER_LENGTH_MAX = 4096
 
 export type LoginEvent =
   | Refusal
-  /** The file of users has changed, and is in force. */
+  /** The users file changed and was reloaded. */
   | { readonly kind: 'users-changed'; readonly users: number }
-  /** The file of users has changed, but cannot be used. What was in force before still is. */
+  /** The users file changed but is unreadable or invalid. The previous users stay in effect. */
   | { readonly kind: 'users-failed'; readonly error: Error }
 
 export interface Refusal {
   readonly kind: 'refused'
-  /** Who the caller claimed to be, if that could be read. It may hold any characters. */
+  /** The name that the client claimed, if it could be parsed. Untrusted: it can contain any character. */
   readonly user: string | undefined
   readonly from: Address | undefined
-  /** `ended`: the time of a token is over, or its owner is gone. `busy`: too many passwords are being checked. `unreachable`: the company's login is. */
+  /**
+   * `ended`: the token expired, or its owner was removed. `busy`: too many password checks are pending.
+   * `unreachable`: the OIDC provider is unavailable.
+   */
   readonly reason: 'wrong' | 'ended' | 'busy' | 'unreachable'
-  /** More about a token of the company's login, for the operator. */
+  /** Why an OIDC token was rejected. For the operator, not the client. */
   readonly detail?: string | undefined
 }
 
 export interface LoginsOptions {
   readonly host: Host
-  /** The path of the file of users. */
+  /** Path of the users file. */
   readonly file: string
-  /** The company's login. With it everybody is asked who they are, even if there are no users. */
+  /** With a provider, authentication is required even if there are no users. */
   readonly provider?: IdentityProvider | undefined
-  /** Called after every change that took effect, so that those who are gone lose what they were given. */
+  /** Called after each reload with the affected principals, so that their delegation tokens can be revoked. */
   readonly onChange?: (names: readonly string[]) => void
   readonly onEvent?: (event: LoginEvent) => void
-  /** The file has come while the server runs, and is taken like any other change. */
+  /** The file appeared while the server was running. It is loaded like any other change. */
   readonly isLate?: boolean
 }
 
-/** Rejects with `UsersError` if the file has a wrong line, and with `DiskError` if there is one that cannot be read, unless it is late. */
+/** Unless `isLate`, rejects with `UsersError` for an invalid line and with `DiskError` for an unreadable file. */
 export async function openLogins(options: LoginsOptions): Promise<OpenLogins> {
   const logins = new FileLogins(options)
   await logins.open()
@@ -111,7 +114,7 @@ class FileLogins implements OpenLogins {
     if (!this.#isAuthEnabled) return undefined
     if (authorization === undefined) {
       const user = this.#users.byName.get(peer ?? '')
-      // The authority may not know who has a password here, and give somebody else the same name.
+      // mTLS authenticates only users without a password: the CA could issue a password user's name to another client.
       return user?.password !== NO_PASSWORD ? undefined : identityOf(user)
     }
     const token = BEARER.exec(authorization)?.[1]
@@ -129,7 +132,7 @@ class FileLogins implements OpenLogins {
     return this.#refuse({ user: claim?.name, from, reason: user })
   }
 
-  /** Nobody can guess a token, so it costs a digest only, and attempts are not counted. */
+  /** API tokens are too long to guess, so they need only a fast digest and no throttling. */
   #identifyToken(secret: string, from: Address | undefined): Identity {
     const { byName, tokens } = this.#users
     const token = tokens.get(digestOfToken(secret) ?? '')
@@ -158,7 +161,7 @@ class FileLogins implements OpenLogins {
     onChange?.(changedBetween(before, this.#users))
   }
 
-  /** Once there has been a file, nobody gets in without a password, whatever becomes of the file: only a restart can open the server again. */
+  /** Once a users file has existed, authentication stays on until a restart, even if the file is deleted. */
   #use(text: string | undefined): void {
     this.#users = text === undefined ? NO_USERS : parseUsers(text, this.#options.file)
     this.#isAuthEnabled ||= text !== undefined
@@ -166,18 +169,18 @@ class FileLogins implements OpenLogins {
 }
 
 const REFUSALS: { readonly [R in Refusal['reason']]: () => ControllerError } = {
-  wrong: () => new ControllerError('unauthenticated', 'The name, the password or the token is wrong'),
-  ended: () => new ControllerError('unauthenticated', 'The token has ended'),
-  // Clients try again.
-  busy: () => new ControllerError('unavailable', 'Too many passwords are being checked'),
-  unreachable: () => new ControllerError('unavailable', 'The login that has made the token does not answer'),
+  wrong: () => new ControllerError('unauthenticated', 'Invalid user name, password or token'),
+  ended: () => new ControllerError('unauthenticated', 'The token has expired or was revoked'),
+  // Clients retry on `unavailable`.
+  busy: () => new ControllerError('unavailable', 'Too many pending password checks; try again'),
+  unreachable: () => new ControllerError('unavailable', 'The OIDC provider is unavailable; try again'),
 }
 
 const BEARER = /^bearer +([\w-]+)$/i
 const WEB_TOKEN = /^bearer +([\w-]+\.[\w-]+\.[\w-]+)$/i
 const BASIC = /^basic +((?:[a-z\d+/]{4})*(?:[a-z\d+/]{2,3}={0,2})?)$/i
 
-/** Undefined if the header has another form, or is too long. */
+/** Returns undefined if the header is not valid Basic authentication, or is too long. */
 function parseBasic(authorization: string): BasicCredentials | undefined {
   if (authorization.length > HEADER_LENGTH_MAX) return undefined
   const [, encoded] = BASIC.exec(authorization) ?? []

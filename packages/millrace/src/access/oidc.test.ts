@@ -23,7 +23,7 @@ const MINUTE = 60_000
 
 interface Options {
   readonly groups?: string
-  /** The issuer does not answer when the server starts. */
+  /** The issuer is unavailable when the server starts. */
   readonly isDown?: boolean
 }
 
@@ -41,7 +41,7 @@ async function scene(t: TestContext, { groups = 'groups', isDown = false }: Opti
     await file.close()
   }
   await put(USERS)
-  /** How often the server has taken the keys. */
+  /** How often the server has fetched the keys. */
   let taken = 0
   const failures: string[] = []
   const provider = new OidcProvider({
@@ -84,7 +84,7 @@ async function scene(t: TestContext, { groups = 'groups', isDown = false }: Opti
     taken: () => taken,
     tokenOf,
     identify,
-    /** What the holder of a token may do with orders and carts. */
+    /** The token's permissions on orders and carts. */
     mayOf: async (token: string) => {
       const identity = await identify(token)
       return [ORDERS, CARTS].map((resource) => identity?.permissionOn(resource))
@@ -96,7 +96,7 @@ async function scene(t: TestContext, { groups = 'groups', isDown = false }: Opti
   }
 }
 
-test('somebody with several groups may do what any of them may, and is no user of the file', async (t) => {
+test("oidc: a user has the union of their groups' permissions, and is distinct from local users", async (t) => {
   const { mayOf, identify, tokenOf } = await scene(t)
   deepEqual(await mayOf(tokenOf()), ['read', 'update'])
   deepEqual(await mayOf(tokenOf({ groups: ['sales', 'billing', 'others'] })), ['update', 'update'])
@@ -111,7 +111,7 @@ test('somebody with several groups may do what any of them may, and is no user o
   deepEqual(names, ['oidc:olivia', 'oidc:4711', 'oidc:olivia@example.org'])
 })
 
-test('people have their own account whatever they call themselves, also in the segment store', async (t) => {
+test('oidc: the account is the subject, not the display name, also in the segment store', async (t) => {
   const { identify, tokenOf } = await scene(t)
   const tokens = new DelegationTokens(nodeHost(), () => true)
   const right = { resource: 'prn::/scope:shop/stream:orders', permission: 'read' } as const
@@ -125,7 +125,7 @@ test('people have their own account whatever they call themselves, also in the s
   await rejects(identify(tokenOf({ exp: { valueOf: 1, toString: 1 } })), { code: 'unauthenticated' })
 })
 
-test('a token for which the issuer has a key that is too weak is refused like any wrong one', async (t) => {
+test('oidc: rejects a token signed with a weak key', async (t) => {
   const { issuer, identify, tokenOf, events, time } = await scene(t)
   issuer.keys = [issuerKey('weak', 1024)]
   const refused = rejects(identify(tokenOf()), { code: 'unauthenticated' })
@@ -134,7 +134,7 @@ test('a token for which the issuer has a key that is too weak is refused like an
   match(JSON.stringify(events), /"reason":"wrong".*2048 bits/)
 })
 
-test('groups are found where the issuer writes them, and nothing else is taken for one', async (t) => {
+test('oidc: reads groups only from the configured claim', async (t) => {
   const plain = await scene(t)
   for (const groups of [
     undefined,
@@ -159,7 +159,7 @@ test('groups are found where the issuer writes them, and nothing else is taken f
   deepEqual(await named.mayOf(named.tokenOf(claims)), ['read', 'update'])
 })
 
-test('a token that is not right in every way is refused, without a question to the issuer', async (t) => {
+test('oidc: rejects invalid tokens without contacting the issuer', async (t) => {
   const { issuer, tokenOf, identify, events } = await scene(t)
   const good = tokenOf()
   await identify(good)
@@ -167,7 +167,7 @@ test('a token that is not right in every way is refused, without a question to t
   const pem = key.publicKey.export({ type: 'spki', format: 'pem' })
   const forged = { key: { ...issuerKey('x'), kid: key.kid } }
   const altered = Array.from(good, (character, index) =>
-    // The last character of a signature has bits that mean nothing; it must be the right one nevertheless.
+    // The last character of a signature has unused bits, but only the canonical encoding is accepted.
     character === '.'
       ? ''
       : `${good.slice(0, index)}${character === 'A' ? 'B' : 'A'}${good.slice(index + 1)}`,
@@ -210,14 +210,14 @@ test('a token that is not right in every way is refused, without a question to t
     await rejects(identify(token!), { code: 'unauthenticated' }, `${what}: ${token}`)
   equal(issuer.asked, 1)
   ok(altered.length > 10)
-  // Whoever operates the server has to know what to mend.
+  // The operator needs the detail to fix the configuration.
   const details = events.map((event) => (event.kind === 'refused' ? event.detail : undefined))
-  ok(details.includes('the token has another issuer'))
+  ok(details.includes('the token is from a different issuer'))
   ok(details.includes('unexpected "aud" claim value'))
   ok(!JSON.stringify(events).includes(good.slice(0, 40)))
 })
 
-test('a token is good until it ends, whatever clock is a little wrong', async (t) => {
+test('oidc: accepts a token until it expires, allowing for clock skew', async (t) => {
   const { tokenOf, identify, time, issuer } = await scene(t)
   const token = tokenOf({ nbf: START_S + 30 })
   equal((await identify(token))?.untilMs, START_MS + 6 * MINUTE)
@@ -225,11 +225,14 @@ test('a token is good until it ends, whatever clock is a little wrong', async (t
   await identify(token)
   await time.advance(1000)
   for (let times = 0; times < 2; times++)
-    await rejects(identify(token), { code: 'unauthenticated', message: 'The token has ended' })
+    await rejects(identify(token), {
+      code: 'unauthenticated',
+      message: 'The token has expired or was revoked',
+    })
   equal(issuer.asked, 1)
 })
 
-test('a new key is known at once, and a withdrawn one is forgotten', async (t) => {
+test('oidc: accepts a new key immediately, and drops a withdrawn one', async (t) => {
   const { tokenOf, identify, time, issuer, taken } = await scene(t)
   const exp = START_S + 3600
   const [before] = issuer.keys
@@ -240,7 +243,7 @@ test('a new key is known at once, and a withdrawn one is forgotten', async (t) =
   issuer.keys = [next]
   await identify(tokenOf({ exp }))
   equal(issuer.asked, 2)
-  // Also those that were known.
+  // This includes cached tokens.
   const refused = [identify(old), identify(tokenOf({ exp }, { key: before! }))].map((call) =>
     rejects(call, { code: 'unauthenticated' }),
   )
@@ -249,18 +252,18 @@ test('a new key is known at once, and a withdrawn one is forgotten', async (t) =
   equal(issuer.asked, 3)
   issuer.keys = [issuerKey('again')]
   await time.advance(10 * MINUTE)
-  // The keys are read again though no token has come.
+  // The keys are refreshed even without traffic.
   while (taken() < 4) await new Promise(setImmediate)
   const late = rejects(identify(tokenOf({ exp }, { key: next })), { code: 'unauthenticated' })
   await time.advance(MINUTE / 2)
   await late
 })
 
-test('however many keys are invented, the issuer is asked only now and then, and a real new key is found soon', async (t) => {
+test('oidc: rate-limits key fetches for unknown key ids, but still finds a new key', async (t) => {
   const { tokenOf, identify, time, issuer } = await scene(t)
   await identify(tokenOf())
-  const stranger = issuerKey('stranger')
-  const invented = Array.from({ length: 200 }, (_, n) => tokenOf({}, { key: { ...stranger, kid: `${n}` } }))
+  const outsider = issuerKey('outsider')
+  const invented = Array.from({ length: 200 }, (_, n) => tokenOf({}, { key: { ...outsider, kid: `${n}` } }))
   const refused = invented.map((token) => rejects(identify(token), { code: 'unauthenticated' }))
   issuer.keys = [issuerKey('new')]
   const known = identify(tokenOf())
@@ -270,10 +273,10 @@ test('however many keys are invented, the issuer is asked only now and then, and
   equal(issuer.asked, 2)
 })
 
-test('strangers who invent thousands of keys do not all wait in memory, and whoever has a new key tries again', async (t) => {
+test('oidc: bounds the calls that wait for a key refresh, and tells the rest to retry', async (t) => {
   const { tokenOf, identify, time, issuer } = await scene(t)
   await identify(tokenOf())
-  const invented = tokenOf({}, { key: issuerKey('stranger') })
+  const invented = tokenOf({}, { key: issuerKey('outsider') })
   issuer.keys = [issuerKey('new')]
   const calls = Array.from({ length: 1001 }, () => identify(invented).catch(({ code }) => code))
   equal(await Promise.race(calls), 'unavailable')
@@ -283,7 +286,7 @@ test('strangers who invent thousands of keys do not all wait in memory, and whoe
   equal((await identify(tokenOf()))?.name, 'oidc:olivia')
 })
 
-test('while the issuer does not answer, whoever is known goes on, and others try again', async (t) => {
+test('oidc: during an issuer outage, known keys keep working and other clients are told to retry', async (t) => {
   const { tokenOf, identify, mayOf, time, issuer, failures } = await scene(t, { isDown: true })
   const exp = START_S + 7200
   const token = tokenOf({ exp })
@@ -300,12 +303,12 @@ test('while the issuer does not answer, whoever is known goes on, and others try
   await time.advance(60 * MINUTE)
   for (const one of [token, tokenOf({ exp, groups: ['sales'] }), token])
     equal((await mayOf(one))[0] !== undefined, true)
-  const stranger = rejects(identify(tokenOf({ exp }, { key: issuerKey('new') })), { code: 'unavailable' })
+  const outsider = rejects(identify(tokenOf({ exp }, { key: issuerKey('new') })), { code: 'unavailable' })
   await time.advance(5000)
-  await stranger
+  await outsider
 })
 
-test('a group that is removed from the file takes its rights along, and so does a change of them', async (t) => {
+test('oidc: removing or changing a group in the users file applies to its members', async (t) => {
   const { tokenOf, mayOf, change } = await scene(t)
   const token = tokenOf()
   deepEqual(await mayOf(token), ['read', 'update'])
@@ -315,18 +318,18 @@ test('a group that is removed from the file takes its rights along, and so does 
   deepEqual(await mayOf(token), [undefined, undefined])
 })
 
-test('an issuer that cannot be trusted with its keys is reported', async (t) => {
+test('oidc: reports an issuer with an invalid discovery document', async (t) => {
   const { host } = new World('wrong issuers').node('server')
   const issuer = 'https://login.example'
   const answers: readonly (readonly [answer: unknown, message: RegExp])[] = [
     [
       { issuer: `${issuer}/` },
-      /is about the issuer https:\/\/login\.example\/, not https:\/\/login\.example$/,
+      /names the issuer https:\/\/login\.example\/, but https:\/\/login\.example is configured$/,
     ],
-    [{ issuer }, /does not say where the keys are/],
-    [{ issuer, jwks_uri: 'http://login.example/keys' }, /which is not encrypted/],
+    [{ issuer }, /has no jwks_uri/],
+    [{ issuer, jwks_uri: 'http://login.example/keys' }, /does not use HTTPS/],
     [{ issuer, jwks_uri: 'https://login.example/keys' }, /JSON Web Key Set malformed/],
-    [null, /is about the issuer undefined/],
+    [null, /names the issuer undefined/],
   ]
   for (const [answer, message] of answers) {
     const failure = new Promise<Error>((onFailure) => {

@@ -1,4 +1,4 @@
-/** Knows people by the tokens of their company's login (OpenID Connect): JSON web tokens, which its issuer has signed. */
+/** Authenticates users by JWTs that an OpenID Connect issuer has signed. */
 import { hash } from 'node:crypto'
 import { decodeJwt, errors, type JWTPayload, jwtVerify } from 'jose'
 import { dateOf } from '../base/date.ts'
@@ -6,37 +6,37 @@ import type { Host } from '../base/host.ts'
 import type { IdentityProvider, TokenRejection, OidcUser } from './identity.ts'
 import { IssuerKeys, type IssuerKeysOptions, type KeySet } from './issuer-keys.ts'
 
-/** With a key that everybody knows, only these prove anything. */
+/** Asymmetric algorithms only: the keys are public, so an HMAC would prove nothing. */
 const ALGORITHMS = ['RS', 'PS', 'ES'].flatMap((kind) => [`${kind}256`, `${kind}384`, `${kind}512`])
 ALGORITHMS.push('EdDSA', 'Ed25519')
 
 const TOKEN_LENGTH_MAX = 16 * 1024
 const NAME_LENGTH_MAX = 200
-/** The most that OpenID Connect allows. */
+/** The maximum that OpenID Connect allows. */
 const SUBJECT_LENGTH_MAX = 255
-const REMEMBERED_MAX = 1000
-/** So many may wait for new keys. Each takes memory, and strangers can invent keys without end. */
+const CACHED_MAX = 1000
+/** Bounds the calls that wait for a key refresh. An unauthenticated client can invent any number of key ids. */
 const WAITING_MAX = 1000
 
-/** The clocks of the issuer and of this machine may differ by this. */
+/** Allowed clock skew between the issuer and this host. */
 const TOLERANCE_MS = 60_000
 
 export interface OidcProviderOptions extends Omit<IssuerKeysOptions, 'clock'> {
   readonly host: Pick<Host, 'clock' | 'random'>
-  /** For whom the tokens must have been made. */
+  /** The required `aud` claim. */
   readonly audience: string
-  /** The claim that has the groups, or the path to it, with dots. */
+  /** The name of the groups claim, or a dotted path to it. */
   readonly groups: string
 }
 
 export class OidcProvider implements IdentityProvider {
   readonly #options: OidcProviderOptions
   readonly #keys: IssuerKeys
-  /** Begins whatever is digested. */
+  /** Salts the digests in the cache. */
   readonly #secret: string
-  /** By the digests of tokens that were right, according to these keys. The one that was asked for last is last. */
-  readonly #people = new Map<string, OidcUser>()
-  #peopleKeys: KeySet | undefined
+  /** LRU cache of verified tokens by digest. It is cleared when the keys change. */
+  readonly #cache = new Map<string, OidcUser>()
+  #cacheKeys: KeySet | undefined
   #waiting = 0
 
   constructor(options: OidcProviderOptions) {
@@ -44,7 +44,7 @@ export class OidcProvider implements IdentityProvider {
     this.#options = options
     this.#keys = new IssuerKeys({ ...issuer, clock: host.clock })
     this.#secret = host.random.bytes(32).toString('base64')
-    // So that its operator soon hears of a wrong address.
+    // Fetch now, so that a wrong issuer URL is reported at startup.
     void this.#keys.renew()
   }
 
@@ -55,17 +55,17 @@ export class OidcProvider implements IdentityProvider {
   async find(token: string): Promise<OidcUser | TokenRejection> {
     if (token.length > TOKEN_LENGTH_MAX) return { reason: 'wrong', detail: 'the token is too long' }
     const keys = this.#keys.known()
-    if (keys !== this.#peopleKeys) this.#people.clear()
-    this.#peopleKeys = keys
+    if (keys !== this.#cacheKeys) this.#cache.clear()
+    this.#cacheKeys = keys
     const digest = hash('sha256', this.#secret + token)
-    const person = this.#people.get(digest) ?? (await this.#check(token, keys))
-    if ('reason' in person) return person
-    this.#people.delete(digest)
-    if (this.#nowMs >= person.untilMs) return { reason: 'ended' }
-    // Other keys may be in force by now.
-    if (this.#peopleKeys === keys) this.#people.set(digest, person)
-    if (this.#people.size > REMEMBERED_MAX) this.#people.delete(this.#people.keys().next().value!)
-    return person
+    const user = this.#cache.get(digest) ?? (await this.#check(token, keys))
+    if ('reason' in user) return user
+    this.#cache.delete(digest)
+    if (this.#nowMs >= user.untilMs) return { reason: 'ended' }
+    // The keys may have changed during verification.
+    if (this.#cacheKeys === keys) this.#cache.set(digest, user)
+    if (this.#cache.size > CACHED_MAX) this.#cache.delete(this.#cache.keys().next().value!)
+    return user
   }
 
   get #nowMs(): number {
@@ -73,37 +73,38 @@ export class OidcProvider implements IdentityProvider {
   }
 
   async #check(token: string, known: KeySet | undefined): Promise<OidcUser | TokenRejection> {
-    const rejection = this.#atSight(token)
+    const rejection = this.#precheck(token)
     if (rejection !== undefined) return rejection
     const first = known === undefined ? undefined : await this.#checkWith(known, token)
     if (first !== undefined) return first
-    // The key may be new.
+    // The issuer may have rotated its keys.
     if (this.#waiting >= WAITING_MAX)
-      return { reason: 'unreachable', detail: 'too many others wait for new keys' }
+      return { reason: 'unreachable', detail: 'too many calls are waiting for a key refresh' }
     this.#waiting++
     const renewed = await this.#keys.renew().finally(() => this.#waiting--)
     if (renewed === undefined) return { reason: 'unreachable' }
     const second = await this.#checkWith(renewed, token)
-    return second ?? { reason: 'wrong', detail: 'the issuer does not have the key of the token' }
+    return second ?? { reason: 'wrong', detail: 'the token is signed with an unknown key' }
   }
 
-  /** What needs no key comes first: nobody should have to ask the issuer because of it. */
-  #atSight(token: string): TokenRejection | undefined {
-    // Several texts stand for the same signature, of which an issuer writes one.
+  /** Checks that need no key. They run first, so that an obviously invalid token triggers no key fetch. */
+  #precheck(token: string): TokenRejection | undefined {
+    // Accept only the canonical base64url encoding of the signature.
     const signature = token.slice(token.lastIndexOf('.') + 1)
     if (Buffer.from(signature, 'base64url').toString('base64url') !== signature)
-      return { reason: 'wrong', detail: 'the signature of the token is altered' }
+      return { reason: 'wrong', detail: 'the token signature is malformed' }
     try {
       const { iss, exp = 0 } = decodeJwt(token)
-      if (iss !== this.#options.issuer) return { reason: 'wrong', detail: 'the token has another issuer' }
-      if (typeof exp !== 'number') return { reason: 'wrong', detail: 'the end of the token is no number' }
+      if (iss !== this.#options.issuer)
+        return { reason: 'wrong', detail: 'the token is from a different issuer' }
+      if (typeof exp !== 'number') return { reason: 'wrong', detail: 'the exp claim is not a number' }
       return exp * 1000 + TOLERANCE_MS <= this.#nowMs ? { reason: 'ended' } : undefined
     } catch (error) {
       return rejectionOf(error)
     }
   }
 
-  /** Undefined if the key of the token is not among these. */
+  /** Resolves with undefined if the token's key is not in the set. */
   async #checkWith({ find }: KeySet, token: string): Promise<OidcUser | TokenRejection | undefined> {
     const { issuer, audience, groups } = this.#options
     try {
@@ -124,15 +125,15 @@ export class OidcProvider implements IdentityProvider {
     } catch (error) {
       if (error instanceof errors.JWKSNoMatchingKey) return undefined
       if (error instanceof RangeError) return { reason: 'wrong', detail: 'the token is nested too deeply' }
-      // For a key that is too weak or malformed, the library throws these instead of its own errors.
+      // For a weak or malformed key, jose throws these instead of a `JOSEError`.
       if (error instanceof TypeError || error instanceof DOMException)
-        return { reason: 'wrong', detail: `the key of the token cannot be used: ${error.message}` }
+        return { reason: 'wrong', detail: `the signing key is unusable: ${error.message}` }
       return rejectionOf(error)
     }
   }
 }
 
-/** Throws whatever is not the fault of the token. */
+/** Rethrows errors that the token did not cause. */
 function rejectionOf(error: unknown): TokenRejection {
   if (!(error instanceof errors.JOSEError)) throw error
   return error instanceof errors.JWTExpired ? { reason: 'ended' } : { reason: 'wrong', detail: error.message }
@@ -143,9 +144,9 @@ function nameIn({ preferred_username: username, email, sub }: JWTPayload): strin
   return String(name).slice(0, NAME_LENGTH_MAX)
 }
 
-/** Some issuers write a single group without a list. */
+/** Some issuers encode a single group as a string instead of an array. */
 function groupsIn(payload: JWTPayload, claim: string): readonly string[] {
-  // Names of claims may be addresses, which have dots, too.
+  // A claim's name can be a URL that contains dots, so try the literal name first.
   const found = Object.hasOwn(payload, claim) ? payload[claim] : claim.split('.').reduce(partOf, payload)
   return [found].flat().filter((group) => typeof group === 'string')
 }

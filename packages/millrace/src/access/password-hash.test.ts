@@ -6,13 +6,13 @@ import { hashPassword, parsePasswordHash } from './password-hash.ts'
 
 const random = { bytes: randomBytes }
 
-test('a hash of Pravega matches its password and no other', async () => {
+test('password hash: a Pravega hash matches only its password', async () => {
   const hash = parsePasswordHash(pravegaHash('grün: 1111_aaaa'))
   equal(await hash?.matches('grün: 1111_aaaa'), true)
   equal(await hash?.matches('grün: 1111_aaab'), false)
 })
 
-test('a new hash matches its password and no other, has no colon, and its own salt', async () => {
+test('password hash: a new hash matches only its password, has no colon, and is salted', async () => {
   const text = await hashPassword('secret', random)
   match(text, /^\$scrypt\$ln=14,r=8,p=1\$[^:]{22}\$[^:]{43}$/)
   const hash = parsePasswordHash(text)
@@ -21,7 +21,7 @@ test('a new hash matches its password and no other, has no colon, and its own sa
   equal((await hashPassword('secret', random)) === text, false)
 })
 
-test('what is no hash, or would take the memory or the time of the server, is refused', () => {
+test('password hash: rejects malformed hashes and excessive cost parameters', () => {
   const salt = 'A'.repeat(22)
   const wrong = ['', 'secret', 'prn', '3a3a', pravegaHash('x', 1).slice(2), pravegaHash('x', 1).slice(0, -2)]
   const costly = [

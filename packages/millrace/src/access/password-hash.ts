@@ -1,12 +1,12 @@
 /**
- * What is stored of a password. New ones are hashed by scrypt, `$scrypt$ln=14,r=8,p=1$SALT$HASH`. Those of Pravega are hex of the text
- * `ITERATIONS:SALT:HASH`, and PBKDF2 with HMAC-SHA256. Hashing takes a thread of the disk for some hundredths of a second. Whoever has no password, but a
- * certificate, has `$certificate` instead.
+ * Stored password hashes. New ones use scrypt: `$scrypt$ln=14,r=8,p=1$SALT$HASH`. Pravega's use PBKDF2 with
+ * HMAC-SHA256, stored as the hex encoding of `ITERATIONS:SALT:HASH`. A certificate-only user has `$certificate`.
+ * One hash occupies a thread of the pool that also serves disk I/O for tens of milliseconds.
  */
 import { pbkdf2, scrypt, timingSafeEqual } from 'node:crypto'
 
 export interface PasswordHash {
-  /** As it is stored. */
+  /** The hash as it appears in the users file. */
   readonly text: string
   matches(password: string): Promise<boolean>
 }
@@ -22,7 +22,7 @@ const SCRYPT_PARALLEL_MAX = 16
 const PRAVEGA = /^([1-9]\d{0,6}):((?:[\da-f]{2})+):([\da-f]{128})$/i
 const PRAVEGA_HASH_BYTES = 64
 
-/** Fits no password, and takes as long as another one to find that out: so nobody learns by it who has none. */
+/** Matches no password, but takes as long as a real hash. Also serves as the dummy hash for unknown names. */
 export const NO_PASSWORD: PasswordHash = {
   text: '$certificate',
   async matches(password) {
@@ -31,12 +31,12 @@ export const NO_PASSWORD: PasswordHash = {
   },
 }
 
-/** Undefined if the text is no hash of a password, or one that would take too long. */
+/** Returns undefined if the text is not a password hash, or if its cost parameters are too high. */
 export function parsePasswordHash(text: string): PasswordHash | undefined {
   return text === NO_PASSWORD.text ? NO_PASSWORD : (parseScrypt(text) ?? parsePravega(text))
 }
 
-/** For the file. */
+/** Returns the text to store in the users file. */
 export async function hashPassword(
   password: string,
   random: { bytes(length: number): Buffer },
@@ -48,7 +48,7 @@ export async function hashPassword(
 }
 
 interface ScryptCost {
-  /** Logarithm of the number of rounds. */
+  /** Base-2 logarithm of scrypt's N. */
   readonly ln: number
   readonly r: number
   readonly p: number

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { test } from 'node:test'
 import { digestOfToken, newToken, parseTokenKey, showTokenKey } from './tokens.ts'
 
-test('a token is random, and its key has neither the token nor a colon', () => {
+test('API tokens: are random, and the stored key contains neither the secret nor a colon', () => {
   const secret = newToken({ bytes: randomBytes, integer: () => 0, ratio: () => 0 })
   match(secret, /^millrace_[\w-]{43}$/)
   const digest = digestOfToken(secret)!

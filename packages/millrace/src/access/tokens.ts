@@ -1,28 +1,28 @@
 /**
- * Tokens that users make for their programs. They are random, so a fast digest is enough to keep of them: `$token$DIGEST`, or
+ * API tokens. They are random, so storing a fast digest is safe: `$token$DIGEST`, or with an expiry
  * `$token$DIGEST$until=20270131T120000Z`.
  */
 import { hash } from 'node:crypto'
 import { dateOf, msOfDate } from '../base/date.ts'
 import type { Random } from '../base/host.ts'
 
-/** Tells people, and programs that look for secrets in texts, what it is. */
+/** Lets people and secret scanners recognize a token. */
 const PREFIX = 'millrace_'
 const SECRET_BYTES = 32
 const SECRET = /^millrace_[\w-]{43}$/
 
 export interface TokenKey {
   readonly digest: string
-  /** Milliseconds since 1970. Undefined: it has no end. */
+  /** Expiry in milliseconds since the Unix epoch. Undefined if the token never expires. */
   readonly untilMs: number | undefined
 }
 
-/** What the program sends. It is stored nowhere. */
+/** Returns the secret that clients send. The server stores only its digest. */
 export function newToken(random: Random): string {
   return PREFIX + random.bytes(SECRET_BYTES).toString('base64url')
 }
 
-/** Undefined if no token looks like this. */
+/** Returns undefined if the secret is not formatted like a token. */
 export function digestOfToken(secret: string): string | undefined {
   return SECRET.test(secret) ? hash('sha256', secret, 'base64url') : undefined
 }
@@ -34,7 +34,7 @@ export function showTokenKey({ digest, untilMs }: TokenKey): string {
 
 const KEY = /^\$token\$([\w-]{43})(?:\$until=(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z)?$/
 
-/** Undefined if the text is no key of a token. */
+/** Returns undefined if the text is not a token key. */
 export function parseTokenKey(text: string): TokenKey | undefined {
   const [, digest, year, month, day, hours, minutes, seconds] = KEY.exec(text) ?? []
   if (digest === undefined) return undefined
@@ -43,7 +43,7 @@ export function parseTokenKey(text: string): TokenKey | undefined {
   return Number.isNaN(untilMs) ? undefined : { digest, untilMs }
 }
 
-/** Without colons, which separate the parts of a line. */
+/** Omits colons, which separate the fields of the users file. */
 function showTime(ms: number): string {
   return dateOf(ms)
     .toISOString()

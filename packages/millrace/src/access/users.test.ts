@@ -5,7 +5,7 @@ import { identityOfToken, parseUsers } from './users.ts'
 
 const HASH = `$scrypt$ln=1,r=1,p=1$${'s'.repeat(22)}$${'h'.repeat(43)}`
 
-test('a line is a name, a hash and an access list', () => {
+test('users file: parses name, hash and access list', () => {
   const text = `# people\r\nalice:${HASH}:prn::/scope:shop/stream:orders,READ;prn::*,NONE;\r\n\nbob:${HASH}\ncarol:${HASH}:`
   const { byName } = parseUsers(text, 'users')
   deepEqual([...byName.keys()], ['alice', 'bob', 'carol'])
@@ -16,19 +16,19 @@ test('a line is a name, a hash and an access list', () => {
   deepEqual(byName.get('bob')?.access, [])
 })
 
-test('a wrong line is named, and nothing is shown that could be a hash', () => {
+test('users file: an error names the line, and never quotes a hash', () => {
   const good = `alice:${HASH}:prn::*,READ`
   const lines: readonly (readonly [line: string, problem: RegExp])[] = [
-    ['alice', /line is name:hash:access list/],
-    [HASH, /line is name:hash:access list/],
-    [`${HASH}:prn::*,READ`, /no hash of a password/],
-    [`bob:secret:prn::*,READ`, /no hash of a password/],
+    ['alice', /expected name:hash:access list/],
+    [HASH, /expected name:hash:access list/],
+    [`${HASH}:prn::*,READ`, /not a password hash/],
+    [`bob:secret:prn::*,READ`, /not a password hash/],
     [`:${HASH}:prn::*,READ`, /name is missing/],
     [`bob:${HASH}:prn::*,READ;prn::*,WRITE`, /entry 2 of the access list/],
     [`bob:${HASH}:bob:${HASH}:prn::*,READ`, /entry 1 of the access list/],
-    [`backup:$token$${'h'.repeat(43)}:prn::*,READ`, /named after its owner, such as alice\/backup/],
-    [`billing:$group:prn::*,READ`, /a group is @billing/],
-    [`alice:${HASH}:`, /alice has line 2 already/],
+    [`backup:$token$${'h'.repeat(43)}:prn::*,READ`, /must include its owner, as in alice\/backup/],
+    [`billing:$group:prn::*,READ`, /must start with @, as in @billing/],
+    [`alice:${HASH}:`, /alice is already defined on line 2/],
   ]
   for (const [line, problem] of lines)
     throws(
@@ -41,7 +41,7 @@ test('a wrong line is named, and nothing is shown that could be a hash', () => {
     )
 })
 
-test('a token has no share of the server besides that of its owner', () => {
+test('users file: a token counts against the fair share of its owner', () => {
   const { byName, tokens } = parseUsers(`eve:${HASH}\neve/app:$token$${'h'.repeat(43)}:prn::*,READ`, 'users')
   const [token] = tokens.values()
   equal(accountOf(identityOfToken(token!, byName.get('eve')!)), 'eve')

@@ -1,7 +1,11 @@
 /**
- * The file of users. Each line is one of Pravega's password file, `NAME:HASH:ACCESS LIST`; lines that begin with `#` and empty ones mean nothing.
- * Tokens have lines of the same form, `OWNER/NAME:KEY:ACCESS LIST`, and so do groups of the company's login: `@GROUP:$group:ACCESS LIST`. Pravega takes them for
- * users, but no password fits their keys.
+ * The users file, in the format of Pravega's password file. Empty lines and lines that start with `#` are ignored.
+ *
+ *     NAME:HASH:ACCESS LIST         a user
+ *     OWNER/NAME:KEY:ACCESS LIST    an API token
+ *     @GROUP:$group:ACCESS LIST     an OIDC group
+ *
+ * Pravega reads tokens and groups as users whom no password matches.
  */
 import {
   type AccessList,
@@ -20,13 +24,13 @@ export interface User {
 }
 
 export interface Token {
-  /** That of its owner and its own: `alice/backup`. */
+  /** Includes the owner: `alice/backup`. */
   readonly name: string
   readonly key: TokenKey
   readonly access: AccessList
 }
 
-/** Users of the company's login who have this group. */
+/** The permissions of the OIDC users in this group. */
 export interface Group {
   /** Begins with `@`. */
   readonly name: string
@@ -37,21 +41,21 @@ export type Entry = User | Token | Group
 
 export interface Users {
   readonly byName: ReadonlyMap<string, User>
-  /** By the digests of their keys. */
+  /** Keyed by digest. */
   readonly tokens: ReadonlyMap<string, Token>
-  /** By their names with the `@`. */
+  /** Keyed by name, including the `@`. */
   readonly groups: ReadonlyMap<string, Group>
 }
 
 export const NO_USERS: Users = { byName: new Map(), tokens: new Map(), groups: new Map() }
 const GROUP_KEY = '$group'
 
-/** The file of users cannot be used. The message names the file and the line, but shows nothing that could be part of a hash. */
+/** The users file is invalid. The message names the file and line, but never includes part of a hash. */
 export class UsersError extends Error {
   override readonly name = 'UsersError'
 }
 
-/** `path` is for messages. Throws `UsersError`. */
+/** `path` is used only in error messages. Throws `UsersError`. */
 export function parseUsers(text: string, path: string): Users {
   const byName = new Map<string, User>()
   const tokens = new Map<string, Token>()
@@ -64,7 +68,7 @@ export function parseUsers(text: string, path: string): Users {
     })
     const before = lines.get(entry.name)
     if (before !== undefined)
-      throw new UsersError(`${path}, line ${index + 1}: ${entry.name} has line ${before} already`)
+      throw new UsersError(`${path}, line ${index + 1}: ${entry.name} is already defined on line ${before}`)
     lines.set(entry.name, index + 1)
     if ('key' in entry) tokens.set(entry.key.digest, entry)
     else if ('password' in entry) byName.set(entry.name, entry)
@@ -79,17 +83,18 @@ function hasEntry(line: string): boolean {
 
 function parseEntry(line: string, refuse: (problem: string) => never): Entry {
   const [name = '', stored, ...list] = line.split(':')
-  if (stored === undefined) refuse('a line is name:hash:access list, and this one has no colon')
+  if (stored === undefined) refuse('expected name:hash:access list, but found no colon')
   const password = parsePasswordHash(stored)
   const key = parseTokenKey(stored)
-  // The hash may be where the name should be, so no part is shown until this one is known to be it.
+  // A misplaced hash could be in the name field, so quote nothing until the hash has been found.
   if (password === undefined && key === undefined && stored !== GROUP_KEY)
-    refuse('what is between the first two colons is no hash of a password')
+    refuse('the second field is not a password hash')
   if (name.trim() === '') refuse('the name is missing')
   const access = parseList(list.join(':'), refuse)
   if (password !== undefined) return { name, password, access }
-  if (key === undefined) return name.startsWith('@') ? { name, access } : refuse(`a group is @${name}`)
-  if (ownerOf(name) === undefined) refuse(`a token is named after its owner, such as alice/${name}`)
+  if (key === undefined)
+    return name.startsWith('@') ? { name, access } : refuse(`a group name must start with @, as in @${name}`)
+  if (ownerOf(name) === undefined) refuse(`a token name must include its owner, as in alice/${name}`)
   return { name, key, access }
 }
 
@@ -99,15 +104,15 @@ function parseList(text: string, refuse: (problem: string) => never): AccessList
     try {
       return parseAccessList(entry)
     } catch {
-      // It may be the next line, with a hash, if somebody has deleted the end of this one.
+      // Do not quote the entry: if a line break was deleted, it contains the next line's hash.
       return refuse(
-        `entry ${index + 1} of the access list is no resource with NONE, READ or READ_UPDATE, such as prn::/scope:shop,READ`,
+        `entry ${index + 1} of the access list is invalid: expected a resource with NONE, READ or READ_UPDATE, such as prn::/scope:shop,READ`,
       )
     }
   })
 }
 
-/** The user whose token this is, by its name. Undefined if only a user can have this name. */
+/** Returns `alice` for `alice/backup`, and undefined for a name that cannot be a token's. */
 export function ownerOf(token: string): string | undefined {
   const slash = token.lastIndexOf('/')
   return slash < 1 || slash === token.length - 1 ? undefined : token.slice(0, slash)
@@ -117,7 +122,7 @@ export function identityOf({ name, access }: User): Identity {
   return { name, permissionOn: (resource) => permissionOn(access, resource) }
 }
 
-/** What both the token and its owner may do. */
+/** A token has the intersection of its own permissions and its owner's. */
 export function identityOfToken({ name, key, access }: Token, owner: User): Identity {
   return {
     name,
@@ -131,18 +136,18 @@ export function identityOfToken({ name, key, access }: Token, owner: User): Iden
   }
 }
 
-const NO_GROUP_KNOWN = 'none of the groups in the token was granted anything here'
-const NO_GROUPS = 'the token has no groups in the claim that --oidc-groups names'
+const NO_GROUP_KNOWN = "none of the token's groups has any permissions"
+const NO_GROUPS = 'the token has no groups in the claim set by --oidc-groups'
 
-/** Whoever has several groups may do what any of them may. */
+/** An OIDC user has the union of the permissions of their groups. */
 export function identityOfOidcUser({ name, subject, groups, untilMs }: OidcUser, users: Users): Identity {
   const lists = groups.flatMap((group) => {
     const known = users.groups.get(`@${group}`)
     return known === undefined ? [] : [known.access]
   })
   return {
-    name: `${PEOPLE}:${name}`,
-    account: `${PEOPLE}:${subject}`,
+    name: `${OIDC_PREFIX}:${name}`,
+    account: `${OIDC_PREFIX}:${subject}`,
     untilMs,
     hint: lists.length > 0 ? undefined : groups.length > 0 ? NO_GROUP_KNOWN : NO_GROUPS,
     permissionOn: (resource) => {
@@ -152,14 +157,14 @@ export function identityOfOidcUser({ name, subject, groups, untilMs }: OidcUser,
   }
 }
 
-/** The first part of the names of people whom the company's login knows. No user has a colon in their name. */
-const PEOPLE = 'oidc'
+/** Prefix of the names of OIDC users. It cannot collide with local users, whose names have no colon. */
+const OIDC_PREFIX = 'oidc'
 
-/** Whose rights may be others. A group has nobody by name, so it stands for all people of the company's login. */
+/** The principals whose entries differ. Group members are unknown, so a changed group affects all OIDC users. */
 export function changedBetween(before: Users, after: Users): readonly string[] {
   const [old, now] = [before, after].map(linesByName) as [Map<string, string>, Map<string, string>]
   const names = [...new Set([...old.keys(), ...now.keys()])].filter((name) => old.get(name) !== now.get(name))
-  return names.map((name) => (name.startsWith('@') ? PEOPLE : name))
+  return names.map((name) => (name.startsWith('@') ? OIDC_PREFIX : name))
 }
 
 function linesByName({ byName, tokens, groups }: Users): Map<string, string> {
@@ -173,7 +178,7 @@ function lineOf(entry: Entry): string {
   return `${entry.name}:${stored}:${showAccessList(entry.access)}`
 }
 
-/** The text of a file with this entry in place of the one that had its name. Every other line stays as it is. */
+/** Adds the entry to the file's text, or replaces the entry of the same name. Other lines are preserved. */
 export function withEntry(text: string, entry: Entry): string {
   const line = lineOf(entry)
   const lines = linesOf(text)
@@ -181,7 +186,7 @@ export function withEntry(text: string, entry: Entry): string {
   return [...(at < 0 ? [...lines, line] : lines.with(at, line)), ''].join('\n')
 }
 
-/** The text of a file without this user and the tokens of this user, or without this token. */
+/** Removes an entry from the file's text. Removing a user also removes the user's tokens. */
 export function withoutEntry(text: string, name: string): string {
   const rest = linesOf(text).filter((line) => {
     const other = nameIn(line)

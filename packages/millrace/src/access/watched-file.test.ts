@@ -6,7 +6,7 @@ import { WatchedFile } from './watched-file.ts'
 
 const path = '/users'
 
-test('a file that is written in steps is taken as it is in the end, and a failure changes nothing', async () => {
+test('watched file: reports only stable contents, and keeps them after a read error', async () => {
   const world = new World('watched')
   const time = new LiveTime(world.timeline)
   const node = world.node('server')
@@ -26,7 +26,7 @@ test('a file that is written in steps is taken as it is in the end, and a failur
   }
   await time.advance(3000)
   deepEqual(told, ['abcd'])
-  // An editor empties the file first, and some looks fall into that moment.
+  // An editor truncates the file first, and some polls see it empty.
   for (let save = 0; save < 40; save++) {
     await file.truncate(0)
     await time.advance(60)

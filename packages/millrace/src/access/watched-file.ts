@@ -1,25 +1,25 @@
-/** A small file that people change while the server runs. */
+/** Polls a small configuration file that operators edit while the server runs. */
 import { type Disk, DiskError, type Host, type Timer } from '../base/host.ts'
 
-const LOOK_EVERY_MS = 1000
-/** An editor may write a file in several steps. */
+const POLL_MS = 1000
+/** An editor may write a file in several steps, so a change counts only once it has been stable for this long. */
 const SETTLED_MS = 100
 const BYTES_MAX = 64 * 1024 ** 2
 
 export interface WatchedFileOptions {
   readonly host: Pick<Host, 'clock' | 'disk'>
   readonly path: string
-  /** The file has been the same for a moment. Undefined: there is none. */
+  /** Called once a change is stable. `text` is undefined if the file does not exist. */
   onChange(text: string | undefined): void
-  /** It cannot be read, and could be at the last look. */
+  /** Called when the file becomes unreadable. Not called again until a read has succeeded. */
   onFailure(error: Error): void
 }
 
 export class WatchedFile {
   readonly #options: WatchedFileOptions
-  /** What `onChange` was told last. */
-  #told: Buffer | undefined
-  /** What the last look found. */
+  /** The contents last passed to `onChange`. */
+  #reported: Buffer | undefined
+  /** The contents at the last poll. */
   #seen: Buffer | undefined
   #hasFailed = false
   #timer: Timer | undefined
@@ -29,24 +29,24 @@ export class WatchedFile {
     this.#options = options
   }
 
-  /** Reads the file for the first time, without a call to `onChange`. */
+  /** Reads the initial contents without calling `onChange`. */
   async open(): Promise<string | undefined> {
     const { host, path } = this.#options
-    this.#told = await readSmall(host.disk, path)
-    this.#seen = this.#told
-    this.#lookIn(LOOK_EVERY_MS)
-    return this.#told?.toString()
+    this.#reported = await readSmall(host.disk, path)
+    this.#seen = this.#reported
+    this.#pollIn(POLL_MS)
+    return this.#reported?.toString()
   }
 
-  /** As if there had been no file so far. */
+  /** Starts polling, and reports an existing file as a change. */
   async openAsNew(): Promise<void> {
-    await this.#look()
+    await this.#poll()
   }
 
-  /** Looks now, for somebody who has just written the whole file. */
+  /** Polls now and skips the stability wait. For callers that have just replaced the file atomically. */
   async refresh(): Promise<void> {
     this.#timer?.cancel()
-    await this.#look({ isWhole: true })
+    await this.#poll({ isComplete: true })
   }
 
   close(): void {
@@ -54,30 +54,30 @@ export class WatchedFile {
     this.#timer?.cancel()
   }
 
-  #lookIn(delayMs: number): void {
+  #pollIn(delayMs: number): void {
     if (this.#closed) return
     this.#timer?.cancel()
-    this.#timer = this.#options.host.clock.setTimer(delayMs, () => void this.#look(), { weak: true })
+    this.#timer = this.#options.host.clock.setTimer(delayMs, () => void this.#poll(), { weak: true })
   }
 
-  async #look({ isWhole = false } = {}): Promise<void> {
+  async #poll({ isComplete = false } = {}): Promise<void> {
     const { host, path, onChange, onFailure } = this.#options
     let isSettled = true
     try {
       const found = await readSmall(host.disk, path)
       if (this.#closed) return
       this.#hasFailed = false
-      isSettled = isWhole || isSame(found, this.#seen)
+      isSettled = isComplete || isSame(found, this.#seen)
       this.#seen = found
-      if (isSettled && !isSame(found, this.#told)) {
-        this.#told = found
+      if (isSettled && !isSame(found, this.#reported)) {
+        this.#reported = found
         onChange(found?.toString())
       }
     } catch (error) {
       if (!this.#hasFailed && !this.#closed) onFailure(error as Error)
       this.#hasFailed = true
     }
-    this.#lookIn(isSettled ? LOOK_EVERY_MS : SETTLED_MS)
+    this.#pollIn(isSettled ? POLL_MS : SETTLED_MS)
   }
 }
 
@@ -85,7 +85,7 @@ function isSame(one: Buffer | undefined, other: Buffer | undefined): boolean {
   return one === undefined || other === undefined ? one === other : one.equals(other)
 }
 
-/** Undefined if there is no such file. */
+/** Resolves with undefined if the file does not exist. */
 async function readSmall(disk: Disk, path: string): Promise<Buffer | undefined> {
   const file = await disk.open(path, 'read').catch((error: unknown) => {
     if (error instanceof DiskError && error.code === 'not-found') return undefined
@@ -95,7 +95,7 @@ async function readSmall(disk: Disk, path: string): Promise<Buffer | undefined> 
   try {
     const size = await file.size()
     if (size > BYTES_MAX)
-      throw new DiskError('io', path, `${path} has ${size} bytes, at most ${BYTES_MAX} are read`)
+      throw new DiskError('io', path, `${path} is too large: ${size} bytes, the limit is ${BYTES_MAX}`)
     const bytes = Buffer.alloc(size)
     return bytes.subarray(0, await file.read(bytes, 0))
   } finally {

@@ -1,4 +1,4 @@
-/** Shows the client's diagnostics as notes while a command runs. */
+/** Prints the client's diagnostics to stderr while a command runs. */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import type { Diagnostic } from '../client/diagnostics.ts'
 import { showCount } from './show.ts'
@@ -16,20 +16,20 @@ export async function withClientNotes<T>(terminal: Terminal, run: () => Promise<
       const missed =
         to === undefined ? `Any events from byte ${from} on` : `${showCount(to - from, 'byte')} of events`
       const reason =
-        error === undefined ? 'were truncated before they could be read' : 'are damaged and were skipped'
+        error === undefined ? 'were truncated before they could be read' : 'are corrupt and were skipped'
       terminal.note(`${missed} in ${segment} ${reason}`)
     }
     if (diagnostic.kind === 'reader-silent')
       terminal.note(
-        `The reader ${diagnostic.reader} of ${diagnostic.group} is gone; others continue from its last recorded position`,
+        `Reader ${diagnostic.reader} of ${diagnostic.group} stopped responding; other readers resume from its last saved position`,
       )
     if (diagnostic.kind !== 'connection-lost' || performance.now() - lostMs < QUIET_MS) return
     lostMs = performance.now()
-    // Inside a folder, the address is a name that nobody has given.
+    // With --data the address is internal, and would mean nothing to the user.
     terminal.note(
       diagnostic.address.includes('.millrace:')
-        ? 'The process that had the folder open has closed it; continuing'
-        : `The connection to ${diagnostic.address} broke; continuing when the server is back`,
+        ? 'The process that owned the data directory closed it; continuing'
+        : `Lost the connection to ${diagnostic.address}; retrying until the server is back`,
     )
   }
   subscribe('millrace', onMessage)

@@ -1,4 +1,4 @@
-/** The option of commands that work on the folder of a server, and so have to find the same one as `millrace serve`. */
+/** `--data` for commands that must resolve the same data directory as `millrace serve`. */
 import { type Command, Option } from 'commander'
 import { readConfig, SETTINGS } from '../server/config.ts'
 

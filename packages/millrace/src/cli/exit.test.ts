@@ -10,7 +10,7 @@ import { CommandError, Exit, explain } from './exit.ts'
 const client = (code: ErrorCode): number => explain(new MillraceError(code, 'why')).exit
 const controller = (code: ControllerErrorCode): number => explain(new ControllerError(code, 'why')).exit
 
-test('each kind of error has its exit status', () => {
+test('exit status: is mapped from each kind of error', () => {
   strictEqual(client('invalid-argument'), Exit.usage)
   strictEqual(client('unavailable'), Exit.unreachable)
   strictEqual(client('stream-not-found'), Exit.notFound)
@@ -26,14 +26,14 @@ test('each kind of error has its exit status', () => {
   strictEqual(explain(new LogError('damaged', 'why')).exit, Exit.failed)
 })
 
-test('an expected error shows only its message', () => {
+test('exit status: an expected error prints only its message', () => {
   deepStrictEqual(explain(new CommandError(Exit.notFound, 'There is no stream a/b')), {
     exit: 4,
     message: 'There is no stream a/b',
   })
 })
 
-test('an unexpected error is reported as a bug with its stack', () => {
+test('exit status: an unexpected error is reported as a bug with its stack', () => {
   for (const error of [new TypeError('x is undefined'), new MillraceError('internal', 'x is undefined')]) {
     const { exit, message } = explain(error)
     strictEqual(exit, Exit.bug)

@@ -5,29 +5,29 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { COMMAND, CommandProcess, inDirectory, serveProcess } from '../testing/harness/command-line.ts'
 
-test('compiled code is not kept among the temporary files, where other users could have put theirs', () =>
+test('cli: keeps the compile cache out of the shared temporary directory', () =>
   inDirectory(async (temporary) => {
     await using command = new CommandProcess(['--version'], { TMPDIR: temporary })
     strictEqual(await command.end(), 0)
     deepStrictEqual(await readdir(temporary), [])
   }))
 
-test('a directory is not taken for an empty input', () =>
-  inDirectory(async (folder) => {
-    await using input = await open(folder)
-    const args = [COMMAND, 'write', 'shop/orders', '--data', join(folder, 'data')]
+test('cli: does not treat a directory as empty input', () =>
+  inDirectory(async (directory) => {
+    await using input = await open(directory)
+    const args = [COMMAND, 'write', 'shop/orders', '--data', join(directory, 'data')]
     const { status, stderr } = spawnSync(process.execPath, args, { stdio: [input.fd, 'pipe', 'pipe'] })
     deepStrictEqual([status, String(stderr).includes('it is a directory')], [1, true])
   }))
 
-test('a file that takes only a part of the output fails the command, and a group gets those events again', () =>
-  inDirectory(async (folder) => {
-    const { server, ready } = await serveProcess(join(folder, 'data'))
+test('cli: a short write to a file fails the command, and the group redelivers those events', () =>
+  inDirectory(async (directory) => {
+    const { server, ready } = await serveProcess(join(directory, 'data'))
     await using _ = server
     const millrace = `"${process.execPath}" "${COMMAND}"`
     const run = (script: string): { status: number | null; stdout: string } =>
       spawnSync('sh', ['-c', script], {
-        cwd: folder,
+        cwd: directory,
         env: { ...process.env, MILLRACE_SERVER: ready.controller },
         encoding: 'utf8',
       })
@@ -36,8 +36,8 @@ test('a file that takes only a part of the output fails the command, and a group
     strictEqual(run(`${millrace} read shop/orders --group export | tail -n 1`).stdout, '1000\n')
   }))
 
-test('an empty path is refused, since it most likely comes from a variable that is not set', () =>
-  inDirectory(async (folder) => {
+test('cli: rejects an empty path, which usually comes from an unset variable', () =>
+  inDirectory(async (directory) => {
     for (const args of [
       'serve --data',
       'serve --users',
@@ -45,10 +45,10 @@ test('an empty path is refused, since it most likely comes from a variable that 
       'stream list shop --data',
     ]) {
       const { status, stderr } = spawnSync(process.execPath, [COMMAND, ...args.split(' '), ''], {
-        cwd: folder,
+        cwd: directory,
         timeout: 20_000,
       })
       deepStrictEqual([status, /^--\w+ is empty/.test(String(stderr))], [2, true])
     }
-    deepStrictEqual(await readdir(folder), [])
+    deepStrictEqual(await readdir(directory), [])
   }))

@@ -12,7 +12,7 @@ export async function main(args: readonly string[]): Promise<number> {
   tuneCollector()
   const terminal = new Terminal(
     {
-      // Node opens it only when it is asked for.
+      // Lazy, because Node opens stdin on first access.
       get stdin() {
         return process.stdin
       },
@@ -28,7 +28,7 @@ export async function main(args: readonly string[]): Promise<number> {
   return runCommand(args, terminal)
 }
 
-/** Node's own reports success if the file has taken only some of the bytes, as one does whose volume is just getting full. */
+/** `process.stdout` ignores short writes to a file, which happen when the disk fills up. This stream fails instead. */
 function fileOutput(descriptor: number): Writable {
   return new Writable({
     write(bytes: Buffer, _encoding, done) {

@@ -10,13 +10,13 @@ export function parseName(text: string): ScopedName {
   if (parts.length > 2 || parts.includes(''))
     throw new CommandError(
       Exit.usage,
-      `'${text}' is not a name: use scope/name, or only a name for the scope ${DEFAULT_SCOPE}`,
+      `Invalid name '${text}'. Use scope/name, or just a name for the scope '${DEFAULT_SCOPE}'`,
     )
   const [first = '', second] = parts
   return second === undefined ? { scope: DEFAULT_SCOPE, name: first } : { scope: first, name: second }
 }
 
-/** The same for something that the user wants to create. */
+/** Like `parseName`, but also checks that a user can create something with this name. */
 export function parseNewName(thing: NamedThing, text: string): ScopedName {
   const name = parseName(text)
   checkNewName('scope', name.scope)

@@ -13,11 +13,11 @@ interface Entry {
 /** Only the requested command is loaded, because loading takes most of the time of a short command. */
 const COMMANDS: Readonly<Record<string, Entry>> = {
   serve: {
-    summary: 'run a server for Pravega clients and millrace programs',
+    summary: 'run a server for Millrace and Pravega clients',
     load: async () => (await import('./commands/serve/serve.ts')).serveCommand,
   },
   write: {
-    summary: 'write each line of the standard input to a stream',
+    summary: 'write each line of stdin to a stream',
     load: async () => (await import('./commands/write.ts')).writeCommand,
   },
   read: {
@@ -37,35 +37,35 @@ const COMMANDS: Readonly<Record<string, Entry>> = {
     load: async () => (await import('./commands/group.ts')).groupCommand,
   },
   user: {
-    summary: 'say who may use a server, and for what',
+    summary: 'manage users and their permissions',
     load: async () => (await import('./commands/access/user.ts')).userCommand,
   },
   token: {
-    summary: 'make and end tokens for programs',
+    summary: 'create and revoke API tokens',
     load: async () => (await import('./commands/access/token.ts')).tokenCommand,
   },
   login: {
-    summary: 'say who you are to a server, and keep it',
+    summary: 'log in to a server and save the credentials',
     load: async () => (await import('./commands/access/login.ts')).loginCommand,
   },
   logout: {
-    summary: 'forget who you are to a server',
+    summary: 'delete the saved credentials for a server',
     load: async () => (await import('./commands/access/login.ts')).logoutCommand,
   },
   backup: {
-    summary: 'copy a store that may be in use',
+    summary: 'back up a store, even while it is in use',
     load: async () => (await import('./commands/backup.ts')).backupCommand,
   },
   restore: {
-    summary: 'make a store from a backup',
+    summary: 'create a store from a backup',
     load: async () => (await import('./commands/backup.ts')).restoreCommand,
   },
   upgrade: {
-    summary: 'say which format a store has, and give it the newest one',
+    summary: 'show or upgrade the on-disk format of a store',
     load: async () => (await import('./commands/upgrade.ts')).upgradeCommand,
   },
   cert: {
-    summary: 'make certificates to try TLS with',
+    summary: 'create a private CA and certificates for TLS',
     load: async () => (await import('./commands/access/cert.ts')).certCommand,
   },
 }
@@ -76,20 +76,20 @@ Start a server and try it:
   seq 1 1000 | millrace write demo/orders --key-field 1
   millrace read demo/orders --follow
 
-Commands use the server at tcp://127.0.0.1:9090 unless --server or MILLRACE_SERVER names another one.
-Exit status: 0 success, 1 failure, 2 wrong usage, 3 server unreachable, 4 not found, 70 a bug in Millrace.`
+Commands use the server at tcp://127.0.0.1:9090 unless you set --server or MILLRACE_SERVER.
+Exit status: 0 success, 1 failure, 2 usage error, 3 server unreachable, 4 not found, 70 a bug in Millrace.`
 
 /** Resolves with the exit status. Never rejects. */
 export async function runCommand(args: readonly string[], terminal: Terminal): Promise<number> {
   try {
     const program = await programFor(args, terminal)
-    // `help` explains only one word.
+    // Commander's `help` takes only one word, so rewrite `help a b` as `a b --help`.
     const isDeep = args[0] === 'help' && args.length > 2
     await program.parseAsync(isDeep ? [...args.slice(1), '--help'] : [...args], { from: 'user' })
     return Exit.ok
   } catch (error) {
     if (error instanceof CommanderError) return error.exitCode === 0 ? Exit.ok : Exit.usage
-    // The reader of the output has closed it, which also makes other operations fail. That is a normal end.
+    // A closed stdout (EPIPE) makes other operations fail too, but is a normal exit.
     if (terminal.outputClosed.aborted && !(error instanceof CommandError)) return Exit.ok
     const { exit, message } = explain(error)
     terminal.note(message)
@@ -100,7 +100,7 @@ export async function runCommand(args: readonly string[], terminal: Terminal): P
 async function programFor(args: readonly string[], terminal: Terminal): Promise<Command> {
   const program = new Command('millrace')
     .description('Elastic stream storage: a durable store that speaks Pravega')
-    .helpCommand('help [command]', 'explain a command')
+    .helpCommand('help [command]', 'show help for a command')
     .addHelpText('after', HELP)
     .hook('preAction', (_program, command) => checkPaths(command))
   if (args[0] === '--version' || args[0] === '-V') program.version(version())
@@ -117,13 +117,13 @@ async function programFor(args: readonly string[], terminal: Terminal): Promise<
   return program
 }
 
-/** A variable that is empty counts as not set. On the command line that is a mistake, after which a server might run without its users. */
+/** An empty environment variable counts as unset. An empty flag is an error: a server could start without its users. */
 function checkPaths(command: Command): void {
   for (const option of command.options) {
     const name = option.attributeName()
     if (command.getOptionValue(name) !== '' || !/<(?:dir|file)>/i.test(option.flags)) continue
     if (command.getOptionValueSource(name) === 'cli')
-      throw new CommandError(Exit.usage, `${option.long} is empty. Give it a path, or leave it out`)
+      throw new CommandError(Exit.usage, `${option.long} is empty. Pass a path, or omit the flag`)
     command.setOptionValueWithSource(name, option.defaultValue, 'default')
   }
 }

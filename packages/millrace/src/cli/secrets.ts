@@ -1,20 +1,20 @@
-/** Passwords and tokens that a command is given. They never are arguments, which others on the machine can see. */
+/** Reads passwords and tokens. They are never passed as arguments, which other users of the host can see. */
 import { CommandError, Exit } from './exit.ts'
 import type { Terminal } from './terminal.ts'
 
 const SECRET_BYTES_MAX = 1000
 
-/** Asks for it, or takes the standard input without the end of the line. */
+/** Prompts for the secret, or reads stdin and strips the trailing newline. */
 export async function readSecret(
   terminal: Terminal,
   { question, fromInput = false }: { readonly question: string; readonly fromInput?: boolean | undefined },
 ): Promise<string> {
   if (!fromInput && !terminal.canAsk)
-    throw new CommandError(Exit.usage, 'There is no terminal to ask on: use --password-stdin.')
+    throw new CommandError(Exit.usage, 'Cannot prompt without a terminal. Use --password-stdin.')
   const secret = fromInput ? await inputOf(terminal) : await terminal.secret(question)
-  if (secret === '') throw new CommandError(Exit.usage, 'Nothing was given')
+  if (secret === '') throw new CommandError(Exit.usage, 'The password or token is empty')
   if (Buffer.byteLength(secret) > SECRET_BYTES_MAX)
-    throw new CommandError(Exit.usage, `A password has at most ${SECRET_BYTES_MAX} bytes`)
+    throw new CommandError(Exit.usage, `The password or token is longer than ${SECRET_BYTES_MAX} bytes`)
   return secret
 }
 

@@ -1,4 +1,4 @@
-/** Connects to a server, or opens the store in a folder, for the duration of a command. */
+/** Connects to a server, or opens the store in a directory, for the duration of a command. */
 import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Command, Option } from 'commander'
@@ -20,30 +20,33 @@ export interface ServerOption {
   readonly tlsCa?: string
   readonly tlsCert?: string
   readonly tlsKey?: string
-  /** Tells the user something while the command waits. */
+  /** Prints a notice while the command waits. */
   readonly note?: (text: string) => void
 }
 
 const SERVER = 'tcp://127.0.0.1:9090'
-/** How long a command waits for the process that has the folder open before it says so. */
+/** How long to wait for the directory's owner before printing a notice. */
 const SILENCE_MS = 3000
 
 export function addServerOption(command: Command): Command {
   return command
-    .addOption(new Option('--server <uri>', 'address of the server').env('MILLRACE_SERVER').default(SERVER))
-    .option('--data <dir>', 'use the store in this folder instead, also while a program has it open')
+    .addOption(new Option('--server <uri>', 'server address').env('MILLRACE_SERVER').default(SERVER))
+    .option(
+      '--data <dir>',
+      'use the store in this directory instead of a server, even if an application has it open',
+    )
     .addOption(
-      new Option('--tls-ca <file>', 'authority (PEM) of the certificate of a server at tls://').env(
+      new Option('--tls-ca <file>', 'CA certificate (PEM) for verifying a tls:// server').env(
         'MILLRACE_TLS_CA',
       ),
     )
     .addOption(
-      new Option('--tls-cert <file>', 'certificate (PEM) to show, if the server asks for one').env(
-        'MILLRACE_TLS_CLIENT_CERT',
-      ),
+      new Option('--tls-cert <file>', 'client certificate (PEM) for mTLS').env('MILLRACE_TLS_CLIENT_CERT'),
     )
     .addOption(
-      new Option('--tls-key <file>', 'private key (PEM) of that certificate').env('MILLRACE_TLS_CLIENT_KEY'),
+      new Option('--tls-key <file>', 'private key (PEM) of the client certificate').env(
+        'MILLRACE_TLS_CLIENT_KEY',
+      ),
     )
     .hook('preAction', (_, action) => {
       refuseIdle(action)
@@ -51,7 +54,7 @@ export function addServerOption(command: Command): Command {
     })
 }
 
-/** Refuses options that have no effect. Variables of the environment may be there for other commands. */
+/** Rejects flags that would have no effect. Environment variables are exempt: they may be set for other commands. */
 function refuseIdle(command: Command): void {
   const { data, server } = command.opts<ServerOption>()
   const idle = (data === undefined ? [] : ['server']).concat(
@@ -62,11 +65,11 @@ function refuseIdle(command: Command): void {
       idle.includes(option.attributeName()) && command.getOptionValueSource(option.attributeName()) === 'cli',
   )
   if (given === undefined) return
-  const reason = data === undefined ? `with ${server}, only with a server at tls://` : 'with --data'
-  throw new CommandError(Exit.usage, `${given.long} has no effect ${reason}: leave one of them out`)
+  const reason = data === undefined ? `with ${server}, which is not a tls:// address` : 'with --data'
+  throw new CommandError(Exit.usage, `${given.long} has no effect ${reason}. Remove one of them`)
 }
 
-/** Undefined for `tcp://`: the variables of the environment are meant for other servers then. */
+/** Returns undefined for `tcp://`, where any TLS environment variables are meant for other servers. */
 export function readTls({ server, tlsCa, tlsCert, tlsKey }: ServerOption): ClientTls | undefined {
   if (!isSecure(server)) return undefined
   const read = (path: string | undefined): string | undefined => {
@@ -80,7 +83,7 @@ export function readTls({ server, tlsCa, tlsCert, tlsKey }: ServerOption): Clien
   return { ca: read(tlsCa), cert: read(tlsCert), key: read(tlsKey) }
 }
 
-/** `connect` refuses what is no address. */
+/** An invalid URI is reported later, by `connect`. */
 function isSecure(server: string): boolean {
   try {
     return parseControllerUri(server).isSecure
@@ -95,48 +98,48 @@ export function hasStore(data: string): boolean {
     return true
   } catch (error) {
     if (codeOf(error) === 'ENOENT' || codeOf(error) === 'ENOTDIR') return false
-    throw new CommandError(Exit.failed, `Cannot look into ${data}: ${(error as Error).message}`, {
+    throw new CommandError(Exit.failed, `Cannot access ${data}: ${(error as Error).message}`, {
       cause: error,
     })
   }
 }
 
-/** Throws unless there is a store in the folder. */
+/** Throws if the directory has no store. */
 export function checkStore(data: string): void {
   if (hasStore(data)) return
   throw new CommandError(
     Exit.notFound,
-    `There is no store in ${data}. A program that opens it, or millrace serve --data ${data}, makes one; millrace restore makes one from a backup.`,
+    `There is no store in ${data}. Create one with open(), millrace serve --data ${data}, or millrace restore.`,
   )
 }
 
-async function withFolder<T>(
+async function withDirectory<T>(
   { data, note }: ServerOption & { readonly data: string },
-  run: (folder: Embedded) => Promise<T>,
+  run: (directory: Embedded) => Promise<T>,
 ): Promise<T> {
   checkStore(data)
   const { openDirectory } = await import('../open.ts')
   const opening = openDirectory(data)
-  // A command that is stopped while it holds the folder would stop every program that uses it.
-  const end = onSuspend((suspend) => void opening.then((folder) => folder.stepBack(suspend), suspend))
+  // Release the directory before suspending, or every process that uses it would be blocked.
+  const end = onSuspend((suspend) => void opening.then((directory) => directory.stepBack(suspend), suspend))
   try {
-    const folder = await opening
+    const directory = await opening
     try {
-      if (folder.server === undefined) {
-        const controller = folder.connectController()
+      if (directory.server === undefined) {
+        const controller = directory.connectController()
         await warnIfUnresponsive(data, controller.getControllerServerList({}), note).catch(() => undefined)
         await controller.close()
       }
-      return await run(folder)
+      return await run(directory)
     } finally {
-      await folder.store.close()
+      await directory.store.close()
     }
   } finally {
     end()
   }
 }
 
-/** Waits for an answer of the process that has the folder open. One that computes, or stands in a debugger, answers nobody. */
+/** Awaits a response from the directory's owner, which may be CPU-bound or paused in a debugger. */
 export async function warnIfUnresponsive<T>(
   data: string,
   answer: Promise<T>,
@@ -144,15 +147,15 @@ export async function warnIfUnresponsive<T>(
 ): Promise<T> {
   const tell = async (): Promise<void> => {
     const { readHolder } = await import('../base/node/lock.ts')
-    note?.(`${data} is in use by ${readHolder(data)}, which does not answer. Waiting for it`)
+    note?.(`${data} is in use by ${readHolder(data)}, which is not responding. Waiting for it`)
   }
   const timer = setTimeout(() => void tell(), SILENCE_MS)
   return answer.finally(() => clearTimeout(timer))
 }
 
 /**
- * Runs with a connection to the controller only. The command fails if the server is unreachable, but if the program that has the folder open
- * ends, another one takes over, and calls are repeated there.
+ * Runs with a connection to the controller only. An unreachable server fails the command. With `--data`, calls are
+ * retried if the directory's owner exits and another process takes over.
  */
 export async function withController<T>(
   options: ServerOption,
@@ -160,8 +163,8 @@ export async function withController<T>(
 ): Promise<T> {
   const { server, data } = options
   if (data !== undefined)
-    return withFolder({ ...options, data }, async (folder) => {
-      const controller = folder.connectController()
+    return withDirectory({ ...options, data }, async (directory) => {
+      const controller = directory.connectController()
       const closing = new AbortController()
       const [{ retryingController }, { nodeHost }] = await Promise.all([
         import('../client/wire/retrying-controller.ts'),
@@ -189,7 +192,7 @@ export async function withController<T>(
 /** Runs with a full client. The server must be reachable at first; if it disappears later, the client waits for it. */
 export async function withStore<T>(options: ServerOption, run: (store: Store) => Promise<T>): Promise<T> {
   const { server, data } = options
-  if (data !== undefined) return withFolder({ ...options, data }, ({ store }) => run(store))
+  if (data !== undefined) return withDirectory({ ...options, data }, ({ store }) => run(store))
   const store = await connect(server, { tls: readTls(options), credentials: credentialsFor(server) }).catch(
     (error: unknown) => {
       throw unreachable(error, server)

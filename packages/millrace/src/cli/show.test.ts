@@ -2,14 +2,14 @@ import { strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { showAgo, showBytes, showCount, showNumber, showSafely, showDuration, showTable } from './show.ts'
 
-test('numbers have separators, and nouns agree with them', () => {
+test('format: numbers have separators, and nouns agree with them', () => {
   strictEqual(showNumber(7), '7')
   strictEqual(showNumber(123_456_789), '123,456,789')
   strictEqual(showCount(1, 'event'), '1 event')
   strictEqual(showCount(1000, 'event'), '1,000 events')
 })
 
-test('sizes are shown in a suitable unit', () => {
+test('format: sizes use a suitable unit', () => {
   strictEqual(showBytes(1), '1 byte')
   strictEqual(showBytes(1023), '1,023 bytes')
   strictEqual(showBytes(1024), '1.0 KiB')
@@ -17,14 +17,14 @@ test('sizes are shown in a suitable unit', () => {
   strictEqual(showBytes(2 ** 60), '1024.0 PiB')
 })
 
-test('spans are shown in the largest unit without a fraction', () => {
+test('format: durations use the largest unit without a fraction', () => {
   strictEqual(showDuration(7 * 86_400_000), '7 days')
   strictEqual(showDuration(90_000), '90 seconds')
   strictEqual(showDuration(3_600_000), '1 hour')
   strictEqual(showDuration(1), '1 millisecond')
 })
 
-test('how long ago something was is rounded down', () => {
+test('format: ages are rounded down', () => {
   strictEqual(showAgo(-5), 'just now')
   strictEqual(showAgo(1900), '1 second ago')
   strictEqual(showAgo(119_000), '119 seconds ago')
@@ -32,7 +32,7 @@ test('how long ago something was is rounded down', () => {
   strictEqual(showAgo(40 * 3_600_000), '40 hours ago')
 })
 
-test('the columns of a table are aligned', () => {
+test('format: table columns are aligned', () => {
   const rows = [
     ['SEGMENT', 'BYTES'],
     ['0.#epoch.0', '7'],
@@ -40,7 +40,7 @@ test('the columns of a table are aligned', () => {
   strictEqual(showTable(rows, { indent: '  ', right: [1] }), '  SEGMENT     BYTES\n  0.#epoch.0      7')
 })
 
-test('texts of others cannot control a terminal, nor add lines to a table', () => {
+test('format: untrusted text cannot control the terminal or add table rows', () => {
   strictEqual(
     showSafely('a\tb\n\u001B[2J\r\u009B\u202Eé\u{1F600}'),
     'a\tb\n\\u001b[2J\\u000d\\u009b\\u202eé\u{1F600}',

@@ -1,4 +1,4 @@
-/** Formats figures and tables for people. */
+/** Formats numbers and tables for terminal output. */
 
 export function showCount(count: number, one: string, many = `${one}s`): string {
   return `${showNumber(count)} ${count === 1 ? one : many}`
@@ -44,7 +44,7 @@ export function showAgo(ms: number): string {
   return ms < 1000 ? 'just now' : `${showAbout(ms)} ago`
 }
 
-/** A span of at least a second, without the smaller units. */
+/** Rounds down to the largest unit that fits twice, and to at least one second. */
 export function showAbout(ms: number): string {
   const [unitMs, name] = SPANS.find(([eachMs]) => ms >= 2 * eachMs && eachMs >= 1000) ?? [1000, 'second']
   return showCount(Math.max(1, Math.floor(ms / unitMs)), name)
@@ -53,7 +53,7 @@ export function showAbout(ms: number): string {
 /** Control characters except tab and newline, and characters that reverse the direction of text. */
 const UNSAFE = /[\0-\u0008\u000b-\u001f\u007f-\u009f\u202a-\u202e\u2066-\u2069]/g
 
-/** Shows characters that could control a terminal as in JSON, such as `\u001b`: texts of others may hold them. */
+/** Escapes terminal control characters as in JSON, such as `\u001b`. Use it for all untrusted text. */
 export function showSafely(text: string): string {
   return text.replace(UNSAFE, escaped)
 }
@@ -62,7 +62,7 @@ function escaped(character: string): string {
   return `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
 }
 
-/** Aligns the cells in columns, to the right in the columns whose numbers are in `right`. Each row stays on one line. */
+/** Aligns cells in columns. `right` lists the right-aligned columns. Each row stays on one line. */
 export function showTable(
   texts: readonly (readonly string[])[],
   options: { indent?: string; right?: readonly number[] } = {},

@@ -2,7 +2,7 @@ import { deepStrictEqual } from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
 
-test('a signal that comes again at once counts once, and a later one ends the process', () => {
+test('signals: an immediate duplicate counts once, and a later signal kills the process', () => {
   const program = `
     const { stopSignal } = await import(process.argv[1])
     const signal = () => process.kill(process.pid, 'SIGTERM')

@@ -1,9 +1,7 @@
-/** `timeout` and `npm` pass a signal on to a process that has got it as a member of their group already. */
+/** `timeout` and `npm` forward a signal that the process has already received through its process group. */
 const SAME_SIGNAL_MS = 200
 
-/**
- * Returns a signal that the first SIGINT or SIGTERM aborts, with its name as the reason. A later one ends the process at once.
- */
+/** The first SIGINT or SIGTERM aborts the returned signal, with its name as the reason. A later one is fatal. */
 export function stopSignal(): AbortSignal {
   const stopping = new AbortController()
   for (const signal of ['SIGTERM', 'SIGINT'] as const) {
@@ -16,9 +14,9 @@ export function stopSignal(): AbortSignal {
   return stopping.signal
 }
 
-/** After Ctrl-Z the process goes on until it calls `suspend`, which returns after `fg`. Returns what ends this. */
+/** Defers Ctrl-Z until `prepare` calls `suspend`, which returns after `fg`. Returns a function that unsubscribes. */
 export function onSuspend(prepare: (suspend: () => void) => void): () => void {
-  // Ctrl-Z may be pressed twice, and `fg` may come first, if what has started this process has stopped already.
+  // Ctrl-Z can be pressed twice, and `fg` can arrive before `suspend` if the parent process has already stopped.
   let isDue = false
   const suspend = (): void => {
     if (isDue) process.kill(process.pid, 'SIGSTOP')

@@ -10,14 +10,14 @@ async function printed(isTTY: boolean, print: (terminal: Terminal) => Promise<vo
   return String(stdout.read())
 }
 
-test('events reach a pipe unchanged, but cannot control a terminal', async () => {
+test('terminal: events reach a pipe unchanged, but cannot control a terminal', async () => {
   const event = Buffer.from('\u001B[2Jall is well\n')
   const print = (terminal: Terminal): Promise<void> => terminal.write(event)
   deepStrictEqual(Buffer.from(await printed(false, print)), event)
   strictEqual(await printed(true, print), '\\u001b[2Jall is well\n')
 })
 
-test('Ctrl-Z at a question stops nothing, and the question can still be answered', async (t) => {
+test('terminal: Ctrl-Z at a prompt is ignored', async (t) => {
   const kill = t.mock.method(process, 'kill', () => true)
   const [stdin, stdout, stderr] = [1, 2, 3].map(() => Object.assign(new PassThrough(), { isTTY: true }))
   const terminal = new Terminal(

@@ -1,7 +1,4 @@
-/**
- * The terminal or the pipes that a command uses. Results go to the standard output; progress, notes and errors go to the error
- * output, so that a pipe carries only results.
- */
+/** A command's standard streams. Results go to stdout. Progress, notices and errors go to stderr. */
 import { createInterface } from 'node:readline/promises'
 import { type Readable, Writable } from 'node:stream'
 import { CommandError, codeOf, Exit } from './exit.ts'
@@ -36,12 +33,12 @@ export class Terminal {
     streams.stderr.on('error', () => undefined)
   }
 
-  /** Aborted when the reader of the output has closed it, as `head` does when it has enough lines. */
+  /** Aborted when stdout is closed by its reader, as `head` does. */
   get outputClosed(): AbortSignal {
     return this.#outputClosed.signal
   }
 
-  /** Whether the error output is a terminal, so that a person can see it. */
+  /** Whether stderr is a terminal. */
   get watched(): boolean {
     return this.#streams.stderr.isTTY === true
   }
@@ -50,14 +47,14 @@ export class Terminal {
     return this.#streams.stdin
   }
 
-  /** Aborted when the user stops the command. Call this only in commands that then end in an orderly way by themselves. */
+  /** Aborted on SIGINT or SIGTERM. Call this only in commands that then shut down by themselves. */
   stopSignal(): AbortSignal {
     return this.#stopSignal()
   }
 
   /**
-   * Resolves when the data has been written, or when the reader of the output has closed it. Pipes and files get it unchanged; on a
-   * terminal it cannot do more than a text can.
+   * Resolves when the data is written or stdout is closed. Pipes and files get the data unchanged. On a terminal,
+   * control characters are escaped.
    */
   async write(data: string | Uint8Array): Promise<void> {
     const isTerminal = this.#streams.stdout.isTTY === true
@@ -99,7 +96,7 @@ export class Terminal {
     this.#streams.stderr.write(`${showSafely(text)}\n`)
   }
 
-  /** Shows a line that the next one replaces. Does nothing unless the error output is a terminal. */
+  /** Shows a line that the next one replaces. Does nothing unless stderr is a terminal. */
   progress(text: string): void {
     if (!this.watched) return
     this.#streams.stderr.write(`\r${text.padEnd(this.#progressLength)}`)
@@ -112,18 +109,18 @@ export class Terminal {
     this.#progressLength = 0
   }
 
-  /** Whether somebody can answer. */
+  /** Whether the session is interactive. */
   get canAsk(): boolean {
     return this.#streams.stdin.isTTY === true && this.watched
   }
 
-  /** Asks for something that nobody else may see, so it is not shown while it is typed. */
+  /** Prompts without echoing the input. */
   async secret(question: string): Promise<string> {
     this.#streams.stderr.write(question)
     const nowhere = new Writable({ write: (_text, _encoding, done) => done() })
     const answer = await this.#ask('', nowhere)
     this.#streams.stderr.write('\n')
-    if (answer === undefined) throw new CommandError(Exit.failed, 'Nothing was done.')
+    if (answer === undefined) throw new CommandError(Exit.failed, 'Cancelled.')
     return answer
   }
 
@@ -133,13 +130,13 @@ export class Terminal {
     if (!this.canAsk)
       throw new CommandError(
         Exit.usage,
-        `${question} There is no terminal to answer on: add --yes to go ahead.`,
+        `${question} Cannot prompt without a terminal. Add --yes to confirm.`,
       )
     const answer = await this.#ask(`${question} [y/N] `, this.#streams.stderr)
-    if (!/^y(es)?$/i.test(answer?.trim() ?? '')) throw new CommandError(Exit.failed, 'Nothing was done.')
+    if (!/^y(es)?$/i.test(answer?.trim() ?? '')) throw new CommandError(Exit.failed, 'Cancelled.')
   }
 
-  /** Undefined if the user gives no answer. What is typed is shown on `output`. */
+  /** Echoes the input to `output`. Resolves with undefined if the prompt is closed without an answer. */
   async #ask(question: string, output: Writable): Promise<string | undefined> {
     const prompt = createInterface({ input: this.#streams.stdin, output, terminal: true })
     const ended = new AbortController()

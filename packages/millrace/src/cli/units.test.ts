@@ -2,7 +2,7 @@ import { deepStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { parsePosition, parseSize, parseDuration, parsePositiveInteger } from './units.ts'
 
-test('a span of time needs a unit', () => {
+test('units: a duration needs a unit', () => {
   strictEqual(parseDuration('250ms'), 250)
   strictEqual(parseDuration('90s'), 90_000)
   strictEqual(parseDuration('1.5h'), 5_400_000)
@@ -11,7 +11,7 @@ test('a span of time needs a unit', () => {
     throws(() => parseDuration(text), /such as 90s/)
 })
 
-test('sizes have units that are powers of 1024', () => {
+test('units: size units are powers of 1024', () => {
   strictEqual(parseSize('4096'), 4096)
   strictEqual(parseSize('64KiB'), 65_536)
   strictEqual(parseSize('64kb'), 65_536)
@@ -21,7 +21,7 @@ test('sizes have units that are powers of 1024', () => {
     throws(() => parseSize(text), /such as 4096/)
 })
 
-test('a place is a word, a time or a cut', () => {
+test('units: a position is a keyword, a time or a stream cut', () => {
   strictEqual(parsePosition('tail'), 'tail')
   throws(() => parsePosition('2026-02-31'))
   deepStrictEqual(parsePosition('10m'), { agoMs: 600_000 })
@@ -32,8 +32,8 @@ test('a place is a word, a time or a cut', () => {
     throws(() => parsePosition(text), /must be head, tail, a time/)
 })
 
-test('whole numbers start at 1', () => {
+test('units: positive integers start at 1', () => {
   strictEqual(parsePositiveInteger('12'), 12)
   for (const text of ['0', '-1', '1.5', 'x', '', '99999999999999999'])
-    throws(() => parsePositiveInteger(text), /whole number/)
+    throws(() => parsePositiveInteger(text), /positive integer/)
 })

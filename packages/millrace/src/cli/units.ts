@@ -6,7 +6,7 @@ import type { Position } from '../client/read/positions.ts'
 
 /** In milliseconds. */
 export function parseDuration(text: string): number {
-  return checked(readSpan(text), 'It must be a span of time with its unit, such as 90s, 30m, 12h or 7d.')
+  return checked(readSpan(text), 'It must be a duration with a unit, such as 90s, 30m, 12h or 7d.')
 }
 
 /** In bytes. */
@@ -14,20 +14,20 @@ export function parseSize(text: string): number {
   return checked(readSize(text), 'It must be a number of bytes, such as 4096, 64KiB or 10GiB.')
 }
 
-/** For the help of options that take a place. */
+/** Help text for options that take a position. */
 export const POSITIONS = 'head, tail, a time (10m for ten minutes ago, or 2026-12-17T12:00) or a stream cut'
 
 const DATE = /^\d{4}-\d\d-\d\d$/
 const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?$/
 
-/** NaN for anything else, also for the 31st of February, which `Date` takes for a day in March. */
+/** Returns NaN for invalid input, including February 31, which `Date` would roll over into March. */
 function readTime(text: string): number {
   const time = DATE.test(text) ? `${text}T00:00` : text.replace(' ', 'T')
   const isDay = new Date(time.slice(0, 10)).getUTCDate() === Number(time.slice(8, 10))
   return TIME.test(time) && isDay ? Date.parse(time) : Number.NaN
 }
 
-/** A span is taken for a time that long ago, and a time without a zone for one where the command runs. */
+/** A duration means that long ago. A time without a zone is local time. */
 export function parsePosition(text: string): Position {
   const agoMs = readSpan(text)
   if (!Number.isNaN(agoMs)) return { agoMs }
@@ -37,18 +37,18 @@ export function parsePosition(text: string): Position {
   throw new InvalidArgumentError(`It must be ${POSITIONS}.`)
 }
 
-/** When something ends, in milliseconds since 1970. */
+/** Parses a duration from now or a future date. Returns milliseconds since the Unix epoch. */
 export function parseExpiry(text: string): number {
   const spanMs = readSpan(text)
   const endMs = Number.isNaN(spanMs) ? readTime(text) : Date.now() + spanMs
   if (endMs > Date.now()) return endMs
   throw new InvalidArgumentError(
-    'It must be a span from now, such as 90d, or a date to come, such as 2027-12-31.',
+    'It must be a duration from now, such as 90d, or a future date, such as 2027-12-31.',
   )
 }
 
 export function parsePositiveInteger(text: string): number {
-  return checked(/^\d+$/.test(text) ? Number(text) : Number.NaN, 'It must be a whole number from 1 on.')
+  return checked(/^\d+$/.test(text) ? Number(text) : Number.NaN, 'It must be a positive integer.')
 }
 
 function checked(value: number, hint: string): number {

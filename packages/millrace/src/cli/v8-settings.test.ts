@@ -9,7 +9,7 @@ import {
   tuneCollector,
 } from './v8-settings.ts'
 
-test('the young generation grows only once it may', () => {
+test('v8 settings: the young generation grows only once allowed', () => {
   const kept: object[] = []
   const bytesAfterKeeping = (): number => {
     for (let number = 0; number < 1_000_000; number++) kept.push({ number })
@@ -22,11 +22,11 @@ test('the young generation grows only once it may', () => {
   ok(small <= 16 * 1024 ** 2 && grown > small, `It has ${small} bytes, then ${grown}`)
 })
 
-test('giving back memory frees garbage at once', async () => {
+test('v8 settings: releasing startup memory collects garbage immediately', async () => {
   tuneCollector()
   const held = { bytes: Buffer.alloc(1000) }
   const [dropped, kept] = [new WeakRef({ bytes: Buffer.alloc(1000) }), new WeakRef(held)]
-  // A weak reference keeps its object alive until the end of the turn that created it.
+  // A weak reference keeps its target alive until the end of the current job.
   await setTimeout(1)
   releaseStartupMemory({ utilization: 0.01 })
   strictEqual(dropped.deref(), undefined)
@@ -34,14 +34,14 @@ test('giving back memory frees garbage at once', async () => {
   strictEqual(held.bytes.length, 1000)
 })
 
-test('a busy process is not held up by a collection', () => {
+test('v8 settings: a busy process skips the collection', () => {
   const profiler = new GCProfiler()
   profiler.start()
   releaseStartupMemory({ utilization: 0.6 })
   ok(profiler.stop().statistics.every(({ gcType }) => gcType !== 'MarkSweepCompact'))
 })
 
-test('a small buffer keeps little more memory than its own', () => {
+test('v8 settings: a small buffer retains little more than its own size', () => {
   shrinkBufferPool()
   // The pool in use is still a large one.
   const buffers = Array.from({ length: 2000 }, () => Buffer.allocUnsafe(100))

@@ -15,8 +15,8 @@ export function tuneCollector(): void {
 }
 
 /**
- * V8 doubles the young generation whenever enough has survived in it, and nearly all that a start loads does. It would end at 32 MiB, which most
- * loads do not need. Returns a function that lets it grow again.
+ * V8 doubles the young generation when enough objects survive, as nearly all do while modules load. It would reach
+ * 32 MiB, which most workloads do not need. Returns a function that allows growth again.
  */
 export function keepYoungGenerationSmall(): () => void {
   setFlagsFromString('--semi-space-growth-factor=1')
@@ -24,28 +24,28 @@ export function keepYoungGenerationSmall(): () => void {
 }
 
 /**
- * Much of a server runs only once for each sync, so it stays unoptimised for long, just when clients catch up after a restart. With this flag V8's
- * quick compiler begins four times sooner. The thorough one is left alone: sooner, it slowed the creation of streams; later, it kept a busy server
- * slower for longer. To be called when the start is over, which has nothing to gain.
+ * Much server code runs only once per fsync, so it stays unoptimized just when clients catch up after a restart. This
+ * flag starts Maglev four times sooner. TurboFan keeps its default: sooner slowed stream creation, and later kept a
+ * busy server slow for longer. Call this after startup, which does not benefit.
  */
 export function tuneCompilers(): void {
   setFlagsFromString('--invocation-count-for-maglev=100')
 }
 
 /**
- * Node cuts small buffers from a pool, and each keeps all of it, up to 64 KiB, as long as it lives. Clients decide how long a reply does. With a
- * pool of this size, none keeps much more than it counts for.
+ * A small buffer keeps Node's whole pool slab alive, up to 64 KiB, and clients control how long a reply lives. With a
+ * small slab, a reply retains little more memory than it is charged for.
  */
 export function shrinkBufferPool(): void {
   Buffer.poolSize = 1024
 }
 
-/** The share of its time that a quiet process works. */
+/** Event loop utilization up to which the process counts as idle. */
 const QUIET_SHARE_MAX = 0.25
 
 /**
- * Frees memory that only the start of the process needed, 11 of 93 MiB; V8 would keep it for long. That takes about 25 ms. A busy process is left
- * alone: its clients would have to wait, for memory that it needs again at once.
+ * Forces a collection of startup garbage (11 of 93 MiB), which V8 would otherwise keep for a long time. It takes about
+ * 25 ms, so a busy process skips it: clients would wait, and the memory would be needed again immediately.
  */
 export function releaseStartupMemory({ utilization }: { readonly utilization: number }): void {
   if (utilization > QUIET_SHARE_MAX) return

@@ -170,19 +170,19 @@ test('tls: authenticates by client certificate, unless credentials name another 
   const read: number[] = []
   for await (const { value } of same.read({ until: 'tail' })) read.push(value)
   deepStrictEqual(read, [1])
-  await rejects(same.write(2), failsWith('unauthorized', /right to update/))
+  await rejects(same.write(2), failsWith('unauthorized', /needs `update`/))
   // Who has a password has to give it.
   for (const name of ['nobody', 'ben']) {
     await using unknown = await connect(uri, { tls: as(name) })
     await rejects(
       unknown.stream('demo/numbers', { key: null }).info(),
-      failsWith('unauthorized', /asks who you are/),
+      failsWith('unauthorized', /Authentication required/),
     )
   }
   // No user has a matching password.
   for (const password of ['$certificate', 'x'])
     await rejects(
       connect(uri, { tls: as('nobody'), credentials: { user: 'reports', password } }),
-      failsWith('unauthorized', /is wrong/),
+      failsWith('unauthorized', /Invalid user name/),
     )
 })

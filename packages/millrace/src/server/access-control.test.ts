@@ -32,7 +32,7 @@ async function valuesOf(stream: Stream<number>): Promise<number[]> {
 
 const refused = { name: 'MillraceError', code: 'unauthorized' }
 
-test('everybody may do what their access list says, and hears what is missing', async () => {
+test('access control: enforces access lists, and names the missing permission', async () => {
   await simulate('users', async (world) => {
     const locked = await securedServer(world, {
       admin: FULL,
@@ -45,16 +45,16 @@ test('everybody may do what their access list says, and hears what is missing', 
     await shop.write(2)
     const reader = ordersOf(locked.connect('reader'))
     deepStrictEqual(await valuesOf(reader), [1, 2])
-    await rejects(reader.write(3), { ...refused, message: /right to update shop\/orders/ })
+    await rejects(reader.write(3), { ...refused, message: /user "reader" needs `update` on shop\/orders/ })
     await rejects(reader.seal(), {
       ...refused,
       message:
-        'reader does not have the right to update shop/orders (READ_UPDATE on prn::/scope:shop/stream:orders)',
+        'Permission denied: user "reader" needs `update` on shop/orders (READ_UPDATE on prn::/scope:shop/stream:orders)',
     })
     for (const who of ['other', undefined]) {
-      const stranger = ordersOf(locked.connect(who))
-      await rejects(valuesOf(stranger), refused)
-      await rejects(stranger.write(4), refused)
+      const outsider = ordersOf(locked.connect(who))
+      await rejects(valuesOf(outsider), refused)
+      await rejects(outsider.write(4), refused)
     }
     await rejects(ordersOf(locked.connect('nobody')).info(), refused)
     ok(locked.audit.includes('reader sealStream refused'))
@@ -65,7 +65,7 @@ test('everybody may do what their access list says, and hears what is missing', 
   })
 })
 
-test('a refused write does not end the connection on which others are under way', async () => {
+test('access control: a denied write does not close a connection with other writes in flight', async () => {
   await simulate('refusals', async (world) => {
     const notes = 'prn::/scope:shop/stream:notes,READ_UPDATE'
     const locked = await securedServer(world, { admin: FULL, clerk: `${READER};${notes}` })
@@ -125,11 +125,12 @@ async function workForLong(loginMs?: number): Promise<void> {
   })
 }
 
-test('programs go on although their tokens end every few minutes', () => workForLong())
+test('access control: clients keep working as delegation tokens expire', () => workForLong())
 
-test('programs go on although what proves who they are ends every minute', () => workForLong(MINUTE))
+test('access control: clients keep working as their credentials expire every minute', () =>
+  workForLong(MINUTE))
 
-test('what a client does to the segments of a stream without the controller is recorded, the same change once a second', async () => {
+test('access control: audits direct segment changes, the same change at most once a second', async () => {
   await simulate('changes', async (world) => {
     const locked = await securedServer(world, { admin: FULL, shop: SHOP })
     const orders = locked.connect('admin').stream<string>('shop/orders', { key: null })
@@ -172,7 +173,7 @@ test('what a client does to the segments of a stream without the controller is r
   })
 })
 
-test('a connection has only so many large events under way', async () => {
+test('access control: limits the large events in flight per connection', async () => {
   await simulate('large events', async (world) => {
     const locked = await securedServer(world, { shop: SHOP })
     await ordersOf(locked.connect('shop')).create({ scaling: { segments: 1 } })
@@ -195,8 +196,8 @@ test('a connection has only so many large events under way', async () => {
   })
 })
 
-test('a connection without a valid token is closed after a while, and one that has shown one stays', async () => {
-  await simulate('strangers', async (world) => {
+test('access control: closes a connection that presents no valid token in time', async () => {
+  await simulate('anonymous', async (world) => {
     const locked = await securedServer(world, { admin: FULL })
     const { delegationToken } = await locked
       .controllerFor('admin')
@@ -204,7 +205,7 @@ test('a connection without a valid token is closed after a while, and one that h
     const { network } = world.node('client').host
     const open: string[] = []
     for (const [name, token] of [
-      ['stranger', ''],
+      ['outsider', ''],
       ['forger', `${delegationToken}x`],
       ['admin', delegationToken],
     ] as const) {
@@ -216,7 +217,7 @@ test('a connection without a valid token is closed after a while, and one that h
       await client.call({ kind: 'get-stream-segment-info', ...request }, reply)
     }
     await world.sleep(MINUTE / 3)
-    deepStrictEqual(open, ['stranger', 'forger', 'admin'])
+    deepStrictEqual(open, ['outsider', 'forger', 'admin'])
     await world.sleep(MINUTE / 3)
     deepStrictEqual(open, ['admin'])
     await world.sleep(30 * MINUTE)
@@ -225,7 +226,7 @@ test('a connection without a valid token is closed after a while, and one that h
   })
 })
 
-test('after a change of rights, a connection is closed unless it shows another token of the same user', async () => {
+test('access control: after a permission change, closes a connection unless it re-authenticates as the same user', async () => {
   await simulate('removed', async (world) => {
     const locked = await securedServer(world, { admin: FULL, removed: FULL, changed: FULL })
     const open = new Map<string, WireClient>()
@@ -252,7 +253,7 @@ test('after a change of rights, a connection is closed unless it shows another t
   })
 })
 
-test('a removed user does not keep a connection by taking no replies', async () => {
+test('access control: a removed user cannot keep a connection open by not reading replies', async () => {
   await simulate('deaf', async (world) => {
     const locked = await securedServer(world, { admin: FULL, eve: FULL })
     const store = locked.connect('eve')
@@ -281,7 +282,7 @@ test('a removed user does not keep a connection by taking no replies', async () 
   })
 })
 
-test('a client that has broken the protocol does not keep its connection by taking no replies', async () => {
+test('access control: a client that violated the protocol cannot keep a connection open by not reading replies', async () => {
   await simulate('deaf and wrong', async (world) => {
     const locked = await securedServer(world, { eve: FULL })
     const store = locked.connect('eve')
@@ -310,12 +311,12 @@ test('a client that has broken the protocol does not keep its connection by taki
   })
 })
 
-test('a reply that a stranger sends as if it were a request tells nothing of the segment that it names', async (t) => {
+test('access control: a reply sent as a request reveals nothing about its segment', async (t) => {
   await simulate('reply', async (world) => {
     const locked = await securedServer(world, { admin: FULL })
-    const client = await WireClient.connect(world.node('stranger').host.network, SEGMENT_STORE)
+    const client = await WireClient.connect(world.node('outsider').host.network, SEGMENT_STORE)
     const segment = 'shop/orders/0.#epoch.0'
-    // One that is shut would answer with the offsets of the segment.
+    // A quarantined container would respond with the segment's offsets.
     const { mock } = t.mock.method(locked.server.store, 'containerOf')
     await client.call(
       { kind: 'segment-created', requestId: requestIdOf(1), segment },
@@ -326,7 +327,7 @@ test('a reply that a stranger sends as if it were a request tells nothing of the
   })
 })
 
-test('an idle connection is closed when the login of its user has ended', async () => {
+test('access control: closes an idle connection when its credentials expire', async () => {
   await simulate(
     'ended',
     async (world) => {
@@ -344,7 +345,7 @@ test('an idle connection is closed when the login of its user has ended', async 
   )
 })
 
-test('a call that waits for the start is not carried out with rights that its caller loses meanwhile', async () => {
+test('access control: a call waiting for startup does not run with permissions revoked meanwhile', async () => {
   await simulate('removed early', async (world) => {
     const { host } = world.node('server')
     const listen = { controller: CONTROLLER, segmentStore: SEGMENT_STORE, transport: 'local' as const }
@@ -370,7 +371,7 @@ test('a call that waits for the start is not carried out with rights that its ca
   })
 })
 
-test('direct changes of segments are recorded also while there are no users', async () => {
+test('access control: audits direct segment changes even without users', async () => {
   await simulate('open changes', async (world) => {
     const open = await securedServer(world, {})
     await open.connect(undefined).stream('shop/orders', { key: null }).write('an order')
@@ -382,7 +383,7 @@ test('direct changes of segments are recorded also while there are no users', as
   })
 })
 
-test('the first user ends the connections that count for nobody', async () => {
+test('access control: adding the first user closes anonymous connections', async () => {
   await simulate('first user', async (world) => {
     const locked = await securedServer(world, {})
     const client = await WireClient.connect(world.node('client').host.network, SEGMENT_STORE)
@@ -393,7 +394,7 @@ test('the first user ends the connections that count for nobody', async () => {
   })
 })
 
-test('a server whose first users cannot be loaded lets nobody in until they can', async () => {
+test('access control: refuses all clients while the first users cannot be loaded', async () => {
   await simulate('not loaded', async (world) => {
     const failures: string[] = []
     let [isWanted, hasFiles] = [false, false]

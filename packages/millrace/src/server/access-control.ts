@@ -1,6 +1,6 @@
 /**
- * Access control on the ports of a server: who calls, what they may do, and the tokens that they show to the segment store. Nothing of it is loaded before
- * the logins are wanted. Programs in the same process or folder may do everything, since they could read its files as well.
+ * Access control for the server's ports: authentication, authorization and delegation tokens. The code is loaded only
+ * when needed. Clients in the same process or data directory have full access, because they can read the files anyway.
  */
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { AuditEvent } from '../access/guarded-calls.ts'
@@ -20,15 +20,15 @@ import type { SegmentServer } from '../segment-store/wire/segment-server.ts'
 import type { Listeners } from './listeners.ts'
 
 export interface LoginSource {
-  /** Asked every second; the logins are opened only when it says so. Absent: at the start. */
+  /** Polled every second. `open` is called once it returns true. If absent, `open` is called at startup. */
   readonly isWanted?: (() => boolean) | undefined
   open(options: {
-    /** Called whenever callers may have got or lost rights, with their names: see `DelegationTokens.revokeForPrincipal`. */
+    /** Call with the principals whose permissions may have changed. See `DelegationTokens.revokeForPrincipal`. */
     readonly onChange: (names: readonly string[]) => void
-    /** The server runs already, so whatever is wrong with the users must not end it. */
+    /** The server is already running, so an invalid users file must not stop it. */
     readonly isLate: boolean
   }): Promise<OpenLogins>
-  /** The logins could not be opened late, so the server refuses everybody for now. Not called again while that lasts. */
+  /** A late `open` failed, and the server refuses all clients until a retry succeeds. Called only once. */
   onFailure?(error: Error): void
 }
 
@@ -36,11 +36,11 @@ export interface AccessControlOptions {
   readonly host: Host
   readonly logins: LoginSource
   readonly onAudit: (event: AuditEvent) => void
-  /** The ports, once they are open. */
+  /** Returns the listeners once they are open. */
   readonly listeners: () => Pick<Listeners, 'disconnectCallers' | 'onRightsChanged'> | undefined
 }
 
-/** How long a client may go on after its token has ended, and how soon a first file of users is found. */
+/** Interval of the checks for expired tokens and for a newly created users file. */
 const CHECK_MS = 1000
 
 interface Loaded {
@@ -53,48 +53,51 @@ interface Loaded {
 export class AccessControl {
   readonly #options: AccessControlOptions
   readonly #tokens: TokenCheck
-  /** Since the last check. A client can truncate a segment a hundred thousand times a second, which would crowd out the lines of others. */
+  /** Deduplicates audit lines between checks: a client can truncate a segment 100,000 times a second. */
   readonly #recentChanges = new Set<string>()
   #loaded: Loaded | undefined
   #loading: Promise<void> | undefined
   #segmentServer: SegmentServer | undefined
   #timer: Timer | undefined
-  /** The logins are wanted: nobody gets in until they are loaded, and decide that. A first file with a wrong line leaves the server open. */
-  #isShut = false
+  /** Refuse all clients until the logins are loaded. If the first users file is invalid, the server then stays open. */
+  #isRefusingAll = false
   #wasAuthEnabled = false
   #hasFailed = false
   #closed = false
 
   static async open(options: AccessControlOptions): Promise<AccessControl> {
-    const locks = new AccessControl(options)
-    if (options.logins.isWanted?.() ?? true) await locks.#load({ isLate: false })
-    return locks
+    const control = new AccessControl(options)
+    if (options.logins.isWanted?.() ?? true) await control.#load({ isLate: false })
+    return control
   }
 
   private constructor(options: AccessControlOptions) {
     this.#options = options
     const tokens = (): DelegationTokens | undefined => this.#loaded?.tokens
-    const isShut = (): boolean => this.#isShut
+    const isRefusingAll = (): boolean => this.#isRefusingAll
     this.#tokens = {
       get areNeeded(): boolean {
-        return tokens()?.areNeeded ?? isShut()
+        return tokens()?.areNeeded ?? isRefusingAll()
       },
       check: (token) => tokens()?.check(token) ?? 'ended',
     }
   }
 
   readonly identify: Identify = async (...call) => {
-    if (this.#loaded === undefined && this.#isShut) {
+    if (this.#loaded === undefined && this.#isRefusingAll) {
       await this.#loading?.catch(() => undefined)
       if (this.#loaded === undefined)
-        throw new ControllerError('unavailable', 'The server cannot read its users')
+        throw new ControllerError('unavailable', 'The server cannot load its users file')
     }
     return this.#loaded?.logins.identify(...call)
   }
 
   readonly admit: Admit = (rpc, caller) => this.#loaded?.admit(rpc, caller)
 
-  /** Programs in the same folder need not say who they are. One that does has changed the users, and waits until that is in force. */
+  /**
+   * Local clients need no credentials. The CLI sends a header anyway after changing the users file, and its call then
+   * waits until the change is in effect.
+   */
   readonly identifyNeighbour: Identify = async (authorization) => {
     if (authorization === undefined) return undefined
     await this.#loadIfWanted()
@@ -102,7 +105,7 @@ export class AccessControl {
     return undefined
   }
 
-  /** The calls as clients of the ports may make them. */
+  /** Wraps the service with authorization, for clients of the network ports. */
   guard(service: ControllerService): ControllerService {
     let guarded: ControllerService | undefined
     return serviceOf((rpc, request, context) =>
@@ -110,7 +113,7 @@ export class AccessControl {
     )
   }
 
-  /** The same calls, but tokens end for whatever they delete. */
+  /** Wraps the service so that deleting a resource revokes its delegation tokens. */
   watchDeletions(service: ControllerService): ControllerService {
     return watchDeletions(service, (resource) => this.#loaded?.tokens.revokeForResource(resource))
   }
@@ -129,7 +132,7 @@ export class AccessControl {
     this.#segmentServer?.take(connection, this.#tokens, onAudit)
   }
 
-  /** From now on, clients of the segment server whose tokens end have to show others. */
+  /** Starts checking the segment server's clients for expired or revoked tokens. */
   watch(segmentServer: SegmentServer): void {
     this.#wasAuthEnabled = this.#tokens.areNeeded
     this.#segmentServer = segmentServer
@@ -145,12 +148,12 @@ export class AccessControl {
 
   async #loadIfWanted(): Promise<void> {
     if (this.#loaded !== undefined) return
-    this.#isShut ||= this.#options.logins.isWanted?.() === true
-    if (!this.#isShut) return
+    this.#isRefusingAll ||= this.#options.logins.isWanted?.() === true
+    if (!this.#isRefusingAll) return
     try {
       await (this.#loading ??= this.#load({ isLate: true }).finally(() => (this.#loading = undefined)))
     } catch (error) {
-      // They may have all the files that the process can open.
+      // The load may have failed because connections hold all file descriptors.
       this.#disconnectAll()
       if (!this.#hasFailed) this.#options.logins.onFailure?.(error as Error)
       this.#hasFailed = true
@@ -172,10 +175,10 @@ export class AccessControl {
     }
   }
 
-  /** These callers have to show new tokens, and get them if they still have the rights. */
+  /** Makes these principals fetch new delegation tokens, which succeeds only if they are still authorized. */
   #renew(names: readonly string[]): void {
     for (const name of names) this.#loaded?.tokens.revokeForPrincipal(name)
-    // Whoever has connected so far counts for no user, and could keep all the connections that there are.
+    // Connections from before authentication was enabled belong to no principal, and could hold every connection slot.
     if (!this.#wasAuthEnabled && this.#tokens.areNeeded) this.#disconnectAll()
     this.#wasAuthEnabled = this.#tokens.areNeeded
     const changed = new Set(names)
@@ -184,7 +187,7 @@ export class AccessControl {
   }
 
   #disconnectAll(): void {
-    // Until the server has started, all clients wait.
+    // During startup all clients are still waiting, so there is nothing to disconnect.
     if (this.#segmentServer === undefined) return
     this.#options.listeners()?.disconnectCallers()
     this.#segmentServer.disconnectOutside()

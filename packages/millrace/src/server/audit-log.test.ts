@@ -42,7 +42,7 @@ test('audit log: rate-limits refusals and failures separately, and never limits 
   })
 })
 
-test('a target that takes nothing costs no more than some memory, and what is lost is counted', async () => {
+test('audit log: a stuck target takes bounded memory, and lost lines are counted', async () => {
   await simulate('stuck', async (world) => {
     const stuck = deferred<void>()
     const lost: number[] = []
@@ -60,7 +60,7 @@ test('a target that takes nothing costs no more than some memory, and what is lo
   })
 })
 
-test('what is lost is also counted if the target goes on without an error', async () => {
+test('audit log: counts lost lines when the target is merely slow', async () => {
   await simulate('slow', async (world) => {
     const lost: number[] = []
     const log = new AuditLog({
@@ -74,7 +74,7 @@ test('what is lost is also counted if the target goes on without an error', asyn
   })
 })
 
-test('a line names the account only where the name of the caller does not tell it', async () => {
+test('audit log: includes the account only if the principal does not imply it', async () => {
   await simulate('accounts', async (world) => {
     const accounts: unknown[] = []
     const write = async (lines: readonly AuditLine[]): Promise<void> =>
@@ -91,7 +91,7 @@ test('a line names the account only where the name of the caller does not tell i
   })
 })
 
-test('the log can be a stream of the store', async () => {
+test('audit log: can write to a stream of the store', async () => {
   await simulate('stream', async (world) => {
     const { server, store, close } = await embeddedStore(world.node('a').host)
     const target = auditStream(Promise.resolve(server), 'audit/changes')

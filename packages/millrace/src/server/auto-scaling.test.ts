@@ -4,7 +4,7 @@ import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { Metrics } from './monitoring/metrics.ts'
 
-test('a stream splits under load, merges afterwards, and records when and why', async () => {
+test('auto-scaling: splits under load, merges afterwards, and records when and why', async () => {
   await simulate(1, async (world) => {
     const { store, server, close } = await embeddedStore(world.node('a').host, {
       autoScaling: { coldMs: 6000, holdOffMs: 10_000 },

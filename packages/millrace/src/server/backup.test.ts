@@ -28,7 +28,7 @@ async function valuesIn(store: Store): Promise<number[]> {
   return values
 }
 
-test('another process backs up a store that is written, or that nobody has open', async () => {
+test('backup: another process can back up a store that is being written, or is closed', async () => {
   await simulate(1, async (world) => {
     const program = world.node('program')
     const copier = world.node('copier', { on: program })
@@ -66,7 +66,7 @@ test('another process backs up a store that is written, or that nobody has open'
   })
 })
 
-test('a backup begins anew when the process that held the files has ended, and gives the store to a server that needs it', async () => {
+test('backup: restarts when the owner exits, and hands the directory to a server that requests it', async () => {
   await simulate(1, async (world) => {
     const program = world.node('program')
     const copier = world.node('copier', { on: program })
@@ -76,7 +76,7 @@ test('a backup begins anew when the process that held the files has ended, and g
     const backup = backUp({ host: copier.host, from: 'data', to: 'backup' })
     await world.sleep(300)
     program.crash()
-    // Now nobody has the store open but the backup.
+    // Now only the backup has the store open.
     await world.sleep(500)
     const address = (port: number): Address => ({ host: 'server', port })
     const listen = { controller: address(1), segmentStore: address(2), transport: 'local' } as const
@@ -88,7 +88,7 @@ test('a backup begins anew when the process that held the files has ended, and g
   })
 })
 
-test('a backup that compares files for minutes is not taken for one that stands still', async () => {
+test('backup: a long file comparison does not count as a stall', async () => {
   await simulate('slow medium', async (world) => {
     const node = world.node('server')
     const log = { fileBytesFirst: 64 * 1024, fileBytesMax: 64 * 1024 }
@@ -110,13 +110,13 @@ test('a backup that compares files for minutes is not taken for one that stands 
   })
 })
 
-test('a process that asks for the files while the store is being opened, and goes away, leaves nothing behind', async () => {
+test('backup: a client that disconnects while the store is opening leaks nothing', async () => {
   await simulate(1, async (world) => {
     const program = world.node('program')
     const copier = world.node('copier', { on: program })
     program.disk.delays = { readMs: 20, writeMs: 20, syncMs: 20 }
     const opening = open(program, 'data')
-    // The socket is there as soon as the folder is locked.
+    // The socket exists as soon as the directory is locked.
     const asking = (async () => {
       for (;;) {
         const address = socketFiles('data').backup

@@ -1,4 +1,4 @@
-/** Backs up a store, which a program or server may have open meanwhile. */
+/** Backs up a store, even while another process has it open. */
 import { resolve, sep } from 'node:path'
 import { DiskError } from '../base/host.ts'
 import { deferred } from '../base/deferred.ts'
@@ -13,23 +13,23 @@ export { restoreStore } from '../segment-store/backup/restore-store.ts'
 
 export type BackupOptions = Omit<CopyStoreOptions, 'held' | 'host' | 'onRead'> &
   Pick<ServerOptions, 'host'> & {
-    /** Waits for the process that has the store open, which may take long. */
+    /** Wraps the wait for the process that owns the store, which can be long. */
     readonly whileAsking?: <T>(answer: Promise<T>) => Promise<T>
   }
 
-/** So often a backup begins anew because the process that held the files has ended or closed the store. */
+/** Maximum restarts of a backup after the owning process exits or closes the store. */
 const TRIES_MAX = 5
-/** Before that, whoever else needs the store can take it: a server that has asked for it must not find it taken again. */
+/** Delay before a restart, so that a server that requested the directory can take it first. */
 const LEAVE_MS = 1000
 
-/** Rejects like `copyStore`, or `not-found` if there is no store. */
+/** Rejects like `copyStore`, or with `not-found` if there is no store. */
 export async function backUp(options: BackupOptions): Promise<CopiedStore> {
   const { host, from, to, signal } = options
   if (`${resolve(to)}${sep}`.startsWith(`${resolve(from)}${sep}`))
     throw new DiskError(
       'exists',
       to,
-      `${to} lies in the store that the backup is for. Choose another folder, best on another disk`,
+      `${to} is inside the store being backed up. Choose another directory, preferably on another disk`,
     )
   let startMs = host.clock.monotonicMs()
   for (let tries = 1; ; ) {
@@ -54,7 +54,7 @@ export async function backUp(options: BackupOptions): Promise<CopiedStore> {
       signal?.throwIfAborted()
       const isOver = error instanceof LogError && error.code === 'closed'
       if (isOver) startMs = host.clock.monotonicMs()
-      // The process that has it open is starting or closing.
+      // The owning process is starting or closing.
       const isHeld = error instanceof DiskError && error.code === 'locked' && error.path === from
       const mayChange = isOver
         ? tries++ < TRIES_MAX
@@ -65,7 +65,7 @@ export async function backUp(options: BackupOptions): Promise<CopiedStore> {
   }
 }
 
-/** Backs up a store that nobody has open. Other processes can join this one meanwhile, and a server with ports gets the directory. */
+/** Backs up a store that is not open. Other processes can join meanwhile, and a server can take over the directory. */
 async function backUpAlone(options: BackupOptions): Promise<CopiedStore> {
   const { host, from, signal } = options
   const closed = deferred<void>()

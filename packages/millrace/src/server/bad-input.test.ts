@@ -78,7 +78,7 @@ async function works({ store }: Setting): Promise<void> {
   strictEqual(last, 7)
 }
 
-test('malformed bytes end only the connection that sent them', async (t) => {
+test('bad input: malformed bytes close only the connection that sent them', async (t) => {
   const setting = await serve(t)
   await works(setting)
   await fc.assert(
@@ -98,7 +98,7 @@ test('malformed bytes end only the connection that sent them', async (t) => {
   await works(setting)
 })
 
-test('valid commands with single changed bytes do no harm', async (t) => {
+test('bad input: valid commands with one changed byte do no harm', async (t) => {
   const setting = await serve(t)
   const frames = Object.keys(COMMANDS).flatMap(exampleFrames)
   ok(frames.length > 30)
@@ -125,7 +125,7 @@ test('valid commands with single changed bytes do no harm', async (t) => {
   await works(setting)
 })
 
-test('too long frames, false lengths and commands before hello are reported as such', async (t) => {
+test('bad input: reports oversized frames, wrong lengths and commands before hello', async (t) => {
   const setting = await serve(t)
   for (const [bytes, reason] of [
     [Buffer.concat([hello, Buffer.from('0000000301000000', 'hex')]), /16777216 bytes, at most 16777215/],

@@ -12,7 +12,7 @@ import { openIdentity } from '../segment-store/identity.ts'
 const RECORDS = { group: 1, past: 1, scope: 1, stream: 4, subscriber: 1, transaction: 1 }
 const STORE = 2
 
-test('the version of a store stands for those of all records in it', async () => {
+test('formats: the store version covers the versions of all its records', async () => {
   const versions = {
     group: GROUP_CODEC.version,
     past: PAST_CODEC.version,

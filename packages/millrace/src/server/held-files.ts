@@ -1,9 +1,10 @@
 /**
- * Lets another process copy the files of a store. The process that holds the directory keeps them as they are for as long as a connection to
- * its socket file `backup.socket` is open.
+ * Lets another process copy a store's files. The directory's owner keeps them intact while a connection to
+ * `backup.socket` is open.
  *
- * It sends the list of the files, a line of JSON. While the other one reads them it sends a byte now and then. In the end it sends a line, and
- * gets one back if they were held all the time. On a full volume, a backup that stands still is given up: it would keep the volume full.
+ * The owner sends the file list as one line of JSON. The backup sends a keep-alive byte periodically while it reads.
+ * When done it sends a newline, and the owner replies with one if the files were held throughout. If the disk is full,
+ * the owner drops a stalled backup, which would otherwise prevent it from freeing space.
  */
 import { deferred } from '../base/deferred.ts'
 import { orAborted } from '../base/waiting.ts'
@@ -24,12 +25,12 @@ export async function shareFiles(
     connections.add(connection)
     hold(connection, store, () => connections.delete(connection))
   }
-  // Not every file system has sockets.
+  // Some file systems do not support Unix sockets.
   const listener = await network.listen(socketFiles(data).backup, onConnection).catch(() => undefined)
   return {
     async close() {
       await listener?.close()
-      // The files may change from now on, so there is no need to read on.
+      // The files can change from now on, so running backups must stop.
       for (const connection of connections) connection.destroy()
     },
   }
@@ -44,13 +45,13 @@ function hold(connection: Connection, opening: Promise<SegmentStore>, onClosed: 
   let isClosed = false
   let timer: Timer | undefined
   const watch = (store: SegmentStore): void => {
-    // The other process may have gone while the store was being opened.
+    // The backup may have disconnected while the store was opening.
     if (isClosed) return
     timer = store.host.clock.setTimer(
       STILL_MS_MAX,
       () => {
         if (store.isDiskFull && !isMoving)
-          return connection.destroy(new Error('The backup stands still, and the volume is full'))
+          return connection.destroy(new Error('The backup has stalled, and the disk is full'))
         isMoving = false
         watch(store)
       },
@@ -63,14 +64,14 @@ function hold(connection: Connection, opening: Promise<SegmentStore>, onClosed: 
     connection.write(Buffer.concat([Buffer.from(value === undefined ? '' : JSON.stringify(value)), LINE_END]))
   const fail = (error: unknown): void =>
     connection.destroy(error instanceof Error ? error : new Error(String(error)))
-  // JSON leaves out `release`.
+  // `JSON.stringify` omits the `release` function.
   holding.then(send, fail)
   connection.start({
     data(chunk) {
       isMoving = true
       if (chunk.includes(LINE_END)) holding.then(({ release }) => release()).then(() => send(undefined), fail)
     },
-    // The other process has died, or its backup was given up.
+    // The backup exited or was dropped.
     closed() {
       isClosed = true
       timer?.cancel()
@@ -82,13 +83,13 @@ function hold(connection: Connection, opening: Promise<SegmentStore>, onClosed: 
 
 export interface RemoteHold {
   readonly held: HeldFiles
-  /** Aborted when the files may not be held any more. */
+  /** Aborted when the owner no longer holds the files. */
   readonly lost: AbortSignal
-  /** To be called while the files are read. */
+  /** Call while reading the files, to send keep-alives. */
   noteProgress(): void
 }
 
-/** Resolves with undefined if no process shares the files. */
+/** Asks the directory's owner to hold its files. Resolves with undefined if no process is listening. */
 export async function requestHold(
   { network, clock }: Pick<Host, 'network' | 'clock'>,
   data: string,
@@ -104,14 +105,14 @@ export async function requestHold(
   const pieces: Buffer[] = []
   connection.start({
     data(chunk) {
-      // The memory of the chunk is used again.
+      // The connection reuses the chunk's memory.
       pieces.push(Buffer.from(chunk))
       if (!chunk.includes(LINE_END)) return
       list.resolve(Buffer.concat(pieces.splice(0)).toString())
       if (isAsked) released.resolve()
     },
     closed(cause) {
-      const message = `The process that has ${data} open has ended or closed it. Try again`
+      const message = `The process that owned ${data} exited or closed it. Try again`
       const error = new LogError('closed', message, { cause })
       list.reject(error)
       released.reject(error)
@@ -119,7 +120,7 @@ export async function requestHold(
     },
   })
   let isAsked = false
-  // The process may have been stopped.
+  // The owner may be suspended and never respond.
   const answer = orAborted(list.promise, signal)
   answer.catch(() => connection.destroy())
   const held = JSON.parse(await answer) as Pick<HeldFiles, 'atMs' | 'storeId' | 'files'>
@@ -134,6 +135,6 @@ export async function requestHold(
     notedMs = clock.monotonicMs()
     connection.write(PROGRESS)
   }
-  // A process of an earlier version does not say what is missing.
+  // Earlier versions do not send `missing` and `shutThrough`.
   return { held: { missing: [], shutThrough: 0, ...held, release }, lost: lost.signal, noteProgress }
 }

@@ -5,7 +5,7 @@ import { locator } from './locate.ts'
 const inside = { host: 'store.millrace', port: 1 }
 const localAddress = { host: '10.0.0.7', port: 9090 }
 
-test('callers inside the process get the address inside', () => {
+test('locate: in-process clients get the internal address', () => {
   const locate = locator({ inside, outside: undefined })
   const answer = { endpoint: 'store.millrace', port: 1 }
   deepStrictEqual(locate({ localAddress: { host: 'controller.millrace', port: 1 } }), answer)

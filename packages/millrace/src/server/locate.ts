@@ -1,16 +1,16 @@
-/** Finds the address at which a caller of the controller can reach a part of this server. */
+/** Chooses the address that the controller returns to a client for one of this server's listeners. */
 import { type Address, isSocketFile } from '../base/host.ts'
 import type { NodeUri } from '../protocol/controller/messages.ts'
 import { type CallContext, ControllerError } from '../protocol/controller/service.ts'
 
 /**
- * Callers inside the process get the address inside, and so do other processes that use the same directory: for them this name leads to
- * the process that holds it. All others get the advertised host; without one, the host under which they
- * know the controller, if that is a single one; otherwise the address at which their connection arrived.
+ * In-process clients get the internal address. So do other processes that share the data directory, for which it
+ * resolves to the directory's owner. Remote clients get the first of: the advertised host, the host by which they
+ * addressed the controller, and the local address of their connection.
  */
 export function locator(options: {
   readonly inside: Address
-  /** Undefined if the part listens only inside the process. */
+  /** Undefined if there is no network listener. */
   readonly outside: Address | undefined
   readonly advertise?: { readonly host: string; readonly port: number | undefined } | undefined
 }): (context: CallContext) => NodeUri {
@@ -22,7 +22,7 @@ export function locator(options: {
     if (outside === undefined)
       throw new ControllerError(
         'internal',
-        'A caller from outside reached a controller that listens inside only',
+        'A remote client reached a controller that has no network listener',
       )
     return {
       endpoint: advertise?.host ?? singleHost(context.authority) ?? local.host,

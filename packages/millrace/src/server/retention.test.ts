@@ -22,7 +22,7 @@ async function kept(stream: Stream<string>, from?: StreamCut): Promise<string[]>
   return values
 }
 
-test('a stream with a limit of time loses its old events, and an idle one its last', async () => {
+test('retention: an age limit deletes old events, including the last ones of an idle stream', async () => {
   await simulate('by time', async (world) => {
     const { store, close } = await embeddedStore(world.node('a').host)
     const orders = store.stream<string>('shop/orders', {
@@ -40,7 +40,7 @@ test('a stream with a limit of time loses its old events, and an idle one its la
   })
 })
 
-test('a subscriber that reports a place within an event keeps that event whole', async () => {
+test('retention: a subscriber position inside an event keeps that whole event', async () => {
   for (const eventBytes of [10, 100_000])
     await simulate('within an event', async (world) => {
       const { store, server, close } = await embeddedStore(world.node('a').host)
@@ -71,7 +71,7 @@ test('a subscriber that reports a place within an event keeps that event whole',
     })
 })
 
-test('a subscriber that reports a place where no reader can be has read nothing', async () => {
+test('retention: an impossible subscriber position counts as having read nothing', async () => {
   const EPOCH_BYTES = 40 * (8 + '"100"'.length)
   for (const [offsets, first] of [
     [{ 0: 0, '1.1': 0 }, 100],
@@ -105,7 +105,7 @@ test('a subscriber that reports a place where no reader can be has read nothing'
     })
 })
 
-test('such a subscriber does not keep what is beyond the maximum', async () => {
+test('retention: an impossible subscriber position does not override the maximum', async () => {
   await simulate('beyond the maximum', async (world) => {
     const { store, server, close } = await embeddedStore(world.node('a').host)
     const orders = store.stream<string>('shop/orders', { key: (value) => `${Number(value) % 50}` })
@@ -134,7 +134,7 @@ test('such a subscriber does not keep what is beyond the maximum', async () => {
   })
 })
 
-test('a stream with a limit of size keeps that much, whatever its segments are', async () => {
+test('retention: a size limit keeps that many bytes, whatever the segment layout', async () => {
   for (const segments of [1, 3])
     await simulate(`by size ${segments}`, async (world) => {
       const { store, close } = await embeddedStore(world.node('a').host)
@@ -156,7 +156,7 @@ test('a stream with a limit of size keeps that much, whatever its segments are',
     })
 })
 
-test('a limit of size also holds while all events are in one segment that follows others', async () => {
+test('retention: a size limit holds when all events are in one successor segment', async () => {
   // Our own clients do not ask for 0, but Pravega's do.
   for (const limit of [0, 50_000])
     await simulate(`hot key ${limit}`, async (world) => {
@@ -181,8 +181,8 @@ test('a limit of size also holds while all events are in one segment that follow
     })
 })
 
-test('a stream that begins amid a merge goes on losing its old events, and is found by time', async () => {
-  await simulate('amid a merge', async (world) => {
+test('retention: a stream whose head is in the middle of a merge is still truncated, and can be read by time', async () => {
+  await simulate('mid-merge', async (world) => {
     const { host } = world.node('a')
     const { store, close } = await embeddedStore(host)
     const orders = store.stream<string>('shop/orders', { key: (value) => value })
@@ -190,7 +190,7 @@ test('a stream that begins amid a merge goes on losing its old events, and is fo
     await orders.create({ scaling: { segments: 3 }, retention: { ageMs: 10 * MINUTE } })
     await orders.writeAll(values)
     await orders.scale(4)
-    // Where a group is that has read the last two of the old segments, and then went on with the new ones that follow only these.
+    // The position of a group that read the last two old segments, then the new ones that follow only those.
     const place = cutOf({ 0: 0, 1: -1, '1.5': 0, '1.6': 0 })
     await orders.truncate(showCut({ scope: 'shop', stream: 'orders' }, place))
     await orders.writeAll(values)
@@ -203,7 +203,7 @@ test('a stream that begins amid a merge goes on losing its old events, and is fo
   })
 })
 
-test('new streams without a policy get that of the server, and any can be changed', async () => {
+test('retention: new streams without a policy get the server default, and any policy can be changed', async () => {
   await simulate('default', async (world) => {
     const { store, close } = await embeddedStore(world.node('a').host, { retention: { ageMs: MINUTE } })
     const policies: unknown[] = []
@@ -219,7 +219,7 @@ test('new streams without a policy get that of the server, and any can be change
   })
 })
 
-test('a scope with a size loses its oldest events, whatever stream has them', async () => {
+test('retention: a scope size limit deletes the oldest events across streams', async () => {
   await simulate('scope', async (world) => {
     const scopeSizes = new Map([['shop', 100_000]])
     const { store, close } = await embeddedStore(world.node('a').host, { scopeSizes })
@@ -255,7 +255,7 @@ test('a scope with a size loses its oldest events, whatever stream has them', as
 const SINGLE = { key: null, create: { scaling: { segments: 1 } } }
 const SIZED = { scopeSizes: new Map([['shop', 100_000]]) }
 
-/** Leaves a store with a stream that has 2 MB of events behind a damaged segment. */
+/** Creates a store with a stream that has 2 MB of events after a corrupt segment. */
 async function writeBehindDamage(node: SimNode): Promise<void> {
   const before = await embeddedStore(node.host)
   const transaction = await before.store.stream<string>('shop/damaged', SINGLE).transaction()
@@ -272,7 +272,7 @@ async function writeBehindDamage(node: SimNode): Promise<void> {
   await close()
 }
 
-test('a scope that gets a size loses its oldest events first, however many lie behind a damaged segment', async () => {
+test('retention: a new scope size limit deletes the oldest events first, even with a corrupt segment', async () => {
   await simulate('oldest beside damage', async (world) => {
     const node = world.node('a')
     await writeBehindDamage(node)
@@ -291,7 +291,7 @@ test('a scope that gets a size loses its oldest events first, however many lie b
   })
 })
 
-test('events that stay behind a damaged segment do not cost the other streams of the scope theirs', async () => {
+test('retention: events stuck after a corrupt segment do not cause deletions in other streams', async () => {
   await simulate('behind damage', async (world) => {
     const node = world.node('a')
     await writeBehindDamage(node)
@@ -307,7 +307,7 @@ test('events that stay behind a damaged segment do not cost the other streams of
   })
 })
 
-test('a stream is not truncated where the way from its head to some segments would be lost', async () => {
+test('retention: does not truncate where segments would become unreachable from the head', async () => {
   await simulate('passed over', async (world) => {
     const { store, server, close } = await embeddedStore(world.node('a').host)
     const orders = store.stream<string>('shop/orders', { key: null })

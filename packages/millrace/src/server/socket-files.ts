@@ -1,4 +1,4 @@
-/** The socket files through which the processes of one machine share a directory. */
+/** The Unix sockets through which processes on one host share a data directory. */
 import {
   type Address,
   type Clock,
@@ -11,10 +11,10 @@ import { sleep } from '../base/waiting.ts'
 import { deferred } from '../base/deferred.ts'
 
 interface SocketFiles {
-  /** Leads to the controller and to the segment store of the process that holds the directory. */
+  /** The controller and segment store of the process that owns the directory. */
   readonly controller: Address
   readonly segmentStore: Address
-  /** Whoever connects here asks for the directory. It belongs to a program without ports, which can go on as one that has joined. */
+  /** Connecting here requests the directory. Only an embedded owner listens, since it can continue as a client. */
   readonly request: Address
   /** See `held-files.ts`. */
   readonly backup: Address
@@ -30,29 +30,29 @@ export function socketFiles(data: string): SocketFiles {
   }
 }
 
-/** A holder that is starting or closing cannot be joined for a moment. After this time it is one that nobody can join. */
+/** How long to retry joining an owner that may be starting or closing. */
 export const JOIN_MS_MAX = 5000
 export const RETRY_MS = 5
 
-/** A program that does not answer by then, for example because it was stopped, keeps the directory. */
+/** An owner that does not respond in time, for example because it is suspended, keeps the directory. */
 const ANSWER_MS_MAX = 10_000
 const FIND_TRIES_MAX = 10
 const FIND_PAUSE_MS = 50
 
-/** Starts a server that has ports. If a program without ports holds the directory, it is asked for it. */
+/** Starts a network server. If an embedded store owns the directory, asks it to hand the directory over first. */
 export async function startHolding<T>(host: Host, data: string, start: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
       return await start()
     } catch (error) {
       if (!(error instanceof DiskError) || error.code !== 'locked') throw error
-      // Others that have joined may be faster, and are asked in turn.
+      // Another process may take the directory first, and is then asked too.
       if (!(await request(host, data))) throw error
     }
   }
 }
 
-/** Resolves with false if there is nobody to ask. */
+/** Resolves with false if no owner responds. */
 async function request({ network, clock }: Host, data: string): Promise<boolean> {
   const connection = await found(clock, () => network.connect(socketFiles(data).request))
   if (connection === undefined) return false
@@ -69,7 +69,7 @@ async function request({ network, clock }: Host, data: string): Promise<boolean>
   }
 }
 
-/** Another process may have taken the lock just now, and not have its socket files yet. */
+/** Retries, because a process that has just taken the lock may not have created its sockets yet. */
 async function found(clock: Clock, connect: () => Promise<Connection>): Promise<Connection | undefined> {
   for (let tries = 1; ; tries++) {
     const connection = await connect().catch(() => undefined)
@@ -78,7 +78,7 @@ async function found(clock: Clock, connect: () => Promise<Connection>): Promise<
   }
 }
 
-/** Calls `handOver` when another process asks for the directory. Its connection closes when the promise has settled. */
+/** Calls `handOver` when another process requests the directory, and closes that connection once it settles. */
 export async function listenForRequests(
   { network }: Host,
   data: string,
@@ -89,6 +89,6 @@ export async function listenForRequests(
     const close = (): void => connection.destroy()
     handOver().then(close, close)
   }
-  // Not every file system has sockets.
+  // Some file systems do not support Unix sockets.
   return network.listen(socketFiles(data).request, answer).catch(() => undefined)
 }

@@ -60,7 +60,7 @@ function scene(run: (scene: Scene) => Promise<void>): () => Promise<void> {
 }
 
 test(
-  'a new certificate is taken once its key is there',
+  'tls files: loads a new certificate once its key is present',
   scene(async ({ certificate, put, open, events, sleep }) => {
     const old = certificate(100)
     await put(old)
@@ -78,7 +78,7 @@ test(
 )
 
 test(
-  'a new certificate that is no good is reported once, and the old one stays in force',
+  'tls files: reports an invalid certificate once, and keeps the previous one',
   scene(async ({ host, certificate, put, open, events, sleep }) => {
     const old = certificate(100)
     await put(old)
@@ -86,13 +86,13 @@ test(
     const wrong: readonly [() => Promise<void>, RegExp][] = [
       [
         () => put({ cert: certificate(100).cert }),
-        /^The private key in tls\/key.pem does not belong to the first/,
+        /^The private key in tls\/key.pem does not match the first/,
       ],
       [
         () => put(certificate(-1)),
-        /^The certificate in tls\/cert.pem has expired on \d{4}-\d\d-\d\d: put a new/,
+        /^The certificate in tls\/cert.pem expired on \d{4}-\d\d-\d\d\. Replace it/,
       ],
-      [() => host.disk.remove('tls/key.pem'), /^There is no private key: tls\/key.pem does not exist/],
+      [() => host.disk.remove('tls/key.pem'), /^Private key not found: tls\/key.pem does not exist/],
     ]
     for (const [change, problem] of wrong) {
       await change()
@@ -106,7 +106,7 @@ test(
 )
 
 test(
-  'a certificate that expires is reported 14 days before',
+  'tls files: warns 14 days before the certificate expires',
   scene(async ({ certificate, put, open, events, sleep }) => {
     await put(certificate(14.01))
     await open()
@@ -120,20 +120,20 @@ test(
 )
 
 test(
-  'a server does not start with files that do not hold together, and says what is wrong',
+  'tls files: invalid files fail the start with the reason',
   scene(async ({ certificate, put, open }) => {
     const good = certificate(100)
     const encrypted = '-----BEGIN ENCRYPTED PRIVATE KEY-----\n'
     const cases: readonly [Partial<Certificate>, RegExp][] = [
-      [{}, /no certificate: tls\/cert.pem does not exist/],
-      [{ cert: good.cert }, /no private key: tls\/key.pem does not exist/],
+      [{}, /Certificate not found: tls\/cert.pem does not exist/],
+      [{ cert: good.cert }, /Private key not found: tls\/key.pem does not exist/],
       [
         { key: certificate(100).key },
-        /key in tls\/key.pem does not belong to the first certificate in tls\/cert.pem/,
+        /key in tls\/key.pem does not match the first certificate in tls\/cert.pem/,
       ],
-      [{ key: good.cert }, /tls\/key.pem has no private key in PEM form/],
-      [{ key: encrypted }, /has a passphrase: store it without one/],
-      [{ cert: good.key, key: good.key }, /tls\/cert.pem has no certificate in PEM form/],
+      [{ key: good.cert }, /tls\/key.pem contains no PEM private key/],
+      [{ key: encrypted }, /is encrypted\. Remove the passphrase/],
+      [{ cert: good.key, key: good.key }, /tls\/cert.pem contains no PEM certificate/],
       [certificate(-1), /expired on/],
     ]
     for (const [texts, message] of cases) {
@@ -141,7 +141,7 @@ test(
       await rejects(open(), (error) => error instanceof ConfigError && message.test(error.message))
     }
     await put(good)
-    await rejects(open('tls/none.pem'), /no authority for clients: tls\/none.pem does not exist/)
-    await rejects(open('tls/key.pem'), /tls\/key.pem has no certificate in PEM form/)
+    await rejects(open('tls/none.pem'), /Client CA not found: tls\/none.pem does not exist/)
+    await rejects(open('tls/key.pem'), /tls\/key.pem contains no PEM certificate/)
   }),
 )

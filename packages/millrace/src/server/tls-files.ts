@@ -1,6 +1,6 @@
 /**
- * The certificate of a server, from files that somebody renews while it runs. What does not hold together is reported, and the last good
- * certificate stays in force.
+ * Loads the server's certificate and reloads it when the files change. Invalid files are reported, and the last valid
+ * certificate stays in use.
  */
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
@@ -8,7 +8,7 @@ import { WatchedFile } from '../access/watched-file.ts'
 import type { Host, ServerTls, Timer } from '../base/host.ts'
 import { ConfigError } from './config.ts'
 
-/** Certificate and key are not replaced at the same moment. */
+/** Delay before reporting invalid files, because the certificate and the key are not replaced atomically. */
 const PATIENCE_MS = 5000
 const DAY_MS = 86_400_000
 const WARNING_MS = 14 * DAY_MS
@@ -43,7 +43,7 @@ export class TlsFiles {
     this.#onEvent = options.onEvent
   }
 
-  /** Rejects `ConfigError` if the files do not hold together. */
+  /** Rejects with `ConfigError` if the files are missing, invalid or do not match. */
   static async open(options: TlsFilesOptions): Promise<TlsFiles> {
     const files = new TlsFiles(options)
     try {
@@ -97,7 +97,7 @@ export class TlsFiles {
     )
   }
 
-  /** Puts the texts in force, or returns what is wrong with them. */
+  /** Starts using the current file contents, or returns what is wrong with them. */
   #take(): string | undefined {
     const checked = check(this.#texts, this.#paths, this.#host.clock.now())
     if (typeof checked === 'string') return checked
@@ -112,7 +112,7 @@ export class TlsFiles {
     const { clock } = this.#host
     const leftMs = this.#expires.getTime() - clock.now()
     if (leftMs <= WARNING_MS) return this.#onEvent({ kind: 'expires', expires: this.#expires })
-    // The clock may be set, and timers have a limit.
+    // Recheck daily: the clock can step, and timers have a maximum delay.
     this.#warning = clock.setTimer(Math.min(leftMs - WARNING_MS, DAY_MS), () => this.#warnInTime(), {
       weak: true,
     })
@@ -130,23 +130,23 @@ function check(
   paths: TlsPaths,
   nowMs: number,
 ): { readonly tls: ServerTls; readonly expires: Date } | string {
-  if (cert === undefined) return `There is no certificate: ${paths.cert} does not exist`
-  if (key === undefined) return `There is no private key: ${paths.key} does not exist`
+  if (cert === undefined) return `Certificate not found: ${paths.cert} does not exist`
+  if (key === undefined) return `Private key not found: ${paths.key} does not exist`
   if (paths.clientCa !== undefined && clientCa === undefined)
-    return `There is no authority for clients: ${paths.clientCa} does not exist`
+    return `Client CA not found: ${paths.clientCa} does not exist`
   const certificate = parse(() => new X509Certificate(cert))
-  if (certificate === undefined) return `${paths.cert} has no certificate in PEM form (BEGIN CERTIFICATE)`
+  if (certificate === undefined) return `${paths.cert} contains no PEM certificate (BEGIN CERTIFICATE)`
   if (clientCa !== undefined && parse(() => new X509Certificate(clientCa)) === undefined)
-    return `${paths.clientCa} has no certificate in PEM form (BEGIN CERTIFICATE)`
+    return `${paths.clientCa} contains no PEM certificate (BEGIN CERTIFICATE)`
   if (/ENCRYPTED/.test(key))
-    return `The private key in ${paths.key} has a passphrase: store it without one, as openssl pkey -in ${paths.key} writes it`
+    return `The private key in ${paths.key} is encrypted. Remove the passphrase with: openssl pkey -in ${paths.key}`
   const privateKey: KeyObject | undefined = parse(() => createPrivateKey(key))
-  if (privateKey === undefined) return `${paths.key} has no private key in PEM form (BEGIN PRIVATE KEY)`
+  if (privateKey === undefined) return `${paths.key} contains no PEM private key (BEGIN PRIVATE KEY)`
   if (!certificate.checkPrivateKey(privateKey))
-    return `The private key in ${paths.key} does not belong to the first certificate in ${paths.cert}`
+    return `The private key in ${paths.key} does not match the first certificate in ${paths.cert}`
   const expires = new Date(certificate.validTo)
   if (expires.getTime() <= nowMs)
-    return `The certificate in ${paths.cert} has expired on ${expires.toISOString().slice(0, 10)}: put a new one there`
+    return `The certificate in ${paths.cert} expired on ${expires.toISOString().slice(0, 10)}. Replace it`
   const tls = { cert, key, clientCa }
   try {
     createSecureContext({ cert, key, ca: clientCa })

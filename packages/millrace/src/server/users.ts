@@ -1,11 +1,11 @@
-/** Whether a server has to have users. */
+/** Decides whether a server needs users. */
 import { existsSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { LOCKED_NAME } from '../segment-store/identity.ts'
 
 /**
- * True if anybody elsewhere could do everything with a store. One of an earlier version was open before, and stays so until it has users. `users`
- * is the path of their file.
+ * Whether serving this store would give remote clients full access. `users` is the path of the users file. A store
+ * created before access control existed is exempt, and stays open until a user is added.
  */
 export function lacksUsers(server: {
   readonly host: string
@@ -16,7 +16,7 @@ export function lacksUsers(server: {
   return !existsSync(join(server.data, 'store')) || existsSync(join(server.data, LOCKED_NAME))
 }
 
-/** Whether there is such a file, or may be one that cannot be seen. An idle server asks every second, and wakes no other thread for it. */
+/** True if the file exists or cannot be checked. Synchronous, so that an idle server's poll wakes no other thread. */
 export function mayHaveUsers(path: string): boolean {
   try {
     return statSync(path, { throwIfNoEntry: false }) !== undefined
@@ -25,7 +25,7 @@ export function mayHaveUsers(path: string): boolean {
   }
 }
 
-/** Whether only programs on this machine reach a server at this address. */
+/** Whether only local processes can reach this address. */
 export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1' || /^127\.\d+\.\d+\.\d+$/.test(host)
 }

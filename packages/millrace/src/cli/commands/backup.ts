@@ -14,26 +14,26 @@ interface Options {
 }
 
 const BACKUP_HELP = `
-Copies the store as it is now, while programs and servers may go on using it. The folder then has one backup: the
-next one copies only what is new, and replaces it once it is complete. Keep several folders for several backups.
+Takes a consistent snapshot of the store, even while it is in use. A directory holds one backup. The next backup to it
+is incremental, and replaces the previous one when complete. Use separate directories to keep several backups.
 
 Examples:
   millrace backup /mnt/backup/monday
   millrace backup /mnt/backup/orders --data ./data`
 
 const RESTORE_HELP = `
-Makes a new store from the last complete backup in a folder. It goes its own way from there: clients take it for
-another store than the one that was backed up.
+Creates a new store from the last complete backup in a directory. The restored store has a new identity, so clients
+treat it as a different store from the original.
 
 Example:
   millrace restore /mnt/backup/monday --data ./restored`
 
 export function backupCommand(terminal: Terminal): Command {
   return addOptions(
-    new Command('backup').description('copy a store that may be in use'),
-    'folder of the store',
+    new Command('backup').description('back up a store, even while it is in use'),
+    'data directory',
   )
-    .argument('<folder>', 'where the backup is, or will be')
+    .argument('<directory>', 'backup directory')
     .addHelpText('after', BACKUP_HELP)
     .action(async (to: string, options: Options) => {
       const { data: from } = options
@@ -48,18 +48,18 @@ export function backupCommand(terminal: Terminal): Command {
         ),
       )
       const { bytes, copiedBytes } = copied
-      const text = `${to} has a backup of ${from}: ${showBytes(bytes)}, of which ${showBytes(copiedBytes)} were new`
+      const text = `Backed up ${from} to ${to}: ${showBytes(bytes)}, ${showBytes(copiedBytes)} copied`
       await terminal.result(options, { backup: to, ...copied }, text)
     })
 }
 
 export function restoreCommand(terminal: Terminal): Command {
   return addOptions(
-    new Command('restore').description('make a store from a backup'),
-    'new or empty folder for the store',
+    new Command('restore').description('create a store from a backup'),
+    'new or empty directory for the store',
   )
-    .argument('<folder>', 'where the backup is')
-    .option('--damaged', 'restore what is intact of a damaged backup')
+    .argument('<directory>', 'backup directory')
+    .option('--damaged', 'restore the intact parts of a corrupt backup')
     .addHelpText('after', RESTORE_HELP)
     .action(async (from: string, options: Options & { readonly damaged?: true }) => {
       const { data: to } = options
@@ -73,12 +73,12 @@ export function restoreCommand(terminal: Terminal): Command {
       await terminal.result(
         options,
         { data: to, at, bytes },
-        `${to} has the store as it was at ${at}: ${showBytes(bytes)}`,
+        `Restored ${to} as of ${at}: ${showBytes(bytes)}`,
       )
     })
 }
 
-/** A backup that is stopped with Ctrl-Z must not keep the folder from the programs that use it. */
+/** On Ctrl-Z, releases the directory before suspending, so that other processes are not blocked. Restarts on resume. */
 async function restartIfSuspended<T>(
   signal: AbortSignal,
   copy: (signal: AbortSignal) => Promise<T>,
@@ -110,7 +110,7 @@ interface Shown {
   onProgress(progress: { readonly doneBytes: number; readonly totalBytes: number }): void
 }
 
-/** Ctrl-C ends a copy, and a terminal shows how far it is. */
+/** Runs a copy with a progress line. Ctrl-C cancels it. */
 async function copying<T>(terminal: Terminal, copy: (shown: Shown) => Promise<T>): Promise<T> {
   const signal = terminal.stopSignal()
   try {
@@ -121,7 +121,7 @@ async function copying<T>(terminal: Terminal, copy: (shown: Shown) => Promise<T>
     })
   } catch (error) {
     if (!signal.aborted) throw error
-    throw new CommandError(Exit.failed, 'Stopped. What was there before is still there.', { cause: error })
+    throw new CommandError(Exit.failed, 'Interrupted. Existing data is unchanged.', { cause: error })
   } finally {
     terminal.endProgress()
   }

@@ -7,7 +7,7 @@ import { millrace, withServer } from '../../testing/harness/command-line.ts'
 const NOWHERE = ['--server', 'tcp://127.0.0.1:1']
 
 test(
-  'read prints the bytes that write got, and completes the last line',
+  'cli: read prints the bytes that write received, and terminates the last line',
   withServer(async (run) => {
     const input = Buffer.from('plain\nwith\r\n\n\0\xff\xfe\nschön\nlast', 'latin1')
     const written = await run(['write', 'demo/bytes'], { input })
@@ -21,7 +21,7 @@ test(
 )
 
 test(
-  'events of a key stay in order across segments, and --json prints key, pointer and value',
+  'cli: events of a key stay in order across segments, and --json prints key, pointer and value',
   withServer(async (run) => {
     await run(['stream', 'create', 'demo/orders', '--segments', '3'])
     const lines = Array.from({ length: 300 }, (_, index) => `customer-${index % 7} ${index}`)
@@ -42,7 +42,7 @@ test(
 )
 
 test(
-  '--json prints events that are not text as base64, and the summary of write as JSON',
+  'cli: --json prints binary events as base64, and the summary of write as JSON',
   withServer(async (run) => {
     const written = await run(['write', 'bytes', '--json'], { input: Buffer.from([0xff, 10]) })
     const { ms, ...summary } = JSON.parse(written.stdout) as Record<string, unknown>
@@ -54,7 +54,7 @@ test(
 )
 
 test(
-  '--json prints events that are JSON as JSON, and others as text',
+  'cli: --json prints JSON events as values, and other text as text',
   withServer(async (run) => {
     await run(['write', 'mixed'], { input: '{"id": 12345678901234567890}\nhello\n"hello"\n\n' })
     const { stdout } = await run(['read', 'mixed', '--json'])
@@ -66,7 +66,7 @@ test(
 )
 
 test(
-  'a line without a key is reported, and the lines before it are written',
+  'cli: write reports a line without a key, and writes the lines before it',
   withServer(async (run) => {
     const failed = await run(['write', 'demo/keys', '--key-field', '2'], { input: 'a 1\nb 2\nc\nd 4\n' })
     strictEqual(failed.status, 1)
@@ -76,7 +76,7 @@ test(
 )
 
 test(
-  'read --max ends after n events, and --from tail skips existing ones',
+  'cli: read --max exits after n events, and --from tail skips existing ones',
   withServer(async (run) => {
     await run(['write', 'demo/some'], { input: '1\n2\n3\n' })
     strictEqual((await run(['read', 'demo/some', '--max', '2'])).stdout, '1\n2\n')
@@ -88,7 +88,7 @@ test(
 )
 
 test(
-  'read --follow waits for new events, and ends with status 0 when it is stopped',
+  'cli: read --follow waits for new events, and exits with 0 when interrupted',
   withServer(async (run) => {
     await run(['write', 'demo/follow'], { input: 'before\n' })
     const stop = new AbortController()
@@ -107,20 +107,20 @@ test(
 )
 
 test(
-  'read --follow ends when its stream is deleted, and says so unless it has read all of it',
+  'cli: read --follow exits when its stream is deleted, with an error unless it read everything',
   withServer(async (run) => {
     await run(['write', 'demo/gone'], { input: '1\n' })
     const { status, stderr } = await run(['read', 'demo/gone', '--follow'], {
       onOutput: () => void run(['stream', 'delete', 'demo/gone', '--yes']),
     })
-    // Deleting seals first. Whoever hears of that in time has read all there is, and ends as with any sealed stream.
+    // A delete seals first. A reader that sees the seal has read everything, and exits normally.
     if (status !== 0) strictEqual(status, 4)
     strictEqual(/demo\/gone/.test(stderr), status === 4)
   }),
 )
 
 test(
-  'read ends quietly when its output is closed',
+  'cli: read exits quietly when stdout is closed',
   withServer(async (run) => {
     await run(['write', 'demo/pipe'], { input: '1\n2\n' })
     const { status, stderr } = await run(['read', 'demo/pipe', '--follow'], {
@@ -131,7 +131,7 @@ test(
 )
 
 test(
-  'read fails when its output is full',
+  'cli: read fails when its output is full',
   withServer(async (run) => {
     await run(['write', 'demo/full'], { input: '1\n' })
     const { status, stderr } = await run(['read', 'demo/full'], {
@@ -143,7 +143,7 @@ test(
 )
 
 test(
-  'write, when stopped, makes the events read so far durable and says that the input had not ended',
+  'cli: an interrupted write flushes the events read so far, and reports the interruption',
   withServer(async (run) => {
     const stop = new AbortController()
     let asked = 0
@@ -163,7 +163,7 @@ test(
 )
 
 test(
-  'write drops half a line if the end of its input comes just before the signal that has caused it',
+  'cli: write drops a partial line if EOF arrives just before the signal that caused it',
   withServer(async (run) => {
     const stop = new AbortController()
     const input = Readable.from([Buffer.from('1\n2\nbegun')])
@@ -175,7 +175,7 @@ test(
 )
 
 test(
-  'write to a sealed stream fails, also while its input is quiet',
+  'cli: write to a sealed stream fails even while stdin is idle',
   withServer(async (run) => {
     await run(['stream', 'create', 'demo/sealed'])
     strictEqual(
@@ -197,7 +197,7 @@ test(
 )
 
 test(
-  'streams can be scaled and updated, and describe says when and why',
+  'cli: streams can be scaled and updated, and describe shows when and why',
   withServer(async (run) => {
     await run(['stream', 'create', 'shop/orders', '--segments', '1'])
     const scaled = await run(['stream', 'scale', 'shop/orders', '4'])
@@ -224,7 +224,7 @@ test(
 )
 
 test(
-  'streams can be created with a policy, listed, described and deleted',
+  'cli: streams can be created with a policy, listed, described and deleted',
   withServer(async (run) => {
     const policy = [
       '--events-per-second',
@@ -242,7 +242,7 @@ test(
     )
     await run(['stream', 'create', 'shop/orders'])
     const again = await run(['stream', 'create', 'shop/orders'])
-    deepStrictEqual([again.status, again.stderr], [1, 'The stream shop/orders exists already\n'])
+    deepStrictEqual([again.status, again.stderr], [1, 'Stream shop/orders already exists\n'])
     const tolerant = await run(['stream', 'create', 'shop/orders', '--if-not-exists', '--json'])
     deepStrictEqual([tolerant.status, tolerant.stdout], [0, '{"stream":"shop/orders","created":false}\n'])
 
@@ -255,7 +255,7 @@ test(
     match((await run(['stream', 'list', '-l'])).stdout, /^shop\/clicks +2 +0 bytes +by events: /m)
 
     const { stdout } = await run(['stream', 'describe', 'shop/clicks'])
-    match(stdout, /keeps +events of the last 7 days\n +tags +colour=red\n/)
+    match(stdout, /retention +7 days\n +tags +colour=red\n/)
     match(stdout, /0\.#epoch\.0 +0 +0\.5 +0\n +1\.#epoch\.0 +0\.5 +1 +0\n$/)
     const info = JSON.parse((await run(['stream', 'describe', 'shop/clicks', '--json'])).stdout) as {
       policy: object
@@ -275,7 +275,7 @@ test(
 )
 
 test(
-  'scopes can be created, listed, described, and deleted if they are empty or recursively',
+  'cli: scopes can be created, listed, described, and deleted when empty or recursively',
   withServer(async (run) => {
     strictEqual((await run(['scope', 'create', 'shop'])).stdout, 'Created the scope shop\n')
     strictEqual((await run(['scope', 'create', 'shop'])).status, 1)
@@ -295,7 +295,7 @@ test(
 )
 
 test(
-  'a group continues after the last printed event, however the command ended',
+  'cli: a group resumes after the last printed event, however the command exited',
   withServer(async (run) => {
     const group = ['read', 'demo/shared', '--group', 'billing']
     await run(['write', 'demo/shared'], { input: '1\n2\n3\n4\n5\n' })
@@ -313,7 +313,7 @@ test(
 )
 
 test(
-  'a stream is described with its events, their age, and when the next ones are deleted',
+  'cli: stream describe shows the event count, the oldest event and the next deletion',
   withServer(async (run) => {
     await run(['stream', 'create', 'shop/clicks', '--retain-for', '7d'])
     await run(['stream', 'create', 'shop/sizes', '--retain-bytes', '1KiB'])
@@ -329,7 +329,7 @@ test(
 )
 
 test(
-  'a group that is created with --keeps subscribes to its stream, and others do not',
+  'cli: only a group created with --keeps subscribes to its stream',
   withServer(async (run, uri) => {
     await run(['stream', 'create', 'demo/orders'])
     await run(['group', 'create', 'demo/plain', 'demo/orders'])
@@ -342,13 +342,13 @@ test(
 )
 
 test(
-  'groups can be created at a position, listed, described and deleted',
+  'cli: groups can be created at a position, listed, described and deleted',
   withServer(async (run) => {
     await run(['write', 'demo/orders'], { input: 'before\n' })
     const made = await run(['group', 'create', 'demo/late', 'demo/orders', '--from', 'tail'])
     deepStrictEqual([made.stdout, made.stderr], ['Created the group demo/late\n', ''])
     const again = await run(['group', 'create', 'demo/late', 'demo/orders'])
-    deepStrictEqual([again.status, again.stderr], [1, 'The group demo/late exists already\n'])
+    deepStrictEqual([again.status, again.stderr], [1, 'Group demo/late already exists\n'])
     strictEqual((await run(['group', 'create', 'demo/late', 'demo/orders', '--if-not-exists'])).status, 0)
     strictEqual((await run(['group', 'create', 'other/late', 'demo/orders'])).status, 2)
     strictEqual((await run(['group', 'create', 'demo/late2', 'demo/none'])).status, 4)
@@ -357,7 +357,7 @@ test(
     strictEqual((await run(['group', 'list'])).stdout, 'demo/late\n')
     match(
       (await run(['group', 'describe', 'demo/late'])).stdout,
-      /^demo\/late\n +reads +demo\/orders\n +lag +about 1 event, 13 bytes, the first from just now\n +readers +none\n$/,
+      /^demo\/late\n +reads +demo\/orders\n +lag +about 1 event, 13 bytes, oldest written just now\n +readers +none\n$/,
     )
     strictEqual((await run(['read', 'demo/orders', '--group', 'late'])).stdout, 'after\n')
     deepStrictEqual(JSON.parse((await run(['group', 'describe', 'demo/late', '--json'])).stdout), {
@@ -374,12 +374,12 @@ test(
 )
 
 test(
-  'delete asks for confirmation, and needs --yes without a terminal',
+  'cli: delete asks for confirmation, and needs --yes without a terminal',
   withServer(async (run) => {
     await run(['write', 'demo/asked'], { input: 'x\n' })
     const alone = await run(['stream', 'delete', 'demo/asked'])
     strictEqual(alone.status, 2)
-    match(alone.stderr, /add --yes/)
+    match(alone.stderr, /Add --yes/)
     const no = await run(['stream', 'delete', 'demo/asked'], { watched: true, input: 'n\n' })
     strictEqual(no.status, 1)
     match(no.stderr, /Delete the stream demo\/asked with 9 bytes of events\? \[y\/N\] /)
@@ -391,7 +391,7 @@ test(
 )
 
 test(
-  'the status for a missing stream, scope or group is 4',
+  'cli: exits with 4 for a missing stream, scope or group',
   withServer(async (run) => {
     const missing: readonly (readonly [args: string[], message: RegExp])[] = [
       [['read', 'demo/none'], /Stream demo\/none does not exist/],
@@ -414,14 +414,14 @@ test(
   }),
 )
 
-test('the status for wrong usage is 2, and the message says what is right', async () => {
+test('cli: exits with 2 for a usage error, and explains the correct usage', async () => {
   const wrong: readonly (readonly [args: string[], message: RegExp])[] = [
     [[], /Usage: millrace/],
     [['reed'], /Did you mean read/],
     [['read'], /missing required argument 'stream'/],
     [['read', 'x', '--nix'], /unknown option '--nix'/],
-    [['read', 'a/b/c', ...NOWHERE], /use scope\/name/],
-    [['read', 'x', '--max', '0'], /whole number from 1/],
+    [['read', 'a/b/c', ...NOWHERE], /Use scope\/name/],
+    [['read', 'x', '--max', '0'], /positive integer/],
     [['write', 'x', '--key-field', '1', '--key', '/a', ...NOWHERE], /cannot be used together/],
     [['stream'], /Usage: millrace stream/],
     [['stream', 'create', 'a/_b', ...NOWHERE], /use only letters/],
@@ -436,7 +436,7 @@ test('the status for wrong usage is 2, and the message says what is right', asyn
   }
 })
 
-test('the status for an unreachable server is 3, and the message has its address and a hint', async () => {
+test('cli: exits with 3 for an unreachable server, and prints its address and a hint', async () => {
   for (const args of [
     ['read', 'x'],
     ['write', 'x'],
@@ -450,16 +450,16 @@ test('the status for an unreachable server is 3, and the message has its address
   }
 })
 
-test('every command has a help text, and the version is that of the package', async () => {
+test('cli: every command has help, and --version matches the package', async () => {
   match((await millrace(['--help'])).stdout, /serve .*\n *write .*\n *read /)
   match((await millrace(['help', 'write'])).stdout, /Examples:\n {2}seq 1 1000/)
-  match((await millrace(['stream', 'create', '--help'])).stdout, /--retain-for <span>/)
+  match((await millrace(['stream', 'create', '--help'])).stdout, /--retain-for <duration>/)
   match((await millrace(['help', 'stream', 'scale'])).stdout, /^Usage: millrace stream scale /)
   match((await millrace(['--version'])).stdout, /^\d+\.\d+\.\d+\n$/)
 })
 
 test(
-  'stream truncate deletes events, and group reset lets readers go on elsewhere; both ask first, as seal does',
+  'cli: stream truncate, stream seal and group reset take effect after confirmation',
   withServer(async (run) => {
     await run(['write', 'demo/some'], { input: '1\n2\n' })
     strictEqual((await run(['read', 'demo/some', '--group', 'g'])).stdout, '1\n2\n')
@@ -471,7 +471,7 @@ test(
     ]) {
       const { status, stderr } = await run(asks)
       strictEqual(status, 2)
-      match(stderr, /add --yes to go ahead/)
+      match(stderr, /Add --yes to confirm/)
     }
     strictEqual(
       (await run(['group', 'reset', 'demo/g', '--to', 'head', '--yes'])).stdout,
@@ -485,7 +485,7 @@ test(
 )
 
 test(
-  'stream watch prints the segments now, and after each scale, until it is stopped',
+  'cli: stream watch prints the segments now and after each scale, until interrupted',
   withServer(async (run) => {
     await run(['stream', 'create', 'demo/wide', '--segments', '1'])
     const stop = new AbortController()

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { ControllerError, serviceOf } from '../../protocol/controller/service.ts'
 import { lastEpochs } from './epochs.ts'
 
-test('epochs that the stream has forgotten are left out', async () => {
+test('epochs: omits pruned epochs', async () => {
   const service = serviceOf(async (_rpc, request) => {
     const { epoch } = request as { epoch: number }
     if (epoch < 70) throw new ControllerError('not-found', 'The stream has forgotten the epoch')

@@ -20,9 +20,9 @@ const CAUSES: Readonly<Record<string, string>> = {
   policy: 'new policy',
   commit: 'commit of transactions from an earlier epoch',
 }
-const CALLS_AT_ONCE = 16
+const CONCURRENT_CALLS = 16
 
-/** The last `count` epochs up to `current`, the newest first; fewer if the stream has forgotten some. */
+/** The last `count` epochs up to `current`, newest first. Fewer if old epochs have been pruned. */
 export async function lastEpochs(
   controller: ControllerService,
   { scope, name: stream }: ScopedName,
@@ -32,7 +32,7 @@ export async function lastEpochs(
   const wanted = Array.from({ length: current - first + 1 }, (_, index) => current - index)
   const epochs: ShownEpoch[] = []
   while (wanted.length > 0) {
-    const some = wanted.splice(0, CALLS_AT_ONCE)
+    const some = wanted.splice(0, CONCURRENT_CALLS)
     const shown = await Promise.all(some.map((epoch) => describe(controller, { scope, stream }, epoch)))
     epochs.push(...shown.filter((epoch) => epoch !== undefined))
     if (shown.includes(undefined)) break
@@ -67,5 +67,5 @@ export function showEpochs(epochs: readonly ShownEpoch[]): string {
     const why = CAUSES[cause] ?? cause
     return [`${epoch}`, startedAt, showNumber(segments), detail === undefined ? why : `${why}: ${detail}`]
   })
-  return showTable([['EPOCH', 'SINCE', 'SEGMENTS', 'WHY'], ...rows], { indent: '  ', right: [0, 2] })
+  return showTable([['EPOCH', 'SINCE', 'SEGMENTS', 'CAUSE'], ...rows], { indent: '  ', right: [0, 2] })
 }

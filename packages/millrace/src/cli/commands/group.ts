@@ -23,8 +23,8 @@ import { addVerb, type VerbOptions } from './verbs.ts'
 const GROUP = '<group>'
 
 const CREATE_HELP = `
-A group belongs to the scope of its stream. Reading with --group creates the group, too; use this command to
-choose where it starts before the first reader.
+A group belongs to the scope of its stream. \`millrace read --group\` also creates the group. Use this command to set
+the start position before the first reader joins.
 
 Example:
   millrace group create shop/billing shop/orders --from tail`
@@ -41,30 +41,30 @@ interface ResetOptions extends VerbOptions {
 export function groupCommand(terminal: Terminal): Command {
   const command = new Command('group').description('create, list, describe, reset and delete reader groups')
   addVerb(command, 'create', [GROUP, '<stream>'], 'create a group that reads a stream')
-    .option('--from <place>', `where it starts: ${POSITIONS} (default: head)`, parsePosition)
+    .option('--from <position>', `start position: ${POSITIONS} (default: head)`, parsePosition)
     .addOption(
-      new Option('--keeps <events>', 'what the retention of the stream keeps for it').choices([
+      new Option('--keeps <events>', 'events that retention must keep for this group').choices([
         'unread',
         'unreleased',
       ]),
     )
-    .option('--if-not-exists', 'succeed if the group exists already, and leave it unchanged')
+    .option('--if-not-exists', 'succeed if the group already exists, and leave it unchanged')
     .addHelpText('after', CREATE_HELP)
     .action((name: string, stream: string, options: CreateOptions) =>
       create(terminal, { name, stream }, options),
     )
-  addVerb(command, 'list', ['[scope]'], 'print the names of the groups in a scope, or in all scopes').action(
+  addVerb(command, 'list', ['[scope]'], 'list the groups in a scope, or in all scopes').action(
     (scope: string | undefined, options: VerbOptions) => list(terminal, scope, options),
   )
-  addVerb(command, 'describe', [GROUP], 'show what a group reads, and how much it has still to read').action(
+  addVerb(command, 'describe', [GROUP], "show a group's streams, lag and readers").action(
     (name: string, options: VerbOptions) => describe(terminal, name, options),
   )
-  addVerb(command, 'reset', [GROUP], 'make the readers of a group go on elsewhere')
-    .requiredOption('--to <place>', POSITIONS, parsePosition)
-    .option('--yes', 'do not ask')
+  addVerb(command, 'reset', [GROUP], 'move a group to another position')
+    .requiredOption('--to <position>', POSITIONS, parsePosition)
+    .option('--yes', 'skip the confirmation prompt')
     .action((name: string, options: ResetOptions) => reset(terminal, name, options))
   addVerb(command, 'delete', [GROUP], 'delete a group and its position')
-    .option('--yes', 'do not ask')
+    .option('--yes', 'skip the confirmation prompt')
     .action((name: string, options: VerbOptions) => remove(terminal, name, options))
   return command
 }
@@ -89,8 +89,8 @@ async function create(
     return true
   })
   if (!created && options.ifNotExists !== true)
-    throw new CommandError(Exit.failed, `The group ${group} exists already`)
-  const text = created ? `Created the group ${group}` : `The group ${group} exists already`
+    throw new CommandError(Exit.failed, `Group ${group} already exists`)
+  const text = created ? `Created the group ${group}` : `Group ${group} already exists`
   await terminal.result(options, { group, created }, text)
 }
 
@@ -114,7 +114,7 @@ async function list(terminal: Terminal, only: string | undefined, options: VerbO
   })
 }
 
-/** The one stream that the group reads. Groups of Java clients may read several, or streams of another scope, which this client cannot. */
+/** The group's only stream. Undefined for Java groups that read several streams or another scope, which we cannot. */
 function ownStream(streams: readonly string[], scope: string): string | undefined {
   return streams.length === 1 && streams[0]?.startsWith(`${scope}/`) === true ? streams[0] : undefined
 }
@@ -127,9 +127,12 @@ async function reset(terminal: Terminal, text: string, options: ResetOptions): P
   )
   const stream = ownStream(streams, scope)
   if (stream === undefined)
-    throw new CommandError(Exit.failed, `Only Java can reset ${group}, which reads ${streams.join(', ')}`)
+    throw new CommandError(
+      Exit.failed,
+      `Cannot reset ${group}, which reads ${streams.join(', ')}. Use the Java client for groups that read several streams or another scope`,
+    )
   await terminal.confirm(
-    `Let the readers of ${group} go on at ${writtenPosition(options.to, Date.now())}?`,
+    `Reset the group ${group} to ${writtenPosition(options.to, Date.now())}?`,
     options.yes === true,
   )
   await withStore(options, (store) => handle(store, stream).group(name).reset(options.to))
@@ -150,7 +153,7 @@ async function describe(terminal: Terminal, text: string, options: VerbOptions):
   if (lag !== undefined)
     facts.push(
       ['lag', showLag(lag)],
-      ...(lag.damaged.length === 0 ? [] : [['damaged', lag.damaged.join(', ')]]),
+      ...(lag.damaged.length === 0 ? [] : [['corrupt', lag.damaged.join(', ')]]),
       ['readers', showReaders(lag.readers)],
     )
   const value = { group, streams, ...(lag === undefined ? {} : { lag }) }
@@ -159,7 +162,7 @@ async function describe(terminal: Terminal, text: string, options: VerbOptions):
 
 function showLag({ bytes, events, ms }: Lag): string {
   if (bytes === 0) return 'none'
-  const since = Number.isNaN(ms) ? '' : `, the first from ${showAgo(ms)}`
+  const since = Number.isNaN(ms) ? '' : `, oldest written ${showAgo(ms)}`
   return `about ${showCount(events, 'event')}, ${showBytes(bytes)}${since}`
 }
 

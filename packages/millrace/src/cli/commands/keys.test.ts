@@ -11,32 +11,32 @@ function at(tokens: readonly string[], line: string): string | undefined {
   return pointerSelector(tokens).select(Buffer.from(line))
 }
 
-test('fields are counted from 1 and separated by runs of blanks, as in awk', () => {
+test('keys: fields count from 1 and are separated by whitespace, as in awk', () => {
   strictEqual(field(1, 'ada 17 3.5'), 'ada')
   strictEqual(field(3, 'ada 17 3.5'), '3.5')
   strictEqual(field(2, '  ada \t 17\t'), '17')
   strictEqual(field(1, 'schön ist'), 'schön')
 })
 
-test('a carriage return is a blank, so lines from Windows have the same keys', () => {
+test('keys: a carriage return is whitespace, so CRLF input has the same keys', () => {
   strictEqual(field(2, 'ada 17\r'), '17')
 })
 
-test('a line with too few fields has no key, and the explanation counts them', () => {
+test('keys: a line with too few fields has no key, and the error counts them', () => {
   strictEqual(field(3, 'ada 17'), undefined)
   strictEqual(field(1, ''), undefined)
   strictEqual(field(1, ' \t '), undefined)
   strictEqual(fieldSelector(3).explain(Buffer.from('ada 17')), 'has 2 fields, so there is no field 3')
 })
 
-test('a JSON pointer finds strings, numbers and booleans in objects and arrays', () => {
+test('keys: a JSON pointer finds strings, numbers and booleans in objects and arrays', () => {
   strictEqual(at(['customer', 'id'], '{"customer":{"id":"ada"}}'), 'ada')
   strictEqual(at(['items', '1'], '{"items":[7,8]}'), '8')
   strictEqual(at([''], '{"":true}'), 'true')
   strictEqual(at([], '"ada"'), 'ada')
 })
 
-test('the explanation says why a JSON pointer finds no key', () => {
+test('keys: the error says why a JSON pointer finds no key', () => {
   const explain = (line: string): string => pointerSelector(['a', 'b/c']).explain(Buffer.from(line))
   strictEqual(explain('{"a":{}}'), 'has nothing at /a/b~1c')
   strictEqual(explain('{"a":null}'), 'has nothing at /a/b~1c')
@@ -46,12 +46,12 @@ test('the explanation says why a JSON pointer finds no key', () => {
   strictEqual(at(['constructor'], '{}'), undefined)
 })
 
-test('a number that is too large for JavaScript keeps its digits as a key', () => {
+test('keys: an integer beyond the safe range keeps its digits', () => {
   strictEqual(at(['id'], '{"id":9007199254740993}'), '9007199254740993')
   strictEqual(at(['a', '0'], '{"a":[-18446744073709551615]}'), '-18446744073709551615')
 })
 
-test('only one of the two key options is allowed, and wrong arguments are refused', () => {
+test('keys: rejects conflicting options and invalid arguments', () => {
   const parse = (...args: string[]): KeyOptions =>
     addKeyOptions(new Command())
       .exitOverride()
@@ -62,6 +62,6 @@ test('only one of the two key options is allowed, and wrong arguments are refuse
   strictEqual(keySelector(parse('--key-field', '2'))?.select(Buffer.from('a b')), 'b')
   strictEqual(keySelector(parse('--key', '/a~1b/~0'))?.select(Buffer.from('{"a/b":{"~":"x"}}')), 'x')
   throws(() => keySelector(parse('--key-field', '1', '--key', '/a')), /cannot be used together/)
-  throws(() => parse('--key-field', '0'), /whole number from 1/)
+  throws(() => parse('--key-field', '0'), /positive integer/)
   throws(() => parse('--key', 'a'), /must begin with \//)
 })

@@ -20,13 +20,13 @@ export function addKeyOptions(command: Command): Command {
     .addOption(
       new Option(
         '--key-field <n>',
-        'the key is the n-th field of the line, counted from 1; fields are separated by blanks, as in awk',
+        'use the n-th whitespace-separated field as the key, counting from 1 as in awk',
       ).argParser(parseField),
     )
     .addOption(
       new Option(
         '--key <pointer>',
-        'the line is JSON, and the key is the value at this JSON pointer, such as /customer/id',
+        'parse each line as JSON, and use the value at this JSON pointer as the key, such as /customer/id',
       ).argParser(parsePointer),
     )
 }
@@ -91,7 +91,7 @@ type Reviver = (key: string, value: unknown, context?: { readonly source?: strin
 const isRounded = (value: unknown): boolean =>
   typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER
 
-/** Ids of 64 bits keep their digits. A reviver makes parsing several times slower, so it is only for events that need it. */
+/** Preserves the digits of 64-bit ids. A reviver makes parsing several times slower, so it is used only when needed. */
 const keepDigits: Reviver = (_key, value, context) => (isRounded(value) ? context!.source : value)
 
 function valueAt(
@@ -123,8 +123,7 @@ function textOf(bytes: Uint8Array): string {
 
 function parseField(text: string): number {
   const field = Number(text)
-  if (!/^\d{1,6}$/.test(text) || field < 1)
-    throw new InvalidArgumentError('It must be a whole number from 1 on.')
+  if (!/^\d{1,6}$/.test(text) || field < 1) throw new InvalidArgumentError('It must be a positive integer.')
   return field
 }
 

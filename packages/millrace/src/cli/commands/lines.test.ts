@@ -18,18 +18,18 @@ function texts(...chunks: string[]): string[] {
   return split(chunks.map((chunk) => Buffer.from(chunk, 'latin1'))).map((line) => line.toString('latin1'))
 }
 
-test('newlines end lines, but the last line needs none', () => {
+test('lines: splits at newlines, and the last line needs none', () => {
   deepStrictEqual(texts('one\ntwo\nthree'), ['one', 'two', 'three'])
   deepStrictEqual(texts('one\n'), ['one'])
   deepStrictEqual(texts(''), [])
   deepStrictEqual(texts('\n\nx\n'), ['', '', 'x'])
 })
 
-test('all bytes except newlines are kept: carriage returns, zeros and invalid UTF-8', () => {
+test('lines: preserves carriage returns, zeros and invalid UTF-8', () => {
   deepStrictEqual(texts('a\r\n\0b\xff\xfe\n \t \n'), ['a\r', '\0b\xff\xfe', ' \t '])
 })
 
-test('the lines do not depend on how the input is cut into chunks', () => {
+test('lines: do not depend on chunk boundaries', () => {
   const input = fc
     .array(fc.constantFrom(10, 13, 65, 66), { maxLength: 40 })
     .map((bytes) => Buffer.from(bytes))
@@ -49,7 +49,7 @@ test('the lines do not depend on how the input is cut into chunks', () => {
   )
 })
 
-test('a line that is too long for an event is reported before it is buffered', () => {
+test('lines: reports an oversized line before buffering it', () => {
   const splitter = new LineSplitter()
   const half = Buffer.alloc(4 * 1024 * 1024, 'x')
   splitter.push(Buffer.from('short\n'))

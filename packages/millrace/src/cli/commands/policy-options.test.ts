@@ -11,11 +11,11 @@ function policy(...args: string[]): StreamPolicy {
   return policyOf(command.parse(args, { from: 'user' }).opts())
 }
 
-test('without options the policy is empty', () => {
+test('policy options: no options give an empty policy', () => {
   deepStrictEqual(policy(), {})
 })
 
-test('only one kind of scaling is allowed', () => {
+test('policy options: only one kind of scaling is allowed', () => {
   deepStrictEqual(policy('--segments', '4'), { scaling: { segments: 4 } })
   deepStrictEqual(policy('--events-per-second', '1000', '--segments-min', '2'), {
     scaling: { eventsPerSecond: 1000, segmentsMin: 2 },
@@ -29,7 +29,7 @@ test('only one kind of scaling is allowed', () => {
   throws(() => policy('--segments', '4', '--segments-min', '2'), /for a fixed number use --segments/)
 })
 
-test('retention is by age or by size, with or without a maximum', () => {
+test('policy options: retention is by age or by size, with an optional maximum', () => {
   deepStrictEqual(policy('--retain-for', '7d'), { retention: { ageMs: 604_800_000 } })
   deepStrictEqual(policy('--retain-for', '1h', '--retain-for-max', '2h'), {
     retention: { ageMs: 3_600_000, ageMsMax: 7_200_000 },
@@ -39,31 +39,28 @@ test('retention is by age or by size, with or without a maximum', () => {
   })
   for (const option of ['--retain-for', '--retain-bytes'])
     deepStrictEqual(policy(option, 'none'), { retention: null })
-  throws(() => policy('--retain-for', '1h', '--retain-for-max', '1m'), /--retain-for-max must be at least/)
+  throws(() => policy('--retain-for', '1h', '--retain-for-max', '1m'), /--retain-for-max must not be less/)
   throws(() => policy('--retain-for', '1h', '--retain-bytes', '1k'), /cannot be used together/)
   throws(() => policy('--retain-for-max', '1h'), /needs --retain-for/)
   throws(() => policy('--retain-bytes-max', '1k'), /needs --retain-bytes/)
 })
 
-test('each tag has an option of its own', () => {
+test('policy options: --tag can be repeated', () => {
   deepStrictEqual(policy('--tag', 'a=1', '--tag', 'b'), { tags: { a: '1', b: '' } })
   deepStrictEqual(policy('--tag', 'a=1=2'), { tags: { a: '1=2' } })
 })
 
-test('policies are shown as text', () => {
+test('policy options: formats policies as text', () => {
   strictEqual(showScaling({ segments: 1 }), '1 segment, fixed')
   strictEqual(
     showScaling({ eventsPerSecond: 1000, segmentsMin: 2 }),
-    'by events: about 1,000 events a second in a segment, at least 2 segments',
+    'by events: about 1,000 events per second per segment, at least 2 segments',
   )
   strictEqual(
     showScaling({ bytesPerSecond: 65_536 }),
-    'by bytes: about 64.0 KiB a second in a segment, at least 1 segment',
+    'by bytes: about 64.0 KiB per second per segment, at least 1 segment',
   )
-  strictEqual(showRetention(undefined), 'everything')
-  strictEqual(
-    showRetention({ ageMs: 86_400_000, ageMsMax: 172_800_000 }),
-    'events of the last 1 day, at most 2 days',
-  )
-  strictEqual(showRetention({ bytes: 1024 }), 'the last 1.0 KiB')
+  strictEqual(showRetention(undefined), 'unlimited')
+  strictEqual(showRetention({ ageMs: 86_400_000, ageMsMax: 172_800_000 }), '1 day, at most 2 days')
+  strictEqual(showRetention({ bytes: 1024 }), '1.0 KiB')
 })

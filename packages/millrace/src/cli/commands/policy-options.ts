@@ -1,4 +1,4 @@
-/** The scaling and retention policy of a stream: as options of a command, and as text for people. */
+/** Parses and formats the scaling and retention policy of a stream. */
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { type Retention, type Scaling, type StreamPolicy, tagsFrom } from '../../client/metadata/policy.ts'
 import { CommandError, Exit } from '../exit.ts'
@@ -27,56 +27,52 @@ export function addPolicyOptions(command: Command): Command {
     .addOption(
       option(
         '--events-per-second <n>',
-        'scale automatically to about n events per second and segment',
+        'scale automatically to about n events per second per segment',
         parsePositiveInteger,
       ),
     )
     .addOption(
       option(
         '--bytes-per-second <size>',
-        'scale automatically to about this many bytes per second and segment (default: 32MiB)',
+        'scale automatically to about this many bytes per second per segment (default: 32MiB)',
         parseRate,
       ),
     )
     .addOption(
-      option(
-        '--segments-min <n>',
-        'the fewest segments that automatic scaling may leave',
-        parsePositiveInteger,
-      ),
+      option('--segments-min <n>', 'minimum number of segments for automatic scaling', parsePositiveInteger),
     )
     .addOption(
       option(
-        '--retain-for <span>',
-        'events older than this may be deleted, such as 7d; or none',
+        '--retain-for <duration>',
+        'delete events older than this, such as 7d; none removes the limit',
         orNone(parseDuration),
       ),
     )
     .addOption(
       option(
-        '--retain-for-max <span>',
-        'events older than this are deleted even if a group has not read them',
+        '--retain-for-max <duration>',
+        'hard age limit, which applies even to events that a group has not read',
         parseDuration,
       ),
     )
     .addOption(
       option(
         '--retain-bytes <size>',
-        'the oldest events beyond this size may be deleted, such as 10GiB; or none',
+        'delete the oldest events beyond this size, such as 10GiB; none removes the limit',
         orNone(parseSize),
       ),
     )
     .addOption(
       option(
         '--retain-bytes-max <size>',
-        'beyond this size they are deleted even if a group has not read them',
+        'hard size limit, which applies even to events that a group has not read',
         parseSize,
       ),
     )
     .addOption(
       new Option(
         '--tag <name=value>',
-        'a tag, by which stream list can select streams; can be repeated',
+        'add a tag for filtering with stream list --tag; repeatable',
       ).argParser((tag: string, before?: readonly string[]) => [...(before ?? []), tag]),
     )
 }
@@ -96,7 +92,7 @@ export function policyOf(options: PolicyOptions): StreamPolicy {
   }
 }
 
-/** Pravega's policies have whole kilobytes. */
+/** Pravega's scaling policies store the rate in whole KiB. */
 function parseRate(text: string): number {
   const bytes = parseSize(text)
   if (bytes % 1024 !== 0) throw new InvalidArgumentError('It must be a multiple of 1024, such as 64KiB.')
@@ -143,7 +139,7 @@ function checkMaximum(
   { min, max }: { min: number | undefined; max: number | undefined },
 ): void {
   if (min !== undefined && max !== undefined && max < min)
-    throw new CommandError(Exit.usage, `${option}-max must be at least as much as ${option}`)
+    throw new CommandError(Exit.usage, `${option}-max must not be less than ${option}`)
 }
 
 function atMostOne(options: Readonly<Record<string, unknown>>): void {
@@ -156,16 +152,16 @@ export function showScaling(scaling: Scaling | undefined): string {
   if ('segments' in scaling) return `${showCount(scaling.segments, 'segment')}, fixed`
   const least = showCount(scaling.segmentsMin ?? 1, 'segment')
   if ('eventsPerSecond' in scaling)
-    return `by events: about ${showCount(scaling.eventsPerSecond, 'event')} a second in a segment, at least ${least}`
-  return `by bytes: about ${showBytes(scaling.bytesPerSecond)} a second in a segment, at least ${least}`
+    return `by events: about ${showCount(scaling.eventsPerSecond, 'event')} per second per segment, at least ${least}`
+  return `by bytes: about ${showBytes(scaling.bytesPerSecond)} per second per segment, at least ${least}`
 }
 
 export function showRetention(retention: StreamPolicy['retention']): string {
-  if (retention === undefined || retention === null) return 'everything'
+  if (retention === undefined || retention === null) return 'unlimited'
   if ('ageMs' in retention) {
     const most = retention.ageMsMax === undefined ? '' : `, at most ${showDuration(retention.ageMsMax)}`
-    return `events of the last ${showDuration(retention.ageMs)}${most}`
+    return `${showDuration(retention.ageMs)}${most}`
   }
   const most = retention.bytesMax === undefined ? '' : `, at most ${showBytes(retention.bytesMax)}`
-  return `the last ${showBytes(retention.bytes)}${most}`
+  return `${showBytes(retention.bytes)}${most}`
 }

@@ -14,12 +14,13 @@ import type { Terminal } from '../terminal.ts'
 import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
 
 const HELP = `
-Each event is printed unchanged, followed by a newline; only a terminal gets control characters as
-text, such as \\u001b. With --json it becomes an object with its "pointer", its "value" if it is JSON (else its
-"text", or "base64" if it is not even text), and its "key" if --key-field or --key says where to find it.
-A group remembers its position: the next command with the same --group continues after the last printed
-event. An event counts as read once it is in a pipe, also if the program behind that never handles it.
-All readers of a group share the events, including readers in Java.
+Prints each event unchanged, followed by a newline. On a terminal, control characters are escaped, such as \\u001b.
+With --json, each event is an object with "pointer" and one of "value" (JSON), "text" (other UTF-8) or "base64".
+It also has "key" if you pass --key-field or --key.
+
+With --group, the next command resumes after the last printed event. An event counts as read once it is written to
+stdout, even if the next process in the pipe never handles it. The readers of a group, including Java readers, split
+the events between them.
 
 Examples:
   millrace read demo/orders
@@ -38,15 +39,15 @@ interface ReadOptions extends ServerOption, KeyOptions {
 export function readCommand(terminal: Terminal): Command {
   const command = new Command('read')
     .description('print the events of a stream')
-    .argument('<stream>', 'scope/name, or only a name for the scope default')
+    .argument('<stream>', "scope/name, or just a name for the scope 'default'")
     .option(
-      '--from <place>',
-      `where to start: ${POSITIONS} (default: head); an existing group keeps its place`,
+      '--from <position>',
+      `start position: ${POSITIONS} (default: head); ignored for an existing group`,
       parsePosition,
     )
-    .option('-f, --follow', 'wait for new events at the end')
-    .option('--group <name>', 'read as a reader of this group')
-    .addOption(new Option('--max <n>', 'end after n events').argParser(parsePositiveInteger))
+    .option('-f, --follow', 'keep waiting for new events')
+    .option('--group <name>', 'read as a member of this reader group')
+    .addOption(new Option('--max <n>', 'exit after n events').argParser(parsePositiveInteger))
     .option('--json', 'print each event as a JSON object')
   return addServerOption(addKeyOptions(command))
     .addHelpText('after', HELP)
@@ -80,7 +81,7 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
       events.at(-1)?.ack()
       return
     }
-    // Otherwise the stream has ended: it is sealed, or it was deleted, which fails here.
+    // The stream was sealed or deleted. If it was deleted, `info` fails the command.
     if (options.follow === true && !signal.aborted) await handle(store, stream).info()
   } catch (error) {
     if (!signal.aborted) throw error
@@ -142,6 +143,6 @@ function contentOf(bytes: Buffer): string {
   } catch {
     return `"text":${JSON.stringify(text)}`
   }
-  // As it was written, so that large numbers keep their digits. Between its parts JSON may have line breaks, within them none.
+  // Emit the original text, so that large numbers keep their digits. JSON has raw line breaks only between tokens.
   return `"value":${text.trim().replaceAll(/[\r\n]+/g, ' ')}`
 }

@@ -18,17 +18,17 @@ interface Options extends VerbOptions {
 export function scopeCommand(terminal: Terminal): Command {
   const command = new Command('scope').description('create, list, describe and delete scopes')
   addVerb(command, 'create', ['<scope>'], 'create a scope')
-    .option('--if-not-exists', 'succeed if the scope exists already')
+    .option('--if-not-exists', 'succeed if the scope already exists')
     .action((scope: string, options: Options) => create(terminal, scope, options))
-  addVerb(command, 'list', [], 'print the names of all scopes')
+  addVerb(command, 'list', [], 'list all scopes')
     .option('--all', 'include internal scopes')
     .action((options: Options) => list(terminal, options))
   addVerb(command, 'describe', ['<scope>'], 'count the streams and groups of a scope').action(
     (scope: string, options: Options) => describe(terminal, scope, options),
   )
   addVerb(command, 'delete', ['<scope>'], 'delete a scope')
-    .option('--recursive', 'delete all its streams and groups, too')
-    .option('--yes', 'do not ask')
+    .option('--recursive', 'also delete all its streams and groups')
+    .option('--yes', 'skip the confirmation prompt')
     .action((scope: string, options: Options) => remove(terminal, scope, options))
   return command
 }
@@ -38,10 +38,10 @@ async function create(terminal: Terminal, scope: string, options: Options): Prom
   const { status } = await withController(options, (controller) => controller.createScope({ scope }))
   const created = status === CreateScopeStatus.SUCCESS
   if (status === CreateScopeStatus.SCOPE_EXISTS && options.ifNotExists !== true)
-    throw new CommandError(Exit.failed, `The scope ${scope} exists already`)
+    throw new CommandError(Exit.failed, `Scope ${scope} already exists`)
   if (!created && status !== CreateScopeStatus.SCOPE_EXISTS)
     throw new CommandError(Exit.failed, `The server could not create the scope ${scope}`)
-  const text = created ? `Created the scope ${scope}` : `The scope ${scope} exists already`
+  const text = created ? `Created the scope ${scope}` : `Scope ${scope} already exists`
   await terminal.result(options, { scope, created }, text)
 }
 

@@ -41,8 +41,8 @@ interface ListOptions extends VerbOptions {
 }
 
 const CREATE_HELP = `
-The scope is created, too, if it does not exist. By default a stream starts with one segment, scales automatically with
-the bytes written per second, and keeps all events, unless the server was started with --retention.
+Also creates the scope if it does not exist. By default a stream starts with one segment, scales automatically with
+write throughput, and keeps all events, unless the server was started with --retention.
 
 Examples:
   millrace stream create shop/orders --segments 4
@@ -50,22 +50,22 @@ Examples:
   millrace stream create shop/audit --retain-bytes 10GiB --tag legal --tag shop`
 
 const UPDATE_HELP = `
-Settings without an option stay as they are. A new fixed number of segments scales the stream.
+Settings that you omit are unchanged. Setting --segments scales the stream to that number.
 
 Examples:
   millrace stream update shop/orders --events-per-second 5000 --segments-min 4
   millrace stream update shop/clicks --segments 8`
 
 const SCALE_HELP = `
-Readers and writers can continue meanwhile, and the events of a key stay in order. A stream that scales automatically may later
-be split or merged again.
+Readers and writers keep running, and the events of each key stay in order. If the stream scales automatically, its
+segments may later be split or merged again.
 
 Example:
   millrace stream scale shop/orders 4`
 
 const TRUNCATE_HELP = `
-Readers that have not come so far go on after the deleted events. A stream cut is the text that 'stream describe' shows as head and tail,
-and that checkpoints of reader groups have.
+Readers that are behind this position skip the deleted events. You can get a stream cut from the head and tail in
+\`millrace stream describe\`, or from a reader group checkpoint.
 
 Examples:
   millrace stream truncate shop/orders --before tail
@@ -80,18 +80,18 @@ export function streamCommand(terminal: Terminal): Command {
     'create, list, describe, update, scale, watch, truncate, seal and delete streams',
   )
   addPolicyOptions(addVerb(command, 'create', [STREAM], 'create a stream'))
-    .option('--if-not-exists', 'succeed if the stream exists already, and leave it unchanged')
+    .option('--if-not-exists', 'succeed if the stream already exists, and leave it unchanged')
     .addHelpText('after', CREATE_HELP)
     .action((name: string, options: Options) => create(terminal, name, options))
-  addVerb(command, 'list', ['[scope]'], 'print the names of the streams in a scope, or in all scopes')
+  addVerb(command, 'list', ['[scope]'], 'list the streams in a scope, or in all scopes')
     .option('--tag <tag>', 'only streams with this tag')
-    .option('-l, --long', 'show segments, sizes and policies, too')
+    .option('-l, --long', 'also show segments, sizes and policies')
     .option('--all', 'include internal streams')
     .action((scope: string | undefined, options: ListOptions) => list(terminal, scope, options))
   addVerb(command, 'describe', [STREAM], 'show the segments, the size and the policy of a stream')
     .option(
       '--epochs [n]',
-      `show when and why the stream scaled, the last n times (default: ${EPOCHS_SHOWN})`,
+      `show the last n scaling events and their causes (default: ${EPOCHS_SHOWN})`,
       parsePositiveInteger,
     )
     .action((name: string, options: DescribeOptions) => describe(terminal, name, options))
@@ -110,15 +110,15 @@ export function streamCommand(terminal: Terminal): Command {
     (name: string, options: Options) => watch(terminal, name, options),
   )
   addVerb(command, 'truncate', [STREAM], 'delete the events before a position')
-    .requiredOption('--before <place>', POSITIONS, parsePosition)
-    .option('--yes', 'do not ask')
+    .requiredOption('--before <position>', POSITIONS, parsePosition)
+    .option('--yes', 'skip the confirmation prompt')
     .addHelpText('after', TRUNCATE_HELP)
     .action((name: string, options: TruncateOptions) => truncate(terminal, name, options))
-  addVerb(command, 'seal', [STREAM], 'close a stream to new events, for ever')
-    .option('--yes', 'do not ask')
+  addVerb(command, 'seal', [STREAM], 'make a stream permanently read-only')
+    .option('--yes', 'skip the confirmation prompt')
     .action((name: string, options: Options) => seal(terminal, name, options))
   addVerb(command, 'delete', [STREAM], 'delete a stream with all its events')
-    .option('--yes', 'do not ask')
+    .option('--yes', 'skip the confirmation prompt')
     .action((name: string, options: Options) => remove(terminal, name, options))
   return command
 }
@@ -134,8 +134,8 @@ async function create(terminal: Terminal, text: string, options: Options): Promi
   const policy = policyOf(options)
   const created = await withStore(options, (store) => handle(store, stream).create(policy))
   if (!created && options.ifNotExists !== true)
-    throw new CommandError(Exit.failed, `The stream ${stream} exists already`)
-  const outcome = created ? `Created the stream ${stream}` : `The stream ${stream} exists already`
+    throw new CommandError(Exit.failed, `Stream ${stream} already exists`)
+  const outcome = created ? `Created the stream ${stream}` : `Stream ${stream} already exists`
   await terminal.result(options, { stream, created }, outcome)
 }
 
@@ -168,7 +168,7 @@ async function listLong(terminal: Terminal, scope: string | undefined, options: 
     if (scope === undefined || (await controller.checkScopeExists({ scope })).exists) return
     throw new CommandError(Exit.notFound, `There is no scope ${scope}`)
   })
-  const rows: string[][] = [['STREAM', 'SEGMENTS', 'SIZE', 'SCALING', 'KEEPS']]
+  const rows: string[][] = [['STREAM', 'SEGMENTS', 'SIZE', 'SCALING', 'RETENTION']]
   await withStore(options, async (store) => {
     for await (const info of store.streams({ scope, tag: options.tag })) {
       if (options.json === true) await terminal.json(info)
@@ -202,7 +202,7 @@ async function update(terminal: Terminal, name: string, options: Options): Promi
   const stream = fullName(name)
   const policy = policyOf(options)
   if (Object.keys(policy).length === 0)
-    throw new CommandError(Exit.usage, 'There is nothing to update: add an option that changes the policy')
+    throw new CommandError(Exit.usage, 'Nothing to update. Pass at least one policy option')
   await withStore(options, (store) => handle(store, stream).update(policy))
   await terminal.result(options, { stream, updated: true }, `Updated the stream ${stream}`)
 }
@@ -210,7 +210,7 @@ async function update(terminal: Terminal, name: string, options: Options): Promi
 async function scale(terminal: Terminal, name: string, to: string, options: Options): Promise<void> {
   const stream = fullName(name)
   if (!/^[1-9]\d*$/.test(to))
-    throw new CommandError(Exit.usage, `The number of segments must be a whole number from 1 on, not '${to}'`)
+    throw new CommandError(Exit.usage, `The number of segments must be a positive integer, not '${to}'`)
   const topology = await withStore(options, (store) => handle(store, stream).scale(Number(to)))
   const segments = showCount(topology.segments.length, 'segment')
   const text = `The stream ${stream} now has ${segments}, in epoch ${topology.epoch}`
@@ -224,9 +224,9 @@ function showInfo(info: StreamInfo): string {
     ['size', bytes < 1024 ? showBytes(bytes) : `${showBytes(bytes)} (${showCount(bytes, 'byte')})`],
     ['events', showNumber(events)],
     ...(oldest === undefined ? [] : [['oldest', showAgo(Date.now() - oldest.getTime())]]),
-    ...(info.damaged.length === 0 ? [] : [['damaged', info.damaged.join(', ')]]),
+    ...(info.damaged.length === 0 ? [] : [['corrupt', info.damaged.join(', ')]]),
     ['scaling', showScaling(policy.scaling)],
-    ['keeps', showRetention(policy.retention)],
+    ['retention', showRetention(policy.retention)],
     ...nextDeletion(info, Date.now()),
     ...(policy.tags === undefined ? [] : [['tags', tagsOf(policy.tags).join(', ')]]),
     ['head', info.head],
@@ -236,15 +236,15 @@ function showInfo(info: StreamInfo): string {
   return [name, showTable(facts, { indent: '  ' }), ...(segments === '' ? [] : [segments])].join('\n')
 }
 
-/** What retention does next. */
+/** The row that says when retention will next delete events. */
 function nextDeletion({ policy: { retention }, oldest, bytes }: StreamInfo, nowMs: number): string[][] {
   if (retention === undefined || retention === null || bytes === 0) return []
   const row = (when: string): string[][] => [
     ['deletes', `the oldest events ${when}, unless a group keeps them`],
   ]
   if ('bytes' in retention) {
-    const room = retention.bytes - bytes
-    return row(room > 0 ? `after ${showBytes(room)} more` : 'now')
+    const headroom = retention.bytes - bytes
+    return row(headroom > 0 ? `after ${showBytes(headroom)} more` : 'now')
   }
   if (oldest === undefined) return []
   const inMs = oldest.getTime() + retention.ageMs - nowMs
@@ -291,7 +291,7 @@ async function truncate(terminal: Terminal, name: string, options: TruncateOptio
     const orders = handle(store, stream)
     const { bytes } = await orders.info()
     const cut = await orders.cut(before)
-    const what = before === 'tail' ? `all ${showBytes(bytes)} of events` : 'the events before this place'
+    const what = before === 'tail' ? `all ${showBytes(bytes)} of events` : 'the events before this position'
     await terminal.confirm(`Delete ${what} in ${stream}?`, options.yes === true)
     await orders.truncate(cut)
   })
@@ -302,7 +302,10 @@ async function seal(terminal: Terminal, name: string, options: Options): Promise
   const stream = fullName(name)
   await withStore(options, async (store) => {
     await handle(store, stream).info()
-    await terminal.confirm(`Close the stream ${stream} to new events for ever?`, options.yes === true)
+    await terminal.confirm(
+      `Seal the stream ${stream}? It will be permanently read-only.`,
+      options.yes === true,
+    )
     await handle(store, stream).seal()
   })
   await terminal.result(options, { stream, sealed: true }, `Sealed the stream ${stream}`)

@@ -6,7 +6,7 @@ import { inDirectory, millrace, serveProcess } from '../../testing/harness/comma
 
 const FIXTURE = join(import.meta.dirname, '../../testing/fixtures/v1/store')
 
-test('a store keeps an older format until its upgrade is finished', () =>
+test('upgrade: a store keeps its format until --finish', () =>
   inDirectory(async (data) => {
     cpSync(FIXTURE, data, { recursive: true })
     for (const [options, format] of [
@@ -20,16 +20,16 @@ test('a store keeps an older format until its upgrade is finished', () =>
     }
   }))
 
-test('only what changes the format of a store needs it for itself', () =>
+test('upgrade: needs exclusive access only to change the format', () =>
   inDirectory(async (data) => {
     const { server } = await serveProcess(data)
     await using _ = server
     const { status, stdout } = await millrace(['upgrade', '--finish', '--data', data])
-    match(stdout, /has format 2, the newest one/)
+    match(stdout, /has format 2, the newest/)
     strictEqual(status, 0)
   }))
 
-test('the upgrade of a folder without a store is refused', () =>
+test('upgrade: fails for a directory without a store', () =>
   inDirectory(async (data) => {
     const { status, stderr } = await millrace(['upgrade', '--data', data])
     match(stderr, /^There is no store in /)

@@ -7,16 +7,16 @@ import { checkStore } from '../session.ts'
 import type { Terminal } from '../terminal.ts'
 
 const HELP = `
-As long as a store has an older format, the version of Millrace that wrote it can open it. Once it has a newer one, that
-version refuses it, and changes nothing.
+You can roll back to the previous version of Millrace until the store's format is upgraded. After that, the previous
+version refuses to open the store, and leaves it unchanged.
 
 Example:
   millrace upgrade --finish --data /var/lib/millrace`
 
 export function upgradeCommand(terminal: Terminal): Command {
-  return addDataOption(new Command('upgrade'), 'folder of the store')
-    .description('say which format a store has, and give it the newest one')
-    .option('--finish', 'give it the newest one')
+  return addDataOption(new Command('upgrade'), 'data directory')
+    .description('show or upgrade the on-disk format of a store')
+    .option('--finish', 'upgrade to the newest format')
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
     .action(async (options: { readonly data: string; readonly finish?: true; readonly json?: true }) => {
@@ -26,8 +26,8 @@ export function upgradeCommand(terminal: Terminal): Command {
       const { format, newest } = known
       const rest =
         format === newest
-          ? 'the newest one of this version: nothing is left to finish'
-          : `and gets format ${newest} with millrace upgrade --finish --data ${data}, or when it is next opened`
+          ? 'the newest for this version. Nothing to upgrade'
+          : `and is upgraded to format ${newest} by millrace upgrade --finish --data ${data}, or when it is next opened`
       await terminal.result(options, { data, ...known }, `${data} has format ${format}, ${rest}`)
     })
 }

@@ -1,4 +1,4 @@
-/** `millrace write`: writes each line of the standard input as an event. */
+/** `millrace write`: writes each line of stdin as an event. */
 import { fstatSync } from 'node:fs'
 import { setImmediate as nextLoop, setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
@@ -16,10 +16,9 @@ import { showBytes, showCount, showNumber, showSeconds } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
 
 const HELP = `
-An event holds the bytes of its line without the newline. Events of one key stay in order; without keys
-there is no guaranteed order. The stream is created if it does not exist. The command ends when the
-server has synced every event to disk. A last line without a newline is written, too, unless the command
-is interrupted.
+Each line, without its newline, becomes one event. Events with the same key stay in order; without keys, order is not
+guaranteed. The stream is created if it does not exist. The command exits once the server has fsynced every event.
+A final line without a newline is also written, unless the command is interrupted.
 
 Examples:
   seq 1 1000 | millrace write demo/orders --key-field 1
@@ -32,10 +31,10 @@ interface WriteOptions extends ServerOption, KeyOptions {
 
 export function writeCommand(terminal: Terminal): Command {
   const command = new Command('write')
-    .description('write each line of the standard input to a stream')
-    .argument('<stream>', 'scope/name, or a name in the scope default')
+    .description('write each line of stdin to a stream')
+    .argument('<stream>', "scope/name, or just a name for the scope 'default'")
   return addServerOption(addKeyOptions(command))
-    .option('--json', 'print the summary as JSON to the standard output')
+    .option('--json', 'print the summary to stdout as JSON')
     .addHelpText('after', HELP)
     .action(async (name: string, options: WriteOptions) => {
       const { scope, name: stream } = parseName(name)
@@ -58,7 +57,7 @@ function refuseDirectory(input: object): void {
 const FLUSH_MS = 250
 /** If a flush takes longer, the progress line says that the command waits for the server. */
 const STALLED_MS = 3000
-/** Ctrl-C also ends the program that gives the input, often amid a line. The end of the input may arrive so much earlier than the signal. */
+/** Ctrl-C also kills the process that feeds stdin, often mid-line. EOF can arrive this much earlier than the signal. */
 const SIGNAL_MS = 100
 
 class LineWriter {
@@ -75,9 +74,9 @@ class LineWriter {
   #durable = 0
   #flushing = false
   #hasFailed = false
-  /** Aborted when the user has stopped the command and the server does not answer. */
-  readonly #givenUp = new AbortController()
-  #isToldOfStall = false
+  /** Aborted when the user has interrupted the command and the server does not respond. */
+  readonly #timedOut = new AbortController()
+  #hasReportedStall = false
   #flushedMs = performance.now()
 
   constructor(
@@ -101,9 +100,9 @@ class LineWriter {
     const failed = (error: unknown): number => failures.push(error)
     // If a line fails, the lines before it are still written.
     await this.#pushAll(writer).catch(failed)
-    await writer.flush({ signal: this.#givenUp.signal }).then(() => (this.#durable = this.#events), failed)
-    // Otherwise the store ends it, without waiting for the server.
-    if (!this.#givenUp.signal.aborted) await writer.close().catch(failed)
+    await writer.flush({ signal: this.#timedOut.signal }).then(() => (this.#durable = this.#events), failed)
+    // After a timeout, closing the store discards the writer without waiting for the server.
+    if (!this.#timedOut.signal.aborted) await writer.close().catch(failed)
     clearInterval(ticker)
     this.#terminal.endProgress()
     if (failures.length > 0) throw this.#stopped(failures[0])
@@ -116,7 +115,7 @@ class LineWriter {
     const lines = new LineSplitter()
     const onStop = (): void => {
       this.#terminal.note(
-        'Stopping once all events read so far are durable. Press Ctrl-C again to stop at once.',
+        'Stopping once all events read so far are durable. Press Ctrl-C again to stop immediately.',
       )
       stdin.destroy()
     }
@@ -126,14 +125,14 @@ class LineWriter {
       for await (const chunk of stdin) {
         lines.push(chunk as Buffer)
         for (let line = lines.next(); line !== undefined; line = lines.next()) {
-          const room = this.#push(writer, line, lines.number)
-          if (room !== undefined) await orAborted(room, this.#givenUp.signal)
+          const backpressure = this.#push(writer, line, lines.number)
+          if (backpressure !== undefined) await orAborted(backpressure, this.#timedOut.signal)
         }
       }
       const last = lines.rest()
       if (last === undefined) return
       await sleep(SIGNAL_MS, undefined, { signal: this.#stop })
-      // After a long wait for the processor, timers come before signals.
+      // After a long wait for the CPU, timers fire before pending signals are handled.
       await nextLoop(undefined, { signal: this.#stop })
       await this.#push(writer, last, lines.number)
     } catch (error) {
@@ -153,10 +152,10 @@ class LineWriter {
         throw new CommandError(Exit.failed, `Line ${number} ${this.#selector.explain(line)}`)
       this.#key = key
     }
-    const room = writer.push(line)
+    const backpressure = writer.push(line)
     this.#events++
     this.#bytes += line.length
-    return room
+    return backpressure
   }
 
   #tick(writer: Writer<Uint8Array>): void {
@@ -180,15 +179,15 @@ class LineWriter {
     }
     const isStalled = this.#flushing && waitedMs > STALLED_MS
     if (isStalled && this.#stop.aborted)
-      this.#givenUp.abort(new CommandError(Exit.unreachable, 'The server does not answer'))
-    if (isStalled && !this.#isToldOfStall && !this.#terminal.watched)
+      this.#timedOut.abort(new CommandError(Exit.unreachable, 'The server is not responding'))
+    if (isStalled && !this.#hasReportedStall && !this.#terminal.watched)
       this.#terminal.note('Waiting for the server')
-    this.#isToldOfStall = isStalled
-    // Figures would mix with what a person is typing.
+    this.#hasReportedStall = isStalled
+    // A progress line would interfere with the user's typing.
     if (this.#terminal.stdin.isTTY === true) return
     const rate = Math.round((this.#durable / Math.max(now - this.#startedMs, 1)) * 1000)
-    const figures = `${showCount(this.#durable, 'event')} written, ${showBytes(this.#bytes)} read, ${showNumber(rate)} a second`
-    this.#terminal.progress(isStalled ? `${figures}; waiting for the server` : figures)
+    const progress = `${showCount(this.#durable, 'event')} written, ${showBytes(this.#bytes)} read, ${showNumber(rate)} per second`
+    this.#terminal.progress(isStalled ? `${progress}; waiting for the server` : progress)
   }
 
   async #summarize(): Promise<void> {

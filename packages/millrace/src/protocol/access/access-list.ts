@@ -77,5 +77,5 @@ export function mayOverlap(one: string, other: string): boolean {
 export function showRight({ permission, resource }: Right): string {
   const shorthand = resource === EVERYTHING ? '*' : shorthandOf(resource)
   const entry = `${showPermission(permission)} on ${resource}`
-  return shorthand === undefined ? entry : `${permission} ${shorthand} (${entry})`
+  return shorthand === undefined ? entry : `\`${permission}\` on ${shorthand} (${entry})`
 }

@@ -101,7 +101,8 @@ export class Authorizer {
       resource,
       outcome: 'refused',
     })
-    return refusal(REFUSED, `it does not have the right to ${showRight(missing)}`)
+    const who = typeof claim === 'object' ? `user "${claim.name}"` : 'the client'
+    return refusal(REFUSED, `${who} needs ${showRight(missing)}`)
   }
 
   /** Audits a change. A client with write access can truncate or delete a segment directly, bypassing the controller. */

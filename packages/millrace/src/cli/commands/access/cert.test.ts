@@ -10,11 +10,11 @@ import { connect as connectTls } from 'node:tls'
 import { connect } from '../../../client/connect.ts'
 import { inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
 
-test('cert makes an authority and a certificate, and overwrites nothing', () =>
-  inDirectory(async (folder) => {
+test('cert: creates a CA and a certificate, and overwrites nothing', () =>
+  inDirectory(async (directory) => {
     const { status, stdout } = await millrace([
       'cert',
-      folder,
+      directory,
       '--host',
       'store.example',
       '10.0.0.7',
@@ -23,7 +23,7 @@ test('cert makes an authority and a certificate, and overwrites nothing', () =>
     strictEqual(status, 0)
     match(stdout, /millrace serve --tls-cert .*server\.pem --tls-key .*server-key\.pem/)
     match(stdout, /--server tls:\/\/store\.example:9090 --tls-ca .*ca\.pem/)
-    const read = (name: string): X509Certificate => new X509Certificate(readFileSync(join(folder, name)))
+    const read = (name: string): X509Certificate => new X509Certificate(readFileSync(join(directory, name)))
     const [ca, server] = [read('ca.pem'), read('server.pem')]
     for (const host of ['store.example', 'localhost']) strictEqual(server.checkHost(host), host)
     for (const address of ['10.0.0.7', '127.0.0.1', '::1', 'fe80::7'])
@@ -33,34 +33,34 @@ test('cert makes an authority and a certificate, and overwrites nothing', () =>
       [true, false, true, true],
     )
     for (const key of ['ca-key.pem', 'server-key.pem'])
-      strictEqual(statSync(join(folder, key)).mode & 0o777, 0o600)
+      strictEqual(statSync(join(directory, key)).mode & 0o777, 0o600)
 
-    const again = await millrace(['cert', folder])
+    const again = await millrace(['cert', directory])
     strictEqual(again.status, 1)
-    match(again.stderr, /server\.pem exists already: remove it first, or choose another folder/)
-    await rm(join(folder, 'server.pem'))
-    await rm(join(folder, 'server-key.pem'))
-    strictEqual((await millrace(['cert', folder])).status, 0)
+    match(again.stderr, /server\.pem already exists. Remove it, or choose another directory/)
+    await rm(join(directory, 'server.pem'))
+    await rm(join(directory, 'server-key.pem'))
+    strictEqual((await millrace(['cert', directory])).status, 0)
     strictEqual(read('server.pem').checkIssued(ca), true)
-    await rm(join(folder, 'ca-key.pem'))
-    match((await millrace(['cert', folder, '--client', 'reports'])).stderr, /ca\.pem exists already/)
-    deepStrictEqual(await readdir(folder), ['ca.pem', 'server-key.pem', 'server.pem'])
+    await rm(join(directory, 'ca-key.pem'))
+    match((await millrace(['cert', directory, '--client', 'reports'])).stderr, /ca\.pem already exists/)
+    deepStrictEqual(await readdir(directory), ['ca.pem', 'server-key.pem', 'server.pem'])
     for (const wrong of [
       ['--host', 'a b'],
       ['--client', '../x'],
     ])
-      strictEqual((await millrace(['cert', join(folder, 'new'), ...wrong])).status, 2)
+      strictEqual((await millrace(['cert', join(directory, 'new'), ...wrong])).status, 2)
   }))
 
-test('a server with these certificates serves commands that know its authority', () =>
-  inDirectory(async (folder) => {
-    const tls = join(folder, 'tls')
+test('cert: commands that trust the CA can reach a server with these certificates', () =>
+  inDirectory(async (directory) => {
+    const tls = join(directory, 'tls')
     const make = async (...args: string[]): Promise<Record<string, string>> =>
       JSON.parse((await millrace(['cert', tls, '--json', ...args])).stdout) as Record<string, string>
     const { ca = '', cert = '', key = '' } = await make()
     const client = await make('--client', 'reports')
     const files = ['--tls-cert', cert, '--tls-key', key, '--tls-client-ca', ca, '--http-port', '0']
-    const { server, ready } = await serveProcess(join(folder, 'data'), files)
+    const { server, ready } = await serveProcess(join(directory, 'data'), files)
     await using _ = server
     match(ready.controller, /^tls:\/\/127\.0\.0\.1:\d+$/)
     match(ready.segmentStore, /^tls:/)
@@ -75,21 +75,21 @@ test('a server with these certificates serves commands that know its authority',
       ['scope', 'list'],
       ['read', 'demo/lines'],
     ]) {
-      const stranger = await millrace([...command, ...known])
-      strictEqual(stranger.status, 1)
-      match(stranger.stderr, /^This server takes only clients with a certificate of its authority/)
+      const anonymous = await millrace([...command, ...known])
+      strictEqual(anonymous.status, 1)
+      match(anonymous.stderr, /^This server takes only clients with a certificate of its authority/)
       const unsure = await millrace([...command, '--server', ready.controller])
       strictEqual(unsure.status, 1)
       match(unsure.stderr, /is not signed by a trusted CA.*--tls-ca/)
     }
   }))
 
-test('a server takes a renewed certificate while clients write, and disconnects none of them', () =>
-  inDirectory(async (folder) => {
-    const tls = join(folder, 'tls')
+test('cert: a server reloads a renewed certificate without disconnecting clients', () =>
+  inDirectory(async (directory) => {
+    const tls = join(directory, 'tls')
     const [ca, cert, key] = ['ca.pem', 'server.pem', 'server-key.pem'].map((name) => join(tls, name))
     strictEqual((await millrace(['cert', tls])).status, 0)
-    const { server, ready } = await serveProcess(join(folder, 'data'), [
+    const { server, ready } = await serveProcess(join(directory, 'data'), [
       '--tls-cert',
       cert!,
       '--tls-key',
@@ -110,7 +110,7 @@ test('a server takes a renewed certificate while clients write, and disconnects 
       let written = 0
       while ((await fingerprintAt(ready.segmentStore)) === old) await numbers.write(written++)
       await numbers.write(written)
-      match(server.stderr, /new connections get the new certificate/)
+      match(server.stderr, /certificate reloaded/)
       const file = new X509Certificate(readFileSync(cert!))
       strictEqual(await fingerprintAt(ready.controller), file.fingerprint256)
       deepStrictEqual(lost, [])
@@ -129,22 +129,19 @@ async function fingerprintAt(uri: string): Promise<string> {
   return fingerprint256
 }
 
-test('a server does not start with a key that does not belong to its certificate', () =>
-  inDirectory(async (folder) => {
-    for (const name of ['one', 'two']) await millrace(['cert', join(folder, name)])
+test('cert: a server refuses to start with a key that does not match its certificate', () =>
+  inDirectory(async (directory) => {
+    for (const name of ['one', 'two']) await millrace(['cert', join(directory, name)])
     const files = [
       '--tls-cert',
-      join(folder, 'one/server.pem'),
+      join(directory, 'one/server.pem'),
       '--tls-key',
-      join(folder, 'two/server-key.pem'),
+      join(directory, 'two/server-key.pem'),
     ]
-    const { status, stdout, stderr } = await millrace(['serve', '--data', join(folder, 'data'), ...files])
+    const { status, stdout, stderr } = await millrace(['serve', '--data', join(directory, 'data'), ...files])
     deepStrictEqual([status, stdout], [2, ''])
-    match(
-      stderr,
-      /^The private key in .*two\/server-key\.pem does not belong to the first certificate in .*one/,
-    )
-    const half = await millrace(['serve', '--data', join(folder, 'data'), ...files.slice(0, 2)])
+    match(stderr, /^The private key in .*two\/server-key\.pem does not match the first certificate in .*one/)
+    const half = await millrace(['serve', '--data', join(directory, 'data'), ...files.slice(0, 2)])
     deepStrictEqual(
       [half.status, half.stderr],
       [2, 'TLS also needs a private key. Pass its file as --tls-key\n'],

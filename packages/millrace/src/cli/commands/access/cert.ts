@@ -1,4 +1,4 @@
-/** `millrace cert`: certificates for a first try of TLS, without any other program. */
+/** `millrace cert`: creates certificates for trying out TLS, without OpenSSL. */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { join } from 'node:path'
@@ -15,41 +15,41 @@ interface Options {
 }
 
 const HELP = `
-The folder gets an authority of its own, ca.pem, and a certificate for a server, server.pem. Clients that know ca.pem
-trust that server. Later calls with the same folder use its authority, and never overwrite a file.
+Creates a private certificate authority (ca.pem) and a server certificate (server.pem). Give ca.pem to clients so that
+they trust the server. Later runs in the same directory reuse the CA, and never overwrite a file.
 
 Examples:
   millrace cert
   millrace cert ./tls --host store.example.org 10.0.0.7
   millrace cert ./tls --client reports
 
-Whoever has ca-key.pem can make certificates that your clients trust. Keep it where no server needs it.`
+Anyone with ca-key.pem can issue certificates that your clients trust. Servers do not need it, so store it elsewhere.`
 
 const DAY_MS = 86_400_000
 const AUTHORITY_DAYS = 10 * 365
 const CERTIFICATE_DAYS = 2 * 365
-/** A server can always be tried on its own machine. */
+/** Always included, so that the server can be tested locally. */
 const OWN_HOSTS = ['localhost', '127.0.0.1', '::1']
 
 export function certCommand(terminal: Terminal): Command {
   return new Command('cert')
-    .description('make certificates to try TLS with')
-    .argument('[folder]', 'where the files go', 'millrace-tls')
-    .option('--host <name...>', `names or IP addresses of the server, besides ${OWN_HOSTS.join(', ')}`)
-    .option('--client <name>', 'make a certificate for a client instead, which servers know by this name')
+    .description('create a private CA and certificates for TLS')
+    .argument('[directory]', 'output directory', 'millrace-tls')
+    .option(
+      '--host <name...>',
+      `DNS names or IP addresses of the server, in addition to ${OWN_HOSTS.join(', ')}`,
+    )
+    .option('--client <name>', 'create a client certificate (mTLS) for this user instead')
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
-    .action(async (folder: string, options: Options) => {
+    .action(async (directory: string, options: Options) => {
       const { host = [], client } = options
       if (client !== undefined && !/^[\w@-][\w.@-]*$/.test(client))
-        throw new CommandError(
-          Exit.usage,
-          `'${client}' cannot be the name of a client: use letters, digits and .@-_`,
-        )
+        throw new CommandError(Exit.usage, `Invalid client name '${client}'. Use letters, digits and .@-_`)
       for (const name of host)
         if (isIP(name) === 0 && !/^(\*\.)?[a-z\d_-]+(\.[a-z\d_-]+)*$/i.test(name))
-          throw new CommandError(Exit.usage, `'${name}' is not the name of a host, nor an IP address`)
-      const made = make(folder, { client, hosts: [...new Set([...host, ...OWN_HOSTS])] })
+          throw new CommandError(Exit.usage, `'${name}' is not a host name or an IP address`)
+      const made = make(directory, { client, hosts: [...new Set([...host, ...OWN_HOSTS])] })
       await terminal.result(options, made, client === undefined ? forServer(made, host[0]) : forClient(made))
     })
 }
@@ -63,30 +63,30 @@ interface Made {
 }
 
 function make(
-  folder: string,
+  directory: string,
   { client, hosts }: { client: string | undefined; hosts: readonly string[] },
 ): Made {
   const name = client ?? 'server'
-  const paths = pathsOf(folder, name)
-  // Before anything is written.
+  const paths = pathsOf(directory, name)
+  // Fail before writing any file.
   for (const path of Object.values(paths)) refuseToOverwrite(path)
-  mkdirSync(folder, { recursive: true })
+  mkdirSync(directory, { recursive: true })
   const validity = untilIn(CERTIFICATE_DAYS)
-  const certificate = makeCertificate(authorityIn(folder), {
+  const certificate = makeCertificate(authorityIn(directory), {
     name: client ?? hosts[0]!,
     ...(client === undefined ? { hosts } : {}),
     ...validity,
   })
   write(paths, certificate)
   return {
-    ca: pathsOf(folder, 'ca').cert,
+    ca: pathsOf(directory, 'ca').cert,
     ...paths,
     expires: new Date(validity.toMs).toISOString().slice(0, 10),
   }
 }
 
-function authorityIn(folder: string): Certificate {
-  const paths = pathsOf(folder, 'ca')
+function authorityIn(directory: string): Certificate {
+  const paths = pathsOf(directory, 'ca')
   if (existsSync(paths.cert) && existsSync(paths.key))
     return { cert: readFileSync(paths.cert, 'utf8'), key: readFileSync(paths.key, 'utf8') }
   for (const path of Object.values(paths)) refuseToOverwrite(path)
@@ -95,11 +95,11 @@ function authorityIn(folder: string): Certificate {
   return authority
 }
 
-function pathsOf(folder: string, name: string): Certificate {
-  return { cert: join(folder, `${name}.pem`), key: join(folder, `${name}-key.pem`) }
+function pathsOf(directory: string, name: string): Certificate {
+  return { cert: join(directory, `${name}.pem`), key: join(directory, `${name}-key.pem`) }
 }
 
-/** From yesterday on, since clocks differ. */
+/** Backdated by a day, to tolerate clock skew. */
 function untilIn(days: number): Validity {
   const nowMs = Date.now()
   return { fromMs: nowMs - DAY_MS, toMs: nowMs + days * DAY_MS }
@@ -107,7 +107,7 @@ function untilIn(days: number): Validity {
 
 function refuseToOverwrite(path: string): void {
   if (existsSync(path))
-    throw new CommandError(Exit.failed, `${path} exists already: remove it first, or choose another folder`)
+    throw new CommandError(Exit.failed, `${path} already exists. Remove it, or choose another directory`)
 }
 
 function write(paths: Certificate, { cert, key }: Certificate): void {
@@ -117,7 +117,7 @@ function write(paths: Certificate, { cert, key }: Certificate): void {
 
 function forServer({ ca, cert, key, expires }: Made, host = 'localhost'): string {
   return [
-    `${cert} is good until ${expires}. Only you can read its key.`,
+    `Created ${cert}, valid until ${expires}. Only you can read its key.`,
     'Start a server:',
     `  millrace serve --tls-cert ${cert} --tls-key ${key}`,
     `Give ${ca} to its clients:`,
@@ -127,10 +127,10 @@ function forServer({ ca, cert, key, expires }: Made, host = 'localhost'): string
 
 function forClient({ ca, cert, key, expires }: Made): string {
   return [
-    `${cert} is good until ${expires}. Only you can read its key.`,
-    'Have a server ask for it:',
+    `Created ${cert}, valid until ${expires}. Only you can read its key.`,
+    'Make the server require client certificates:',
     `  millrace serve --tls-client-ca ${ca} --tls-cert ... --tls-key ...`,
-    'Show it:',
+    'Connect with it:',
     `  millrace stream list --server tls://localhost:9090 --tls-ca ${ca} --tls-cert ${cert} --tls-key ${key}`,
   ].join('\n')
 }

@@ -1,6 +1,6 @@
 /**
- * Makes certificates: X.509 in DER (RFC 5280), as far as a private authority needs it. Node reads certificates, but does not write them. Keys
- * are for the curve P-256, which every TLS library knows.
+ * Writes the subset of X.509 (RFC 5280) that a private CA needs. Node can parse certificates but not create them.
+ * Keys use P-256, which every TLS library supports.
  */
 import {
   createHash,
@@ -18,21 +18,21 @@ export interface Validity {
   readonly toMs: number
 }
 
-/** `name` is shown to people. */
+/** Creates a self-signed CA with `name` as its common name. */
 export function makeAuthority(name: string, validity: Validity): Certificate {
   return certify(undefined, { name, validity, purpose: AUTHORITY })
 }
 
 /**
- * The authority must be of `makeAuthority`. `hosts` are the names and IP addresses of a server; a client has none, and servers know it by its
- * `name`.
+ * `authority` must come from `makeAuthority`. `hosts` are a server's DNS names and IP addresses. Without them the
+ * result is a client certificate, which authenticates as the user `name`.
  */
 export function makeCertificate(
   authority: Certificate,
   { name, hosts = [], ...validity }: Validity & { readonly name: string; readonly hosts?: readonly string[] },
 ): Certificate {
   const names = hosts.length === 0 ? [] : [extension(ALTERNATIVE_NAMES, sequence(...hosts.map(hostName)))]
-  // Otherwise a client whose name is that of a host could pose as it.
+  // Restrict the usage, or a client named like a host could impersonate that server.
   const usage = identifier(hosts.length === 0 ? CLIENT_AUTHENTICATION : SERVER_AUTHENTICATION)
   return certify(authority, {
     name,
@@ -79,12 +79,12 @@ function extension(id: string, value: Uint8Array, { isCritical = false } = {}): 
 
 const AUTHORITY = [
   extension(BASIC_CONSTRAINTS, sequence(der(0x01, Buffer.from([0xff]))), { isCritical: true }),
-  // Signs certificates.
+  // keyCertSign
   extension(KEY_USAGE, bits(Buffer.from([0b0000_0100]), 2), { isCritical: true }),
 ]
 const LEAF = [
   extension(BASIC_CONSTRAINTS, sequence(), { isCritical: true }),
-  // Signs handshakes.
+  // digitalSignature
   extension(KEY_USAGE, bits(Buffer.from([0b1000_0000]), 7), { isCritical: true }),
 ]
 
@@ -95,7 +95,7 @@ function hostName(host: string): Buffer {
 }
 
 function ipv6Bytes(host: string): Buffer {
-  // The parser for URLs writes all forms in the same way, without dots.
+  // The URL parser normalizes the address, and converts an embedded IPv4 address to hex.
   const [start = '', end] = new URL(`http://[${host}]`).hostname.slice(1, -1).split('::')
   const groups = (text: string | undefined): string[] =>
     text === undefined || text === '' ? [] : text.split(':')
@@ -110,11 +110,11 @@ function distinguishedName(name: string): Buffer {
 
 function time(ms: number): Buffer {
   const digits = new Date(ms).toISOString().replaceAll(/[-:T]|\.\d+/g, '')
-  // The format asks for two digits of the year until 2049.
+  // RFC 5280 requires UTCTime through 2049, and GeneralizedTime after that.
   return digits < '2050' ? der(0x17, Buffer.from(digits.slice(2))) : der(0x18, Buffer.from(digits))
 }
 
-/** Without an authority, the certificate signs itself. */
+/** Without an `authority`, the certificate is self-signed. */
 function certify(
   authority: Certificate | undefined,
   { name, validity, purpose }: { name: string; validity: Validity; purpose: readonly Uint8Array[] },

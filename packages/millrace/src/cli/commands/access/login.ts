@@ -1,4 +1,4 @@
-/** `millrace login` and `millrace logout`: who the user is to a server. */
+/** `millrace login` and `millrace logout`. */
 import { Command } from 'commander'
 import { connect } from '../../../client/connect.ts'
 import type { Credentials } from '../../../client/wire/credentials.ts'
@@ -9,11 +9,11 @@ import { readSecret } from '../../secrets.ts'
 import type { Terminal } from '../../terminal.ts'
 
 const HELP = `
-Later commands for the same --server then use it. MILLRACE_TOKEN takes the place of a login, for example in scripts.
+Later commands with the same --server use the saved credentials. In scripts, set MILLRACE_TOKEN instead.
 
 Examples:
   millrace login alice --server tls://store.example.org:9090
-  millrace login --server tls://store.example.org:9090     asks for a token`
+  millrace login --server tls://store.example.org:9090     # prompts for a token`
 
 interface LoginOptions extends ServerOption {
   readonly passwordStdin?: boolean
@@ -21,9 +21,9 @@ interface LoginOptions extends ServerOption {
 
 export function loginCommand(terminal: Terminal): Command {
   const command = new Command('login')
-    .description('say who you are to a server, and keep it')
-    .argument('[name]', 'your name there; without one, you are asked for a token')
-    .option('--password-stdin', 'take the password or token from the standard input instead of asking for it')
+    .description('log in to a server and save the credentials')
+    .argument('[name]', 'user name; omit it to log in with a token')
+    .option('--password-stdin', 'read the password or token from stdin instead of prompting')
     .addHelpText('after', HELP)
   return addServerOption(command).action((name: string | undefined, options: LoginOptions) =>
     login(terminal, name, options),
@@ -31,18 +31,20 @@ export function loginCommand(terminal: Terminal): Command {
 }
 
 export function logoutCommand(terminal: Terminal): Command {
-  const command = new Command('logout').description('forget who you are to a server')
+  const command = new Command('logout').description('delete the saved credentials for a server')
   return addServerOption(command).action(async ({ server }: ServerOption) => {
-    if (!saveLogin(server, undefined))
-      throw new CommandError(Exit.notFound, `There was no login for ${server}`)
-    terminal.note(`Forgot the login for ${server}`)
+    if (!saveLogin(server, undefined)) throw new CommandError(Exit.notFound, `Not logged in to ${server}`)
+    terminal.note(`Logged out of ${server}`)
   })
 }
 
 async function login(terminal: Terminal, name: string | undefined, options: LoginOptions): Promise<void> {
   const { server, data } = options
   if (data !== undefined)
-    throw new CommandError(Exit.usage, 'Whoever may read a folder needs no login for it')
+    throw new CommandError(
+      Exit.usage,
+      '--data needs no login: file permissions control access to a directory',
+    )
   const secret = await readSecret(terminal, {
     question: name === undefined ? 'Token: ' : 'Password: ',
     fromInput: options.passwordStdin,
@@ -51,9 +53,9 @@ async function login(terminal: Terminal, name: string | undefined, options: Logi
   const store = await connect(server, { tls: readTls(options), credentials })
   await store.close()
   saveLogin(server, credentials)
-  terminal.note(`Logged in to ${server}; ${pathOfLogins()} keeps it.`)
+  terminal.note(`Logged in to ${server}. Credentials saved in ${pathOfLogins()}`)
   if (/^tcp:\/\/(?!127\.|localhost|\[::1\])/i.test(server))
     terminal.note(
-      'Nothing is encrypted on the way there: others may read it. Servers with a certificate are at tls://',
+      'Warning: this connection is not encrypted, so credentials are sent in plain text. Use tls:// instead.',
     )
 }

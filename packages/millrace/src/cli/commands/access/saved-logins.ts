@@ -1,4 +1,4 @@
-/** Who the user of this command is to each server: `millrace login` keeps it in a file that nobody else can read. */
+/** The credentials that `millrace login` saves for each server, in a file with mode 0600. */
 import { chmodSync, mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -7,13 +7,13 @@ import { CommandError, codeOf, Exit } from '../../exit.ts'
 
 type Logins = Readonly<Record<string, Credentials>>
 
-/** `MILLRACE_TOKEN` comes first. Undefined if neither has any. */
+/** `MILLRACE_TOKEN` takes precedence over a saved login. */
 export function credentialsFor(server: string): Credentials | undefined {
   const { MILLRACE_TOKEN: token = '' } = process.env
   return token === '' ? readLogins()[keyOf(server)] : { token }
 }
 
-/** Without credentials, those that are kept for the server are forgotten. Returns false if there were none. */
+/** Undefined `credentials` delete the saved login. Returns whether one existed before. */
 export function saveLogin(server: string, credentials: Credentials | undefined): boolean {
   const { [keyOf(server)]: before, ...others } = readLogins()
   const logins = credentials === undefined ? others : { ...others, [keyOf(server)]: credentials }
@@ -26,8 +26,8 @@ export function saveLogin(server: string, credentials: Credentials | undefined):
 }
 
 export function pathOfLogins(): string {
-  const { XDG_CONFIG_HOME: folder = '' } = process.env
-  return join(folder === '' ? join(homedir(), '.config') : folder, 'millrace', 'logins.json')
+  const { XDG_CONFIG_HOME: directory = '' } = process.env
+  return join(directory === '' ? join(homedir(), '.config') : directory, 'millrace', 'logins.json')
 }
 
 function readLogins(): Logins {
@@ -36,13 +36,13 @@ function readLogins(): Logins {
     if (process.platform !== 'win32' && (statSync(path).mode & 0o077) !== 0)
       throw new CommandError(
         Exit.failed,
-        `Others can read the passwords in ${path}: \`chmod 600\` it, and change them`,
+        `${path} is accessible to other users. Run \`chmod 600\` on it, and change the passwords it contains`,
       )
     return JSON.parse(readFileSync(path, 'utf8')) as Logins
   } catch (error) {
     if (error instanceof CommandError) throw error
     if (codeOf(error) === 'ENOENT') return {}
-    // Without the message: it may show a part of the file.
+    // Omit the cause: a parse error could quote a password.
     throw new CommandError(Exit.failed, `Cannot read ${path}; remove it, and log in again`)
   }
 }

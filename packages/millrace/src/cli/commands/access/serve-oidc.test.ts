@@ -7,10 +7,10 @@ import { failsWith } from '../../../testing/harness/client.ts'
 import { inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
 import { Issuer, webToken } from '../../../testing/harness/issuer.ts'
 
-test("whoever has a token of the company's login may do what is granted to its groups", () =>
-  inDirectory(async (folder) => {
+test('serve: an OIDC token has the permissions granted to its groups', () =>
+  inDirectory(async (directory) => {
     await using issuer = await Issuer.start()
-    const [data, audit] = [join(folder, 'data'), join(folder, 'audit')]
+    const [data, audit] = [join(directory, 'data'), join(directory, 'audit')]
     const login = ['--oidc-issuer', issuer.url, '--oidc-audience', 'millrace']
     const { server, ready } = await serveProcess(data, [...login, '--audit-log', audit])
     await using _ = server
@@ -19,10 +19,10 @@ test("whoever has a token of the company's login may do what is granted to its g
       const claims = { iss: issuer.url, aud: 'millrace', sub: 'olivia', iat: nowS, exp: nowS + 300, groups }
       return webToken({ ...claims, ...more }, { key: issuer.keys[0]! })
     }
-    // Nobody has to add a user first.
-    await using stranger = await connect(ready.controller)
-    const refused = failsWith('unauthorized', /asks who you are/)
-    await rejects(stranger.stream('shop/orders', { key: null }).info(), refused)
+    // No local user is needed.
+    await using anonymous = await connect(ready.controller)
+    const refused = failsWith('unauthorized', /Authentication required/)
+    await rejects(anonymous.stream('shop/orders', { key: null }).info(), refused)
     await millrace(['user', 'grant', '@billing', 'update', 'shop', '--data', data])
     let calls = 0
     const credentials = async (): Promise<{ token: string }> => ({
@@ -46,16 +46,16 @@ test("whoever has a token of the company's login may do what is granted to its g
     const idle: readonly (readonly [groups: readonly string[], message: RegExp])[] = [
       [
         ['sales'],
-        /^oidc:olivia does not have the right to read .*: none of the groups in the token was granted anything/,
+        /^Permission denied: user "oidc:olivia" needs `read` on .*: none of the token's groups has any permissions/,
       ],
-      [[], /^oidc:olivia does not have the right to read .*: the token has no groups in the claim/],
+      [[], /^Permission denied: user "oidc:olivia" needs `read` on .*: the token has no groups in the claim/],
     ]
     for (const [groups, message] of idle) {
       await using other = await connect(ready.controller, { credentials: { token: tokenOf(groups) } })
       await rejects(other.stream('shop/orders', { key: null }).info(), failsWith('unauthorized', message))
     }
     const wrong: readonly (readonly [more: object, error: ReturnType<typeof failsWith>])[] = [
-      [{ aud: 'others' }, failsWith('unauthorized', /is wrong/)],
+      [{ aud: 'others' }, failsWith('unauthorized', /Invalid user name, password or token/)],
       [{ text: 'x'.repeat(1024 ** 2) }, failsWith('invalid-argument', /characters, but at most/)],
     ]
     for (const [more, error] of wrong)

@@ -1,4 +1,4 @@
-/** `millrace token`: tokens, with which programs act for users. */
+/** `millrace token`: manages API tokens. */
 import { Command, Option } from 'commander'
 import { entriesFor, showGrants } from '../../../access/grants.ts'
 import { digestOfToken, newToken } from '../../../access/tokens.ts'
@@ -12,8 +12,8 @@ import { addUsersVerb, changeUsers, entryOf, pathOf, readUsers, type UsersOption
 import { rightsOf, showEntries } from './user.ts'
 
 const HELP = `
-A token is named after the user whom it belongs to, and never may do more. It is shown only once. Rights can be granted
-and revoked later as for users.
+A token belongs to a user, and never has more permissions than that user. Its secret is shown only once. Change its
+permissions with \`millrace user grant\` and \`millrace user revoke\`.
 
 Examples:
   millrace token add alice/billing
@@ -25,26 +25,26 @@ interface AddOptions extends UsersOptions {
 }
 
 export function tokenCommand(terminal: Terminal): Command {
-  const command = new Command('token').description('make and end tokens for programs')
-  const args = ['<user/name>', '[read|update]', '[places...]']
+  const command = new Command('token').description('create and revoke API tokens')
+  const args = ['<user/name>', '[read|update]', '[resources...]']
   addUsersVerb(
     command,
     'add',
     args,
-    'make a token, and print it once; without rights it may do what its user may',
+    'create a token and print it once; by default it has all permissions of its user',
   )
     .addOption(
-      new Option('--until <time>', 'when it ends: a span from now, such as 90d, or a date').argParser(
+      new Option('--until <time>', 'expiry: a duration from now, such as 90d, or a date').argParser(
         parseExpiry,
       ),
     )
-    .action((name: string, right: string | undefined, places: readonly string[], options: AddOptions) =>
-      add(terminal, name, { right, places, options }),
+    .action((name: string, right: string | undefined, resources: readonly string[], options: AddOptions) =>
+      add(terminal, name, { right, resources, options }),
     )
-  addUsersVerb(command, 'list', [], 'print all tokens and what they may do').action((options: UsersOptions) =>
+  addUsersVerb(command, 'list', [], 'list tokens and their permissions').action((options: UsersOptions) =>
     list(terminal, options),
   )
-  addUsersVerb(command, 'remove', ['<user/name>'], 'end a token').action(
+  addUsersVerb(command, 'remove', ['<user/name>'], 'revoke a token').action(
     (name: string, options: UsersOptions) => remove(terminal, name, options),
   )
   return command.addHelpText('after', HELP)
@@ -53,30 +53,24 @@ export function tokenCommand(terminal: Terminal): Command {
 async function add(
   terminal: Terminal,
   name: string,
-  asked: { right: string | undefined; places: readonly string[]; options: AddOptions },
+  asked: { right: string | undefined; resources: readonly string[]; options: AddOptions },
 ): Promise<void> {
-  const { right, places, options } = asked
+  const { right, resources, options } = asked
   const owner = ownerOf(name)
   if (owner === undefined || !/^[\w.@/-]+$/.test(name))
-    throw new CommandError(
-      Exit.usage,
-      `A token is named after its user, such as alice/billing, not '${name}'`,
-    )
-  const access = right === undefined ? entriesFor('*', 'update') : rightsOf(right, places)
+    throw new CommandError(Exit.usage, `Invalid token name '${name}'. Use USER/NAME, such as alice/billing`)
+  const access = right === undefined ? entriesFor('*', 'update') : rightsOf(right, resources)
   const secret = newToken(nodeRandom)
   const key = { digest: digestOfToken(secret)!, untilMs: options.until }
   await changeUsers(options, (users, file) => {
     if (!users.byName.has(owner))
-      throw new CommandError(Exit.notFound, `There is no user ${owner} in ${pathOf(options)}`)
+      throw new CommandError(Exit.notFound, `User ${owner} not found in ${pathOf(options)}`)
     if (entryOf(users, name) !== undefined)
-      throw new CommandError(
-        Exit.failed,
-        `There is a token ${name} already: remove it, or choose another name`,
-      )
+      throw new CommandError(Exit.failed, `Token ${name} already exists. Remove it, or choose another name`)
     return withEntry(file, { name, key, access })
   })
-  terminal.note(`This is the token ${name}. It is shown only now:`)
-  await terminal.result(options, { token: name, secret, ...endOf(key.untilMs) }, secret)
+  terminal.note(`Created token ${name}. It is shown only once:`)
+  await terminal.result(options, { token: name, secret, ...expiryOf(key.untilMs) }, secret)
 }
 
 async function list(terminal: Terminal, options: UsersOptions): Promise<void> {
@@ -87,20 +81,20 @@ async function list(terminal: Terminal, options: UsersOptions): Promise<void> {
         token: name,
         may: showGrants(access),
         access: showAccessList(access),
-        ...endOf(key.untilMs),
+        ...expiryOf(key.untilMs),
       })
   else if (tokens.length === 0) terminal.note('There are no tokens.')
   else
     await terminal.line(
-      showEntries('TOKEN', tokens, { head: 'UNTIL', of: (token) => showEnd(token as Token) }),
+      showEntries('TOKEN', tokens, { head: 'EXPIRES', of: (token) => showExpiry(token as Token) }),
     )
 }
 
-function showEnd({ key }: Token): string {
-  return endOf(key.untilMs).until ?? 'removed'
+function showExpiry({ key }: Token): string {
+  return expiryOf(key.untilMs).until ?? 'never'
 }
 
-function endOf(untilMs: number | undefined): { until?: string } {
+function expiryOf(untilMs: number | undefined): { until?: string } {
   return untilMs === undefined ? {} : { until: new Date(untilMs).toISOString().replace(/\.\d+/, '') }
 }
 
@@ -108,8 +102,8 @@ async function remove(terminal: Terminal, name: string, options: UsersOptions): 
   await changeUsers(options, (users, file) => {
     const token = entryOf(users, name)
     if (token === undefined || !('key' in token))
-      throw new CommandError(Exit.notFound, `There is no token ${name} in ${pathOf(options)}`)
+      throw new CommandError(Exit.notFound, `Token ${name} not found in ${pathOf(options)}`)
     return withoutEntry(file, name)
   })
-  await terminal.result(options, { token: name, removed: true }, `The token ${name} has ended`)
+  await terminal.result(options, { token: name, removed: true }, `Revoked token ${name}`)
 }

@@ -26,7 +26,7 @@ function inFolder(scenario: (run: Run, file: string) => Promise<void>): () => Pr
     })
 }
 
-/** Whoever has this header, and what they may do there. */
+/** The principal that this header authenticates as, and its permission on the resource. */
 async function whoIs(file: string, header: string, resource = 'prn::/'): Promise<string> {
   const logins = await openLogins({ host: nodeHost(), file })
   try {
@@ -40,34 +40,37 @@ async function whoIs(file: string, header: string, resource = 'prn::/'): Promise
 }
 
 test(
-  'a user is added with a password from the input, may do what is granted, and is removed',
+  'user: adds a user with a password from stdin, grants permissions, and removes the user',
   inFolder(async (run, file) => {
-    match((await run('user list')).stderr, /no file .*users, so whoever reaches the server may do everything/)
+    match((await run('user list')).stderr, /users does not exist, so authentication is off/)
     const added = await run('user add alice --password-stdin', { input: 'a:b c\n' })
     deepEqual([added.status, added.stdout], [0, 'Added alice\n'])
     match(
       added.stderr,
-      /now asks everybody who they are[^]*no store in .* still open[^]*alice may do nothing yet/,
+      /now require authentication[^]*no store in .* still unprotected[^]*alice has no permissions yet/,
     )
     equal((await stat(file)).mode & 0o777, 0o600)
     const alice = basic('alice', 'a:b c')
     equal(await whoIs(file, alice), 'alice undefined')
     const granted = await run('user grant alice read shop/orders shop/carts')
-    equal(granted.stdout, 'alice may read shop/orders, read shop/carts\n')
+    equal(granted.stdout, 'Permissions of alice: read shop/orders, read shop/carts\n')
     equal(await whoIs(file, alice, 'prn::/scope:shop/stream:orders'), 'alice read')
-    equal((await run('user revoke alice shop/carts')).stdout, 'alice may read shop/orders\n')
-    equal((await run('user grant alice update *')).stdout, 'alice may update *, read shop/orders\n')
+    equal((await run('user revoke alice shop/carts')).stdout, 'Permissions of alice: read shop/orders\n')
+    equal(
+      (await run('user grant alice update *')).stdout,
+      'Permissions of alice: update *, read shop/orders\n',
+    )
     equal(await whoIs(file, alice), 'alice update')
-    equal((await run('user list')).stdout, 'USER   MAY\nalice  update *, read shop/orders\n')
+    equal((await run('user list')).stdout, 'USER   PERMISSIONS\nalice  update *, read shop/orders\n')
     const removed = await run('user remove alice')
     equal(removed.stdout, 'Removed alice\n')
-    match(removed.stderr, /Nobody can use the server now/)
-    match((await run('user list')).stderr, /nobody can use the server/)
+    match(removed.stderr, /No users are left/)
+    match((await run('user list')).stderr, /refuses all clients/)
   }),
 )
 
 test(
-  'a password is generated, or asked for twice without showing it, and can be replaced',
+  'user: generates a password or prompts twice without echo, and can change it',
   inFolder(async (run, file) => {
     const { stdout, stderr } = await run('user add bob --generate')
     match(stdout, /^[\w-]{24}\n$/)
@@ -78,8 +81,8 @@ test(
       if (text.endsWith(': ')) setImmediate(() => typed.push('secret\r'))
     }
     const changed = await run('user password bob', { input: typed, watched: true, onNote })
-    deepEqual([changed.status, changed.stdout], [0, 'bob has another password\n'])
-    equal(changed.stderr, 'Password: \nAgain: \n')
+    deepEqual([changed.status, changed.stdout], [0, 'Changed the password of bob\n'])
+    equal(changed.stderr, 'Password: \nConfirm password: \n')
     equal(await whoIs(file, basic('bob', 'secret')), 'bob undefined')
     equal((await run('user password bob')).status, 2)
     equal((await run('user password bob --password-stdin', { input: '\n' })).status, 2)
@@ -91,33 +94,33 @@ test(
 )
 
 test(
-  'a user can have a certificate instead of a password',
+  'user: can authenticate by certificate instead of password',
   inFolder(async (run, file) => {
     equal((await run('user add reports --certificate --generate')).status, 2)
     const added = await run('user add reports --certificate')
     deepEqual([added.status, added.stdout], [0, 'Added reports\n'])
     equal((await run('user grant reports read shop')).status, 0)
     match(await readFile(file, 'utf8'), /^reports:\$certificate:prn::/)
-    match(await whoIs(file, basic('reports', '$certificate')), /wrong/)
+    match(await whoIs(file, basic('reports', '$certificate')), /Invalid/)
     await run('user password reports --password-stdin', { input: 'secret\n' })
     equal(await whoIs(file, basic('reports', 'secret')), 'reports undefined')
   }),
 )
 
 test(
-  'a group has rights as soon as they are granted, and no login of its own',
+  'user: an OIDC group is created by its first grant, and cannot log in',
   inFolder(async (run, file) => {
     const granted = await run('user grant @billing read shop/orders')
-    equal(granted.stdout, '@billing may read shop/orders\n')
-    match(granted.stderr, /now asks everybody who they are/)
+    equal(granted.stdout, 'Permissions of @billing: read shop/orders\n')
+    match(granted.stderr, /now require authentication/)
     match(await readFile(file, 'utf8'), /^@billing:\$group:prn::/)
     equal((await run('user grant @billing update shop')).status, 0)
     await run('user add ben --generate')
     equal(
       (await run('user list')).stdout,
-      'USER      MAY\nben       nothing\n@billing  update shop, read shop/orders\n',
+      'USER      PERMISSIONS\nben       none\n@billing  update shop, read shop/orders\n',
     )
-    for (const password of ['$group', '']) match(await whoIs(file, basic('@billing', password)), /wrong/)
+    for (const password of ['$group', '']) match(await whoIs(file, basic('@billing', password)), /Invalid/)
     for (const args of ['user add @billing --generate', 'user grant @a:b read shop']) {
       const { status } = await run(args)
       equal(status === 0, false, args)
@@ -125,14 +128,14 @@ test(
     equal((await run('user password @billing --generate')).status, 4)
     equal((await run('token add @billing/all')).status, 4)
     equal((await run('user revoke @sales shop')).status, 4)
-    equal((await run('user revoke @billing shop')).stdout, '@billing may read shop/orders\n')
+    equal((await run('user revoke @billing shop')).stdout, 'Permissions of @billing: read shop/orders\n')
     equal((await run('user remove @billing')).stdout, 'Removed @billing\n')
-    equal((await run('user list')).stdout, 'USER  MAY\nben   nothing\n')
+    equal((await run('user list')).stdout, 'USER  PERMISSIONS\nben   none\n')
   }),
 )
 
 test(
-  'a token is shown once, has rights of its own, and goes with its user',
+  'user: a token is shown once, has its own permissions, and is removed with its user',
   inFolder(async (run, file) => {
     await run('user add alice --generate')
     await run('user grant alice update shop')
@@ -150,20 +153,20 @@ test(
     equal(await whoIs(file, `Bearer ${some.stdout.trim()}`, orders), 'alice/some read')
     equal(
       (await run('token list')).stdout,
-      'TOKEN       UNTIL                 MAY\n' +
-        'alice/all   removed               what alice may\n' +
+      'TOKEN       EXPIRES               PERMISSIONS\n' +
+        'alice/all   never                 same as alice\n' +
         'alice/some  9999-12-31T00:00:00Z  read shop/orders\n',
     )
     equal((await run('user grant alice/some update shop/carts')).status, 0)
     equal((await run('token remove alice/all')).status, 0)
-    match(await whoIs(file, `Bearer ${secret}`), /wrong/)
+    match(await whoIs(file, `Bearer ${secret}`), /Invalid/)
     equal((await run('token remove alice')).status, 4)
     equal((await run('user remove alice')).stdout, 'Removed alice and 1 token\n')
   }),
 )
 
 test(
-  'the file of Pravega can be changed, keeps its other lines, and is never made worse',
+  'user: edits a Pravega password file, preserving other lines and keeping it valid',
   inFolder(async (run, file) => {
     await run('user add bob --generate')
     const admin = `admin:${pravegaHash('1111_aaaa')}:prn::*,READ_UPDATE;`
@@ -184,13 +187,13 @@ test(
     await writeFile(file, 'bob\n')
     const broken = await run('user add carol --generate')
     equal(broken.status, 1)
-    match(broken.stderr, /users, line 1: a line is name:hash:access list/)
+    match(broken.stderr, /users, line 1: expected name:hash:access list/)
     equal(await readFile(file, 'utf8'), 'bob\n')
   }),
 )
 
 test(
-  'commands that run at once all take effect',
+  'user: concurrent commands all take effect',
   inFolder(async (run) => {
     const names = Array.from({ length: 8 }, (_, index) => `user${index}`)
     await Promise.all(names.map((name) => run(`user add ${name} --generate`)))
@@ -201,23 +204,23 @@ test(
 )
 
 test(
-  'commands find the file of the server by the same variable',
+  'user: finds the users file through the same variable as the server',
   inFolder(async (run, file) => {
     await run('user add alice --generate')
     await using command = new CommandProcess(['user', 'list'], { MILLRACE_USERS: file })
     equal(await command.end(), 0)
-    match(command.stdout, /^alice {2}nothing$/m)
+    match(command.stdout, /^alice {2}none$/m)
   }),
 )
 
 test(
-  'wrong usage says what is right',
+  'user: usage errors explain the correct usage',
   inFolder(async (run) => {
     await run('user add bob --generate')
     const wrong = {
-      'user grant bob write shop': /A right is read or update, not 'write'/,
-      'user grant bob read': /Say what may be read/,
-      'user grant bob read a/b/c': /'a\/b\/c' is no place/,
+      'user grant bob write shop': /Invalid permission 'write'\. Use read or update/,
+      'user grant bob read': /Missing resource after 'read'/,
+      'user grant bob read a/b/c': /Invalid resource 'a\/b\/c'/,
       'user grant bob prn::a,WRITE': /READ_UPDATE/,
     }
     for (const [args, message] of Object.entries(wrong)) {
@@ -230,7 +233,7 @@ test(
   }),
 )
 
-test('users are added where the server with the same configuration looks for them', () =>
+test('user: edits the users file that a server with the same configuration reads', () =>
   inDirectory(async (directory) => {
     const config = join(directory, 'config.json')
     const [data, users] = [join(directory, 'data'), join(directory, 'people')]

@@ -1,4 +1,4 @@
-/** `millrace user`: who may use a server, and for what. */
+/** `millrace user`: manages users and their permissions. */
 import { Command } from 'commander'
 import { entriesFor, grant, revoke, showGrants, shadowedEntries } from '../../../access/grants.ts'
 import { hashPassword, NO_PASSWORD, parsePasswordHash } from '../../../access/password-hash.ts'
@@ -14,7 +14,7 @@ import type { Terminal } from '../../terminal.ts'
 import { addUsersVerb, changeUsers, entryOf, pathOf, readUsers, type UsersOptions } from './users-file.ts'
 
 const HELP = `
-A server asks who calls as soon as there is a user. Changes take effect within seconds, without a restart.
+A server requires authentication as soon as it has a user. Changes take effect within seconds, without a restart.
 
 Examples:
   millrace user add alice
@@ -23,9 +23,9 @@ Examples:
   millrace user grant carol update '*'
   millrace user grant @billing read shop/orders
 
-Who may update may also read, write, and change or delete what is there. A place is
-scope/stream, or scope/group:name for a reader group, or scope for all in it, or '*' for everything; names may have a *.
-@billing stands for everybody who has the group billing in your company's login, see --oidc-issuer of \`millrace serve\`.`
+The update permission includes reading, writing, reconfiguring and deleting. A resource is scope/stream,
+scope/group:name (a reader group), scope (with all its contents) or '*' (everything). Names can contain the wildcard *.
+@billing means the members of the OIDC group billing; see --oidc-issuer in \`millrace serve --help\`.`
 
 interface PasswordOptions extends UsersOptions {
   readonly passwordStdin?: boolean
@@ -34,32 +34,39 @@ interface PasswordOptions extends UsersOptions {
 }
 
 export function userCommand(terminal: Terminal): Command {
-  const command = new Command('user').description('say who may use a server, and for what')
-  withPassword(addUsersVerb(command, 'add', ['<name>'], 'add a user, who may do nothing yet'))
-    .option('--certificate', 'without a password: a client certificate with this name is the only login')
+  const command = new Command('user').description('manage users and their permissions')
+  withPassword(addUsersVerb(command, 'add', ['<name>'], 'add a user with no permissions'))
+    .option(
+      '--certificate',
+      'authenticate by a client certificate with this name (mTLS) instead of a password',
+    )
     .action((name: string, options: PasswordOptions) => add(terminal, name, options))
-  addUsersVerb(command, 'list', [], 'print all users and what they may do').action((options: UsersOptions) =>
+  addUsersVerb(command, 'list', [], 'list users and their permissions').action((options: UsersOptions) =>
     list(terminal, options),
   )
-  addUsersVerb(command, 'remove', ['<name>'], 'remove a user, with all tokens').action(
+  addUsersVerb(command, 'remove', ['<name>'], 'remove a user and revoke their tokens').action(
     (name: string, options: UsersOptions) => remove(terminal, name, options),
   )
   const right = '<read|update>'
   addUsersVerb(
     command,
     'grant',
-    ['<name>', right, '[places...]'],
-    'let a user, a token or a @group read or update',
-  ).action((name: string, right: string, places: readonly string[], options: UsersOptions) =>
+    ['<name>', right, '[resources...]'],
+    'grant a permission to a user, a token or an OIDC @group',
+  ).action((name: string, right: string, resources: readonly string[], options: UsersOptions) =>
     change(terminal, { name, options, mayBeNew: GROUP.test(name) }, (before) =>
-      granted(name, before, rightsOf(right, places)),
+      granted(name, before, rightsOf(right, resources)),
     ),
   )
-  addUsersVerb(command, 'revoke', ['<name>', '<places...>'], 'take back what was granted for places').action(
-    (name: string, places: readonly string[], options: UsersOptions) =>
-      change(terminal, { name, options }, (before) => revoked(name, before, places)),
+  addUsersVerb(
+    command,
+    'revoke',
+    ['<name>', '<resources...>'],
+    'revoke the grants on these resources',
+  ).action((name: string, resources: readonly string[], options: UsersOptions) =>
+    change(terminal, { name, options }, (before) => revoked(name, before, resources)),
   )
-  withPassword(addUsersVerb(command, 'password', ['<name>'], 'give a user another password')).action(
+  withPassword(addUsersVerb(command, 'password', ['<name>'], "change a user's password")).action(
     (name: string, options: PasswordOptions) => replacePassword(terminal, name, options),
   )
   return command.addHelpText('after', HELP)
@@ -67,44 +74,44 @@ export function userCommand(terminal: Terminal): Command {
 
 function withPassword(command: Command): Command {
   return command
-    .option('--password-stdin', 'take the password from the standard input instead of asking for it')
-    .option('--generate', 'make a password, and print it once')
+    .option('--password-stdin', 'read the password from stdin instead of prompting')
+    .option('--generate', 'generate a password and print it once')
 }
 
-/** Groups come from elsewhere, so they are only there for their rights. */
+/** OIDC groups are defined by the provider. The users file holds only their permissions. */
 const GROUP = /^@[^:\p{C}]{1,200}$/u
 
 async function add(terminal: Terminal, name: string, options: PasswordOptions): Promise<void> {
   if (name.startsWith('@'))
     throw new CommandError(
       Exit.usage,
-      `${name} is a group of your company's login. It is there as soon as it may do something: millrace user grant ${name} read shop/orders`,
+      `${name} is an OIDC group, which does not need to be added. Grant it a permission instead: millrace user grant ${name} read shop/orders`,
     )
   if (!/^[\w.@-]{1,100}$/.test(name))
-    throw new CommandError(Exit.usage, `A user's name is made of letters, digits and ._@-, not '${name}'`)
+    throw new CommandError(Exit.usage, `Invalid user name '${name}'. Use up to 100 letters, digits and ._@-`)
   const before = await readUsers(options)
-  if (before?.byName.has(name) === true) throw isThere(name)
+  if (before?.byName.has(name) === true) throw userExists(name)
   const { text, made } = await newPassword(terminal, options)
   const password = parsePasswordHash(text)!
   await changeUsers(options, (users, file) => {
-    if (users.byName.has(name)) throw isThere(name)
+    if (users.byName.has(name)) throw userExists(name)
     return withEntry(file, { name, password, access: [] })
   })
-  if (before === undefined) tellLocked(terminal, options)
-  await tellPassword(terminal, options, { user: name, made, done: `Added ${name}` })
-  terminal.note(`${name} may do nothing yet. For example: millrace user grant ${name} read shop/orders`)
+  if (before === undefined) noteAuthEnabled(terminal, options)
+  await printPassword(terminal, options, { user: name, made, done: `Added ${name}` })
+  terminal.note(`${name} has no permissions yet. To grant one: millrace user grant ${name} read shop/orders`)
 }
 
-function tellLocked(terminal: Terminal, options: UsersOptions): void {
-  terminal.note(`A server that uses ${pathOf(options)} now asks everybody who they are.`)
+function noteAuthEnabled(terminal: Terminal, options: UsersOptions): void {
+  terminal.note(`Servers that use ${pathOf(options)} now require authentication.`)
   if (options.users === undefined && !hasStore(options.data))
     terminal.note(
-      `But there is no store in ${options.data} yet. If yours is elsewhere, it is still open to all: name it with --data.`,
+      `Warning: there is no store in ${options.data} yet. If your store is elsewhere, it is still unprotected: pass its directory with --data.`,
     )
 }
 
-function isThere(name: string): CommandError {
-  return new CommandError(Exit.failed, `There is a user ${name} already`)
+function userExists(name: string): CommandError {
+  return new CommandError(Exit.failed, `User ${name} already exists`)
 }
 
 async function replacePassword(terminal: Terminal, name: string, options: PasswordOptions): Promise<void> {
@@ -116,10 +123,10 @@ async function replacePassword(terminal: Terminal, name: string, options: Passwo
     if (user === undefined) throw noUser(name, options)
     return withEntry(file, { ...user, password })
   })
-  await tellPassword(terminal, options, { user: name, made, done: `${name} has another password` })
+  await printPassword(terminal, options, { user: name, made, done: `Changed the password of ${name}` })
 }
 
-/** The stored hash of a password, and the password itself if it was made here. */
+/** Returns the hash to store, and the password itself if it was generated. */
 async function newPassword(
   terminal: Terminal,
   { passwordStdin = false, generate = false, certificate = false }: PasswordOptions,
@@ -133,18 +140,18 @@ async function newPassword(
   const made = generate ? nodeRandom.bytes(18).toString('base64url') : undefined
   const question = 'Password: '
   const password = made ?? (await readSecret(terminal, { question, fromInput: passwordStdin }))
-  if (made === undefined && !passwordStdin && (await terminal.secret('Again: ')) !== password)
-    throw new CommandError(Exit.failed, 'The two passwords differ. Nothing was done.')
+  if (made === undefined && !passwordStdin && (await terminal.secret('Confirm password: ')) !== password)
+    throw new CommandError(Exit.failed, 'The passwords do not match. Nothing was changed.')
   return { text: await hashPassword(password, nodeRandom), made }
 }
 
-async function tellPassword(
+async function printPassword(
   terminal: Terminal,
   options: UsersOptions,
   { user, made, done }: { user: string; made: string | undefined; done: string },
 ): Promise<void> {
   if (made === undefined) return terminal.result(options, { user }, done)
-  terminal.note(`${done}. The password is shown only now:`)
+  terminal.note(`${done}. The password is shown only once:`)
   await terminal.result(options, { user, password: made }, made)
 }
 
@@ -152,14 +159,14 @@ async function list(terminal: Terminal, options: UsersOptions): Promise<void> {
   const users = await readUsers(options)
   if (users === undefined)
     return terminal.note(
-      `There is no file ${pathOf(options)}, so whoever reaches the server may do everything.`,
+      `${pathOf(options)} does not exist, so authentication is off and every client has full access.`,
     )
   const entries = [...users.byName.values(), ...users.groups.values()]
   if (options.json === true)
     for (const { name, access } of entries)
       await terminal.json({ user: name, may: showGrants(access), access: showAccessList(access) })
   else if (entries.length > 0) await terminal.line(showEntries('USER', entries))
-  else terminal.note('There are no users, and nobody can use the server.')
+  else terminal.note('There are no users, so the server refuses all clients.')
 }
 
 export function showEntries(
@@ -168,11 +175,11 @@ export function showEntries(
   more?: { readonly head: string; of(entry: Entry): string },
 ): string {
   const rows = entries.map((entry) => {
-    const granted = showGrants(entry.access).join(', ') || 'nothing'
-    const may = 'key' in entry && granted === 'update *' ? `what ${ownerOf(entry.name)} may` : granted
+    const granted = showGrants(entry.access).join(', ') || 'none'
+    const may = 'key' in entry && granted === 'update *' ? `same as ${ownerOf(entry.name)}` : granted
     return more === undefined ? [entry.name, may] : [entry.name, more.of(entry), may]
   })
-  return showTable([more === undefined ? [head, 'MAY'] : [head, more.head, 'MAY'], ...rows])
+  return showTable([more === undefined ? [head, 'PERMISSIONS'] : [head, more.head, 'PERMISSIONS'], ...rows])
 }
 
 async function remove(terminal: Terminal, name: string, options: UsersOptions): Promise<void> {
@@ -189,15 +196,15 @@ async function remove(terminal: Terminal, name: string, options: UsersOptions): 
   await terminal.result(options, { user: name, removed: true, tokens }, `Removed ${name}${withTokens}`)
   if (left === 0)
     terminal.note(
-      `Nobody can use the server now. To let everybody do everything, remove ${pathOf(options)} and restart it.`,
+      `No users are left, so the server refuses all clients. To turn authentication off, delete ${pathOf(options)} and restart it.`,
     )
 }
 
 function noUser(name: string, options: UsersOptions): CommandError {
-  return new CommandError(Exit.notFound, `There is no user ${name} in ${pathOf(options)}`)
+  return new CommandError(Exit.notFound, `User ${name} not found in ${pathOf(options)}`)
 }
 
-/** Gives a user or a token another access list, and prints what it grants. */
+/** Updates the access list of a user, token or group, and prints the resulting permissions. */
 async function change(
   terminal: Terminal,
   { name, options, mayBeNew = false }: { name: string; options: UsersOptions; mayBeNew?: boolean },
@@ -211,9 +218,9 @@ async function change(
     access = changed(entry.access)
     return withEntry(file, { ...entry, access })
   })
-  if (isFirst) tellLocked(terminal, options)
+  if (isFirst) noteAuthEnabled(terminal, options)
   const may = showGrants(access)
-  await terminal.result(options, { user: name, may }, `${name} may ${may.join(', ') || 'do nothing'}`)
+  await terminal.result(options, { user: name, may }, `Permissions of ${name}: ${may.join(', ') || 'none'}`)
 }
 
 function granted(name: string, before: AccessList, more: AccessList): AccessList {
@@ -222,34 +229,28 @@ function granted(name: string, before: AccessList, more: AccessList): AccessList
   if (forbidden === undefined) return after
   throw new CommandError(
     Exit.failed,
-    `An entry with NONE forbids ${name} to use ${forbidden.pattern}. Revoke it first; nothing was done.`,
+    `A NONE entry denies ${name} access to ${forbidden.pattern}. Revoke it first. Nothing was changed.`,
   )
 }
 
-function revoked(name: string, before: AccessList, places: readonly string[]): AccessList {
-  return places.reduce((list, place) => {
-    // As the list of users shows it.
-    const after = orUsage(() => revoke(list, place.replace(/,\w+$/, '')))
+function revoked(name: string, before: AccessList, resources: readonly string[]): AccessList {
+  return resources.reduce((list, resource) => {
+    // Accept an entry as `user list` prints it, with its permission.
+    const after = orUsage(() => revoke(list, resource.replace(/,\w+$/, '')))
     if (after === list)
-      throw new CommandError(
-        Exit.notFound,
-        `${name} has no right that was granted for ${place}. Nothing was done.`,
-      )
+      throw new CommandError(Exit.notFound, `${name} has no grant on ${resource}. Nothing was changed.`)
     return after
   }, before)
 }
 
-/** `read` or `update` with places, or an access list of Pravega. */
-export function rightsOf(right: string, places: readonly string[]): AccessList {
-  if (right.startsWith('prn::') && places.length === 0) return orUsage(() => parseAccessList(right))
+/** Parses `read` or `update` with resources, or a Pravega access list. */
+export function rightsOf(right: string, resources: readonly string[]): AccessList {
+  if (right.startsWith('prn::') && resources.length === 0) return orUsage(() => parseAccessList(right))
   if (right !== 'read' && right !== 'update')
-    throw new CommandError(Exit.usage, `A right is read or update, not '${right}'`)
-  if (places.length === 0)
-    throw new CommandError(
-      Exit.usage,
-      `Say what may be ${right === 'read' ? 'read' : 'updated'}, such as shop/orders`,
-    )
-  return places.flatMap((place) => orUsage(() => entriesFor(place, right)))
+    throw new CommandError(Exit.usage, `Invalid permission '${right}'. Use read or update`)
+  if (resources.length === 0)
+    throw new CommandError(Exit.usage, `Missing resource after '${right}', such as shop/orders`)
+  return resources.flatMap((resource) => orUsage(() => entriesFor(resource, right)))
 }
 
 function orUsage<T>(parse: () => T): T {

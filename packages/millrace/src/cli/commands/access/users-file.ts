@@ -1,4 +1,4 @@
-/** Reads and changes the file of users, also while a server uses it. */
+/** Reads and atomically updates the users file, even while a server uses it. */
 import {
   constants,
   type FileHandle,
@@ -38,9 +38,9 @@ export function addUsersVerb(
   const verb = new Command(name).description(description)
   for (const argument of args) verb.argument(argument)
   noun.addCommand(verb)
-  return addDataOption(verb, 'folder of the store, whose users it changes')
+  return addDataOption(verb, 'data directory of the store')
     .addOption(
-      new Option('--users <file>', 'the file of users, if it is not the file users in that folder').env(
+      new Option('--users <file>', 'users file (default: users in the data directory)').env(
         SETTINGS.users.env,
       ),
     )
@@ -51,7 +51,7 @@ export function pathOf({ data, users }: UsersOptions): string {
   return resolve(users ?? join(data, 'users'))
 }
 
-/** Undefined if there is no file. */
+/** Resolves with undefined if the file does not exist. */
 export async function readUsers(options: UsersOptions): Promise<Users | undefined> {
   const path = pathOf(options)
   const text = await readText(path)
@@ -64,7 +64,7 @@ export async function changeUsers(
   change: (users: Users, text: string) => string,
 ): Promise<void> {
   const given = pathOf(options)
-  // Where there is a link, it stays.
+  // If the path is a symlink, replace its target.
   const path = await realpath(given).catch(() => given)
   const unfinished = `${path}.new`
   const file = await attempt(path, async () => {
@@ -74,7 +74,7 @@ export async function changeUsers(
   try {
     const text = (await readText(path)) ?? ''
     const changed = change(parseUsers(text, path), text)
-    // A mistake of this program must not keep a server from its next start.
+    // Validate the result, so that a bug here cannot prevent the server's next start.
     parseUsers(changed, path)
     await attempt(path, async () => {
       await file.writeFile(changed)
@@ -92,10 +92,10 @@ export async function changeUsers(
   await tellServer(options.data)
 }
 
-/** A server that is busy or stopped takes the change later. */
+/** A busy or suspended server picks up the change later, by polling. */
 const TAKEN_MS_MAX = 2000
 
-/** Resolves when the server that uses the folder, if there is one, has taken the change. */
+/** Resolves when the server that uses the directory, if any, has reloaded the users. */
 async function tellServer(data: string): Promise<void> {
   const host = nodeHost()
   const server = connectLocalController(host, socketFiles(resolve(data)).controller)
@@ -124,7 +124,7 @@ async function readText(path: string): Promise<string | undefined> {
 const TRIES = 50
 const TRY_AGAIN_MS = 100
 
-/** The new file tells other commands that they have to wait. */
+/** The temporary file doubles as a lock against concurrent commands. */
 async function createAlone(path: string): Promise<FileHandle> {
   for (let tries = 1; ; tries++) {
     try {
@@ -134,14 +134,14 @@ async function createAlone(path: string): Promise<FileHandle> {
       if (tries === TRIES)
         throw new CommandError(
           Exit.failed,
-          `Another command changes the users. If there is none, one was cut short: remove ${path}`,
+          `Another command is changing the users file. If none is running, remove the leftover ${path}`,
         )
       await sleep(TRY_AGAIN_MS)
     }
   }
 }
 
-/** Root may change the users of a server that runs as somebody else, who has to read them. */
+/** When root edits the file, the account that runs the server must still be able to read it. */
 async function giveToOwner(file: FileHandle, path: string): Promise<void> {
   const { uid, gid } = await stat(path).catch(() => stat(dirname(path)))
   if ((await file.stat()).uid !== uid) await file.chown(uid, gid)

@@ -1,4 +1,4 @@
-/** Runs a server until it is stopped, and reports what it does. */
+/** Runs a server until it is stopped, and logs its events. */
 import { once } from 'node:events'
 import { flushCompileCache } from 'node:module'
 import { resolve } from 'node:path'
@@ -33,8 +33,8 @@ export async function serve(
 ): Promise<void> {
   shrinkBufferPool()
   const stopping = terminal.stopSignal()
-  const inWords = terminal.watched && !json
-  const log = new ServerLog(config.logLevel, inWords ? terminal : undefined)
+  const isPlainText = terminal.watched && !json
+  const log = new ServerLog(config.logLevel, isPlainText ? terminal : undefined)
   const { clock, disk } = nodeHost()
   const limited = (level: 'warn' | 'error', message: string): LogLimiter<object> =>
     new LogLimiter({
@@ -44,7 +44,7 @@ export async function serve(
       summarize: (times, last) =>
         log.write(level, { ...last, times }, `${message}: ${times} more suppressed, showing the last`),
     })
-  const cuts = limited('warn', 'connection dropped')
+  const drops = limited('warn', 'connection dropped')
   const failedCalls = limited('error', 'call failed')
   let fail: ((error: Error) => void) | undefined
   const failure = new Promise<Error>((resolveFailure) => {
@@ -52,23 +52,23 @@ export async function serve(
   })
   const tls = await openTls(config, log)
   const started = deferred<Server>()
-  // Whoever starts the server hears of a failure; the audit log need not wait for it.
+  // A failed start is thrown below. The audit log may never await this promise.
   started.promise.catch(() => undefined)
   const access = await openAccess({ config, terminal, log, json, server: started.promise }).catch(
     (error: unknown) => {
       throw nameThePort(error, config)
     },
   )
-  // Now, since a store that has just started is busy, and each step of loading would wait for it.
+  // Import before starting: a store is busy after startup, and would delay every step of module loading.
   const monitoring =
     config.httpPort === undefined ? undefined : await import('../../../server/monitoring/http.ts')
   const parts = { tls: tls?.current, logins: access.logins }
   const server = await start(config, parts, (event) => {
     if (event.kind === 'replaying') {
-      if (inWords) showReplay(terminal, event)
+      if (isPlainText) showReplay(terminal, event)
     } else if (event.kind === 'audit') access.record(event.event)
     else if (event.kind === 'connection-broken')
-      cuts.add({ remote: event.remote, reason: event.reason.message })
+      drops.add({ remote: event.remote, reason: event.reason.message })
     else if (event.kind === 'call-failed') failedCalls.add({ rpc: event.rpc, err: event.error })
     else logEvent(log, event)
     if (event.kind === 'store-failed') fail?.(event.error)
@@ -93,7 +93,7 @@ export async function serve(
       throw nameThePort(error, config)
     })
     await announce(terminal, config, { server, http, json })
-    if (!inWords) {
+    if (!isPlainText) {
       const { retention, scopeSizes } = config
       const sizes = scopeSizes.size === 0 ? {} : { scopeSizes: Object.fromEntries(scopeSizes) }
       log.write('info', { data: resolve(config.data), retention, ...sizes }, 'serving')
@@ -105,8 +105,8 @@ export async function serve(
     setTimeout(() => releaseStartupMemory(performance.eventLoopUtilization(atStart)), TRIM_AFTER_MS).unref()
     const end = stopping.aborted ? undefined : await Promise.race([once(stopping, 'abort'), failure])
     if (end instanceof Error)
-      throw new CommandError(Exit.failed, `The store has failed: ${end.message}`, { cause: end })
-    if (inWords) terminal.note('Stopping.')
+      throw new CommandError(Exit.failed, `The store failed: ${end.message}`, { cause: end })
+    if (isPlainText) terminal.note('Stopping.')
     else log.write('info', { signal: stopping.reason as unknown }, 'stopping')
   } finally {
     watch.close()
@@ -115,14 +115,14 @@ export async function serve(
     await access.close()
     await server
       .close()
-      .catch((error: unknown) => log.write('error', { err: error }, 'the store did not close well'))
-    cuts.flush()
+      .catch((error: unknown) => log.write('error', { err: error }, 'the store did not close cleanly'))
+    drops.flush()
     failedCalls.flush()
     await log.end()
   }
 }
 
-/** Undefined if the ports do not speak TLS. */
+/** Resolves with undefined if TLS is off. */
 async function openTls(config: ServerConfig, log: ServerLog): Promise<TlsFiles | undefined> {
   const { tlsCert: cert, tlsKey: key, tlsClientCa: clientCa } = config
   if (cert === undefined || key === undefined) return undefined
@@ -176,7 +176,7 @@ function nameThePort(error: unknown, config: ServerConfig): unknown {
   if (taken === undefined) return error
   return new CommandError(
     Exit.failed,
-    `${error.message}; choose another port with ${SETTINGS[taken].flag} N, or 0 for any free one`,
+    `${error.message}; choose another port with ${SETTINGS[taken].flag} N, or 0 for any free port`,
     { cause: error },
   )
 }
@@ -206,12 +206,12 @@ async function announce(
       `Millrace is ready after ${readyMs} ms.`,
       `  clients           ${controller}  (segment store ${segmentStore})`,
       ...(address === undefined ? [] : [`  health, metrics   ${address}/readyz  ${address}/metrics`]),
-      `  data              ${data}, every acknowledged event synced`,
+      `  data              ${data}, fsync before every acknowledgement`,
       ...(config.retention === undefined
         ? []
-        : [`  new streams keep  ${showRetention(config.retention)}, unless they have a policy`]),
+        : [`  retention         ${showRetention(config.retention)} (default for new streams)`]),
       ...[...config.scopeSizes].map(
-        ([scope, bytes]) => `  scope ${scope} keeps the last ${showBytes(bytes)}`,
+        ([scope, bytes]) => `  size limit        ${showBytes(bytes)} for scope ${scope}`,
       ),
       `Try: seq 1 1000 | npx millrace write demo/orders --key-field 1${elsewhere}`,
       'Press Ctrl-C to stop.',
@@ -227,7 +227,7 @@ function reachable(controller: string): string {
 function showReplay(terminal: Terminal, progress: { doneBytes: number; totalBytes: number }): void {
   const { doneBytes, totalBytes } = progress
   const percent = totalBytes === 0 ? 100 : Math.floor((doneBytes / totalBytes) * 100)
-  terminal.progress(`Reading the log: ${percent} %`)
+  terminal.progress(`Replaying the log: ${percent} %`)
 }
 
 function logEvent(
@@ -236,9 +236,9 @@ function logEvent(
 ): void {
   switch (event.kind) {
     case 'container-shut':
-      return log.write('error', { container: event.container, err: event.error }, 'a container stays shut')
+      return log.write('error', { container: event.container, err: event.error }, 'container quarantined')
     case 'repaired':
-      return log.write('warn', { err: event.error }, 'damage in the log was found; nothing is lost')
+      return log.write('warn', { err: event.error }, 'found corruption in the log; no data was lost')
     case 'store-failed':
       return log.write('fatal', { err: event.error }, 'the store failed')
     case 'auto-scaling':
@@ -252,16 +252,12 @@ function logEvent(
 
 function logTls(log: ServerLog, event: TlsEvent): void {
   if (event.kind === 'refused')
-    return log.write('error', {}, `${event.problem}. The last good certificate stays in force`)
+    return log.write('error', {}, `${event.problem}. Still using the previous certificate`)
   const { expires } = event
   const date = expires.toISOString().slice(0, 10)
   if (event.kind === 'renewed')
-    return log.write('info', { expires }, `new connections get the new certificate, which expires on ${date}`)
-  log.write(
-    'warn',
-    { expires },
-    `the certificate expires on ${date}: renew it, or clients will refuse it from then on`,
-  )
+    return log.write('info', { expires }, `certificate reloaded for new connections; it expires on ${date}`)
+  log.write('warn', { expires }, `the certificate expires on ${date}: renew it, or clients will reject it`)
 }
 
 type ScaleEvent = Extract<ServerEvent, { kind: 'auto-scaling' }>['event']
@@ -269,8 +265,8 @@ type ScaleEvent = Extract<ServerEvent, { kind: 'auto-scaling' }>['event']
 function logScale(log: ServerLog, event: ScaleEvent): void {
   switch (event.kind) {
     case 'scaled': {
-      const { kind: _kind, scope, stream, detail, ...figures } = event
-      return log.write('info', { stream: nameOf({ scope, stream }), ...figures }, detail)
+      const { kind: _kind, scope, stream, detail, ...fields } = event
+      return log.write('info', { stream: nameOf({ scope, stream }), ...fields }, detail)
     }
     case 'refused':
       return log.write(
@@ -302,16 +298,16 @@ function logRetention(log: ServerLog, event: RetentionEvent): void {
       const { scope, stream } = event.name ?? {}
       const name =
         scope === undefined ? {} : stream === undefined ? { scope } : { stream: nameOf({ scope, stream }) }
-      return log.write('warn', { ...name, err: event.error }, 'retention failed and will be tried again')
+      return log.write('warn', { ...name, err: event.error }, 'retention failed and will be retried')
     }
     case 'found': {
       const streams = event.streams.map(nameOf)
       const from = new Date(event.fromMs).toISOString()
-      const what = 'an earlier version stored retention policies without obeying them. From'
+      const what = 'an earlier version stored retention policies but did not enforce them. From'
       return log.write(
         'warn',
         { streams, obeyedFrom: from },
-        `${what} ${from} on they delete events of ${streams.join(', ')}`,
+        `${what} ${from} they will delete events in ${streams.join(', ')}`,
       )
     }
   }
@@ -325,11 +321,11 @@ function logClock(log: ServerLog, event: ClockEvent): void {
     return log.write(
       'warn',
       { byMs },
-      `the clock jumped ahead by ${roughly(byMs)}: no events grow old by that`,
+      `the clock jumped ahead by ${roughly(byMs)}: retention ignores the jump`,
     )
   const { waitMs } = event
   const gap = `the clock is ${roughly(byMs)} ahead of the last known time`
-  const effect = `if it is wrong, correct it within ${showDuration(waitMs)}; only then events grow old by that`
+  const effect = `if it is wrong, correct it within ${showDuration(waitMs)}; after that, retention counts the gap`
   log.write('warn', { byMs, waitMs }, `${gap}: ${effect}`)
 }
 

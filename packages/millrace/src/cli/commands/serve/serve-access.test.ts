@@ -13,10 +13,10 @@ import {
 
 const OUTSIDE = ['--host', '0.0.0.0']
 
-/** Runs commands with logins of their own. */
-async function withLogins(folder: string, use: () => Promise<void>): Promise<void> {
+/** Runs commands with a private file of saved logins. */
+async function withLogins(directory: string, use: () => Promise<void>): Promise<void> {
   const before = process.env['XDG_CONFIG_HOME']
-  process.env['XDG_CONFIG_HOME'] = folder
+  process.env['XDG_CONFIG_HOME'] = directory
   try {
     await use()
   } finally {
@@ -29,10 +29,10 @@ function reach(controller: string): string[] {
   return ['--server', controller.replace('0.0.0.0', '127.0.0.1')]
 }
 
-test('a new store that others can reach is locked, and shows the password of its first user once', () =>
-  inDirectory(async (folder) => {
-    const data = join(folder, 'data')
-    const audit = join(folder, 'audit')
+test('serve: a new store on a public address requires authentication, and prints the admin password once', () =>
+  inDirectory(async (directory) => {
+    const data = join(directory, 'data')
+    const audit = join(directory, 'audit')
     const ports = ['--controller-port', '0', '--segment-store-port', '0']
     const args = ['serve', '--data', data, '--json', ...OUTSIDE, ...ports, '--audit-log', audit]
     await using server = new CommandProcess(args)
@@ -40,21 +40,21 @@ test('a new store that others can reach is locked, and shows the password of its
     strictEqual(admin['event'], 'admin-added')
     const { controller } = JSON.parse(await server.line()) as { controller: string }
     const at = reach(controller)
-    await withLogins(folder, async () => {
-      const stranger = await millrace(['write', 'demo/x', ...at], { input: '1\n' })
-      strictEqual(stranger.status, 1)
-      match(stranger.stderr, /This server asks who you are: .* use `millrace login`/)
+    await withLogins(directory, async () => {
+      const anonymous = await millrace(['write', 'demo/x', ...at], { input: '1\n' })
+      strictEqual(anonymous.status, 1)
+      match(anonymous.stderr, /Authentication required\. .* run `millrace login`/)
       const wrong = await millrace(['login', 'admin', '--password-stdin', ...at], { input: 'guess' })
-      match(wrong.stderr, /The name, the password or the token is wrong/)
+      match(wrong.stderr, /Invalid user name, password or token/)
       const login = await millrace(['login', 'admin', '--password-stdin', ...at], {
         input: admin['password'],
       })
       deepStrictEqual([login.status, login.stdout], [0, ''])
       strictEqual((await millrace(['write', 'demo/x', ...at], { input: '1\n' })).status, 0)
       strictEqual((await millrace(['read', 'demo/x', ...at])).stdout, '1\n')
-      await chmod(join(folder, 'millrace', 'logins.json'), 0o644)
-      match((await millrace(['read', 'demo/x', ...at])).stderr, /Others can read the passwords/)
-      await chmod(join(folder, 'millrace', 'logins.json'), 0o600)
+      await chmod(join(directory, 'millrace', 'logins.json'), 0o644)
+      match((await millrace(['read', 'demo/x', ...at])).stderr, /is accessible to other users/)
+      await chmod(join(directory, 'millrace', 'logins.json'), 0o600)
       strictEqual((await millrace(['logout', ...at])).status, 0)
       strictEqual((await millrace(['read', 'demo/x', ...at])).status, 1)
     })
@@ -72,11 +72,11 @@ test('a new store that others can reach is locked, and shows the password of its
     ok(!server.stderr.includes(admin['password']!) && !JSON.stringify(lines).includes('guess'))
   }))
 
-test('the password of the first user can come from a file, and --insecure leaves a server open until it has users', () =>
-  inDirectory(async (folder) => {
-    const secret = join(folder, 'secret')
+test('serve: reads the admin password from a file, and --insecure leaves a server open until it has users', () =>
+  inDirectory(async (directory) => {
+    const secret = join(directory, 'secret')
     await writeFile(secret, 'open sesame\n')
-    const locked = join(folder, 'locked')
+    const locked = join(directory, 'locked')
     const file = ['--admin-password-file', secret]
     const first = await serveProcess(locked, [...OUTSIDE, ...file])
     strictEqual(first.ready.event, 'ready')
@@ -85,11 +85,11 @@ test('the password of the first user can come from a file, and --insecure leaves
     strictEqual(both.status, 2)
     match(both.stderr, /has users, so --insecure has no effect/)
 
-    const open = await serveProcess(join(folder, 'open'), [...OUTSIDE, '--insecure'])
+    const open = await serveProcess(join(directory, 'open'), [...OUTSIDE, '--insecure'])
     await using _ = open.server
     const write = ['write', 'demo/x', ...reach(open.ready.controller)]
     strictEqual((await millrace(write, { input: '1\n' })).status, 0)
-    await millrace(['user', 'add', 'alice', '--generate', '--data', join(folder, 'open')])
+    await millrace(['user', 'add', 'alice', '--generate', '--data', join(directory, 'open')])
     strictEqual((await millrace(write, { input: '2\n' })).status, 1)
   }))
 
@@ -99,17 +99,17 @@ const TELLS_LOADS = {
   NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(HOOK).replaceAll("'", '%27')}`,
 }
 
-test('a server that has nothing to log at its level loads no logger', () =>
-  inDirectory(async (folder) => {
-    const { server } = await serveProcess(join(folder, 'data'), ['--log-level', 'error'], TELLS_LOADS)
+test('serve: does not load the logger until there is something to log', () =>
+  inDirectory(async (directory) => {
+    const { server } = await serveProcess(join(directory, 'data'), ['--log-level', 'error'], TELLS_LOADS)
     await server.end('SIGTERM')
     match(server.stderr, /loads .*server-log/)
     doesNotMatch(server.stderr, /loads .*pino/)
   }))
 
-test('a server without users loads nothing of the locks, and a file that comes by hand locks it as soon as it is right', () =>
-  inDirectory(async (folder) => {
-    const data = join(folder, 'data')
+test('serve: loads access control only once a valid users file appears', () =>
+  inDirectory(async (directory) => {
+    const data = join(directory, 'data')
     const { server, ready } = await serveProcess(data, [], TELLS_LOADS)
     await using _ = server
     const write = (): Promise<Outcome> =>
@@ -122,17 +122,17 @@ test('a server without users loads nothing of the locks, and a file that comes b
     doesNotMatch(server.stderr, /loads .*(src\/access\/|audit-log|client\/store|tls|jose)/)
 
     await writeFile(join(data, 'users'), 'nonsense\n')
-    await logged(/the users cannot be read/)
+    await logged(/cannot reload the users file/)
     strictEqual((await write()).status, 0)
     await writeFile(join(data, 'users'), 'alice:$certificate:\n')
-    await logged(/the users have changed/)
-    match((await write()).stderr, /asks who you are/)
+    await logged(/users file reloaded/)
+    match((await write()).stderr, /Authentication required/)
   }))
 
-test('changes are recorded also while there are no users', () =>
-  inDirectory(async (folder) => {
-    const audit = join(folder, 'audit')
-    const { server, ready } = await serveProcess(join(folder, 'data'), ['--audit-log', audit])
+test('serve: audits changes even without users', () =>
+  inDirectory(async (directory) => {
+    const audit = join(directory, 'audit')
+    const { server, ready } = await serveProcess(join(directory, 'data'), ['--audit-log', audit])
     await using _ = server
     await millrace(['scope', 'create', 'shop', ...reach(ready.controller)])
     await server.end('SIGTERM')
@@ -144,14 +144,14 @@ test('changes are recorded also while there are no users', () =>
     deepStrictEqual(line, { call: 'createScope', resource: 'prn::/scope:shop', outcome: 'done' })
   }))
 
-test('a store of a version without users stays open, says so at each start, and is locked by the first user', () =>
-  inDirectory(async (folder) => {
-    const data = join(folder, 'data')
+test('serve: a store from before access control stays open with a warning until it has a user', () =>
+  inDirectory(async (directory) => {
+    const data = join(directory, 'data')
     const first = await serveProcess(data)
     await first.server.end('SIGTERM')
-    // Without the mark of an earlier version it would be locked.
-    const missing = await millrace(['serve', '--data', data, '--users', join(folder, 'nobody')])
-    match(missing.stderr, /There is no file .*nobody/)
+    // A store of the current version would require authentication.
+    const missing = await millrace(['serve', '--data', data, '--users', join(directory, 'nobody')])
+    match(missing.stderr, /Users file .*nobody not found/)
     const locked = await serveProcess(data, OUTSIDE)
     deepStrictEqual(locked.ready.event, 'admin-added')
     await locked.server.end('SIGKILL')
@@ -160,7 +160,7 @@ test('a store of a version without users stays open, says so at each start, and 
     await using _ = server
     const at = reach(ready.controller)
     strictEqual((await millrace(['write', 'demo/x', ...at], { input: '1\n' })).status, 0)
-    match(server.stderr, /whoever reaches 0\.0\.0\.0 may do everything/)
+    match(server.stderr, /any client that reaches 0\.0\.0\.0 has full access/)
     await millrace(['user', 'add', 'alice', '--generate', '--data', data])
     while ((await millrace(['read', 'demo/x', ...at])).status === 0) await new Promise(setImmediate)
     strictEqual((await millrace(['read', 'demo/x', '--data', data])).stdout, '1\n')

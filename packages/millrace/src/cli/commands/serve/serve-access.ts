@@ -1,9 +1,9 @@
-/** Who may use a server that starts, and what is recorded of it. */
+/** Sets up authentication and the audit log for `millrace serve`. */
 import { existsSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { AuditEvent } from '../../../access/guarded-calls.ts'
 import type { IdentityProvider } from '../../../access/identity.ts'
-import type { LoginEvent } from '../../../access/logins.ts'
+import type { LoginEvent, Refusal } from '../../../access/logins.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
 import type { AuditLine, AuditLog } from '../../../server/audit-log.ts'
@@ -21,8 +21,8 @@ export interface ServedAccess {
 }
 
 /**
- * A server that only programs on this machine reach asks nobody who they are, until there are users. Any other one has users from the first start on, unless the
- * options say that it is to be open. A store of an earlier version has none, and stays as it was.
+ * A server on a loopback address needs no authentication until a user is added. Any other server creates an admin user
+ * on its first start, unless `--insecure` is given. A store from a version without access control stays open.
  */
 export async function openAccess(options: {
   readonly config: ServerConfig
@@ -35,11 +35,13 @@ export async function openAccess(options: {
   const file = resolve(config.users ?? join(config.data, 'users'))
   const { host, data, insecure } = config
   if (insecure && existsSync(file))
-    throw new ConfigError(`${file} has users, so --insecure has no effect: leave one of them out`)
+    throw new ConfigError(`${file} has users, so --insecure has no effect. Remove the flag or the file`)
   if (config.users !== undefined && !existsSync(file) && existsSync(join(data, 'store')))
-    throw new ConfigError(`There is no file ${file}: \`millrace user add NAME --users ${file}\` makes it`)
+    throw new ConfigError(
+      `Users file ${file} not found. Create it with \`millrace user add NAME --users ${file}\``,
+    )
   if (!insecure && lacksUsers({ host, data, users: file })) {
-    // The password is shown only once, so a start that cannot listen should not make one.
+    // Check the ports first: the password is shown only once, so a start that will fail must not create it.
     for (const port of [config.controllerPort, config.segmentStorePort])
       await (await nodeHost().network.listen({ host, port }, (connection) => connection.destroy())).close()
     await addAdmin(file, options)
@@ -47,18 +49,18 @@ export async function openAccess(options: {
     log.write(
       'warn',
       { host },
-      `whoever reaches ${host} may do everything: add a user with \`millrace user add\`, or start with --insecure`,
+      `authentication is off, so any client that reaches ${host} has full access: add a user with \`millrace user add\`, or start with --insecure`,
     )
   const onFailure = (error: Error): void =>
-    log.write('error', { err: error }, 'the users cannot be loaded; nobody gets in until they can')
+    log.write('error', { err: error }, 'cannot load the users; refusing all clients until that succeeds')
   let audit: AuditLog | undefined
   const open: LoginSource['open'] = async (opening) => {
     audit ??= await openAudit(options)
     const { openLogins } = await import('../../../access/logins.ts')
     const onEvent = (event: LoginEvent): void => {
-      if (event.kind === 'users-changed') log.write('info', { users: event.users }, 'the users have changed')
+      if (event.kind === 'users-changed') log.write('info', { users: event.users }, 'users file reloaded')
       if (event.kind === 'users-failed')
-        log.write('error', { err: event.error }, 'the users cannot be read; those that were known stay')
+        log.write('error', { err: event.error }, 'cannot reload the users file; keeping the previous users')
       if (event.kind !== 'refused') return
       const { user: who, from, reason, detail } = event
       const resource = detail === undefined ? reason : `${reason}: ${detail}`
@@ -76,7 +78,7 @@ export async function openAccess(options: {
   }
 }
 
-/** Undefined without a company's login. */
+/** Resolves with undefined if OIDC is not configured. */
 async function openProvider(
   { oidcIssuer: issuer, oidcAudience: audience, oidcGroups: groups }: ServerConfig,
   log: ServerLog,
@@ -87,7 +89,7 @@ async function openProvider(
     import('../../../base/node/fetch-json.ts'),
   ])
   const onFailure = (error: Error): void =>
-    log.write('error', { err: error }, `${issuer} cannot be asked for its keys: ${error.message}`)
+    log.write('error', { err: error }, `cannot fetch the signing keys of ${issuer}: ${error.message}`)
   return new OidcProvider({ host: nodeHost(), issuer, audience, groups, fetchJson, onFailure })
 }
 
@@ -103,7 +105,7 @@ async function openAudit({
   const { auditFile, AuditLog, auditStream } = await import('../../../server/audit-log.ts')
   const { auditLog: where } = config
   const onFailure = (error: Error, lost: number): void =>
-    log.write('error', { err: error, lost }, 'the audit log cannot be written')
+    log.write('error', { err: error, lost }, 'cannot write the audit log')
   const stream = where?.startsWith('stream:') === true ? where.slice('stream:'.length) : undefined
   const target =
     stream !== undefined
@@ -111,19 +113,42 @@ async function openAudit({
       : where !== undefined
         ? auditFile(where)
         : {
-            // Without an audit log, the server's own has at least what was refused.
+            // Without an audit log, refusals go to the server log.
             write: async (lines: readonly AuditLine[]): Promise<void> => {
               for (const { time: _time, outcome, ...line } of lines)
-                if (outcome === 'refused') log.write('warn', line, 'refused')
+                if (outcome === 'refused') log.write('warn', line, showRefusal(line))
             },
             close: async () => undefined,
           }
   return new AuditLog({ clock: nodeHost().clock, target, onFailure })
 }
 
+const LOGIN_FAILURES: Readonly<Record<Refusal['reason'], string>> = {
+  wrong: 'invalid credentials',
+  ended: 'token expired or revoked',
+  busy: 'too many pending password checks',
+  unreachable: 'OIDC provider unavailable',
+}
+
+/** For example: `login failed for ben from 127.0.0.1: invalid credentials`. */
+export function showRefusal({
+  who,
+  from,
+  call,
+  resource,
+  times,
+}: Omit<AuditLine, 'time' | 'outcome'>): string {
+  if (times !== undefined) return `${times} more refusals suppressed`
+  const client = `${who === undefined ? '' : ` for ${who}`}${from === undefined ? '' : ` from ${from}`}`
+  if (call !== 'login')
+    return `permission denied${client}: ${call}${resource === '' ? '' : ` on ${resource}`}`
+  const reason = resource.replace(/^\w+/, (word) => LOGIN_FAILURES[word as Refusal['reason']])
+  return `login failed${client}: ${reason}`
+}
+
 const ADMIN = 'admin'
 
-/** The password is shown once, and stands nowhere but in the file that the options name. */
+/** Reads the password from `--admin-password-file`, or generates one and prints it once. Only its hash is stored. */
 async function addAdmin(
   file: string,
   { config, terminal, json }: { config: ServerConfig; terminal: Terminal; json: boolean },
@@ -144,7 +169,7 @@ async function addAdmin(
   if (given !== undefined) return
   if (json) return terminal.json({ event: 'admin-added', user: ADMIN, password })
   terminal.note(
-    `Others can reach this server, so it asks who calls. User ${ADMIN}, password ${password}: it is not shown again. \`millrace user\` adds others.`,
+    `This server is reachable from the network, so it requires authentication. Created user ${ADMIN} with password ${password} (shown only once). Add more users with \`millrace user add\`.`,
   )
 }
 
@@ -153,11 +178,11 @@ function readPassword(path: string): string {
   try {
     password = readFileSync(path, 'utf8').replace(/\r?\n$/, '')
   } catch (error) {
-    throw new ConfigError(`Cannot read the password of ${ADMIN}: ${(error as Error).message}`, {
+    throw new ConfigError(`Cannot read the ${ADMIN} password file: ${(error as Error).message}`, {
       cause: error,
     })
   }
   if (password.length < 8)
-    throw new ConfigError(`The password of ${ADMIN} in ${path} has less than 8 characters`)
+    throw new ConfigError(`The ${ADMIN} password in ${path} must have at least 8 characters`)
   return password
 }

@@ -8,7 +8,7 @@ import { test } from 'node:test'
 import { open } from '../../../open.ts'
 import { CommandProcess, inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
 
-test('with --json the server prints its addresses and start time on one line, and SIGTERM ends it with status 0', () =>
+test('serve: --json prints addresses and startup time on one line, and SIGTERM exits with 0', () =>
   inDirectory(async (data) => {
     const { server, ready } = await serveProcess(data)
     await using _ = server
@@ -21,7 +21,7 @@ test('with --json the server prints its addresses and start time on one line, an
     strictEqual(server.stdout, `${JSON.stringify(ready)}\n`)
   }))
 
-test('without --json the server prints the same as text, with a command to try', () =>
+test('serve: prints the addresses as text, with a command to try', () =>
   inDirectory(async (data) => {
     const ports = ['--controller-port', '0', '--segment-store-port', '0', '--http-port', '0']
     await using server = new CommandProcess(['serve', '--data', data, ...ports])
@@ -32,7 +32,7 @@ test('without --json the server prints the same as text, with a command to try',
     strictEqual(await server.end('SIGINT'), 0)
   }))
 
-test('a first start that cannot listen makes no users, whose password would be shown only then', () =>
+test('serve: a first start that cannot listen creates no admin user', () =>
   inDirectory(async (data) => {
     const { status, stderr } = await millrace(['serve', '--data', data, '--host', '203.0.113.1'])
     strictEqual(status, 1)
@@ -40,7 +40,7 @@ test('a first start that cannot listen makes no users, whose password would be s
     deepStrictEqual(readdirSync(data), [])
   }))
 
-test('options without effect are refused', () =>
+test('serve: rejects options that would have no effect', () =>
   inDirectory(async (data) => {
     const secure = ['--server', 'tls://127.0.0.1:1']
     for (const [options, reason] of [
@@ -58,7 +58,7 @@ test('options without effect are refused', () =>
     match((await millrace(['serve', '--port', '9090'])).stderr, /--controller-port N/)
   }))
 
-test('a second server in the same directory fails and names the first', () =>
+test('serve: a second server in the same directory fails and names the first', () =>
   inDirectory(async (data) => {
     const { server } = await serveProcess(data)
     await using _ = server
@@ -68,7 +68,7 @@ test('a second server in the same directory fails and names the first', () =>
     strictEqual(second.stdout, '')
   }))
 
-test('a command says for whom it waits if the process that has the folder open does not answer', () =>
+test("serve: a command names the directory's owner if that does not respond", () =>
   inDirectory(async (data) => {
     const { server } = await serveProcess(data)
     await using _ = server
@@ -82,13 +82,13 @@ test('a command says for whom it waits if the process that has the folder open d
         const late = setTimeout(goOn, 20_000)
         const { status, stderr } = await millrace([...command, '--data', data], { onNote: goOn })
         clearTimeout(late)
-        match(stderr, new RegExp(`process ${server.child.pid} on .* does not answer`))
+        match(stderr, new RegExp(`process ${server.child.pid} on .* is not responding`))
         strictEqual(status, 0)
       }
     })
   }))
 
-test('a command that is stopped with Ctrl-Z leaves its folder to others, and goes on afterwards', () =>
+test('serve: a command releases the directory on Ctrl-Z, and resumes afterwards', () =>
   inDirectory(async (data) => {
     await (await open(data)).close()
     await millrace(['write', 'shop/orders', '--data', data], { input: 'before\n' })
@@ -97,12 +97,12 @@ test('a command that is stopped with Ctrl-Z leaves its folder to others, and goe
     command.child.kill('SIGTSTP')
     const written = await millrace(['write', 'shop/orders', '--data', data], { input: 'meanwhile\n' })
     strictEqual(written.status, 0)
-    // It may come to stop only now.
+    // The process may be suspended only now.
     using _ = setInterval(() => command.child.kill('SIGCONT'), 100)
     strictEqual(await command.line(), 'meanwhile')
   }))
 
-test('a command goes on, and says so, when the process that had the folder open ends', () =>
+test("serve: a command continues with a notice when the directory's owner exits", () =>
   inDirectory(async (data) => {
     const { server } = await serveProcess(data)
     await using _ = server
@@ -114,11 +114,11 @@ test('a command goes on, and says so, when the process that had the folder open 
     await server.end('SIGKILL')
     command.child.stdin!.end('second\n')
     strictEqual(await command.end(), 0)
-    match(command.stderr, /^The process that had the folder open has closed it; continuing\n2 events/)
+    match(command.stderr, /^The process that owned the data directory closed it; continuing\n2 events/)
     strictEqual(await shown(), 'first\nsecond\n')
   }))
 
-test('the error for a port that is taken names the option for another port', () =>
+test('serve: the error for a port in use names the flag to change', () =>
   inDirectory(async (data) => {
     const busy = createServer().listen(0, '127.0.0.1')
     await once(busy, 'listening')
@@ -140,7 +140,7 @@ test('the error for a port that is taken names the option for another port', () 
     }
   }))
 
-test('after kill -9 the next server starts at once and has all acknowledged events', () =>
+test('serve: after kill -9 the next server starts immediately with all acknowledged events', () =>
   inDirectory(async (data) => {
     const first = await serveProcess(data)
     const input = numbers(2000)
@@ -153,7 +153,7 @@ test('after kill -9 the next server starts at once and has all acknowledged even
     strictEqual(stdout, input)
   }))
 
-test('after SIGTERM under load a writer continues with the next server and loses or duplicates nothing', () =>
+test('serve: a restart under load loses and duplicates nothing', () =>
   inDirectory(async (data) => {
     const first = await serveProcess(data)
     const lines = numbers(40_000)
@@ -177,10 +177,10 @@ test('after SIGTERM under load a writer continues with the next server and loses
     try {
       const written = await millrace(['write', 'demo/load', ...server], { input: Readable.from(underLoad()) })
       strictEqual(written.status, 0)
-      // It says that it waits if the next server takes long to start.
+      // It prints a notice if the next server is slow to start.
       match(
         written.stderr,
-        /^The connection to 127\.0\.0\.1:\d+ broke; continuing when the server is back\n(Waiting for the server\n)?40,000 events written/,
+        /^Lost the connection to 127\.0\.0\.1:\d+; retrying until the server is back\n(Waiting for the server\n)?40,000 events written/,
       )
       strictEqual((await millrace(['read', 'demo/load', ...server])).stdout, lines)
     } finally {
@@ -189,7 +189,7 @@ test('after SIGTERM under load a writer continues with the next server and loses
     }
   }))
 
-test('a closed pipe and SIGINT both end read with status 0', () =>
+test('serve: read exits with 0 on a closed pipe and on SIGINT', () =>
   inDirectory(async (data) => {
     const { server, ready } = await serveProcess(data)
     await using _ = server
@@ -214,7 +214,7 @@ test('a closed pipe and SIGINT both end read with status 0', () =>
     deepStrictEqual([await stopped.end('SIGINT'), stopped.stderr], [0, ''])
   }))
 
-test('write gives up with status 3 if it is stopped while its server is gone', () =>
+test('serve: write exits with 3 if interrupted while the server is down', () =>
   inDirectory(async (data) => {
     const { server, ready } = await serveProcess(data)
     await using _ = server
@@ -226,7 +226,7 @@ test('write gives up with status 3 if it is stopped while its server is gone', (
     writer.child.stdin?.write('2\n')
     strictEqual(await writer.end('SIGTERM'), 3)
     // The command may not have learned yet that the first event is durable; the second one never is.
-    match(writer.stderr, /The server does not answer\nDurable: at least (0 events|1 event)\n$/)
+    match(writer.stderr, /The server is not responding\nDurable: at least (0 events|1 event)\n$/)
   }))
 
 function numbers(count: number): string {

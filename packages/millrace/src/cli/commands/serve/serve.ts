@@ -5,8 +5,8 @@ import type { Terminal } from '../../terminal.ts'
 import { keepYoungGenerationSmall } from '../../v8-settings.ts'
 
 const HELP = `
-Each setting comes from its option, else from the environment variable in parentheses, else from the file, else it has
-its default. Without --host only programs on this machine can reach the server. If others can, it asks who they are.
+Flags override environment variables (in parentheses), which override the configuration file. By default the server
+listens only on loopback. With any other --host it requires authentication, unless you pass --insecure.
 
 Examples:
   millrace serve
@@ -14,16 +14,18 @@ Examples:
   millrace serve --controller-port 0 --segment-store-port 0 --json
 
 With --json the line with "event":"ready" contains the addresses. SIGTERM or Ctrl-C stops the server. Acknowledged
-events are durable however it ends.`
+events survive any shutdown, including a crash.`
 
 export function serveCommand(terminal: Terminal): Command {
   const command = new Command('serve')
-    .description('run a server for Pravega clients and millrace programs')
-    .option('--config <file>', 'JSON file of settings (MILLRACE_CONFIG)')
-    .option('--json', 'print the start as a line of JSON')
+    .description('run a server for Millrace and Pravega clients')
+    .option('--config <file>', 'JSON configuration file (MILLRACE_CONFIG)')
+    .option('--json', 'print the startup message as JSON')
     .addHelpText('after', HELP)
   const refusePort = (): never => {
-    throw new InvalidArgumentError('Each protocol has its own: --controller-port N, --segment-store-port N.')
+    throw new InvalidArgumentError(
+      'Each protocol has its own port: use --controller-port N and --segment-store-port N.',
+    )
   }
   command.addOption(new Option('--port <n>').argParser(refusePort).hideHelp())
   const names = new Map<keyof ServerConfig, string>()
@@ -34,7 +36,7 @@ export function serveCommand(terminal: Terminal): Command {
       setting.argument === '' ? setting.flag : `${setting.flag} <${setting.argument}>`,
       `${setting.help}${fallback} (${setting.env})`,
     )
-    // It can be repeated.
+    // This flag can be repeated.
     if (setting.key === 'scopeSizes')
       option.argParser((text: string, before?: string) => (before === undefined ? text : `${before},${text}`))
     names.set(setting.key, option.attributeName())

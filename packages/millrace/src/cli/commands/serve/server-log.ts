@@ -1,6 +1,6 @@
 /**
- * The log of a server: lines of JSON, or sentences for a person at a terminal. The logger is loaded only for the first line of JSON, so that it
- * does not delay the start.
+ * The server log: JSON lines, or plain text on a terminal. The JSON logger is loaded on first use, so that it does not
+ * delay startup.
  */
 import { LOG_LEVELS, type LogLevel } from '../../../server/config.ts'
 import type { Logger } from '../../../server/logger.ts'
@@ -14,7 +14,7 @@ export class ServerLog {
   /** Loading starts with the first line. All lines wait for it, and so stay in order. */
   #logger: Promise<Logger> | undefined
 
-  /** `reader` is the terminal if a person reads the log there. */
+  /** With a `reader`, the log is written to that terminal as plain text. */
   constructor(level: LogLevel, reader?: Pick<Terminal, 'note'>) {
     this.#level = level
     this.#reader = reader
@@ -40,23 +40,13 @@ function sentenceOf(fields: object, message: string): string {
   const subject = 'stream' in fields ? `${String(fields.stream)}: ` : ''
   const more = Object.entries(fields).flatMap(([name, value]) => {
     if (value instanceof Error) return [value.message]
-    if (!SHOWN.has(name)) return []
-    // Strangers choose some of these texts, and must not make up lines of their own.
-    const text = String(value ?? '').replaceAll('\n', '\\n')
+    const text = SHOWN.has(name) ? String(value ?? '') : ''
     return text === '' ? [] : [`${name} ${text}`]
   })
-  return `${time} ${subject}${message}${more.length === 0 ? '' : ` (${more.join(', ')})`}`
+  const line = `${time} ${subject}${message}${more.length === 0 ? '' : ` (${more.join(', ')})`}`
+  // Unauthenticated clients control parts of the text, and must not be able to forge log lines.
+  return line.replaceAll('\n', '\\n')
 }
 
-/** What a sentence needs besides its message. */
-const SHOWN: ReadonlySet<string> = new Set([
-  'remote',
-  'reason',
-  'rpc',
-  'container',
-  'who',
-  'from',
-  'call',
-  'resource',
-  'times',
-])
+/** The fields that plain text shows after the message. */
+const SHOWN: ReadonlySet<string> = new Set(['remote', 'reason', 'rpc', 'container'])
