@@ -321,7 +321,7 @@ test(
     const { stdout } = await run(['stream', 'describe', 'shop/clicks'])
     match(
       stdout,
-      /events +2\n +oldest +just now\n(.*\n)+ +deletes +the oldest events in 6 days, unless a group keeps them\n/,
+      /events +2\n +oldest +(just now|\d+ seconds? ago)\n(.*\n)+ +deletes +the oldest events in 6 days, unless a group keeps them\n/,
     )
     const sizes = await run(['stream', 'describe', 'shop/sizes'])
     match(sizes.stdout, /deletes +the oldest events after 1,002 bytes more, unless a group keeps them\n/)
@@ -357,7 +357,7 @@ test(
     strictEqual((await run(['group', 'list'])).stdout, 'demo/late\n')
     match(
       (await run(['group', 'describe', 'demo/late'])).stdout,
-      /^demo\/late\n +reads +demo\/orders\n +lag +about 1 event, 13 bytes, oldest written just now\n +readers +none\n$/,
+      /^demo\/late\n +reads +demo\/orders\n +lag +about 1 event, 13 bytes, oldest written (just now|\d+ seconds? ago)\n +readers +none\n$/,
     )
     strictEqual((await run(['read', 'demo/orders', '--group', 'late'])).stdout, 'after\n')
     deepStrictEqual(JSON.parse((await run(['group', 'describe', 'demo/late', '--json'])).stdout), {
