@@ -22,7 +22,7 @@ const SEEDS: Readonly<Record<BugName, number>> = {
   'bytes freed too early': 11,
   'append after the seal': 2,
   'conditional append not checked': 0,
-  'replaced directory not noticed': 136,
+  'replaced directory not noticed': 403,
   'full disk not noticed': 1,
   'truncation frees too much': 2,
   'unseen process taken for gone': 13,
