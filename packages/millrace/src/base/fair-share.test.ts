@@ -9,7 +9,7 @@ function takeAll(shares: FairShare<string>, users: readonly string[]): number[] 
   return users.map((user) => shares.takenBy(user))
 }
 
-test('whoever takes all they can get leaves something to the next', () => {
+test('fair share: a greedy owner leaves some to the next', () => {
   const shares = new FairShare<string>(700)
   assert.deepEqual(takeAll(shares, ['ada']), [525])
   assert.equal(shares.mayTakeMore('bob'), true)

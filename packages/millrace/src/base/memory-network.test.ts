@@ -14,7 +14,7 @@ networkSuite('Memory', (scenario) =>
   ),
 )
 
-test('a buffer is not copied, and is released when the reader has had it', async () => {
+test('memory network: a buffer is not copied, and is released when the reader has had it', async () => {
   const network = memoryNetwork(nodeClock)
   const accepted = deferred<Connection>()
   const listener = await network.listen({ host: 'store.millrace', port: 1 }, accepted.resolve)
@@ -35,7 +35,7 @@ test('a buffer is not copied, and is released when the reader has had it', async
   deepStrictEqual(seen, ['read', 'released'])
 })
 
-test('an overlay uses the memory network for names inside the process and the real one for all others', async () => {
+test('memory network: an overlay uses the memory network for names inside the process and the real one for all others', async () => {
   const asked: string[] = []
   const real: Network = {
     listen: async (address) => {

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { ReceivedBytes, totalLength } from './received-bytes.ts'
 
-test('connections get their own bytes in order, whatever they leave for later, and whatever happens to the chunks', () => {
+test('received bytes: connections get their own bytes in order, whatever they leave for later, and whatever happens to the chunks', () => {
   const step = fc.record({
     connection: fc.nat(2),
     chunk: fc.oneof(fc.nat(5), fc.nat(2000), fc.nat(200_000)),
@@ -34,7 +34,7 @@ test('connections get their own bytes in order, whatever they leave for later, a
   )
 })
 
-test('bytes that come one by one take little more memory than they need, and few objects', () => {
+test('received bytes: bytes that come one by one take little more memory than they need, and few objects', () => {
   const bytes = new ReceivedBytes()
   for (let sent = 1; sent <= 200_000; sent++) {
     bytes.push(Buffer.from([sent]))

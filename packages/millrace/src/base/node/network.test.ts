@@ -21,7 +21,7 @@ const NETWORKS = {
 
 for (const [name, network] of Object.entries(NETWORKS)) {
   void describe(`Node: connections with ${name}`, () => {
-    test('all writes in one turn of the event loop are sent together', async (t) => {
+    test('network: all writes in one loop iteration are sent together', async (t) => {
       const { listener, accepted } = await listen(t, network)
       const near = await network.connect(listener.address)
       t.after(() => near.destroy())
@@ -43,7 +43,7 @@ for (const [name, network] of Object.entries(NETWORKS)) {
       ok(chunks <= 3, `${chunks} chunks`)
     })
 
-    test('what is flushed leaves before the turn ends, and what follows it after', async (t) => {
+    test('network: what is flushed leaves before the loop iteration ends, and what follows it after', async (t) => {
       const { listener, accepted } = await listen(t, network)
       const near = await network.connect(listener.address)
       t.after(() => near.destroy())
@@ -56,7 +56,7 @@ for (const [name, network] of Object.entries(NETWORKS)) {
       strictEqual(near.sentBytes, 8)
     })
 
-    test('a peer that has ended its side still receives everything', async (t) => {
+    test('network: a peer that has ended its side still receives everything', async (t) => {
       const { listener, accepted } = await listen(t, network)
       const socket = net.connect({ ...listener.address, allowHalfOpen: true })
       const far = await accepted
@@ -73,7 +73,7 @@ for (const [name, network] of Object.entries(NETWORKS)) {
       strictEqual(await closed.promise, undefined)
     })
 
-    test('what a broken connection has not sent does not count as taken', async (t) => {
+    test('network: what a broken connection has not sent does not count as taken', async (t) => {
       const { listener, accepted } = await listen(t, network)
       const socket = net.connect(listener.address)
       socket.pause()
@@ -88,7 +88,7 @@ for (const [name, network] of Object.entries(NETWORKS)) {
       strictEqual(drained, 0)
     })
 
-    test('a connection reset is an error that contains the address', async (t) => {
+    test('network: a connection reset is an error that contains the address', async (t) => {
       const { listener, accepted } = await listen(t, network)
       const socket = net.connect(listener.address)
       const far = await accepted
@@ -107,7 +107,7 @@ networkSuite('Node with buffers of Node', (scenario) =>
   scenario({ ...nodeHost(), network: NETWORKS['buffers of Node'] }, { directory: '', hostName: '127.0.0.1' }),
 )
 
-test('connections can let the process end at both ends', async (t) => {
+test('network: connections can let the process end at both ends', async (t) => {
   const module = JSON.stringify(new URL('network.ts', import.meta.url).href)
   const program = `
     const { networkWith, nodeNetwork } = await import(${module})
@@ -131,7 +131,7 @@ test('connections can let the process end at both ends', async (t) => {
   strictEqual(code, 0)
 })
 
-test('a host with several addresses has time to answer at each of them', async (t) => {
+test('network: a host with several addresses has time to answer at each of them', async (t) => {
   const { listener } = await listen(t, nodeNetwork)
   const { mock } = t.mock.method(plainNet, 'connect')
   syncBuiltinESMExports()
@@ -143,7 +143,7 @@ test('a host with several addresses has time to answer at each of them', async (
   ok((options.autoSelectFamilyAttemptTimeout ?? 0) >= 1000)
 })
 
-test('accepted connections and others read into the same memory', async (t) => {
+test('network: accepted connections and others read into the same memory', async (t) => {
   const { listener, accepted } = await listen(t, nodeNetwork)
   const near = await nodeNetwork.connect(listener.address)
   t.after(() => near.destroy())
@@ -158,7 +158,7 @@ test('accepted connections and others read into the same memory', async (t) => {
   strictEqual(await memories[0], await memories[1])
 })
 
-test('small writes that the peer does not take become one buffer, and take no memory besides', async (t) => {
+test('network: small writes that the peer does not take become one buffer, and take no memory besides', async (t) => {
   setFlagsFromString('--expose-gc')
   const collectGarbage = runInNewContext('gc') as () => void
   const usedHeap = (): number => {

@@ -1,6 +1,6 @@
 /**
- * The names under which the system takes a socket file. They may have about a hundred bytes, so a file in a deep directory is
- * reached through a link that exists only for the moment of the call. Windows has named pipes instead.
+ * Paths for Unix domain sockets. They are limited to about 100 bytes, so a socket in a deep directory is reached through
+ * a temporary symlink. Windows uses named pipes instead.
  */
 import { createHash } from 'node:crypto'
 import { chmodSync, mkdtempSync, renameSync, rmSync, statSync, symlinkSync } from 'node:fs'
@@ -30,7 +30,7 @@ export function connectName(path: string): ShortName {
 
 interface ListenName {
   readonly name: string
-  /** Brings the file to its place, for its owner only. Until then nobody can connect. */
+  /** Restricts the socket to its owner, and moves it to its final path. No client can connect before that. */
   show(): void
   remove(): void
 }
@@ -53,7 +53,7 @@ export function listenName(path: string): ListenName {
     remove: () => {
       forget()
       if (made === undefined) rmSync(early, { force: true })
-      // Somebody may have deleted the directory, and begun a new store in its place.
+      // The directory may have been deleted and replaced by a new store.
       else if (identityOf(path) === made) rmSync(path, { force: true })
     },
   }

@@ -48,8 +48,8 @@ test('tls: a client accepts only a certificate of its authority, for the host, a
 
 test('tls: a server with an authority for clients knows their names, and takes no others', async (t) => {
   const { listener, accepted } = await listen(t, { ...SERVER, clientCa: AUTHORITY.cert })
-  const stranger = clientCertificate('reports', makeAuthority('Others', days(-1, 1)))
-  for (const certificate of [{}, stranger]) {
+  const untrusted = clientCertificate('reports', makeAuthority('Others', days(-1, 1)))
+  for (const certificate of [{}, untrusted]) {
     const near = await nodeNetwork.connect(listener.address, { tls: { ...CLIENT, ...certificate } })
     await closed(near)
   }

@@ -131,7 +131,7 @@ test('authorizer: an attempt on the system scope is reported like any refusal', 
   deepStrictEqual(outcomes, ['delete-segment prn::/scope:_system refused'])
 })
 
-test('authorizer: a writer or a waiting read goes on until its token ends, and only until there are users if it has none', () => {
+test('authorizer: writers and parked reads stop when their token expires, or when authentication is enabled', () => {
   let isGood = true
   const state = { areNeeded: false }
   const authorizer = new Authorizer({
@@ -166,7 +166,7 @@ test('authorizer: a large request is refused without reading more of it than its
   strictEqual(errorCode, 0)
 })
 
-test('authorizer: names of many segments are read only for clients that have shown a good token', async (t) => {
+test('authorizer: a large batch merge is decoded only for an authenticated client', async (t) => {
   const { outside } = await serve(t, tokens)
   const segment = 'shop/orders/0.#epoch.0'
   const sources = Array.from({ length: 1000 }, () => segment)

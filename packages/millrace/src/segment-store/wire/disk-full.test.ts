@@ -22,7 +22,7 @@ test('full disk: with a megabyte in flight, small changes wait until the log kno
       client.send({ kind: 'update-table-entries', requestId: requestIdOf(count), ...request })
     await world.sleep(100)
     const { inFlightBytes } = store
-    ok(inFlightBytes > 1_000_000 && inFlightBytes < 1_500_000, `${inFlightBytes} bytes are under way`)
+    ok(inFlightBytes > 1_000_000 && inFlightBytes < 1_500_000, `${inFlightBytes} bytes are in flight`)
     log.diskSpace = () => 'open'
     store.onDiskSpace()
     await world.sleep(100)

@@ -9,7 +9,7 @@ import { WRITER_ID } from '../../testing/stores/segments.ts'
 import { PausedConnections } from './paused-connections.ts'
 import { startSegmentServer } from './segment-server.ts'
 
-test('backpressure: however many answers leave together, each paused connection is asked once whether it may go on', async () => {
+test('backpressure: a batch of replies rechecks each paused connection once', async () => {
   const paused = new PausedConnections(nodeClock)
   let asked = 0
   paused.add({ regulate: () => asked++, sendKeepAlive: () => undefined })
@@ -40,7 +40,7 @@ async function sendSlowly(highVersion: number): Promise<string[]> {
   return said
 }
 
-test('backpressure: a client whose request takes long to arrive hears that the server is alive', async () => {
+test('backpressure: a client with a slow request gets keep-alives', async () => {
   const said = await sendSlowly(16)
   ok(said.length >= 10 && said.every((kind) => kind === 'keep-alive'))
 })

@@ -314,7 +314,7 @@ test('tables: listings that wait for the disk count for the memory of their entr
   for (let i = 0; i < 200; i++) strictEqual((await client.receive('table-keys-read')).keys.length, 1000)
 })
 
-test('tables: clients that ask for much of a table and take no reply are disconnected before they take all memory', async (t) => {
+test('tables: slow consumers of large replies are evicted', async (t) => {
   const host = timelessHost()
   const { store, admission } = memoryStore(host, { memoryBytesMax: 16 * 1024 * 1024 })
   const broken: string[] = []
@@ -345,7 +345,7 @@ test('tables: clients that ask for much of a table and take no reply are disconn
   strictEqual((await client.call({ kind: 'read-table', ...head(), keys }, 'table-read')).entries.length, 14)
 })
 
-test('tables: entries in replies that wait for a client count, also if the table has others by now', async () => {
+test('tables: waiting replies are charged for values that the table has replaced', async () => {
   const host = timelessHost()
   const { store, log, admission } = memoryStore(host)
   const server = await startSegmentServer({ host, store, admission, inside: address })
