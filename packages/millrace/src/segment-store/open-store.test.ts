@@ -99,3 +99,24 @@ test('open: a failure at any call leaves no file open', async () => {
         }
       })
 })
+
+test('open: a new store fills its reserve in large writes, and preallocates a second file only once idle', async () => {
+  await simulate('cheap open', async (world) => {
+    const node = world.node('server')
+    let reserveWrites = 0
+    const count = (path: string): boolean => {
+      if (path.endsWith('/reserve')) reserveWrites++
+      return false
+    }
+    node.disk.inject({ action: 'write', path: count })
+    const store = await openSegmentStore({ host: node.host, directory: DIRECTORY })
+    for (let event = 1; event <= 10; event++) {
+      await append(store, event, Buffer.alloc(100))
+      await world.sleep(50)
+    }
+    deepStrictEqual({ reserveWrites, files: store.stats().log.files }, { reserveWrites: 4, files: 1 })
+    await world.sleep(1000)
+    deepStrictEqual(store.stats().log.files, 2)
+    await store.close()
+  })
+})

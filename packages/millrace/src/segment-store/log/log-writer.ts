@@ -41,6 +41,12 @@ const LAST_PART_BYTES_MAX = 1024 * 1024
 /** After this much idle time, an end marker records that all frames are durable. */
 const MARKER_DELAY_MS = 100
 
+/**
+ * Preallocation of the second file waits until this fraction of the first is used, or until the first idle end marker.
+ * Zero-filling it would slow down the first writes, and a short-lived process never needs it.
+ */
+const PREPARE_AFTER = 1 / 16
+
 /** The writer's state for one container. */
 export class WriterContainer {
   readonly id: number
@@ -380,7 +386,9 @@ export class LogWriter {
     )
     this.#puts.add(put)
     void put.then(() => this.#puts.delete(put))
-    this.#options.preparer.prepare(0)
+    const { preparer, run, file: first } = this.#options
+    const isStartup = file === first && file.position < file.bytes * PREPARE_AFTER && batch.frames.length > 0
+    if (!isStartup || run.reserve.isShort) preparer.prepare(0)
   }
 
   /**

@@ -13,6 +13,8 @@ import { createFresh, type DiskDirectory, removeIfThere, withFile } from './file
 
 /** Compressing file systems use blocks of at most this size, so a repeated random piece does not compress. */
 const PIECE_BYTES = 128 * 1024
+/** Pieces per write while there is space. Opening a new store waits for the whole reserve. */
+const BULK_PIECES = 8
 /** How many log files fit in the reserve: one is written while others are compacted. */
 const FILES = 4
 /** The reserve is released in this many steps. */
@@ -197,6 +199,17 @@ export class Reserve {
 
   async #fill(file: File, end: number): Promise<void> {
     const piece = (this.#piece ??= this.#random.bytes(PIECE_BYTES))
+    const bulkBytes = BULK_PIECES * piece.length
+    const bulk = Array.from({ length: BULK_PIECES }, () => piece)
+    try {
+      while (!this.#isShort && this.#borrowers === 0 && this.#bytes + bulkBytes <= end) {
+        await file.write(bulk, this.#bytes)
+        this.#bytes += bulkBytes
+      }
+    } catch (error) {
+      // Continue in small steps, which take as much of a nearly full volume as possible.
+      if (!isFull(error)) throw error
+    }
     while (this.#bytes < end) {
       if (this.#borrowers > 0)
         throw new DiskError('full', this.#path, `Cannot refill ${this.#path} while a write needs its space`)
