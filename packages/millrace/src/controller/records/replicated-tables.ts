@@ -212,8 +212,12 @@ class ReplicatedTables {
     }
     const [leader, follower] = own >= other ? [name, second] : [second, name]
     if (Math.max(own, other) < FIRST) return { leader, follower: undefined } // The table does not exist yet.
+    // A second copy without a generation already reads as incomplete. A first copy without one does not.
+    const isMarked = follower === second && other <= INCOMPLETE
     const replicas =
-      own === other ? { leader, follower } : await this.#resync({ leader, follower }, Math.max(own, other))
+      own === other
+        ? { leader, follower }
+        : await this.#resync({ leader, follower }, Math.max(own, other), { isMarked })
     if (isPair(replicas)) for (const table of [leader, follower]) await this.#options.stale.remove(table)
     return replicas
   }
@@ -232,13 +236,14 @@ class ReplicatedTables {
   }
 
   /** Brings the follower up to date. If that fails, for example on a full disk, the next startup retries. */
-  async #resync(replicas: Pair, generation: number): Promise<Replicas> {
+  async #resync(replicas: Pair, generation: number, { isMarked }: { isMarked: boolean }): Promise<Replicas> {
     const { leader, follower } = replicas
     try {
       await this.#segments.createTable(follower)
-      await this.#setGeneration(follower, INCOMPLETE)
+      if (!isMarked) await this.#setGeneration(follower, INCOMPLETE)
       for (const table of [leader, follower])
-        for await (const entries of pagesOf(this.#segments, table)) await this.copy(replicas, keysOf(entries))
+        for await (const entries of pagesOf(this.#segments, table))
+          if (entries.length > 0) await this.copy(replicas, keysOf(entries))
       await this.#setGeneration(follower, generation)
       return replicas
     } catch (error) {
