@@ -237,7 +237,8 @@ test('full disk: groups keep reading and streams can be deleted whatever clients
       const group = streamOf(store, 'other').group('billing')
       await group.create()
       if (what === 'tags') for (let nth = 0; nth < AT_ONCE; nth++) await streamOf(store, `t${nth}`).create()
-      for (let i = 0; i < 40; i++) await orders.write('x'.repeat(50_000))
+      // Deleting these must free more than the next log file takes, or the last call is rightly refused.
+      for (let i = 0; i < 120; i++) await orders.write('x'.repeat(50_000))
       node.disk.capacityBytes = node.disk.usedBytes
       await fillCompletely(world, orders)
       let nth = 0
