@@ -231,6 +231,6 @@ function holeAt({ path }: FoundFile, position: number): LogError {
 }
 
 function corruptFrame({ path }: FoundFile, { position, sequence, container }: FrameHeader): LogError {
-  const message = `${path} at ${position} is corrupt: checksum mismatch in frame ${sequence} of container ${container}`
+  const message = `${path} at ${position} is corrupt: frame ${sequence} of container ${container} fails its checksum`
   return new LogError('damaged', message, { path, position })
 }
