@@ -62,13 +62,13 @@ export const MERGE_COPY_FRAMES_MAX = 16
 /** Maximum size of a read reply, as in Pravega. */
 export const READ_BYTES_MAX: number = 2 * 1024 * 1024
 
-/** One answer to a read while replies on their way take all memory that they may: copied, so that it holds nothing else. */
+/** Size of a read reply while reply memory is exhausted. It is copied, so that it pins no cache blocks. */
 export const READ_BYTES_SHORT: number = 16 * 1024
 
 /** Memory of a writer on its connection, besides the name of its segment. */
 export const WRITER_SESSION_BYTES = 512
 
-/** Reads that one connection has open. Further ones at the tail of a segment are answered at once, without bytes. */
+/** Open reads per connection. Further tail reads get an empty reply immediately. */
 export const READS_MAX = 4_000
 
 /** Reads of existing bytes that one connection may have in flight. Beyond that, the server stops reading from it. */
@@ -77,10 +77,10 @@ export const READS_IN_FLIGHT_MAX: number = 1000
 /** Items in one table request or reply, or merges in one request. A thousand take a few milliseconds. */
 export const ITEMS_MAX = 10_000
 
-/** Memory that a writer takes while the segment of its transaction is created. */
+/** Memory that a writer holds while its transaction's segment is being created. */
 export const CREATION_BYTES = 2048
 
-/** Memory that an item of an answer takes until the answer is sent. */
+/** Memory that one item of a reply holds until the reply is sent. */
 export const ITEM_BYTES = 256
 
 /** A reply of this size is sent without waiting for more from disk. Clients expect short replies. */
