@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { crashTest, testStore } from 'millrace/testing'
 import type { Store } from 'millrace'
 import { seededRandom } from '../../interop/crash/random.ts'
+import { sized } from '../../packages/millrace/src/testing/size.ts'
 import { faultsOf } from './invoices.ts'
 import { type Invoice, invoicesIn, ordersIn, type Step, work } from './invoicing.ts'
 import { Progress } from './progress.ts'
@@ -146,7 +147,7 @@ test('a worker that was replaced does not commit', async () => {
 test('kills at any moment, power cuts and a bad network cause no missing or duplicate invoices', async () => {
   const ordered = new Map<string, number>()
   await crashTest((store) => work(store, { until: 'tail' }), {
-    seeds: Number(process.env['SEEDS'] ?? 30),
+    seeds: Number(process.env['SEEDS'] ?? sized(6, 30)),
     prepare: async (store) => {
       ordered.clear()
       // Each segment has a transaction of its own.

@@ -9,6 +9,7 @@ import { sleep } from './base/waiting.ts'
 import { embeddedStore } from './testing/stores/embedded-store.ts'
 import { simulate } from './testing/sim/simulate.ts'
 import type { SimNode, World } from './testing/sim/world.ts'
+import { sized } from './testing/size.ts'
 
 const unavailable = (error: unknown): boolean =>
   isMillraceError(error) && error.code === 'unavailable' && /must be reopened/.test(error.message)
@@ -128,7 +129,7 @@ test('embedded: an application hands the directory to a server, and keeps workin
 })
 
 test('embedded: a server gets the directory however many applications compete for it', async () => {
-  for (let seed = 1; seed <= 5; seed++) {
+  for (let seed = 1; seed <= sized(1, 5); seed++) {
     await simulate(seed, async (world) => {
       const nodes = processes(world, 5)
       const [last, ...others] = nodes.toReversed() as [SimNode, ...SimNode[]]
@@ -204,7 +205,7 @@ test('embedded: a store whose directory was deleted says so once, with a write o
 })
 
 test('embedded: processes that share a directory are killed at random, and every acknowledged event is there once and in order', async () => {
-  for (let seed = 1; seed <= 5; seed++) {
+  for (let seed = 1; seed <= sized(1, 5); seed++) {
     await simulate(seed, async (world) => {
       const nodes = processes(world, 4)
       const acknowledged = new Map<string, number>()

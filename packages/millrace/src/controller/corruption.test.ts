@@ -32,6 +32,7 @@ import {
   segmentsOf,
   stateOf,
 } from '../testing/harness/transaction.ts'
+import { sized } from '../testing/size.ts'
 import { StaleTables } from './records/stale-tables.ts'
 import { secondCopyOf, withReplication } from './records/replicated-tables.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'
@@ -91,7 +92,7 @@ test('corruption: streams are created and scaled around a corrupt container', as
 test('corruption: whichever container is corrupt, streams in the others support retention, commits, scaling, creation and deletion', async () => {
   const retentionPolicy = { retentionType: RetentionType.SIZE, retentionParam: 10n, retentionMax: 30n }
   const streams = ['a', 'b', 'c', 'd', 'e', 'f']
-  for (const containers of [3, 4, CONTAINERS])
+  for (const containers of sized([3], [3, 4, CONTAINERS]))
     for (let corrupt = 0; corrupt < containers; corrupt++)
       await simulate(`${corrupt} of ${containers}`, async (world) => {
         const fake = new FakeSegments()

@@ -5,6 +5,7 @@ import { simulate } from '../testing/sim/simulate.ts'
 import { allDurable, appendTo } from '../testing/stores/segments.ts'
 import { type AnyMessage, LONG_MIN } from '../protocol/wire/commands.ts'
 import type { World } from '../testing/sim/world.ts'
+import { sized } from '../testing/size.ts'
 import type { Container } from './container/container.ts'
 import { openSegmentStore } from './open-store.ts'
 import type { SegmentStore } from './segment-store.ts'
@@ -106,7 +107,7 @@ test('full volume: with a large table, deleting events and then the table frees 
     { seed: 'lt3', eventBytes: 3000 },
     { seed: 'lt4', eventBytes: 30_000 },
   ].flatMap((one) => [false, true].map((restarts) => ({ ...one, restarts })))
-  for (const { seed, eventBytes, restarts } of cases)
+  for (const { seed, eventBytes, restarts } of sized(cases.slice(1, 3), cases))
     await simulate(seed, async (world) => {
       const node = world.node('server')
       const open = { directory: 'data', containers: 2, log: LOG }
@@ -136,7 +137,7 @@ test('full volume: with a large table, deleting events and then the table frees 
 })
 
 test('full volume: with tables in many containers, deleting events frees the log and deleting tables frees the rest', async () => {
-  for (let seed = 0; seed < 16; seed++)
+  for (let seed = 0; seed < sized(2, 16); seed++)
     await simulate(`many tables ${seed}`, async (world) => {
       const { host, disk } = world.node('server')
       const store = await openSegmentStore({ host, directory: 'data', containers: 8, log: LOG })
@@ -204,7 +205,7 @@ test('full volume: deleting events frees space, whatever has made the state larg
 
 test('full volume: many small truncations free space although a table has grown in the last files', async () => {
   const [fileBytes, bytes] = [1024 * 1024, 64 * 1024]
-  for (const lateFiles of [0.8, 1.2, 1.6, 2.2])
+  for (const lateFiles of sized([1.2], [0.8, 1.2, 1.6, 2.2]))
     await simulate('n', async (world) => {
       const { host, disk } = world.node('server')
       const log = { fileBytesFirst: bytes, fileBytesMax: fileBytes }
@@ -228,7 +229,7 @@ test('full volume: many small truncations free space although a table has grown 
 
 test('full volume: truncations free space although a table has grown by concurrent changes', async () => {
   const [fileBytes, bytes] = [1024 * 1024, 16 * 1024]
-  for (const lateFiles of [1, 1.4, 1.8])
+  for (const lateFiles of sized([1.4], [1, 1.4, 1.8]))
     await simulate('burst', async (world) => {
       const { host, disk } = world.node('server')
       const log = { fileBytesFirst: 4 * bytes, fileBytesMax: fileBytes }

@@ -1,6 +1,7 @@
 import { deepStrictEqual, match, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../testing/sim/simulate.ts'
+import { sized } from '../testing/size.ts'
 import { allDurable, appendTo, readAll } from '../testing/stores/segments.ts'
 import { openSegmentStore } from './open-store.ts'
 import type { SegmentStore } from './segment-store.ts'
@@ -18,7 +19,7 @@ async function append(store: SegmentStore, eventNumber: number, data: Buffer): P
 }
 
 test('open: a new store opens after its first process was killed and the next one lost power', async () => {
-  for (let seed = 0; seed < 20; seed++)
+  for (let seed = 0; seed < sized(5, 20); seed++)
     await simulate(`new store ${seed}`, async (world) => {
       const node = world.node('server')
       const open = (): Promise<SegmentStore> =>

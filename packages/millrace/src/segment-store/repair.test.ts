@@ -2,6 +2,7 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
+import { sized } from '../testing/size.ts'
 import { allDurable, appendTo, readAll } from '../testing/stores/segments.ts'
 import type { Container } from './container/container.ts'
 import { openSegmentStore } from './open-store.ts'
@@ -43,7 +44,7 @@ async function workOn(world: World): Promise<void> {
 }
 
 test('repair: torn writes stay discarded when their container is repaired', async () => {
-  for (let seed = 0; seed < 20; seed++)
+  for (let seed = 0; seed < sized(4, 20); seed++)
     await simulate(`repair ${seed}`, async (world) => {
       const node = world.node('a')
       const { delays } = node.disk

@@ -6,13 +6,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test, type TestContext } from 'node:test'
+import { sized } from '../../testing/size.ts'
 import { lockDirectory } from './lock.ts'
 
 test('lock: can be taken immediately after its holder is killed', async (t) => {
   const directory = await makeDirectory(t)
   let last = await startContender(t, directory)
   match(await last.ask('lock'), /^done/)
-  for (let round = 0; round < 20; round++) {
+  for (let round = 0; round < sized(4, 20); round++) {
     const next = await startContender(t, directory)
     match(await next.ask('lock'), new RegExp(`^refused .*contender.*process ${last.process.pid} `))
     const ended = once(last.process, 'exit')

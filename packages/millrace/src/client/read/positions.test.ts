@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { embed } from '../../embedded.ts'
 import { type TestStore, testStore } from '../../testing/index.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { sized } from '../../testing/size.ts'
 import type { Stream } from '../stream.ts'
 import type { Position } from './positions.ts'
 
@@ -176,7 +177,7 @@ test('positions: no event is lost if the clock is set back, or is ahead before a
 
 test('positions: an age stays the same moment, however long the server takes to find it', async () => {
   const folder = { data: 'data', containers: 4, join: true }
-  for (let step = 0; step < 30; step++)
+  for (let step = 0; step < 30; step += sized(5, 1))
     await simulate('stall', async (world) => {
       const machine = world.node('server')
       const holder = await embed({ host: machine.host, ...folder }, undefined)

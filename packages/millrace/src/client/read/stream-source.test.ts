@@ -7,6 +7,7 @@ import { FakeController } from '../../testing/fakes/controller.ts'
 import { FakeStore } from '../../testing/fakes/store.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { sized } from '../../testing/size.ts'
 import { MillraceError } from '../errors.ts'
 import { Locations } from '../wire/locations.ts'
 import { StorePool } from '../wire/store-pool.ts'
@@ -226,7 +227,7 @@ test(
 )
 
 test('stream source: events are read once and in order per key, however the stream splits and merges (pravega.md 34)', async () => {
-  for (let seed = 0; seed < 25; seed++) {
+  for (let seed = 0; seed < sized(5, 25); seed++) {
     await simulate(seed, async (world) => {
       const b = await bench(world, 2)
       const { conditions } = world.network

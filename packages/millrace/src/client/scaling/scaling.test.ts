@@ -4,6 +4,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import type { FakeController } from '../../testing/fakes/controller.ts'
 import { failsWith, order, playClient, withClient } from '../../testing/harness/client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { sized } from '../../testing/size.ts'
 
 test(
   'scaling: a stream scales to a number of segments, and only if it does not have that number yet',
@@ -186,7 +187,7 @@ test(
 )
 
 test('scaling: no event is lost, duplicated or reordered when a stream scales during writes over a bad network', async () => {
-  for (let seed = 0; seed < 8; seed++) {
+  for (let seed = 0; seed < sized(2, 8); seed++) {
     await simulate(seed, (world) =>
       playClient(world, async ({ orders, other, stored }) => {
         await orders.create()

@@ -9,6 +9,7 @@ import { failsWith } from '../../testing/harness/client.ts'
 import { groupHarness, idsOf } from '../../testing/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { sized } from '../../testing/size.ts'
 import { retryingController } from '../wire/retrying-controller.ts'
 import { Completion } from './completion.ts'
 import { Locations } from '../wire/locations.ts'
@@ -222,7 +223,7 @@ test(
   'stream writer: thousands of segments ending at once do not stall the event loop',
   inWorld(async (world) => {
     const { create, controller, metadata, write } = await bench(world)
-    const ids = Array.from({ length: 10_000 }, (_, id) => BigInt(id))
+    const ids = Array.from({ length: sized(1000, 10_000) }, (_, id) => BigInt(id))
     const writeAll = (): Promise<unknown> => Promise.all(ids.map((id) => write(`key ${id}`, 'event')))
     let looks = 0
     const segmentOf = metadata.segment.bind(metadata)

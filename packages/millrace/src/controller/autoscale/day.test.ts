@@ -9,6 +9,7 @@ import {
   withHotKey,
 } from '../../testing/models/load.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
+import { sized } from '../../testing/size.ts'
 
 const TARGET = 5000
 const DAY = 86_400
@@ -56,7 +57,7 @@ function assertNoFlapping(scales: readonly ScaleEvent[]): void {
 }
 
 test('auto-scaling over a day: streams of any size follow the load of a day with few scales, and without flapping', () => {
-  for (const segments of [0.4, 2, 5, 12]) {
+  for (const segments of sized([0.4, 5], [0.4, 2, 5, 12])) {
     const stream = day(noisy(diurnal(segments * TARGET), `diurnal ${segments}`))
     assertNoFlapping(stream.scales)
     const most = Math.max(1, ...stream.scales.map(({ count }) => count))

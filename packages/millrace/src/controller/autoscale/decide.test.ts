@@ -12,6 +12,7 @@ import {
   withHotKey,
 } from '../../testing/models/load.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
+import { sized } from '../../testing/size.ts'
 import { decide } from './decide.ts'
 import { observe, type Sample } from './load-history.ts'
 import { autoScaleSettings } from './settings.ts'
@@ -354,7 +355,7 @@ test('scaling decision: a changed policy takes effect within seconds, and a new 
 })
 
 test('scaling decision: under random load and scales, segments cover each key exactly once and stay within all bounds', () => {
-  for (let seed = 0; seed < 60; seed++) {
+  for (let seed = 0; seed < sized(10, 60); seed++) {
     const random = new SimRandom(`decide ${seed}`)
     const minNumSegments = 1 + random.integer(4)
     const segmentsMax = 10 + random.integer(40)

@@ -7,6 +7,7 @@ import { splitEvenly } from '../../protocol/key-range.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { drawScale, readingCuts } from '../../testing/models/scaled-history.ts'
 import { CONTAINERS, fixed } from '../../testing/harness/controller.ts'
+import { sized } from '../../testing/size.ts'
 import { cutOf, type Frontier, frontierOf, headCut, isBefore, segmentsBetween, tailFrontier } from './cut.ts'
 import { forgetPassed } from './forgetting.ts'
 import {
@@ -128,9 +129,9 @@ test('history pruning: a pruned history matches the full one for all retained ev
       }
       if (firstKnownEpoch(known) > 0) forgot++
     }),
-    { seed: 1, numRuns: 40 },
+    { seed: 1, numRuns: sized(6, 40) },
   )
-  ok(forgot > 20)
+  ok(forgot > sized(2, 20))
 })
 
 /** Gives the history what the full one got since, and seals what that has sealed. */

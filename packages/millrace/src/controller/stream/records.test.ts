@@ -17,6 +17,7 @@ import {
 } from '../../testing/harness/controller.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { begin, ended, request } from '../../testing/harness/transaction.ts'
+import { sized } from '../../testing/size.ts'
 import type { StreamRecord } from './lifecycle.ts'
 import { HISTORIES_TABLES, StreamRecords } from './records.ts'
 import {
@@ -401,10 +402,11 @@ test('stream records: truncation forgets old epochs once they have no open trans
   deepStrictEqual(failures, [])
 })
 
-test('stream records: a stream that scaled 100,000 times works and is deleted completely', async () => {
+test('stream records: a stream that scaled very often works and is deleted completely', async () => {
+  const scales = sized(6000, 100_000)
   const stream = await openOrders()
   const { fake } = stream
-  const record = await scaleOften(stream, 100_000, splitEvenly(1))
+  const record = await scaleOften(stream, scales, splitEvenly(1))
   const last = currentSegments(record).map(({ id }) => id)
   const { service, failures } = openController(fake)
   for (const id of last) await fake.connect().createSegment(segmentNameOfId('shop', 'orders', id))
@@ -413,10 +415,10 @@ test('stream records: a stream that scaled 100,000 times works and is deleted co
     current.segmentRanges.map(({ segmentId }) => segmentId.segmentId),
     last,
   )
-  const middle = await service.getEpochSegments({ streamInfo: orders, epoch: 50_000 })
+  const middle = await service.getEpochSegments({ streamInfo: orders, epoch: scales / 2 })
   deepStrictEqual(
     middle.segmentRanges.map(({ segmentId }) => segmentId.segmentId & 0xffff_ffffn),
-    [50_000n],
+    [BigInt(scales / 2)],
   )
   const old = middle.segmentRanges[0]!.segmentId.segmentId
   const { segments } = await service.getSegmentsImmediatelyFollowing({ streamInfo: orders, segmentId: old })
@@ -431,7 +433,7 @@ test('stream records: a stream that scaled 100,000 times works and is deleted co
     scaleTimestamp: 0n,
   })
   strictEqual(status, ScaleResponse.STARTED)
-  const cut = cutOf({ '100001.100001': 0 })
+  const cut = cutOf({ [`${scales + 1}.${scales + 1}`]: 0 })
   const between = await service.getSegmentsBetween({ streamInfo: orders, from: cut, to: new Map() })
   strictEqual(between.segments.length, 1)
   deepStrictEqual(await service.truncateStream({ streamInfo: orders, cut }), {
@@ -447,7 +449,7 @@ test('stream records: a stream that scaled 100,000 times works and is deleted co
   const { segmentRanges } = await openController(fake).service.getCurrentSegments(orders)
   deepStrictEqual(
     segmentRanges.map(({ segmentId }) => segmentId.segmentId),
-    [100_002n],
+    [BigInt(scales + 2)],
   )
   deepStrictEqual(failures, [])
 })

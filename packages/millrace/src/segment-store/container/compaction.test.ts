@@ -4,6 +4,7 @@ import { type Disk, DiskError, type Host } from '../../base/host.ts'
 import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { sized } from '../../testing/size.ts'
 import { allDurable, appendTo, readAll } from '../../testing/stores/segments.ts'
 import { type DiskSpace, type DurableLog, FILE_BLOCKS_MAX } from '../log/durable-log.ts'
 import { logName } from '../log/format/names.ts'
@@ -61,7 +62,7 @@ test('compaction: frees data written and truncated during a slow checkpoint, eve
 })
 
 test('compaction: a quiet stream does not keep the files of a busy one that is truncated, and loses no bytes', async () => {
-  for (let seed = 0; seed < 12; seed++) {
+  for (let seed = 0; seed < sized(2, 12); seed++) {
     await simulate(`compaction ${seed}`, async (world) => {
       const node = world.node('server')
       let store = await open(node.host)
@@ -233,7 +234,7 @@ test('compaction: on a full volume, does not copy a file for an unused end that 
 
 test('compaction: terminates in the last small files of a full volume', async () => {
   const log = { fileBytesFirst: 32 * 1024, fileBytesMax: 128 * 1024 }
-  for (let seed = 0; seed < 100; seed++)
+  for (let seed = 0; seed < sized(5, 100); seed++)
     await simulate(seed, async (world) => {
       const node = world.node('server')
       node.disk.capacityBytes = world.random.between(600_000, 1_100_000)
@@ -347,7 +348,7 @@ test('compaction: finishes a copy interrupted by a kill on a full volume, so tha
   const fileBytes = 4 * 1024 * 1024
   const log = { fileBytesFirst: fileBytes / 16, fileBytesMax: fileBytes }
   const event = Buffer.alloc(50_000)
-  for (let seed = 0; seed < 20; seed++)
+  for (let seed = 0; seed < sized(2, 20); seed++)
     await simulate(seed, async (world) => {
       const { random } = world
       const node = world.node('server')

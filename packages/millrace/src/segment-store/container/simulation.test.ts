@@ -1,7 +1,8 @@
 import { test } from 'node:test'
 import { containers } from '../../testing/product/containers.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { sized } from '../../testing/size.ts'
 
 test('containers: keep exactly what they acknowledged through kills, power cuts, full disks and lost sectors', async () => {
-  for (let seed = 0; seed < 25; seed++) await simulate(`containers ${seed}`, containers)
+  for (let seed = 0; seed < sized(3, 25); seed++) await simulate(`containers ${seed}`, containers)
 })

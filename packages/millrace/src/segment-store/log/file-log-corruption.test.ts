@@ -14,6 +14,7 @@ import {
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { SimDisk } from '../../testing/sim/sim-disk.ts'
 import type { SimNode, World } from '../../testing/sim/world.ts'
+import { sized } from '../../testing/size.ts'
 import { LogError } from './durable-log.ts'
 import { readStart, withFile } from './files/files.ts'
 import { FrameScanner } from './recovery/frame-scanner.ts'
@@ -657,7 +658,7 @@ const HARM = {
 for (const [harm, inflict] of Object.entries(HARM))
   test(`log corruption: after any single ${harm}, everything not reported as corrupt is intact`, async () => {
     const outcomes = new Map<string, number>()
-    for (let seed = 0; seed < 120; seed++) {
+    for (let seed = 0; seed < sized(30, 120); seed++) {
       await simulate(seed, async (world) => {
         const node = world.node('a')
         const store = new LogStore(3)

@@ -6,10 +6,11 @@ import { ModelContainer } from '../../testing/models/log.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { failsWith, LogStore, putDurably } from '../../testing/stores/log-store.ts'
 import type { SimNode, World } from '../../testing/sim/world.ts'
+import { sized } from '../../testing/size.ts'
 import { type DurableLog, LogError } from './durable-log.ts'
 import { openFileLog } from './file-log.ts'
 
-const SEEDS = 150
+const SEEDS = sized(15, 150)
 const STORE_ID = Buffer.alloc(16, 7)
 const COMMAND = 'node packages/millrace/src/segment-store/log/file-log-crash.test.ts'
 
@@ -23,7 +24,7 @@ test('recovery: the same seed gives the same history', async () => {
 })
 
 test('recovery: fsyncs the directory before trusting a manifest left by a killed process', async () => {
-  for (let seed = 0; seed < 40; seed++)
+  for (let seed = 0; seed < sized(10, 40); seed++)
     await simulate(`kill, then power cut ${seed}`, async (world) => {
       const node = world.node('a')
       const store = new LogStore(1)
@@ -55,7 +56,7 @@ test('recovery: fsyncs the directory before trusting a manifest left by a killed
 })
 
 test('recovery: a power cut at any point while the last file is rewritten loses nothing', async () => {
-  for (let seed = 0; seed < 4; seed++) {
+  for (let seed = 0; seed < sized(2, 4); seed++) {
     let isCut = true
     for (let step = 1; isCut; step++)
       ({ value: isCut } = await simulate(`copy ${seed}, cut at step ${step}`, async (world) => {

@@ -7,6 +7,7 @@ import { failsWith, LOG_DIRECTORY, LogStore, putDurably } from '../../testing/st
 import type { DiskAction, SimDisk } from '../../testing/sim/sim-disk.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { SimNode, World } from '../../testing/sim/world.ts'
+import { sized } from '../../testing/size.ts'
 import { LogError } from './durable-log.ts'
 import { logName } from './format/names.ts'
 
@@ -22,7 +23,7 @@ const WRITING: readonly DiskAction[] = [
 ]
 
 test('log on a full volume: survives ENOSPC from any call, loses nothing and resumes', async () => {
-  for (let seed = 0; seed < 15; seed++) {
+  for (let seed = 0; seed < sized(2, 15); seed++) {
     await simulate(seed, async (world) => {
       const node = world.node('a')
       const store = new LogStore(3)

@@ -2,6 +2,7 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ModelContainer } from '../../testing/models/log.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { sized } from '../../testing/size.ts'
 import { failsWith, LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
 import { readWholeFile, withFile } from './files/files.ts'
 import { PAGE_BYTES } from './format/frame.ts'
@@ -92,7 +93,7 @@ for (const [left, lengths] of [
   ['the mark', [100]],
 ] as const)
   test(`missing log file: ${left} of a torn write does not hide the owners of the missing frames, even if recovery was killed`, async () => {
-    for (let seed = 0; seed < 150; seed++)
+    for (let seed = 0; seed < sized(20, 150); seed++)
       await simulate(seed, async (world) => {
         const node = world.node('a')
         const store = new LogStore(2)

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import type { ModelContainer } from '../../testing/models/log.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { sized } from '../../testing/size.ts'
 import { LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
 import { logName } from './format/names.ts'
 
@@ -44,7 +45,7 @@ async function flip(world: World, metadata: string): Promise<void> {
 }
 
 test("quarantine: keeps the container's files without unbounded log growth, and ends once they are repaired", async () => {
-  for (let seed = 0; seed < 12; seed++)
+  for (let seed = 0; seed < sized(2, 12); seed++)
     await simulate(`repaired ${seed}`, async (world) => {
       const store = logStore(3)
       const [busy, damaged, idle] = store.containers as [ModelContainer, ModelContainer, ModelContainer]
@@ -106,7 +107,7 @@ test("quarantine: the container's last frames survive many short runs", async ()
 })
 
 test('quarantine: a container that fails at runtime pins no later files, and recovers on restart', async () => {
-  for (let seed = 0; seed < 10; seed++)
+  for (let seed = 0; seed < sized(3, 10); seed++)
     await simulate(`failed ${seed}`, async (world) => {
       const store = logStore(2)
       const [busy, failed] = store.containers as [ModelContainer, ModelContainer]

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import type { ModelContainer } from '../../testing/models/log.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { SimNode, World } from '../../testing/sim/world.ts'
+import { sized } from '../../testing/size.ts'
 import { failsWith, LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
 import { logName } from './format/names.ts'
 
@@ -127,7 +128,7 @@ test('unreadable sectors: an old .lost file does not cover a later unreadable en
 })
 
 test('unreadable sectors: frames left in place are fsynced before anything follows them', async () => {
-  for (let seed = 0; seed < 8; seed++)
+  for (let seed = 0; seed < sized(2, 8); seed++)
     await simulate(`killed ${seed}`, async (world) => {
       const node = world.node('a')
       const store = new LogStore(2)

@@ -7,6 +7,7 @@ import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { durable, failsWith, LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { sized } from '../../testing/size.ts'
 import { openSegmentStore } from '../open-store.ts'
 import { LogError } from './durable-log.ts'
 
@@ -465,7 +466,7 @@ test('log: a full volume writes accepted frames into the reserve, and frames wit
 })
 
 test('log: small frames between large ones waste little of a full volume, and are safe if truncation fails', async () => {
-  for (let seed = 0; seed < 15; seed++)
+  for (let seed = 0; seed < 15; seed += sized(5, 1))
     await simulate(`unused ends ${seed}`, async (world) => {
       const node = world.node('a')
       const store = new LogStore(2)

@@ -1,9 +1,10 @@
 import { ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
+import { sized } from '../size.ts'
 import { corruption, STREAMS } from './corruption.ts'
 
-const SEEDS = 50
+const SEEDS = sized(12, 50)
 
 test('simulation: after a bit flip or bad sector, each stream is intact or its readers get an error', async () => {
   let corrupt = 0

@@ -1,6 +1,7 @@
 import { notStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Simulation, simulate } from '../sim/simulate.ts'
+import { sized } from '../size.ts'
 import { crashes } from './crashes.ts'
 
 function play(seed: string | number): Promise<Simulation<number>> {
@@ -9,8 +10,8 @@ function play(seed: string | number): Promise<Simulation<number>> {
 
 test('simulation: kills and power cuts do not lose, duplicate or reorder acknowledged events', async () => {
   let written = 0
-  for (let seed = 0; seed < 25; seed++) written += (await play(seed)).value
-  ok(written > 5000, `${written} events in all`)
+  for (let seed = 0; seed < sized(4, 25); seed++) written += (await play(seed)).value
+  ok(written > sized(800, 5000), `${written} events in all`)
 })
 
 test('simulation: the crash scenario is deterministic', async () => {

@@ -7,6 +7,7 @@ import { type Server, startServer } from '../../server/server.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
 import { connect, CrashingServer } from '../product/crashing-server.ts'
+import { sized } from '../size.ts'
 import { corruptText } from './corrupt-text.ts'
 
 const SMALL_FILES = { fileBytesFirst: 64 * 1024, fileBytesMax: 64 * 1024 }
@@ -34,7 +35,7 @@ async function readAll(stream: Stream<string>): Promise<string[]> {
 
 function inWorld(seeds: number, scenario: (world: World) => Promise<void>): () => Promise<void> {
   return async () => {
-    for (let seed = 0; seed < seeds; seed++) await simulate(`faults ${seed}`, scenario)
+    for (let seed = 0; seed < sized(2, seeds); seed++) await simulate(`faults ${seed}`, scenario)
   }
 }
 

@@ -8,6 +8,7 @@ import { MemoryLog } from '../stores/memory-log.ts'
 import { memoryStore } from '../stores/memory-store.ts'
 import { appendTo, WRITER_ID } from '../stores/segments.ts'
 import { connect, CrashingServer } from '../product/crashing-server.ts'
+import { sized } from '../size.ts'
 import { wrongClock } from './wrong-clock.ts'
 
 const HOUR_MS = 3_600_000
@@ -15,9 +16,9 @@ const DAY_MS = 24 * HOUR_MS
 
 test('wrong clock: no event is deleted early, kept forever or stored twice', async () => {
   let deleted = 0
-  for (let seed = 0; seed < 10; seed++)
+  for (let seed = 0; seed < sized(2, 10); seed++)
     deleted += (await simulate(`wrong clock ${seed}`, wrongClock, { limitMs: 200 * HOUR_MS })).value
-  ok(deleted > 1000, `${deleted} events are deleted`)
+  ok(deleted > sized(200, 1000), `${deleted} events are deleted`)
 })
 
 test('wrong clock: a machine that boots in 1970 every two hours remembers writers for two weeks, but not forever', async () => {

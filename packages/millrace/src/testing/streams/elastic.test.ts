@@ -1,11 +1,12 @@
 import { notStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
+import { sized } from '../size.ts'
 import { playElastic } from './elastic.ts'
 import type { History } from './history.ts'
 
 const COMMAND = { command: 'npm run sim -- elastic' }
-const SEEDS = 15
+const SEEDS = sized(3, 15)
 
 test('simulation: scaling with crashes does not lose, duplicate or reorder events, or split transactions', async () => {
   const histories: History[] = []
@@ -29,7 +30,12 @@ test('simulation: scaling with crashes does not lose, duplicate or reorder event
     autoScales: count(({ autoScales }) => autoScales),
     sealed: count(({ sealedAt }) => (sealedAt < Number.POSITIVE_INFINITY ? 1 : 0)),
   }
-  for (const [what, times] of Object.entries(seen)) ok(times >= SEEDS / 5, `${what}: ${times}`)
+  // The few seeds of a quick run may miss the rarer events.
+  const { events, epochs, deliveries } = seen
+  for (const [what, times] of Object.entries(
+    sized<Record<string, number>>({ events, epochs, deliveries }, seen),
+  ))
+    ok(times >= SEEDS / 5, `${what}: ${times}`)
 })
 
 test('simulation: the elastic scenario is deterministic', async () => {

@@ -7,11 +7,12 @@ import { connect, CrashingServer, SHORT_HISTORY, type Planted } from '../product
 import { idRange } from '../harness/group.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
+import { sized } from '../size.ts'
 import { forgetting } from './forgetting.ts'
 import { keyOf, Received } from './numbers.ts'
 
 test('simulation: a reader starting at an old position while history is pruned gets no duplicates and misses only truncated events', async () => {
-  for (let seed = 28; seed < 40; seed++)
+  for (let seed = 28; seed < sized(30, 40); seed++)
     await simulate(seed, forgetting, { command: 'npm run sim -- forgetting' })
 })
 

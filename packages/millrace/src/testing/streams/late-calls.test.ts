@@ -16,6 +16,7 @@ import {
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
 import { connect, CONTROLLER, CrashingServer, type Planted } from '../product/crashing-server.ts'
+import { sized } from '../size.ts'
 import { playElastic } from './elastic.ts'
 
 const PATIENCE_MS = 10_000
@@ -59,7 +60,7 @@ function openOrders(world: World, name: string, planted?: Planted): Stream<strin
 }
 
 test('late calls: a request that arrives after its retry does not undo a later change', async () => {
-  for (let seed = 0; seed < 5; seed++)
+  for (let seed = 0; seed < sized(1, 5); seed++)
     await simulate(seed, async (world) => {
       const { random } = world
       await new CrashingServer(world).start()
@@ -205,6 +206,6 @@ test('late calls: a transaction survives an unresponsive connection, however sho
 })
 
 test('simulation: late calls do not harm streams under scaling, truncation, transactions and crashes', async () => {
-  for (let seed = 0; seed < 8; seed++)
+  for (let seed = 0; seed < sized(2, 8); seed++)
     await simulate(seed, (world) => playElastic(world, silentByChance(world, 0.05)))
 })

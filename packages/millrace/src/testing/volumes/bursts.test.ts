@@ -2,6 +2,7 @@ import { ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
+import { sized } from '../size.ts'
 import { bursts } from './bursts.ts'
 import { fitsOnDisk, MB, openOn, streamOf } from './filling.ts'
 
@@ -9,7 +10,7 @@ import { fitsOnDisk, MB, openOn, streamOf } from './filling.ts'
 const SEEDS = [70, 102, 110, 122, 5035, 5078]
 
 test('full disk: under any burst of requests, groups keep reading, a stream can be deleted, and every response is accurate', async () => {
-  for (const seed of SEEDS)
+  for (const seed of sized(SEEDS.slice(0, 1), SEEDS))
     await simulate(seed, (world) =>
       bursts(world, { volumeBytes: world.random.between(16, 40) * MB, eventBytes: 50_000 }),
     )
@@ -34,7 +35,7 @@ test('full disk: creating many heavily tagged streams at once leaves space for a
     await store.close()
     await server.close()
   }
-  for (const megabytes of [18, 19, 21, 26])
+  for (const megabytes of sized([19], [18, 19, 21, 26]))
     for (const taken of [0, 30])
       await simulate(megabytes, (world) => play(world, megabytes * MB, taken * MB), { limitMs: 60_000 })
 })

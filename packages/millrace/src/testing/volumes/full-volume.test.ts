@@ -13,6 +13,7 @@ import { groupConfig, streamConfig, streamInfo } from '../harness/controller.ts'
 import { WireClient } from '../harness/wire-client.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
+import { sized } from '../size.ts'
 import {
   fill,
   fillCompletely,
@@ -432,7 +433,7 @@ test('full disk: an event that does not fit is refused immediately, and its stre
 })
 
 test('full disk: a stream that was scaling can still be read, truncated and scaled, even after a restart', async () => {
-  for (let seed = 0; seed < 8; seed++)
+  for (let seed = 0; seed < sized(2, 8); seed++)
     await simulate(`scale ${seed}`, async (world) => {
       const { random } = world
       const node = world.node('server')
@@ -467,7 +468,7 @@ test('full disk: a stream that was scaling can still be read, truncated and scal
 })
 
 test('full disk: a refused event is never stored', async () => {
-  for (let seed = 0; seed < 10; seed++)
+  for (let seed = 0; seed < sized(2, 10); seed++)
     await simulate(`refused ${seed}`, async (world) => {
       const node = world.node('server')
       const { server, store } = await openOn(node)

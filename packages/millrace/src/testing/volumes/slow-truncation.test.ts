@@ -1,13 +1,14 @@
 import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
+import { sized } from '../size.ts'
 import { slowTruncation } from './slow-truncation.ts'
 
 /** Regression seeds: a large write waited for space that only operations queued behind it could free. */
 const SEEDS = ['118', 'slow truncation 3', 'slow truncation 23', 'slow truncation 36']
 
 test('full disk: after many small truncations, deleting everything frees space', async () => {
-  for (const seed of SEEDS) await simulate(seed, slowTruncation)
+  for (const seed of sized(SEEDS.slice(0, 1), SEEDS)) await simulate(seed, slowTruncation)
 })
 
 test('full disk: the same holds for a quota that the file system does not report', async () => {
@@ -15,5 +16,6 @@ test('full disk: the same holds for a quota that the file system does not report
     world.node('server').disk.hasQuota = true
     return slowTruncation(world)
   }
-  for (const seed of ['quota 36', 'quota 53', 'slowTruncation 532']) await simulate(seed, withQuota)
+  for (const seed of sized(['quota 36'], ['quota 36', 'quota 53', 'slowTruncation 532']))
+    await simulate(seed, withQuota)
 })

@@ -22,6 +22,7 @@ import { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { UUID_ZERO } from '../../../protocol/uuid.ts'
 import { drawScale } from '../../../testing/models/scaled-history.ts'
 import { SimRandom } from '../../../testing/sim/sim-random.ts'
+import { sized } from '../../../testing/size.ts'
 import { StreamMetadata } from '../../metadata/metadata.ts'
 import { newGroupConfig } from '../state/configuration.ts'
 import { complete } from './completions.ts'
@@ -162,5 +163,6 @@ class Race {
 }
 
 test('completions: each segment is read once and in order, however late readers learn of forgotten segments or a recreated stream', async () => {
-  for (let seed = 0; seed < 2000; seed++) await doesNotReject(new Race(seed).play(), `seed ${seed}`)
+  for (let seed = 0; seed < sized(200, 2000); seed++)
+    await doesNotReject(new Race(seed).play(), `seed ${seed}`)
 })
