@@ -210,7 +210,7 @@ export function atFullRate(run: RunRecord | undefined): RunRecord | undefined {
   return run.eventsPerSecond >= run.parameters.load * 0.99 ? run : undefined
 }
 
-/** Limits for figures, by part and name. They are upper limits unless more is better. */
+/** Limits for `figure` records, by part and name. They are upper limits unless more is better. */
 const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<Bar, 'better'>>)[] = [
   { part: 'P6', name: 'resident for each segment', bar: 20 },
   { part: 'P7', name: 'created', bar: 500, better: 'more' },

@@ -19,7 +19,7 @@ test('parts are sorted, and unknown names are reported', () => {
   deepEqual(readOptions(['P10', 'P1', '--client', 'ts']).parts, ['P1', 'P10'])
   throws(
     () => readOptions(['P0']),
-    new UsageError(`There is no part 'P0', but ${readOptions([]).parts.join(', ')}`),
+    new UsageError(`Unknown part 'P0'. Valid values: ${readOptions([]).parts.join(', ')}`),
   )
   throws(() => readOptions(['--target', 'redis']), UsageError)
   throws(() => readOptions(['--pairs', '0']), UsageError)
@@ -79,7 +79,7 @@ test('invalid specifications are rejected', () => {
     (other: string): (() => RunSpec) =>
     () =>
       readRunSpec(readArguments([...good, other]))
-  throws(withOther('eventBytes=8'), /eventBytes is a whole number of at least 24/)
+  throws(withOther('eventBytes=8'), /eventBytes must be a whole number of at least 24/)
   throws(withOther('load=fast'), /load/)
   throws(() => readRunSpec(readArguments(good.slice(1))), /eventBytes=... is missing/)
   throws(() => readArguments(['nonsense']), /name=value/)

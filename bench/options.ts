@@ -84,9 +84,9 @@ Parts: ${PARTS.join(' ')}; default: all.
   --pairs     number of measurements of each side; default: 3
   --target    ${TARGETS.join(', ')}; default: all; can be repeated; kafka runs only ${WITH_KAFKA.join(', ')}
   --client    ${CLIENTS.join(', ')}; default: both
-  --against   measures this checkout and another commit in turns, each with its own client, and compares them;
+  --against   measures this checkout and another commit alternately, each with its own client, and compares them;
               only ${COMPARABLE.join(', ')}
-  --profile   prints the functions with the most processor time, and keeps the profiles in bench/.cache/profiles
+  --profile   prints the functions with the most CPU time, and keeps the profiles in bench/.cache/profiles
   --page      measures nothing, but writes bench/RESULTS.md and bench/results.svg from the sessions in bench/results`
 
 export class UsageError extends Error {
@@ -98,17 +98,18 @@ export function readOptions(args: readonly string[]): Options {
   const full = values.full === true
   const seconds = (text: string | undefined, fallback: number, flag: string): number => {
     const value = text === undefined ? fallback : Number(text)
-    if (!(value >= 0 && value <= 3600)) throw new UsageError(`${flag} is a number of seconds, not '${text}'`)
+    if (!(value >= 0 && value <= 3600))
+      throw new UsageError(`${flag} must be a number of seconds, not '${text}'`)
     return value * 1000
   }
   const pairs = Number(values.pairs ?? (full ? 5 : 3))
   if (!Number.isInteger(pairs) || pairs < 1)
-    throw new UsageError(`--pairs is a whole number, not '${values.pairs}'`)
+    throw new UsageError(`--pairs must be a whole number, not '${values.pairs}'`)
   const against = values.against === undefined ? undefined : findCommit(values.against)
   if (against === undefined && values.against !== undefined)
-    throw new UsageError(`There is no commit '${values.against}' in this repository`)
+    throw new UsageError(`Commit '${values.against}' is not in this repository`)
   if (values.page === true && args.length > 1)
-    throw new UsageError('--page measures nothing, so it has no other options')
+    throw new UsageError('--page measures nothing, so it takes no other options')
   const targets = namesAmong(against === undefined ? TARGETS : ['millrace'], values.target ?? [], 'target')
   const onlyKafka = targets.every((name) => name === 'kafka')
   const range = against !== undefined ? COMPARED : onlyKafka ? KAFKA_ALONE : ANY
@@ -174,7 +175,8 @@ function namesAmong<N extends string>(
   what: string,
 ): readonly N[] {
   for (const name of given)
-    if (!isIn(known, name)) throw new UsageError(`There is no ${what} '${name}', but ${known.join(', ')}`)
+    if (!isIn(known, name))
+      throw new UsageError(`Unknown ${what} '${name}'. Valid values: ${known.join(', ')}`)
   return given.length === 0 ? known : known.filter((name) => given.includes(name))
 }
 

@@ -56,7 +56,7 @@ test('the figures of a row are from one session: the one with the most, then the
   const alone = [session('2026-01-03'), run({ ...OURS, megabytesPerSecond: 999 })]
   const sessions = [both('2026-01-02', 20), alone, both('2026-01-01', 10)]
   deepEqual(row(sessions, 'P4'), ['20 MB/s', '–', '20 MB/s', '–', '2026-01-02, c02'])
-  match(makePage(sessions).markdown, /other programs were running \(load 2\.0\)/)
+  match(makePage(sessions).markdown, /the machine was busy \(load 2\.0\)/)
 })
 
 test('runs with a problem and comparisons of commits are not on the page', () => {

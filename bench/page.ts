@@ -157,12 +157,12 @@ export function makePage(sessions: readonly Session[]): { readonly markdown: str
 
 ${table.map((cells) => `| ${cells.join(' | ')} |`).join('\n')}
 
-- **Synced**: an acknowledged event is on the disk (D2). **Page cache**: it is in the memory of the operating system, and a power cut
-  loses it (D1). That is Kafka's default.
-- Each server is measured with its own client, and Kafka with its own load generator, unless the table says otherwise. Figures are medians
-  of all pairs of a session. The figures of a row are from the same session. A dash is a figure that was not measured, or a latency at a rate
-  that was not reached.
-- [README.md](README.md) tells how it is measured, and what the limits are.
+- **Synced**: an event is fsynced before it is acknowledged (D2). **Page cache**: it is only in memory, and a power cut
+  loses it (D1). This is Kafka's default.
+- Each server is measured with its own client, and Kafka with its own load generator, unless the table says otherwise. Values are medians
+  over the pairs of a session, and each row comes from one session. A dash means that the value was not measured, or that the server did not
+  reach the rate at which the latency is measured.
+- [README.md](README.md) describes the method and its limits.
 
 Sessions:
 
@@ -188,7 +188,7 @@ function describe(session: SessionRecord): string {
   const length = `${pairs} ${pairs === 1 ? 'pair' : 'pairs'}, ${measureMs / 1000} s each`
   const noise =
     load > QUIET_LOAD_MAX
-      ? `; other programs were running (load ${load.toFixed(1)}), so take it as rough`
+      ? `; the machine was busy (load ${load.toFixed(1)}), so the values are approximate`
       : ''
   return `${sessionName(session)}: ${machine}; ${length}${noise}`
 }

@@ -16,7 +16,7 @@ const LENGTH = 460
 const LINE = 20
 const BAR = 14
 
-/** Text follows the colours of the reader's system, also if a page shows the file as an image. The bars can be seen on both. */
+/** Text follows the viewer's light or dark theme, even inside an `<img>`. The bars are visible on both. */
 const STYLE = `
   text { font: 13px system-ui, sans-serif; fill: #1f2328 }
   .name { text-anchor: end }

@@ -5,7 +5,7 @@ import { ROOT } from './servers/directories.ts'
 
 const BUILD_MS_MAX = 300_000
 
-/** Runs a program of this folder, by its path, in a process of its own. */
+/** Runs a script of this directory in a child process. */
 export function ownProgram(file: string, args: readonly string[]): Child {
   return new Child({
     name: file,
@@ -14,7 +14,7 @@ export function ownProgram(file: string, args: readonly string[]): Child {
   })
 }
 
-/** Builds the package that is published. Always anew, since an old one could differ from the sources. */
+/** Builds the npm package. Always rebuilds, since an existing build may not match the sources. */
 export async function buildPackage(): Promise<void> {
   const args = [join(ROOT, 'scripts/build.ts')]
   await new Child({ name: 'the build', command: process.execPath, args, cwd: ROOT }).finish(BUILD_MS_MAX)

@@ -54,12 +54,12 @@ function isWrong(record: ResultRecord): boolean {
 
 /** Why the session cannot start, or undefined. */
 function obstacleTo(options: Options): string | undefined {
-  if (!hasProcFs()) return 'The benchmarks read what processes use from /proc, which only Linux has'
+  if (!hasProcFs()) return 'The benchmarks need Linux: they read resource usage from /proc'
   const room = freeGigabytes(CACHE)
   const needed = options.full ? FULL_GIGABYTES : GIGABYTES
-  if (room < needed) return `${CACHE} has room for ${room.toFixed(0)} GB, and ${needed} GB are needed`
+  if (room < needed) return `${CACHE} has ${room.toFixed(0)} GB free, but the benchmarks need ${needed} GB`
   const { fileSystem } = describeMachine(CACHE)
-  if (fileSystem === 'tmpfs') return `${CACHE} is in memory, where a sync does nothing`
+  if (fileSystem === 'tmpfs') return `${CACHE} is on tmpfs, where fsync does nothing`
   return undefined
 }
 
@@ -72,9 +72,7 @@ function begin(options: Options): Results {
   const machine = describeMachine(CACHE)
   results.add({ record: 'session', at, commit, against, warmupMs, measureMs, pairs, load, ...machine })
   if (load > QUIET_LOAD_MAX)
-    console.log(
-      `Something else is running (load ${load.toFixed(1)}): these figures will not be worth keeping`,
-    )
+    console.log(`The machine is busy (load ${load.toFixed(1)}), so the results will be unreliable`)
   return results
 }
 

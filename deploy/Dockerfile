@@ -9,13 +9,13 @@ RUN npm install --ignore-scripts --omit=dev --no-audit --no-fund /millrace-*.tgz
 
 FROM node:24-slim
 COPY --from=build /app /app
-# The volume gets the owner of this directory.
+# A new volume inherits the owner of this directory.
 RUN mkdir /data && chown node:node /data
 USER node
 VOLUME /data
 ENV MILLRACE_DATA=/data MILLRACE_HOST=0.0.0.0 MILLRACE_HTTP_PORT=10080
 EXPOSE 9090 12345 10080
-# `fetch` refuses this port. The certificate of a server with TLS need not be for this address.
+# `fetch` blocks port 10080. With TLS, the certificate need not be valid for 127.0.0.1, so it is not verified.
 HEALTHCHECK --start-period=5m CMD ["node", "-e", "require(process.env.MILLRACE_TLS_CERT ? 'https' : 'http').get({ host: '127.0.0.1', port: 10080, path: '/healthz', rejectUnauthorized: false }, (r) => process.exit(r.statusCode === 200 ? 0 : 1)).on('error', () => process.exit(1))"]
 ENTRYPOINT ["node", "/app/node_modules/millrace/bin/millrace.js"]
 CMD ["serve"]

@@ -1,5 +1,5 @@
 # docker compose -f deploy/compose.yaml up
-# The log of the first start has the password of the user admin, which is not shown again. The ports are open to this machine only.
+# The first start logs the password of the user admin, once. The ports are bound to loopback only.
 services:
   millrace:
     build:

@@ -1,6 +1,6 @@
 # kubectl apply -f deploy/kubernetes.yaml
-# One server with a volume of its own. Clients in the cluster connect to tcp://millrace:9090. The log of the first
-# start has the password of the user admin, which is not shown again; `millrace user` in the container adds others.
+# One server with a persistent volume. Clients in the cluster connect to tcp://millrace:9090. The first start logs
+# the password of the user admin, once. Run `millrace user` in the container to add more users.
 apiVersion: v1
 kind: Service
 metadata:
@@ -17,7 +17,7 @@ metadata:
   name: millrace
 spec:
   serviceName: millrace
-  # A second server could not use the same volume.
+  # Millrace is single-node: a second replica would be a separate store.
   replicas: 1
   selector:
     matchLabels: { app: millrace }
@@ -29,7 +29,7 @@ spec:
         prometheus.io/port: "10080"
     spec:
       terminationGracePeriodSeconds: 30
-      # The variables for services would have the names of settings.
+      # Service links would set MILLRACE_* variables, which the server reads as settings.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -52,7 +52,7 @@ spec:
             - { name: segment-store, containerPort: 12345 }
             - { name: http, containerPort: 10080 }
           # With TLS, the three probes need "scheme: HTTPS" after their ports.
-          # The server reads its log first, which takes longer the more it holds.
+          # Recovery time grows with the size of the store, so allow up to 10 minutes.
           startupProbe:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 2

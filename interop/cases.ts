@@ -22,15 +22,15 @@ export const cases: readonly Case[] = [
     run: () => survivesKill(10_000),
   },
   {
-    name: 'tls: Java writes, reads in a group and commits a transaction, with a password and encrypted connections',
+    name: 'tls: Java writes, reads in a group and commits a transaction, with a password over TLS',
     run: secured,
   },
 ]
 
-/** Writes a certificate for `localhost` into the folder. Returns the options of a server that has it, and the file of the authority. */
+/** Writes a certificate for `localhost` into the directory. Returns the server's TLS flags and the CA file. */
 export function certify(directory: string): { readonly args: readonly string[]; readonly ca: string } {
   const file = (name: string): string => join(directory, name)
-  const authority = makeAuthority('Authority of interop', DAYS)
+  const authority = makeAuthority('Interop CA', DAYS)
   const { cert, key } = makeCertificate(authority, { name: 'server', hosts: ['localhost'], ...DAYS })
   for (const [name, text] of Object.entries({ ca: authority.cert, cert, key }))
     writeFileSync(file(name), text)
@@ -52,7 +52,7 @@ async function secured(): Promise<void> {
     const login = `-Dpravega.client.auth.method=Basic -Dpravega.client.auth.token=${token}`
     const secure = uri.replace('127.0.0.1', 'localhost')
     const peer = new JavaPeer(secure, { args: [ca], env: { JAVA_TOOL_OPTIONS: login } })
-    // The certificate is not for this host. Java then tries again and again.
+    // The certificate does not match this host name, so Java retries forever.
     const deceived = new JavaPeer(uri, { args: [ca] })
     let isDeceived = false
     deceived.command('scope', 'other').then(

@@ -1,4 +1,4 @@
-/** Runs other programs, none of which outlives this process. */
+/** Runs child processes, none of which outlives this process. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 
@@ -9,12 +9,12 @@ export interface ChildOptions {
   readonly args: readonly string[]
   readonly cwd?: string
   readonly env?: Readonly<Record<string, string>> | undefined
-  /** Called with each line of the standard output. */
+  /** Called with each line of stdout. */
   readonly onLine?: (line: string) => void
   readonly onErrorLine?: (line: string) => void
 }
 
-/** A line of the standard output that is a JSON object with a field `event`. */
+/** A line of stdout that is a JSON object with a field `event`. */
 export interface ChildEvent {
   readonly event: string
   /** When the line arrived, by `performance.now()` of this process. */
@@ -36,7 +36,7 @@ export class Child implements AsyncDisposable {
   /** Resolves with the exit status, or with the signal that ended the program. */
   readonly ended: Promise<number | NodeJS.Signals>
   readonly #process: ChildProcess
-  /** The last lines of both outputs, without events. */
+  /** The last lines of stdout and stderr, without events. */
   readonly #lines: string[] = []
   #events: ChildEvent[] = []
   #onEvent: () => void = () => undefined
@@ -82,7 +82,7 @@ export class Child implements AsyncDisposable {
   }
 
   /** The last lines of output. */
-  get said(): string {
+  get lastOutput(): string {
     return this.#lines.join('\n')
   }
 
@@ -111,7 +111,7 @@ export class Child implements AsyncDisposable {
     this.#events = []
   }
 
-  /** Writes a line to the standard input. */
+  /** Writes a line to stdin. */
   tell(line: string): void {
     this.#process.stdin?.write(`${line}\n`)
   }
@@ -152,7 +152,9 @@ export class Child implements AsyncDisposable {
 
   /** An error about the program, with its last lines of output. */
   failure(what: string): Error {
-    return new Error(`${this.name} ${what}${this.said === '' ? '' : `; it said last:\n${this.said}`}`)
+    return new Error(
+      `${this.name} ${what}${this.lastOutput === '' ? '' : `; its last output:\n${this.lastOutput}`}`,
+    )
   }
 
   #take(line: string): void {
@@ -188,7 +190,7 @@ export function endOnSignals(): void {
 export async function within<T>(timeoutMs: number, what: string, promise: Promise<T>): Promise<T> {
   let timer: NodeJS.Timeout | undefined
   const late = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => reject(new Error(`${what}: not within ${timeoutMs / 1000} s`)), timeoutMs)
+    timer = setTimeout(() => reject(new Error(`${what}: timed out after ${timeoutMs / 1000} s`)), timeoutMs)
   })
   try {
     return await Promise.race([promise, late])

@@ -12,7 +12,7 @@ const GOALS = [
   '-DoutputDirectory=target/lib',
 ]
 const BUILD_MS_MAX = 600_000
-/** The client swallows an OutOfMemoryError, and may then wait for ever as if the server did not answer. */
+/** The client swallows an OutOfMemoryError, and can then hang as if the server did not respond. */
 const OPTIONS = ['-XX:+ExitOnOutOfMemoryError', '-XX:TieredStopAtLevel=1']
 /** By default the client has as many threads as the machine has cores, too few for several pending checkpoints. */
 const CLIENT_THREADS = '-Dpravega.client.internal.threadpool.size=8'
@@ -36,7 +36,7 @@ export async function buildJava(project: string): Promise<void> {
   utimesSync(built, begunAt, begunAt)
 }
 
-/** Builds the programs. Without Java or Maven it ends this process with status 2 and a message. */
+/** Builds the programs. Exits with status 2 if Java or Maven is missing. */
 export async function needJava(): Promise<void> {
   const missing = missingPrograms()
   if (missing.length > 0) {
@@ -49,7 +49,7 @@ export async function needJava(): Promise<void> {
 }
 
 interface JavaOptions extends Pick<ChildOptions, 'env' | 'onLine' | 'onErrorLine'> {
-  /** For programs that measure time: the default collector, which needs less memory, stops them for 100 ms and more. */
+  /** For latency measurements: the serial collector needs less memory, but pauses for 100 ms and more. */
   readonly shortPauses?: boolean
   readonly heapGiB?: number
 }

@@ -39,7 +39,7 @@ async function scaled(): Promise<void> {
       assert(counts.length >= 4, `there were scales to ${counts.join(', ')} segments while Java wrote`)
       // Java readers need a checkpoint for each scale.
       await ledger.until(EVENTS)
-      assert.deepEqual(ledger.repeated, [], 'no event comes twice')
+      assert.deepEqual(ledger.repeated, [], 'no event is delivered twice')
       await reading.close()
       await java.ask('close', 'java-1')
       await java.ask('close', 'java-2')

@@ -195,7 +195,7 @@ async function shared(maker: 'java' | 'typescript'): Promise<void> {
     await write(orders, 14_000, 1000)
     await ledger.until(15_000)
     await java.ask('close', 'java-2')
-    assert.deepEqual(ledger.repeated, [], 'no event comes twice')
+    assert.deepEqual(ledger.repeated, [], 'no event is delivered twice')
     assert.equal(await java.ask('readers'), '')
     assert.deepEqual(await group.lag(), { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] })
   })
@@ -221,7 +221,7 @@ async function recorded(): Promise<void> {
     assert.equal(await java.ask('shares'), shares)
     await java.ask('close', 'java-1')
     await reading.close()
-    assert.deepEqual(ledger.repeated, [], 'no event comes twice')
+    assert.deepEqual(ledger.repeated, [], 'no event is delivered twice')
     assert.deepEqual(await group.lag(), { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] })
   })
 }
@@ -254,7 +254,7 @@ async function killed(): Promise<void> {
     await ledger.until(rounds * KEYS + 1000)
     await java.ask('close', 'java-1')
     // Readers record their positions every 5 s, which is 25 rounds; the rest is tolerance.
-    assert(ledger.repeated.length <= 40 * KEYS, `${ledger.repeated.length} events come twice`)
+    assert(ledger.repeated.length <= 40 * KEYS, `${ledger.repeated.length} events are redelivered`)
     assert(ledger.repeated.every((name) => Number(name.split('/')[1]) >= rounds - 40))
   })
 }
@@ -321,12 +321,15 @@ async function checkpoints(): Promise<void> {
 
     ledger.startOver()
     await group.reset(atThousand)
-    await eventually('what follows the checkpoint comes again', async () => ledger.repeated.length === 1000)
+    await eventually(
+      'the events after the checkpoint are redelivered',
+      async () => ledger.repeated.length === 1000,
+    )
     await write(orders, 2000, 1000)
     await ledger.until(3000)
     ledger.startOver()
     await java.ask('reset', cutAtTwoThousand)
-    await eventually('what follows the cut comes again', async () => ledger.repeated.length === 2000)
+    await eventually('the events after the cut are redelivered', async () => ledger.repeated.length === 2000)
     const events = [...ledger.counts]
     for (const [name, count] of events) {
       const sequence = Number(name.split('/')[1])

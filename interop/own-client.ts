@@ -39,7 +39,7 @@ export const ownClientCases: readonly ClientCase[] = [
   },
   {
     name: 'own client: reading from and up to a position in the middle of a merge',
-    run: (controller) => scene(controller, amidMerge),
+    run: (controller) => scene(controller, duringMerge),
   },
   {
     name: 'own client: segments that are divided among workers',
@@ -155,7 +155,7 @@ async function groupOverScales({ orders, other }: Scene): Promise<void> {
 }
 
 /** Takes a checkpoint when half of the keys were read across two scales, and the other half not even to the end of its first segment. */
-async function amidMerge({ orders, other }: Scene): Promise<void> {
+async function duringMerge({ orders, other }: Scene): Promise<void> {
   await orders.create()
   await orders.scale(2)
   await orders.writeAll(numbered(0, 60))

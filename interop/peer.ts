@@ -20,7 +20,7 @@ export interface JavaProgram {
   readonly onEvent?: OnEvent
 }
 
-/** More than any command takes. Some calls of Pravega's clients never return. */
+/** Guards against hangs: some calls of Pravega's clients never return. */
 const ANSWER_MS_MAX = 180_000
 
 export class Peer {
@@ -67,7 +67,7 @@ export class Peer {
     await this.#child.stop()
   }
 
-  /** Ends the process without letting it do anything. */
+  /** Kills the process with SIGKILL. */
   async kill(): Promise<void> {
     await this.#child.kill()
   }

@@ -1,4 +1,4 @@
-/** Pravega's clients for Python and Rust. The former is built on the latter, and a program for each answers the same commands. */
+/** Cases for Pravega's Python and Rust clients. The first wraps the second, and their peers take the same commands. */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -41,7 +41,7 @@ type Play = readonly [name: string, play: (scene: Scene) => Promise<void>]
 export function sharedCases(language: Language): ClientCase[] {
   const plays: readonly Play[] = [
     ['scopes and streams from creation to deletion', life],
-    ['a second reader goes on where the first one stopped', readers],
+    ['a second reader resumes where the first one stopped', readers],
     ['two readers share the segments', shared],
     ['a reader takes over from a killed one', takenOver],
     ['events and keys are the same in Java and TypeScript', agree],
@@ -49,7 +49,7 @@ export function sharedCases(language: Language): ClientCase[] {
     ['transactions are committed, aborted and handed over', transactions],
     ['byte streams', byteStreams],
     ['events of 9 MB', largeEvents],
-    ['a writer and a reader go on while the stream scales', scaled],
+    ['a writer and a reader keep working while the stream scales', scaled],
     ...(language.hasMore ? more : []),
   ]
   return plays.map(([name, play]) => ({
@@ -61,7 +61,7 @@ export function sharedCases(language: Language): ClientCase[] {
 /** Cases that need a server of their own. */
 export function ownServerCases(language: Language): Case[] {
   return [
-    { name: `${language.name}: a user over encrypted connections`, run: () => secured(language) },
+    { name: `${language.name}: password authentication over TLS`, run: () => secured(language) },
     {
       name: `${language.name}: a writer, a group and a transaction outlive a server that is killed`,
       run: () => killed(language),
@@ -126,7 +126,7 @@ async function readers({ peer, scope }: Scene): Promise<void> {
   expectInOrder(read, [1], 3000)
 }
 
-/** Readers share segments anew every ten seconds. */
+/** These clients rebalance segments every ten seconds. */
 async function shared({ peer, scope }: Scene): Promise<void> {
   const [writer, one, two] = [peer(), peer(), peer()]
   await writer.command('stream', scope, 'orders', 4)

@@ -25,7 +25,7 @@ import { ServerProcess, withDirectory } from './server.ts'
 
 const NOTHING_CHOSEN = 3
 /** Each case runs a few programs, and most have a server of their own. */
-const AT_ONCE = 3
+const CONCURRENCY = 3
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -52,7 +52,7 @@ for (const language of languages)
   if ([...sharedCases(language), ...ownServerCases(language)].some(isChosen)) await language.prepare()
 const outcomes = [...(await runOnOne()), ...(given === undefined ? await runCases() : [])]
 const ran = outcomes.filter((outcome) => outcome !== 'none')
-if (ran.length === 0) console.log(`no case has ${positionals.join(' or ')} in its name`)
+if (ran.length === 0) console.log(`no case matches ${positionals.join(' or ')}`)
 const passed = ran.length > 0 && ran.every((outcome) => outcome === 'passed')
 if (!passed) process.exitCode = 1
 console.log(passed ? 'interop passed' : 'interop FAILED')
@@ -66,7 +66,7 @@ async function runOnOne(): Promise<Outcome[]> {
     const server = new ServerProcess({ data })
     try {
       const outcomes = await suites(await server.ready)
-      if (outcomes.includes('failed')) console.log(`the server said last:\n${server.child.said}`)
+      if (outcomes.includes('failed')) console.log(`last output of the server:\n${server.child.lastOutput}`)
       await server.stop()
       return outcomes
     } catch (error) {
@@ -103,7 +103,7 @@ async function runTogether(together: Case[]): Promise<Outcome[]> {
     for (let each = together.shift(); each !== undefined; each = together.shift())
       outcomes.push(await runCase(each))
   }
-  await Promise.all(Array.from({ length: AT_ONCE }, runNext))
+  await Promise.all(Array.from({ length: CONCURRENCY }, runNext))
   return outcomes
 }
 

@@ -8,7 +8,7 @@ const PROJECT = join(import.meta.dirname, 'rust')
 const PROGRAM = join(PROJECT, 'target/debug/interop')
 const BUILD_MS_MAX = 3_600_000
 
-/** Compiles what has changed. Ends this process with status 2 and a message if there is no Rust. */
+/** Compiles what has changed. Exits with status 2 if cargo is missing. */
 export async function needRust(): Promise<void> {
   if (spawnSync('cargo', ['--version'], { stdio: 'ignore' }).status !== 0) {
     console.error(

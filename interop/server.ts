@@ -16,7 +16,7 @@ export interface ServerOptions {
   readonly segmentStorePort?: number
   /** A program to run instead of `millrace serve`, with the same arguments. */
   readonly program?: string
-  /** The command line of another version. */
+  /** Path of the `millrace` command of another version. */
   readonly millrace?: string | undefined
   readonly env?: Readonly<Record<string, string>>
   /** More options of `millrace serve`. */

@@ -16,7 +16,7 @@ export const PACKAGE: string = join(ROOT, 'dist/package')
 
 /** Entry points. Everything that they import is published. */
 const SHIPPED = ['index', 'server/index', 'testing/index', 'cli/main']
-/** One file of JavaScript for each of the sources. */
+/** One JavaScript file per source file, before bundling. */
 const COMPILED = join(ROOT, 'dist/compiled')
 
 interface Manifest {
@@ -74,7 +74,7 @@ export async function build(): Promise<void> {
   writeFileSync(join(PACKAGE, 'package.json'), `${JSON.stringify(publishedManifest(), undefined, 2)}\n`)
 }
 
-/** Hundreds of files take long to load, and their comments stay in memory. What is loaded only when it is used keeps files of its own. */
+/** Bundles, because hundreds of files load slowly and keep their comments in memory. Dynamic imports stay separate. */
 async function bundle(): Promise<void> {
   await rolldown({
     platform: 'node',
@@ -91,7 +91,7 @@ async function bundle(): Promise<void> {
   })
 }
 
-/** Leaves out what only concerns a checkout. */
+/** Removes the sections of a document that apply only to a checkout. */
 function forUsers(text: string): string {
   return text.replaceAll(/^<!-- checkout -->$[\s\S]*?^<!-- \/checkout -->\n\n?/gm, '')
 }

@@ -1,7 +1,7 @@
 /**
- * `npm run heap`: checks that a server and its clients take no more memory and files after 100 repetitions of a workload than after 10.
- * Both are in one process, which compiles no machine code, since that would change the heap by megabytes. The exit status is 1 if more
- * is left.
+ * `npm run heap`: a leak check. Exits with status 1 if a server and its clients hold more memory or log files after 100
+ * repetitions of a workload than after 10. They share one process with the JIT off, because compiled code would change
+ * the heap by megabytes.
  */
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
@@ -68,7 +68,7 @@ async function compare(data: string, collect: () => void): Promise<number> {
   return many - few <= GROWTH_BYTES_MAX && files.length <= EMPTY_FILES_MAX ? 0 : 1
 }
 
-/** The same host, but it does not wait for the disk. */
+/** The same host with fsync turned off, for speed. */
 function withoutSyncs(host: Host): Host {
   const open: Host['disk']['open'] = async (path, mode) => {
     const file = await host.disk.open(path, mode)

@@ -1,4 +1,4 @@
-/** The packages that come with Millrace when it is installed, and their licences. */
+/** Lists the runtime dependencies of Millrace and their licences. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
@@ -8,10 +8,10 @@ interface Entry {
   readonly dependencies?: Readonly<Record<string, string>>
 }
 
-/** Licences that let everybody use, change and sell a product with these packages. */
+/** Permissive licences: they allow commercial use and modification. */
 const FREE = new Set(['0BSD', 'Apache-2.0', 'BSD-2-Clause', 'BSD-3-Clause', 'ISC', 'MIT'])
 
-/** Markdown. Throws if a package has another licence, or none. */
+/** Returns Markdown. Throws if a package has any other licence, or none. */
 export function licences(root: string): string {
   const lock = JSON.parse(readFileSync(join(root, 'package-lock.json'), 'utf8')) as {
     packages: Readonly<Record<string, Entry>>

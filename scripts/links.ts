@@ -1,4 +1,4 @@
-/** Finds links between documents that lead nowhere. */
+/** Finds broken relative links in Markdown files. */
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 

@@ -1,6 +1,6 @@
 /**
- * `npm run pack:check`: tests the npm package. Builds and packs it, installs the tarball in an empty directory, and runs the first program of
- * the README and the command line there, with several versions of Node.
+ * `npm run pack:check`: builds and packs the npm package, and installs the tarball in an empty directory. Then runs the
+ * README's first example and the CLI there, on several versions of Node.
  */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,7 +13,7 @@ import { deadLinks } from './links.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 
-/** One that is too old, the oldest version that the manifest allows (or the oldest one with a package for this platform), and the newest later ones. */
+/** An unsupported version, the oldest supported one that npm has for the platform, and the later LTS lines. */
 const NODES: Readonly<Record<string, readonly string[]>> = {
   'linux-x64': ['20.19.6', '22.15.0', '24.21.0', '26.10.0'],
   'linux-arm64': ['20.19.6', '22.18.0', '24.21.0', '26.10.0'],
@@ -71,7 +71,7 @@ function pack(directory: string): string {
   ])
     if (!paths.includes(path)) throw new Error(`The package lacks ${path}`)
   const dead = deadLinks(PACKAGE, ['**/*.md'])
-  if (dead.length > 0) throw new Error(`The package has links that lead nowhere: ${dead.join(', ')}`)
+  if (dead.length > 0) throw new Error(`The package has broken links: ${dead.join(', ')}`)
   console.log(
     `ok   packed: ${paths.length} files, ${(packed.unpackedSize / 1024 ** 2).toFixed(1)} MiB unpacked`,
   )
@@ -149,7 +149,7 @@ async function runOn(node: string, directory: string): Promise<void> {
       `Millrace needs Node 22.15 or newer; this is ${version}`,
       'answer of a Node that is too old',
     )
-    return console.log(`ok   Node ${version} is refused with a sentence`)
+    return console.log(`ok   Node ${version} is refused with a clear error`)
   }
   checkImports(node, directory)
   rmSync(join(directory, 'data'), { recursive: true, force: true })

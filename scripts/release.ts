@@ -1,6 +1,6 @@
 /**
- * `node scripts/release.ts VERSION`: makes a release. It needs a clean checkout, and a section `Unreleased` in CHANGELOG.md, which gets
- * the version and the date. Then it runs all checks, builds the package, and commits and tags the version. Publishing is left to a person.
+ * `node scripts/release.ts VERSION`: makes a release from a clean checkout. Dates the `Unreleased` section of
+ * CHANGELOG.md, runs all tests, builds the package, commits and tags. It does not push or publish.
  */
 import { spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -15,7 +15,7 @@ const PREVIOUS_VERSION = join(ROOT, 'interop/crash/previous-version')
 
 async function release(version: string): Promise<void> {
   if (!/^\d+\.\d+\.\d+(-[a-z]+\.\d+)?$/.test(version))
-    throw new Error(`A version is like 1.2.3 or 1.2.3-beta.1, not '${version}'`)
+    throw new Error(`Invalid version '${version}'. Expected a form like 1.2.3 or 1.2.3-beta.1`)
   if (run('git', 'status', '--porcelain') !== '') throw new Error('Commit or stash your changes first')
   if (run('git', 'tag', '--list', `v${version}`) !== '') throw new Error(`v${version} exists already`)
   const changes = readFileSync(CHANGELOG, 'utf8')
@@ -40,7 +40,7 @@ async function release(version: string): Promise<void> {
   console.log(`${tarball}\nsha256 ${digest}\n\nNow: git push --follow-tags && npm publish ${tarball}`)
 }
 
-/** Returns the output. Tests take minutes, so theirs is shown as it comes. */
+/** Returns stdout. The output of tests is streamed instead, since they take many minutes. */
 function run(command: string, ...args: readonly string[]): string {
   const isLong = command === 'npm' && args[0] === 'run'
   const { status, stdout } = spawnSync(command, args, {

@@ -49,14 +49,15 @@ const names = positionals.length > 0 ? positionals : Object.keys(SCENARIOS)
 const minutes = Number(values.minutes ?? 1)
 const first = Number(values.first ?? 1000)
 
-/** Errors that no code handles fail the current seed. */
+/** An unhandled error fails the current seed. */
 let onStray: (error: unknown) => void = () => undefined
 process.on('unhandledRejection', (error) => onStray(error))
 process.on('uncaughtException', (error) => onStray(error))
 
 if (unknown !== undefined)
-  refuse(`There is no scenario ${unknown}; there are ${Object.keys(SCENARIOS).join(', ')}`)
-else if (!(minutes > 0) || !Number.isSafeInteger(first)) refuse('--minutes and --first are numbers')
+  refuse(`Unknown scenario '${unknown}'. Valid scenarios: ${Object.keys(SCENARIOS).join(', ')}`)
+else if (!(minutes > 0) || !Number.isSafeInteger(first))
+  refuse('--minutes must be a positive number, and --first an integer')
 else process.exitCode = await (values.seed === undefined ? explore() : replay(values.seed))
 
 function refuse(problem: string): void {

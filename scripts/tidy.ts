@@ -1,4 +1,4 @@
-/** Rules for this repository that the linter does not have: allowed imports, no circles of them, the length of files, and forbidden words. */
+/** Repository rules that the linter lacks: allowed imports, no import cycles, file length and forbidden words. */
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 
@@ -84,22 +84,22 @@ function importProblem(file: string, specifier: string): string | undefined {
   return `imports ${specifier}: ${from} may not depend on ${to}`
 }
 
-/** Files that import each other in a circle, also if it is only for types. Such files can only be understood together. */
-function findCircle(imports: ReadonlyMap<string, readonly string[]>): readonly string[] | undefined {
+/** Finds an import cycle, including one of type-only imports: such files can only be understood together. */
+function findCycle(imports: ReadonlyMap<string, readonly string[]>): readonly string[] | undefined {
   const done = new Set<string>()
   const visit = (file: string, path: readonly string[]): readonly string[] | undefined => {
     if (path.includes(file)) return [...path.slice(path.indexOf(file)), file]
     if (done.has(file)) return undefined
     for (const target of imports.get(file) ?? []) {
-      const circle = visit(target, [...path, file])
-      if (circle !== undefined) return circle
+      const cycle = visit(target, [...path, file])
+      if (cycle !== undefined) return cycle
     }
     done.add(file)
     return undefined
   }
   for (const file of imports.keys()) {
-    const circle = visit(file, [])
-    if (circle !== undefined) return circle
+    const cycle = visit(file, [])
+    if (cycle !== undefined) return cycle
   }
   return undefined
 }
@@ -133,8 +133,8 @@ function findViolations(): string[] {
       }
     }
   }
-  const circle = findCircle(imports)
-  if (circle !== undefined) findings.push(`${circle.join(' -> ')}: a circle of imports`)
+  const cycle = findCycle(imports)
+  if (cycle !== undefined) findings.push(`${cycle.join(' -> ')}: import cycle`)
   return findings
 }
 

@@ -24,8 +24,8 @@ export interface ClientResult {
   readonly eventsPerSecond: number
   readonly megabytesPerSecond: number
   /**
-   * Time from when an event was due (from the call, at full speed) until its acknowledgement. For transactions: from the call of `commit`,
-   * with the last events still under way, until the events can be read.
+   * Time from when an event was due (at full speed: from the call) until its acknowledgement. For transactions: from the
+   * call of `commit`, with the last events still in flight, until the events can be read.
    */
   readonly ackMs: Latencies
   /** Time from when an event was due until a reader got it. */
@@ -153,7 +153,7 @@ async function runSingle(stream: Stream<Buffer>, spec: RunSpec, phases: Phases):
 async function runMax(stream: Stream<Buffer>, spec: RunSpec, phases: Phases): Promise<Outcome> {
   const ack = createHistogram()
   const pushers = pushersOf(stream, spec)
-  // Events that were under way when the measurement began are not counted, so that the rate is never overstated.
+  // Events that were in flight when the measurement began are not counted, so the rate is never overstated.
   let madeBefore = 0
   let beganMs = 0
   const begin = (nowMs: number): void => {

@@ -190,7 +190,7 @@ async function run(spec: ElasticSpec): Promise<ElasticResult> {
 function readSpec(args: ReadonlyMap<string, string>): ElasticSpec {
   const number = (name: string): number => {
     const value = Number(args.get(name))
-    if (!(value > 0)) throw new Error(`${name} is a number above 0, not '${args.get(name)}'`)
+    if (!(value > 0)) throw new Error(`${name} must be a number above 0, not '${args.get(name)}'`)
     return value
   }
   return {

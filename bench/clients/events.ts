@@ -28,7 +28,7 @@ export function keysOf(writers: number): (event: Uint8Array) => string {
   return (event) => KEY_NAMES[writerOf(event) * each + (sequenceOf(event) % each)]!
 }
 
-/** Creates the events of a writer. The bytes of an event are reused when its body comes again. */
+/** Creates the events of a writer. Events with the same body share one buffer. */
 export class EventSource {
   readonly #events: readonly Buffer[]
   readonly #doubles: Float64Array

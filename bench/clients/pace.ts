@@ -6,7 +6,7 @@ import { EventSource } from './events.ts'
 import { recordMs } from './latencies.ts'
 
 const TICK_MS = 1
-/** The costs of a flush grow with the number of flushes under way. */
+/** The cost of a flush grows with the number of flushes in flight. */
 const FLUSHES_MAX = 16
 
 export interface Pace {

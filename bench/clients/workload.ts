@@ -73,7 +73,7 @@ export interface RunSpec extends Workload {
   /** The checkout with our client. */
   readonly checkout: string
   readonly uri: string
-  /** The file with the authority of the server, if connections are encrypted. */
+  /** The CA file, with TLS. */
   readonly ca?: string | undefined
   readonly token?: string | undefined
   readonly scope: string
@@ -109,7 +109,7 @@ export function readRunSpec(args: ReadonlyMap<string, string>): RunSpec {
   const number = (name: string, min: number): number => {
     const value = Number(text(name))
     if (!Number.isInteger(value) || value < min)
-      throw new Error(`${name} is a whole number of at least ${min}, not '${text(name)}'`)
+      throw new Error(`${name} must be a whole number of at least ${min}, not '${text(name)}'`)
     return value
   }
   const load = text('load')

@@ -1,4 +1,4 @@
-/** P9: reads 1 GiB from the disk while a writer goes on. */
+/** P9: a catch-up read of 1 GiB from disk, concurrent with a writer. */
 import type { DrainResult } from '../clients/drain.ts'
 import { toArguments } from '../clients/workload.ts'
 import type { Options } from '../options.ts'
@@ -24,7 +24,7 @@ export async function measureBacklog(results: Results, options: Options): Promis
   const backlog = await fill({ ...where, uri: before.uri })
   await before.stop()
   await using server = await MillraceServer.start({ checkout, directory })
-  // The start has read the log, too.
+  // Recovery has read the log into the page cache.
   const cold = dropPageCache()
   const { uri } = server
   const perSecond = WRITTEN_BYTES_PER_SECOND / EVENT_BYTES
@@ -33,7 +33,7 @@ export async function measureBacklog(results: Results, options: Options): Promis
   const result = (await client.event('result', MS_MAX + warmupMs + measureMs)) as unknown as DrainResult
   await client.finish(MS_MAX)
   const { problem } = await check({ ...where, uri }, [backlog, result.written])
-  if (problem !== undefined) throw new Error(`Something is wrong in the backlog: ${problem}`)
+  if (problem !== undefined) throw new Error(`The backlog failed verification: ${problem}`)
   const figure = (name: string, unit: string, value: number, details: object = {}): void =>
     results.add({ record: 'figure', part: 'P9', name, unit, value, ...details })
   const { drainMs, ackBeforeMs, ackMs } = result

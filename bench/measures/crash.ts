@@ -1,4 +1,4 @@
-/** Kills a server under load and restarts it at once. Measures how long the clients wait, and checks that no event is lost. */
+/** Kills a server under load and restarts it immediately. Measures the outage, and checks that no event is lost. */
 import { setTimeout } from 'node:timers/promises'
 import { ownProgram } from '../program.ts'
 import { temporaryDirectory } from '../servers/directories.ts'
@@ -43,7 +43,7 @@ async function crashOnce(): Promise<number> {
   for (const [kind, stream] of Object.entries(streams)) {
     const where = { uri: server.uri, scope: 'bench', stream, eventBytes: EVENT_BYTES }
     const { problem } = await check(where, [Number(result[kind])])
-    if (problem !== undefined) throw new Error(`After the crash something is wrong in ${stream}: ${problem}`)
+    if (problem !== undefined) throw new Error(`${stream} failed verification after the crash: ${problem}`)
   }
   return resumed.atMs - killedAtMs
 }

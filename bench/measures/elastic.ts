@@ -40,7 +40,7 @@ export async function measureElasticity(results: Results): Promise<void> {
     { uri: server.uri, scope: SCOPE, stream: STREAM, eventBytes: EVENT_BYTES },
     acknowledged,
   )
-  if (problem !== undefined) throw new Error(`Through splits and merges something went wrong: ${problem}`)
+  if (problem !== undefined) throw new Error(`Verification failed after the splits and merges: ${problem}`)
   if (behindMs > BEHIND_MS_MAX)
     throw new Error(`The client was ${behindMs.toFixed(0)} ms behind the ramp in the end`)
   report(results, result)

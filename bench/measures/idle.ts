@@ -1,4 +1,4 @@
-/** Measures an idle server: memory, processor time, wake-ups. */
+/** Measures an idle server: memory, CPU time, wake-ups. */
 import { setTimeout } from 'node:timers/promises'
 import { connect } from 'millrace'
 import { buildPackage } from '../program.ts'

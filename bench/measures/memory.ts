@@ -49,7 +49,9 @@ export async function measureMemory(results: Results, options: Options): Promise
   await watching
   const [connections = 0, replyBytes = 0] = await server.metrics('connections', 'reply_bytes')
   if (connections < STALLED)
-    throw new Error(`Of ${STALLED} stalled readers some were cut: ${connections} connections`)
+    throw new Error(
+      `Some of the ${STALLED} stalled readers were disconnected: ${connections} connections are left`,
+    )
   const { megabytesPerSecond } = await load.event('result', START_MS_MAX)
   const peakMiB = server.usage().residentBytesPeak / MIB
   await load.finish(START_MS_MAX)

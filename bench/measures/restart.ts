@@ -40,7 +40,7 @@ export async function measureRestart(results: Results, options: Options): Promis
   await client.finish(MS_MAX)
   const peakMiB = server.usage().residentBytesPeak / MIB
   const { problem } = await check({ ...where, uri: server.uri }, [acknowledged])
-  if (problem !== undefined) throw new Error(`After the restart something is wrong: ${problem}`)
+  if (problem !== undefined) throw new Error(`Verification failed after the restart: ${problem}`)
   const figure = (name: string, unit: string, value: number): void =>
     results.add({ record: 'figure', part: 'P12', name, unit, value, cold, segments: segmentsOf(options) })
   figure('ready with a log of 1 GiB', 'ms', server.readyMs)

@@ -1,4 +1,4 @@
-/** Measures what retention costs, beside the same load without it: for a few fast streams, and for thousands of which most are quiet. */
+/** Measures the cost of retention against the same load without it: on a few busy streams, and on thousands of idle ones. */
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import type { RetainedResult } from '../clients/retained.ts'
@@ -56,7 +56,7 @@ async function run(load: Load): Promise<RetainedResult & { diskBytesPeak: number
   return { ackMs, diskBytesPeak, cores }
 }
 
-/** Holes in files take no room. */
+/** Counts allocated blocks, because the files may be sparse. */
 function diskBytesOf(directory: string): number {
   const sizes = readdirSync(directory).map((name) =>
     statSync(join(directory, name), { throwIfNoEntry: false }),

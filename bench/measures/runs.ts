@@ -69,7 +69,7 @@ export async function runWorkloads(
   }
 }
 
-/** Loads that are also measured with a server that asks who calls. */
+/** Loads that are also measured with authentication enabled. */
 const LOCKED: readonly WorkloadName[] = ['P2', 'P4', 'P10']
 const OURS: readonly TargetName[] = ['millrace', 'tls', 'locked', 'guessed']
 

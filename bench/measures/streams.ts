@@ -39,7 +39,7 @@ export async function measureStreams(results: Results, options: Options): Promis
     { checkout, uri: server.uri, scope: SCOPE, stream: streams, eventBytes: EVENT_BYTES },
     result.acknowledged,
   )
-  if (problem !== undefined) throw new Error(`After the restart something is wrong: ${problem}`)
+  if (problem !== undefined) throw new Error(`Verification failed after the restart: ${problem}`)
   const figure = (name: string, unit: string, value: number, details: object = {}): void =>
     results.add({ record: 'figure', part: 'P7', name, unit, value, ...details })
   const { createdPerSecond, createMs, ackMs } = result

@@ -1,6 +1,6 @@
 /**
- * Somebody who guesses passwords while a server is measured. They share the machine with it, so they speak bare HTTP/2: a client of gRPC takes
- * several times as much of the processor for a guess as the server does, and that would be measured instead.
+ * A client that guesses passwords while a server is measured. It speaks bare HTTP/2 because it shares the machine: a
+ * gRPC client needs several times the server's CPU per guess, and would dominate the result.
  */
 import { type ClientHttp2Session, connect } from 'node:http2'
 import { GRPC_CODES, GRPC_METHODS } from '../../packages/millrace/src/protocol/controller/grpc-messages.ts'
@@ -20,7 +20,7 @@ export function guessPasswords(uri: string, user: string): () => void {
   let guesses = 0
   let refused = 0
   const guess = (): void => {
-    // The server closes the connections of strangers after a while.
+    // The server closes unauthenticated connections after a timeout.
     if (session.closed || session.destroyed) session = open()
     const authorization = `Basic ${btoa(`${user}:guess ${guesses++}`)}`
     const call = session.request({ ...headers, authorization }).on('error', ignore)

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 /** The loads with Pravega's client. */
 export const PROJECT: string = join(import.meta.dirname, '../java')
 
-/** For programs that run a load: large enough for all events that are under way; of a fixed size, since a growing heap would show in the results. */
+/** Large enough for all events in flight. The size is fixed, since a growing heap would show in the results. */
 export const LOAD_HEAP: readonly string[] = ['-Xms1g', '-Xmx1g']
 
 export interface Command {

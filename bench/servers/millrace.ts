@@ -41,11 +41,11 @@ export interface MillraceOptions {
   /** Further arguments of `serve`. */
   readonly flags?: readonly string[]
   readonly profile?: boolean
-  /** Whether connections are encrypted. The figures then lack what metrics tell. */
+  /** Whether to use TLS. The results then lack the values that come from the server's metrics. */
   readonly tls?: boolean
-  /** Whether the server asks who calls. */
+  /** Whether the server requires authentication. */
   readonly locked?: boolean
-  /** Whether somebody guesses the password of its user meanwhile. */
+  /** Whether another client guesses the user's password during the run. */
   readonly guessed?: boolean
   /** Whether to serve metrics, which costs a few wake-ups per second. True if absent. */
   readonly metrics?: boolean
@@ -77,7 +77,7 @@ export class MillraceServer implements Target {
       metrics = !tls,
     } = options
     const entry = join(checkout, ENTRIES[build])
-    if (!existsSync(entry)) throw new Error(`${entry} is not there; node scripts/build.ts makes it`)
+    if (!existsSync(entry)) throw new Error(`${entry} does not exist. Run node scripts/build.ts first`)
     const own = options.directory === undefined ? makeDirectory('millrace') : undefined
     const ports = ['--controller-port', `${controllerPort}`, '--segment-store-port', `${segmentStorePort}`]
     const directory = options.directory ?? own!
@@ -183,7 +183,7 @@ export class MillraceServer implements Target {
 
 function makeCertificates(directory: string): { readonly ca: string; readonly flags: readonly string[] } {
   const validity = { fromMs: Date.now() - DAY_MS, toMs: Date.now() + DAY_MS }
-  const authority = makeAuthority('Authority of the benchmarks', validity)
+  const authority = makeAuthority('Benchmark CA', validity)
   const { cert, key } = makeCertificate(authority, { name: 'server', hosts: [LOCAL], ...validity })
   const paths = {
     ca: join(directory, 'ca.pem'),

@@ -1,7 +1,7 @@
 /** Reads the resource usage of processes from `/proc`. */
 import { readdirSync, readFileSync } from 'node:fs'
 
-/** `/proc` has processor time in hundredths of a second on every architecture. */
+/** `/proc` reports CPU time in hundredths of a second on every architecture. */
 const TICKS_PER_SECOND = 100
 const KIB = 1024
 

@@ -1,5 +1,5 @@
 /**
- * Records processor profiles with V8's sampling profiler, through the inspector. As a program, prints the functions with the most self time:
+ * Records CPU profiles with V8's sampling profiler, through the inspector. As a program, prints the functions with the most self time:
  *
  *     node bench/servers/profile.ts FILE.cpuprofile [COUNT]
  */

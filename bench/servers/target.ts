@@ -1,4 +1,4 @@
-/** What all servers have in common that can be measured, and what helps to run those that are not ours. */
+/** The interface of a server under test, and helpers to run third-party servers. */
 import { writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
@@ -21,15 +21,15 @@ export interface Counts {
 /** A server to be measured. */
 export interface Target extends AsyncDisposable {
   readonly uri: string
-  /** The file of the authority that clients have to know, with TLS. */
+  /** The CA file that clients must trust, with TLS. */
   readonly ca?: string | undefined
-  /** What clients have to show, if the server asks who they are. */
+  /** Credentials for clients, if the server requires authentication. */
   readonly token?: string | undefined
   readonly durability: Durability
   usage(): Usage
   /** Undefined if the server has no such metrics. */
   counts(): Promise<Counts | undefined>
-  /** Starts a processor profile; undefined if that is not possible. */
+  /** Starts a CPU profile; undefined if that is not possible. */
   profile(): Promise<Profiling | undefined>
   stop(): Promise<void>
 }

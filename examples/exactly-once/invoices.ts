@@ -1,7 +1,7 @@
 /** Checks the invoices: there must be exactly one for each order, in the order of each customer's orders. */
 import type { Invoice } from './invoicing.ts'
 
-/** Returns a text for each fault. `ordered` has the number of orders of each customer. */
+/** Returns a message for each violation. `ordered` maps each customer to its number of orders. */
 export function faultsOf(invoices: Iterable<Invoice>, ordered: ReadonlyMap<string, number>): string[] {
   const faults: string[] = []
   const next = new Map<string, number>()

@@ -21,13 +21,13 @@ export interface Invoice extends Order {
 export type Step = 'begun' | 'written' | 'prepared' | 'committed' | 'settled'
 
 export interface WorkOptions {
-  /** Stops at the orders that exist at the start. Without it the worker waits for new ones. */
+  /** Stop after the orders that exist at startup. By default the worker waits for new ones. */
   readonly until?: 'tail'
   readonly onStep?: (step: Step) => void
 }
 
 const PROGRESS = 'shop/invoicing-progress'
-/** The shortest possible lease: what a killed worker had written is soon forgotten. */
+/** The shortest allowed lease, so that the server soon aborts the transaction of a killed worker. */
 const LEASE_MS = 20_000
 const COMPACT_EVERY = 1000
 
@@ -56,7 +56,7 @@ export async function work(store: Store, options: WorkOptions = {}): Promise<voi
       await transaction.writeAll(orders.map(({ value }) => invoiceFor(value)))
       onStep('written')
       orders.at(-1)?.ack()
-      // A reader that was cut off for some seconds goes on at its last recorded position.
+      // Commit the position: a reader that was evicted during a network outage resumes from there.
       await reader.commit()
       const to = await group.checkpoint()
       await progress.prepare({ transaction: transaction.id, to })

@@ -1,9 +1,9 @@
 /**
- * The progress of the work, kept as entries in a stream. An entry is either in the stream or not, whenever a worker is killed, and the order
- * of the entries decides if two workers overlap, or if an entry of a dead worker arrives late.
+ * The worker's progress, stored as entries in a stream. An entry is written atomically, and the order of the entries
+ * fences old workers: those that overlap with a new one, and late writes of dead ones.
  *
- * A worker writes an entry and then reads the stream up to it. An entry is valid if no other worker has begun between its worker's `begun`
- * and the entry. A worker whose entry is not valid has been replaced, and stops.
+ * A worker writes an entry and then reads the stream up to it. The entry is valid if no other worker has written
+ * `begun` since this worker did. A worker whose entry is invalid has been replaced, and stops.
  */
 import { randomUUID } from 'node:crypto'
 import type { Checkpoint, Event, Store, Stream } from 'millrace'

@@ -1,6 +1,6 @@
 /**
- * `npm run example -- exactly-once [--kills N] [--seed S]`: writes orders while the invoicing program is killed again and again, sometimes
- * together with the server, and while both streams scale. At the end there must be exactly one invoice for each order, in order.
+ * `npm run example -- exactly-once [--kills N] [--seed S]`: writes orders while both streams scale and the worker is
+ * killed repeatedly, sometimes with the server. At the end there must be exactly one invoice for each order, in order.
  */
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
@@ -27,7 +27,7 @@ const ORDER_EVERY_MS = 10
 const STEPS: readonly Step[] = ['begun', 'written', 'prepared', 'committed', 'settled']
 /** Most kills come right after a step, half of these without delay. The others come at any time, even while the program starts. */
 const AT_STEP_CHANCE = 0.7
-const AT_ONCE_CHANCE = 0.5
+const CONCURRENCY_CHANCE = 0.5
 const AT_STEP_MS_MAX = 3
 const ANY_MOMENT_MS_MAX = 1500
 const SERVER_CHANCE = 0.1
@@ -136,7 +136,7 @@ async function run(directory: string): Promise<undefined> {
       const scaling = random() < SCALE_CHANCE ? scaleOne(store, random) : undefined
       if (random() < AT_STEP_CHANCE) {
         await worker.step(STEPS[Math.floor(random() * STEPS.length)]!)
-        if (random() >= AT_ONCE_CHANCE) await setTimeout(random() * AT_STEP_MS_MAX)
+        if (random() >= CONCURRENCY_CHANCE) await setTimeout(random() * AT_STEP_MS_MAX)
       } else await setTimeout(random() * ANY_MOMENT_MS_MAX)
       const isServerKilled = random() < SERVER_CHANCE
       if (isServerKilled) await server.child.kill()
@@ -156,7 +156,7 @@ async function run(directory: string): Promise<undefined> {
     await check(store, controller, customers)
     await server.stop()
   } catch (error) {
-    console.log(`the server said last:\n${server.child.said}`)
+    console.log(`last output of the server:\n${server.child.lastOutput}`)
     throw error
   } finally {
     await server.child.kill()
@@ -196,7 +196,7 @@ async function check(store: Store, controller: string, customers: Customers): Pr
 }
 
 endOnSignals()
-console.log(`seed ${SEED}; again with: npm run example -- exactly-once --kills ${KILLS} --seed ${SEED}`)
+console.log(`seed ${SEED}; repeat with: npm run example -- exactly-once --kills ${KILLS} --seed ${SEED}`)
 const failure = await withDirectory(run).catch((error: unknown) => error as Error)
 console.log(failure === undefined ? 'exactly once: passed' : `exactly once: FAILED: ${failure.message}`)
 process.exit(failure === undefined ? 0 : 1)

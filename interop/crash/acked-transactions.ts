@@ -56,7 +56,7 @@ class TransactionWriter {
       try {
         while (!stopping.aborted && (await this.#one(stream))) await pause(this.#below(50))
       } catch (error) {
-        console.log(`a transaction does not begin: ${(error as Error).message}`)
+        console.log(`cannot begin a transaction: ${(error as Error).message}`)
         await pause(PAUSE_MS)
       } finally {
         await store.close()

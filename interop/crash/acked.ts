@@ -1,8 +1,8 @@
 /**
- * `acked.ts URI SCOPE STREAM LOG SEED plain|elastic`: the counterpart of `Acked.java` with our client. Writers and a reader work while the
- * server is killed, until the standard input ends. Acknowledged, sent and read events are listed in LOG, LOG.sent and LOG.read. With
- * `elastic` the program also scales the stream at times and writes transactions, listed in LOG.transactions. The lines "behind" and "level" of
- * `Acked.java` on the standard input hold its scales back and let them go on.
+ * `acked.ts URI SCOPE STREAM LOG SEED plain|elastic`: the counterpart of `Acked.java` with our client. Writes and reads
+ * across server kills until stdin ends. Lists acknowledged, sent and read events in LOG, LOG.sent and LOG.read.
+ * With `elastic` it also scales the stream and writes transactions, listed in LOG.transactions. The lines "behind" and
+ * "level" from `Acked.java` on stdin pause and resume the scaling.
  */
 import { createWriteStream } from 'node:fs'
 import { createInterface } from 'node:readline'
@@ -23,7 +23,7 @@ const SEGMENTS_MIN = 2
 const SEGMENTS_MAX = 8
 const SCALE_PAUSE_MS_MIN = 2000
 const SCALE_PAUSE_MS_MAX = 8000
-const UNDER_WAY_MAX = 256
+const IN_FLIGHT_MAX = 256
 const EVENTS_PER_PAUSE = 8
 const PAUSE_MS = 4
 const TELL_MS = 20
@@ -56,23 +56,23 @@ tell()
 const { topology } = await stream.info()
 await store.close()
 for (const log of Object.values(logs)) await finished(log.end())
-console.log(`done ${acked} acknowledged, ${failed} given up by the client, ${topology.epoch + 1} epochs`)
+console.log(`done ${acked} acknowledged, ${failed} failed in the client, ${topology.epoch + 1} epochs`)
 
 async function write(writer: number): Promise<void> {
   const random = seededRandom(Number(seed) * 31 + writer)
   const next = Array.from({ length: KEYS }, () => 0)
-  const underWay = new Set<Promise<void>>()
+  const inFlight = new Set<Promise<void>>()
   while (!stopping.signal.aborted) {
-    for (let i = 0; i < EVENTS_PER_PAUSE && underWay.size < UNDER_WAY_MAX; i++) {
+    for (let i = 0; i < EVENTS_PER_PAUSE && inFlight.size < IN_FLIGHT_MAX; i++) {
       const key = Math.floor(random() * KEYS)
       const sequence = next[key]!++
       const bytes = Math.floor(random() * (random() < 1 / 200 ? 300_000 : 500))
-      const writing = send({ writer, key, sequence, bytes }).finally(() => underWay.delete(writing))
-      underWay.add(writing)
+      const writing = send({ writer, key, sequence, bytes }).finally(() => inFlight.delete(writing))
+      inFlight.add(writing)
     }
     await pause(PAUSE_MS)
   }
-  await Promise.all(underWay)
+  await Promise.all(inFlight)
 }
 
 async function send(event: SizedEvent): Promise<void> {
@@ -82,9 +82,9 @@ async function send(event: SizedEvent): Promise<void> {
     note(logs.acked, event)
     acked++
   } catch (error) {
-    // The event may be stored or not. It is not sent again.
+    // The outcome is unknown, and the event is not retried.
     failed++
-    if (failed === 1) console.log(`an event was given up: ${(error as Error).message}`)
+    if (failed === 1) console.log(`a write failed: ${(error as Error).message}`)
   }
 }
 
@@ -113,7 +113,7 @@ async function scale(): Promise<void> {
       const { topology } = await stream.info({ signal })
       await stream.scale(someScale(topology.segments, random), { signal })
     } catch (error) {
-      if (!signal.aborted) console.log(`a scale was not done: ${(error as Error).message}`)
+      if (!signal.aborted) console.log(`a scale failed: ${(error as Error).message}`)
     }
   }
 }
@@ -144,7 +144,7 @@ async function read(): Promise<void> {
       for await (const { value } of reader) note(logs.read, value)
     } catch (error) {
       if (signal.aborted) return
-      console.log(`the reader begins anew after ${(error as Error).message}`)
+      console.log(`the reader restarts after ${(error as Error).message}`)
       await pause(1000)
     }
   }

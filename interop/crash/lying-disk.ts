@@ -1,18 +1,19 @@
-/** A planted bug for the crash test: a disk that pretends its last sync before a power failure. */
+/** A planted bug for the crash test: a disk that skips its last fsync before a power cut. */
 import type { Disk } from '../../packages/millrace/src/base/host.ts'
 import { wrapDisk, wrapFile } from '../../packages/millrace/src/testing/disks/wrapped-disk.ts'
 
 export interface LyingDisk extends Disk {
   /**
-   * Answers the next durable write, which is one of the log, without a sync, and calls back. If it has only a mark, nothing is lost. Later syncs
-   * are never answered, as if the power had failed: after a second lie the log itself would notice that frames are missing before others, and refuse to open.
+   * Acknowledges the next durable write, a log write, without an fsync, and calls back. If the write holds only an end
+   * marker, nothing is lost. Later fsyncs never return, as if the power had failed: after a second skipped fsync,
+   * recovery would detect the gap in the log and refuse to open it.
    */
   lie(onLied: () => void): void
 }
 
 /**
- * Wraps a disk that forgets what was not synced. A kill then loses what the pretended sync acknowledged, and nothing else. The store
- * opens again without complaint: only a comparison with the list of acknowledged events shows the loss.
+ * Wraps a disk that loses unsynced writes. A kill then loses exactly the write whose fsync was skipped. The store opens
+ * without an error: only a comparison with the list of acknowledged events shows the loss.
  */
 export function lyingDisk(disk: Disk): LyingDisk {
   let onLied: (() => void) | undefined

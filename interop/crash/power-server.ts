@@ -29,7 +29,7 @@ const server = await startServer({
     controller: { host: '127.0.0.1', port: Number(values['controller-port'] ?? 0) },
     segmentStore: { host: '127.0.0.1', port: Number(values['segment-store-port'] ?? 0) },
   },
-  // Small files, of which every other server makes sparse ones, as all do under high load.
+  // Small files. Every other server makes them sparse, as all servers do under high load.
   log: { fileBytesFirst: 1024 * 1024, fileBytesMax: 8 * 1024 * 1024, sparseFrom: Number(seed.at(-1)) % 2 },
   onEvent: (event) => {
     if (event.kind === 'replaying') return

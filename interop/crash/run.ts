@@ -43,7 +43,7 @@ const KILL_AT_START_CHANCE = 0.2
 const KILL_AT_START_MS_MAX = 300
 const LOAD_MS_MIN = 200
 const LOAD_MS_MAX = 1500
-/** Time for the acknowledgements of a pretended sync to arrive, also on a busy machine. */
+/** Time for the acknowledgements of the skipped fsync to arrive, even on a busy machine. */
 const LIES_MS = 1000
 const LAST_ACKS_MS_MAX = 150_000
 /** The check reads all events twice, some 30 MB for each cycle. */
@@ -109,7 +109,7 @@ async function run(directory: string): Promise<undefined> {
     )
     await server.stop()
   } catch (error) {
-    if (!BUG) console.log(`the server said last:\n${server.child.said}`)
+    if (!BUG) console.log(`last output of the server:\n${server.child.lastOutput}`)
     throw error
   } finally {
     await server.child.kill()

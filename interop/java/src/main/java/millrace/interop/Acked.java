@@ -58,10 +58,10 @@ public final class Acked {
      * (pravega.md 90).
      */
     private static final long BEHIND_SECONDS_MIN = 15;
-    /** Nobody waits longer: the client may have forgotten all its events, see {@link #write}. */
+    /** Upper limit of that wait: the client may have forgotten all its events, see {@link #write}. */
     private static final long BEHIND_SECONDS_MAX = 60;
     /** Unacknowledged events per writer. More would only make the lists longer. */
-    private static final int UNDER_WAY_MAX = 256;
+    private static final int IN_FLIGHT_MAX = 256;
     private static final int EVENTS_PER_PAUSE = 8;
     private static final long PAUSE_MS = 4;
     private static final long LAST_ACKS_SECONDS_MAX = 120;
@@ -158,7 +158,7 @@ public final class Acked {
         sentLog.close();
         readLog.close();
         transactions.close();
-        System.out.println("done " + acked.get() + " acknowledged, " + failed.get() + " given up by the client");
+        System.out.println("done " + acked.get() + " acknowledged, " + failed.get() + " failed in the client");
     }
 
     private static Thread background(Runnable work, String name) {
@@ -177,7 +177,7 @@ public final class Acked {
     private void write(int writer) {
         Random random = new Random(seed * 31 + writer);
         long[] next = new long[KEYS];
-        Semaphore underWay = new Semaphore(UNDER_WAY_MAX);
+        Semaphore inFlight = new Semaphore(IN_FLIGHT_MAX);
         AtomicBoolean broken = new AtomicBoolean();
         try {
             EventStreamClientFactory events = EventStreamClientFactory.withScope(scope, config);
@@ -185,31 +185,31 @@ public final class Acked {
             while (!stopping.get()) {
                 if (broken.getAndSet(false)) {
                     // The events that failed may be stored or not. They are not sent again.
-                    underWay.tryAcquire(UNDER_WAY_MAX, 5, TimeUnit.SECONDS);
-                    underWay = new Semaphore(UNDER_WAY_MAX);
+                    inFlight.tryAcquire(IN_FLIGHT_MAX, 5, TimeUnit.SECONDS);
+                    inFlight = new Semaphore(IN_FLIGHT_MAX);
                     stub = open(events);
                 }
                 for (int i = 0; i < EVENTS_PER_PAUSE; i++) {
-                    send(stub, writer, random, next, underWay, broken);
+                    send(stub, writer, random, next, inFlight, broken);
                 }
                 Thread.sleep(PAUSE_MS);
             }
-            if (underWay.tryAcquire(UNDER_WAY_MAX, LAST_ACKS_SECONDS_MAX, TimeUnit.SECONDS)) {
+            if (inFlight.tryAcquire(IN_FLIGHT_MAX, LAST_ACKS_SECONDS_MAX, TimeUnit.SECONDS)) {
                 events.close();
             } else {
                 // If a connection breaks while the client moves events from a sealed segment to its successors, it forgets them, and
                 // its close may never return. These events were not acknowledged.
                 System.out.println("writer " + writer + ": the client never says what became of "
-                        + (UNDER_WAY_MAX - underWay.availablePermits()) + " events");
+                        + (IN_FLIGHT_MAX - inFlight.availablePermits()) + " events");
             }
         } catch (Exception e) {
             System.out.println("writer " + writer + " ended: " + e);
         }
     }
 
-    private void send(EventStreamWriter<byte[]> stub, int writer, Random random, long[] next, Semaphore underWay, AtomicBoolean broken)
+    private void send(EventStreamWriter<byte[]> stub, int writer, Random random, long[] next, Semaphore inFlight, AtomicBoolean broken)
             throws InterruptedException {
-        while (!underWay.tryAcquire(100, TimeUnit.MILLISECONDS)) {
+        while (!inFlight.tryAcquire(100, TimeUnit.MILLISECONDS)) {
             if (stopping.get() || broken.get()) {
                 return;
             }
@@ -229,10 +229,10 @@ public final class Acked {
                     failed.incrementAndGet();
                     broken.set(true);
                 }
-                underWay.release();
+                inFlight.release();
             });
         } catch (RuntimeException e) {
-            underWay.release();
+            inFlight.release();
             failed.incrementAndGet();
             broken.set(true);
         }
@@ -252,7 +252,7 @@ public final class Acked {
                     }
                 }
             } catch (RuntimeException e) {
-                System.out.println("the reader begins anew after " + e);
+                System.out.println("the reader restarts after " + e);
                 pause(1_000);
             }
         }
@@ -312,7 +312,7 @@ public final class Acked {
         }
     }
 
-    /** Without them, nobody could tell from a failed run whether the client waited for the server or for itself. */
+    /** After a failed run, the stacks show whether the client waited for the server or for itself. */
     private static void tellStacks() {
         System.out.println("no acknowledgement for " + SILENT_SECONDS_MAX + " s");
         Thread.getAllStackTraces().forEach((thread, stack) -> {

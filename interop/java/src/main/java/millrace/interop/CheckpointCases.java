@@ -68,7 +68,7 @@ final class CheckpointCases {
             for (byte[] event : Readers.next(reader, 100)) {
                 seen.add(number(event));
             }
-            Expect.that(seen.size() == 100 && seen.stream().allMatch(number -> number >= 100), "the second hundred comes again");
+            Expect.that(seen.size() == 100 && seen.stream().allMatch(number -> number >= 100), "the second hundred is redelivered");
             Readers.expectQuiet(reader);
         }
     }
@@ -131,7 +131,7 @@ final class CheckpointCases {
         fixture.group("others", Fixture.groupConfig().startFromCheckpoint(checkpoint.get()).build());
         EventStreamReader<byte[]> other = fixture.reader("one", "others");
         for (byte[] event : Readers.next(other, 2_000 - before.size())) {
-            Expect.that(!before.contains(number(event)), "what came before the checkpoint does not come again");
+            Expect.that(!before.contains(number(event)), "events before the checkpoint are not redelivered");
             after.add(number(event));
         }
         Expect.equal(before.size() + after.size(), 2_000, "the number of events before and after the checkpoint");
@@ -175,12 +175,12 @@ final class CheckpointCases {
         checkpoint(fixture, group, dead, "hundred");
         fixture.write("stream", 100, 200);
         Readers.next(dead, 50);
-        // Its position is unknown, so the events that it read after the checkpoint come again.
+        // Its position is unknown, so the events that it read after the checkpoint are redelivered.
         group.readerOffline("dead", null);
         EventStreamReader<byte[]> next = fixture.reader("next", "readers");
         Set<Long> seen = new HashSet<>();
         for (byte[] event : Readers.next(next, 100)) {
-            Expect.that(number(event) >= 100, "nothing before the checkpoint comes again");
+            Expect.that(number(event) >= 100, "no event before the checkpoint is redelivered");
             seen.add(number(event));
         }
         Expect.equal(seen.size(), 100, "the number of different events");
@@ -191,7 +191,7 @@ final class CheckpointCases {
         fixture.stream("stream", 1);
         fixture.write("stream", 0, 10);
         fixture.group("readers", "stream");
-        // ReaderGroupManager.withScope has only one thread, in which several outstanding checkpoints block each other for ever.
+        // ReaderGroupManager.withScope has only one thread, in which several outstanding checkpoints block each other forever.
         ReaderGroup group = fixture.closing(fixture.closing(new ReaderGroupManagerImpl(fixture.scope, fixture.config,
                 new SocketConnectionFactoryImpl(fixture.config))).getReaderGroup("readers"));
         EventStreamReader<byte[]> reader = fixture.reader("one", "readers");

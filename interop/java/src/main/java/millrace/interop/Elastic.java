@@ -102,7 +102,7 @@ public final class Elastic {
     private long[] write(String stream, int writer, long ticks) throws Exception {
         EventStreamWriter<byte[]> stub = fixture.writer(stream);
         long[] waits = new long[(int) ticks * EVENTS_PER_TICK];
-        Phaser underWay = new Phaser(1);
+        Phaser inFlight = new Phaser(1);
         long start = System.nanoTime();
         for (int i = 0; i < waits.length; i++) {
             long due = start + TimeUnit.MILLISECONDS.toNanos(i / EVENTS_PER_TICK * TICK_MS);
@@ -112,17 +112,17 @@ public final class Elastic {
             }
             int number = i;
             int key = i % KEYS;
-            underWay.register();
+            inFlight.register();
             stub.writeEvent(Numbered.keyName(writer * KEYS + key), Numbered.event(writer, key, i / KEYS, EVENT_BYTES))
                     .whenComplete((nothing, failure) -> {
                         waits[number] = failure == null ? System.nanoTime() - due : Long.MAX_VALUE;
-                        underWay.arriveAndDeregister();
+                        inFlight.arriveAndDeregister();
                     });
         }
         stub.flush();
-        underWay.awaitAdvanceInterruptibly(underWay.arrive(), 60, TimeUnit.SECONDS);
+        inFlight.awaitAdvanceInterruptibly(inFlight.arrive(), 60, TimeUnit.SECONDS);
         for (long wait : waits) {
-            Expect.that(wait != Long.MAX_VALUE, "no event of writer " + writer + " is given up");
+            Expect.that(wait != Long.MAX_VALUE, "no event of writer " + writer + " fails");
         }
         return waits;
     }

@@ -51,7 +51,7 @@ final class Expect {
         throw new AssertionError(what + " succeeds where " + type.getSimpleName() + " is due");
     }
 
-    /** The controller must answer with this status, and at once: for other statuses the client tries again for more than a minute. */
+    /** The controller must answer with this status, immediately: after other statuses the client retries for more than a minute. */
     static void refused(Status.Code code, String what, Action action) {
         long start = System.nanoTime();
         RuntimeException failure = fails(RuntimeException.class, what, action);
@@ -61,7 +61,7 @@ final class Expect {
         }
         that(cause != null, what + " ends with a status of the controller, not with " + failure);
         equal(((StatusRuntimeException) cause).getStatus().getCode(), code, "the status of " + what);
-        that(System.nanoTime() - start < 5_000_000_000L, what + " is refused at once");
+        that(System.nanoTime() - start < 5_000_000_000L, what + " is refused immediately");
     }
 
     static void eventually(Duration limit, String claim, Callable<Boolean> condition) throws Exception {

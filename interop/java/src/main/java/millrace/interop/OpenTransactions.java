@@ -42,14 +42,14 @@ import java.util.concurrent.TimeUnit;
  */
 public final class OpenTransactions {
     private static final String SCOPE = "transactions";
-    private static final int AT_ONCE = 16;
+    private static final int CONCURRENCY = 16;
     private static final Duration PATIENCE = Duration.ofSeconds(120);
 
     private final ClientConfig config;
     private final Stream stream;
     private Controller controller;
     private final EventStreamClientFactory events;
-    private final ExecutorService workers = Executors.newFixedThreadPool(AT_ONCE);
+    private final ExecutorService workers = Executors.newFixedThreadPool(CONCURRENCY);
     private final Map<UUID, Transaction<byte[]>> open = new ConcurrentHashMap<>();
     private TransactionalEventStreamWriter<byte[]> writer;
     private int written;

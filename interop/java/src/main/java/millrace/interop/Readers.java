@@ -93,7 +93,7 @@ final class Readers {
         return gaps;
     }
 
-    /** Reads with all these readers at once until the ledger is full, then makes sure that no event comes twice. */
+    /** Reads with all these readers at once until the ledger is full, then makes sure that no event is delivered twice. */
     static void drain(Fixture fixture, List<EventStreamReader<byte[]>> readers, Numbered.Ledger ledger) throws Exception {
         fixture.together(readers.size(), number -> {
             EventStreamReader<byte[]> reader = readers.get(number);

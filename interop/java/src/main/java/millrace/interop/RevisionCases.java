@@ -126,7 +126,7 @@ final class RevisionCases {
         Expect.equal(client.fetchOldestRevision(), first, "the oldest revision, which does not go back");
         Expect.equal(values(client.readFrom(first)), List.of("second"), "what is left");
         Expect.fails(TruncatedDataException.class, "reading what was truncated", () -> values(client.readFrom(start)));
-        Expect.that(client.writeConditionally(second, "third") != null, "writing goes on");
+        Expect.that(client.writeConditionally(second, "third") != null, "writing continues");
     }
 
     private static void sizes(Fixture fixture) {

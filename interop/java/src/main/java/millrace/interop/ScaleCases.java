@@ -28,7 +28,7 @@ final class ScaleCases {
                 Case.of("scale: segments split evenly and unevenly, and adjacent ones merge", ScaleCases::shapes),
                 Case.of("scale: pravega.md 34: successors come with all their predecessors", ScaleCases::successors),
                 Case.of("scale: the whole stream at once", ScaleCases::whole),
-                Case.of("scale: eight streams at once", ScaleCases::streams),
+                Case.of("scale: eight streams concurrently", ScaleCases::streams),
                 Case.of("scale: requests while another scale runs", ScaleCases::together),
                 Case.of("scale: the status of a scale", ScaleCases::check),
                 Case.of("scale: wrong ranges are refused and change nothing", ScaleCases::wrongRanges),
@@ -278,7 +278,7 @@ final class ScaleCases {
         }
     }
 
-    /** Each scale begins while events are under way. */
+    /** Each scale begins while events are in flight. */
     private static void writer(Fixture fixture) throws Exception {
         Stream stream = fixture.stream("stream", 1);
         EventStreamWriter<byte[]> writer = fixture.writer("stream");

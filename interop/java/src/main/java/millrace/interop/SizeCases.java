@@ -25,7 +25,7 @@ final class SizeCases {
     static List<Case> all() {
         return List.of(
                 Case.of("sizes: from 0 bytes to 8 MiB, each acknowledged", fixture -> sizes(fixture, true)).within(Duration.ofSeconds(120)),
-                Case.of("sizes: from 0 bytes to 8 MiB, all under way at once", fixture -> sizes(fixture, false))
+                Case.of("sizes: from 0 bytes to 8 MiB, all in flight together", fixture -> sizes(fixture, false))
                         .within(Duration.ofSeconds(120)),
                 Case.of("sizes: large and small events mixed", SizeCases::mixed),
                 Case.of("sizes: an event above 8 MiB is refused, and the writer stays usable", SizeCases::tooLarge),

@@ -21,7 +21,7 @@ import java.util.stream.Stream;
  * contains a pattern.
  */
 public final class Suite {
-    private static final int AT_ONCE = 4;
+    private static final int CONCURRENCY = 4;
 
     private Suite() {
     }
@@ -66,7 +66,7 @@ public final class Suite {
 
     /** Runs several cases at once, since they mostly wait for checkpoints, leases and timers of the client. */
     private static boolean run(URI controller, List<Case> cases) {
-        ExecutorService workers = Executors.newFixedThreadPool(AT_ONCE);
+        ExecutorService workers = Executors.newFixedThreadPool(CONCURRENCY);
         List<Future<Boolean>> outcomes = new ArrayList<>();
         for (Case each : cases) {
             outcomes.add(workers.submit(() -> passes(controller, each)));

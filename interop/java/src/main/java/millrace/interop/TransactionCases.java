@@ -289,7 +289,7 @@ final class TransactionCases {
     }
 
     /**
-     * Segments are sealed while events of the plain writer are under way. The writer is closed only when no segment is about to be sealed:
+     * Segments are sealed while events of the plain writer are in flight. The writer is closed only when no segment is about to be sealed:
      * otherwise the close of the Java client may never return.
      */
     private static void plainWriter(Fixture fixture) throws Exception {

@@ -12,7 +12,7 @@ import io.pravega.shared.protocol.netty.WireCommands;
 import java.util.List;
 import java.util.Map;
 
-/** Requests that this version does not support must fail at once with a clear error, and change nothing. */
+/** Requests that this version does not support must fail immediately with a clear error, and change nothing. */
 final class UnservedCases {
     private UnservedCases() {
     }
