@@ -9,6 +9,9 @@ import { connect } from './client/connect.ts'
 import { open } from './open.ts'
 import { inDirectory, millrace } from './testing/harness/command-line.ts'
 
+/** A write checks that the data directory still exists, unless the last check was very recent. */
+const CHECK_INTERVAL_PASSED_MS = 200
+
 async function freePort(): Promise<number> {
   const server = createServer().listen(0)
   await once(server, 'listening')
@@ -54,9 +57,9 @@ test('open: reports a deleted log immediately, and does not open as an empty sto
     const store = await open(data)
     const orders = store.stream('shop/orders', { key: null })
     await orders.write(1)
-    await setTimeout(500)
+    await untilLogIsPrepared(data)
     await rm(join(data, 'log'), { recursive: true })
-    await setTimeout(200)
+    await setTimeout(CHECK_INTERVAL_PASSED_MS)
     await rejects(orders.write(2), { code: 'unavailable', message: /log was deleted or moved/ })
     await store.close().catch(() => undefined)
     await rejects(open(data), { code: 'data-loss', message: /log is missing or empty/ })
@@ -82,10 +85,18 @@ test('open: events are not acknowledged for long once their directory is deleted
     const store = await open(data)
     const orders = store.stream('shop/orders', { key: null })
     await orders.write(1)
-    // By then the next file of the log is ready.
-    await setTimeout(500)
+    await untilLogIsPrepared(data)
     await rm(data, { recursive: true })
-    await setTimeout(200)
+    await setTimeout(CHECK_INTERVAL_PASSED_MS)
     await rejects(orders.write(2), { code: 'unavailable', message: /was deleted, moved or replaced/ })
     await store.close().catch(() => undefined)
   }))
+
+/** Waits until the store has created its next log file and its reserve, so that a deletion does not race with that. */
+async function untilLogIsPrepared(data: string): Promise<void> {
+  for (;;) {
+    const names = await readdir(join(data, 'log'))
+    if (names.includes('reserve') && names.filter((name) => /^log-\d+$/.test(name)).length >= 2) return
+    await setTimeout(10)
+  }
+}

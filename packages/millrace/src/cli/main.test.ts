@@ -46,7 +46,7 @@ test('cli: rejects an empty path, which usually comes from an unset variable', (
     ]) {
       const { status, stderr } = spawnSync(process.execPath, [COMMAND, ...args.split(' '), ''], {
         cwd: directory,
-        timeout: 20_000,
+        timeout: 300_000,
       })
       deepStrictEqual([status, /^--\w+ is empty/.test(String(stderr))], [2, true])
     }

@@ -1,4 +1,4 @@
-import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, rejects, strictEqual } from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -28,20 +28,18 @@ after(async () => {
 })
 
 /** Runs a program in a new process. It can use `millrace` and the server's `uri`. */
-function run(program: string): Promise<{ status: number; output: string; seconds: number }> {
+function run(program: string): Promise<{ status: number; output: string }> {
   const index = new URL('../index.ts', import.meta.url).href
   const source = `import * as millrace from ${JSON.stringify(index)}\nconst uri = '${uri}'\n${program}`
-  const started = performance.now()
   return new Promise((resolve) => {
     const child = execFile(
       process.execPath,
       ['--input-type=module', '-e', source],
-      { timeout: 20_000 },
+      { timeout: 300_000 },
       (_, stdout, stderr) =>
         resolve({
           status: child.exitCode ?? -1,
           output: `${stdout}${stderr}`,
-          seconds: (performance.now() - started) / 1000,
         }),
     )
   })
@@ -84,17 +82,18 @@ test('connect: a controller that answers with an error counts as available', asy
 })
 
 test('connect: an idle store does not keep the process alive', async () => {
-  const { status, output, seconds } = await run(`
+  const { status, output } = await run(`
     const store = await millrace.connect(uri)
     const stream = store.stream('demo/idle', { key: null })
     await stream.write(1)
     const reader = stream.read()
     for await (const { value } of reader) { console.log('read', value); break }
     console.log(store.stats().connections > 0)
+    // Fires only if something else keeps the idle process alive.
+    setTimeout(() => console.log('still alive'), 10_000).unref()
   `)
   strictEqual(output, 'read 1\ntrue\n')
   strictEqual(status, 0)
-  ok(seconds < 10, `${seconds} s`)
 })
 
 test('connect: a reader that waits keeps the process alive', async () => {

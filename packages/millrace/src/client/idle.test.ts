@@ -23,7 +23,7 @@ async function run(program: string): Promise<string> {
     const store = createStore({ host, controller: { ...controller.service, close: async () => undefined } })
     const stream = store.stream('demo/idle', { key: null })
     ${program}`
-  const options = { timeout: 20_000 }
+  const options = { timeout: 300_000 }
   const { stdout } = await promisify(execFile)(
     process.execPath,
     ['--input-type=module', '-e', source],

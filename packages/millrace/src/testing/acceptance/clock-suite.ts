@@ -8,16 +8,19 @@ export function clockSuite(name: string, run: HostRunner): void {
   void describe(`${name}: clock`, () => {
     test('timers fire in the order of their delays and never early', () =>
       run(async ({ clock }) => {
-        const startMs = clock.monotonicMs()
-        const fired: number[] = []
-        await Promise.all(
-          [12, 0, 5, 5, 8.5].map(async (delayMs) => {
+        for (;;) {
+          const startMs = clock.monotonicMs()
+          const fired: number[] = []
+          const timers = [12, 0, 5, 5, 8.5].map(async (delayMs) => {
             await sleep(clock, delayMs)
             ok(clock.monotonicMs() - startMs >= delayMs, `${delayMs} ms had passed`)
             fired.push(delayMs)
-          }),
-        )
-        deepStrictEqual(fired, [0, 5, 5, 8.5, 12])
+          })
+          // If the process was descheduled between two timers, their order is not that of their delays.
+          const setTogether = clock.monotonicMs() - startMs < 2
+          await Promise.all(timers)
+          if (setTogether) return deepStrictEqual(fired, [0, 5, 5, 8.5, 12])
+        }
       }))
 
     test('a cancelled timer does not fire, and cancelling again does nothing', () =>

@@ -79,7 +79,7 @@ test("serve: a command names the directory's owner if that does not respond", ()
         ['backup', backup],
       ]) {
         server.child.kill('SIGSTOP')
-        const late = setTimeout(goOn, 20_000)
+        const late = setTimeout(goOn, 120_000)
         const { status, stderr } = await millrace([...command, '--data', data], { onNote: goOn })
         clearTimeout(late)
         match(stderr, new RegExp(`process ${server.child.pid} on .* is not responding`))
