@@ -56,7 +56,11 @@ function largestFirst(files: readonly string[]): string[] {
 }
 
 function testJob(file: string): Job {
-  return { name: file, command: process.execPath, args: ['--test-reporter=spec', file] }
+  return {
+    name: file,
+    command: process.execPath,
+    args: ['--import', './scripts/test-setup.ts', '--test-reporter=spec', file],
+  }
 }
 
 if (import.meta.main && !(await main(process.argv.slice(2)))) process.exitCode = 1

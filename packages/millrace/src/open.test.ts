@@ -9,7 +9,7 @@ import { connect } from './client/connect.ts'
 import { open } from './open.ts'
 import { inDirectory, millrace } from './testing/harness/command-line.ts'
 
-/** A write checks that the data directory still exists, unless the last check was very recent. */
+/** A write checks that the data directory still exists, unless the last check was less than 100 ms ago. */
 const CHECK_INTERVAL_PASSED_MS = 200
 
 async function freePort(): Promise<number> {

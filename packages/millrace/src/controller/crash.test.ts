@@ -30,6 +30,7 @@ import {
   orders,
   request,
 } from '../testing/harness/transaction.ts'
+import { sized } from '../testing/size.ts'
 import { decodeRecord, encodeRecord, type RecordCodec } from './records/codec.ts'
 import { inTwoHealthyTables } from './records/fallback-tables.ts'
 import { secondCopyOf } from './records/replicated-tables.ts'
@@ -377,6 +378,9 @@ const SCENARIOS: readonly Scenario[] = [
   },
 ]
 
+/** The quick run crashes at every third call. */
+const STEP = sized(3, 1)
+
 for (const scenario of SCENARIOS) {
   test(`crash: ${scenario.name} takes effect once if it is retried after a crash at any call`, async () => {
     for (const { fake, what, transactions } of await cutOffs(scenario)) {
@@ -419,7 +423,7 @@ for (const scenario of SCENARIOS) {
   })
 
   test(`crash: ${scenario.name} succeeds even if any write acknowledgement is lost`, async () => {
-    for (let n = 1, isOver = false; !isOver; n++)
+    for (let n = 1, isOver = false; !isOver; n += STEP)
       for (const carriedOut of [true, false]) {
         const { fake, transactions } = await given(scenario)
         let writes = 0
@@ -463,7 +467,7 @@ async function given(scenario: Scenario): Promise<Scene> {
 /** The state of the store after a crash at each possible call. */
 async function cutOffs(scenario: Scenario): Promise<(Scene & { what: string })[]> {
   const left: (Scene & { what: string })[] = []
-  for (let n = 1; ; n++)
+  for (let n = 1; ; n += STEP)
     for (const carriedOut of [false, true]) {
       const { fake, transactions } = await given(scenario)
       const connection = fake.connect(crashAt(n, carriedOut))
