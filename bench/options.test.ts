@@ -36,7 +36,7 @@ test('only our own client and server can be compared with another commit', () =>
   )
   throws(() => readOptions(['P12', '--against', 'HEAD']), /P12 cannot be compared/)
   throws(() => readOptions(['--client', 'java', '--against', 'HEAD']), UsageError)
-  throws(() => readOptions(['--against', 'nowhere']), /no commit 'nowhere'/)
+  throws(() => readOptions(['--against', 'nowhere']), /Commit 'nowhere' is not in/)
 })
 
 test('Kafka runs the parts at full speed, with its own load generator', () => {

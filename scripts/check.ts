@@ -2,10 +2,10 @@
 import { type Job, runJobs } from './jobs.ts'
 
 export const CHECKS: readonly Job[] = [
-  { name: 'lint', command: 'oxlint', args: ['--type-aware', '--deny-warnings'] },
-  { name: 'types', command: 'tsc', args: ['-p', '.'] },
-  { name: 'format', command: 'biome', args: ['format', '.'] },
-  { name: 'tidy', command: process.execPath, args: ['scripts/tidy.ts'] },
+  { names: ['lint'], command: 'oxlint', args: ['--type-aware', '--deny-warnings'] },
+  { names: ['types'], command: 'tsc', args: ['-p', '.'] },
+  { names: ['format'], command: 'biome', args: ['format', '.'] },
+  { names: ['tidy'], command: process.execPath, args: ['scripts/tidy.ts'] },
 ]
 
-if (import.meta.main && (await runJobs(CHECKS)).some(({ passed }) => !passed)) process.exitCode = 1
+if (import.meta.main && (await runJobs(CHECKS)).results.some(({ passed }) => !passed)) process.exitCode = 1

@@ -8,6 +8,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { after, test } from 'node:test'
 import { promisify } from 'node:util'
+import { slowTest } from '../packages/millrace/src/testing/size.ts'
 import { ROOT } from './jobs.ts'
 import { deadLinks } from './links.ts'
 import { blocksOf, PAGES } from './snippets.ts'
@@ -41,7 +42,7 @@ function masked(output: string): string {
 }
 
 for (const { page, file } of programs)
-  test(`docs: the program in ${page} prints the quoted output`, async () => {
+  slowTest(`docs: the program in ${page} prints the quoted output`, async () => {
     const cwd = mkdtempSync(join(directory, 'run-'))
     const { stdout, stderr } = await promisify(execFile)(process.execPath, [file], { cwd, timeout: 300_000 })
     deepStrictEqual([masked(stdout), stderr], [masked(blocksOf(page, 'text').join('')), ''])

@@ -21,7 +21,7 @@ const INTEROP = 'interop/run.ts'
 
 const PARTS: Readonly<Record<string, Part>> = {
   simulations: {
-    about: 'every test that calls sized(), at its full size, and the *.slow.test.ts files',
+    about: 'the tests of npm test with all their seeds and sizes, and the slow tests',
     peers: [],
     steps: [['scripts/test.ts', ...testFiles().filter((file) => isSlow(file) || isSized(file))]],
   },
@@ -68,7 +68,7 @@ const PARTS: Readonly<Record<string, Part>> = {
 }
 
 function isSized(file: string): boolean {
-  return /^import \{ sized \}/m.test(readFileSync(join(ROOT, file), 'utf8'))
+  return /^import .*\/size\.ts'$/m.test(readFileSync(join(ROOT, file), 'utf8'))
 }
 
 function runPart({ peers, steps }: Part): boolean {

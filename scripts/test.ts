@@ -2,12 +2,16 @@
  * `npm test [-- FILE...]`: runs the checks and every test file except `*.slow.test.ts`. With files or glob patterns, it
  * runs only those test files.
  */
-import { globSync, statSync } from 'node:fs'
-import { resolve } from 'node:path'
+import { globSync, readFileSync } from 'node:fs'
+import { dirname, resolve } from 'node:path'
 import { CHECKS } from './check.ts'
-import { type Job, ROOT, runJobs } from './jobs.ts'
+import { type Job, NEXT_FILE, ROOT, runJobs } from './jobs.ts'
 
 const PATTERNS = ['packages/*/src/**/*.test.ts', '{scripts,bench,examples}/**/*.test.ts']
+const FILES_PER_PROCESS = 12
+/** Tests that use the real process, its heap or its network, or that have hooks for the whole file. */
+const NEEDS_OWN_PROCESS =
+  /'node:(child_process|diagnostics_channel|http2?|https|net|tls|v8|vm)'|\bprocess\.\w|\bmock\.|^(before|after)\w*\(/m
 
 /** Paths are relative to the repository. */
 export function testFiles(): string[] {
@@ -28,39 +32,55 @@ async function main(patterns: readonly string[]): Promise<boolean> {
   const isAll = patterns.length === 0
   const files = isAll ? testFiles().filter((file) => !isSlow(file)) : globSync([...patterns], { cwd: ROOT })
   const started = performance.now()
-  const results = await runJobs([...(isAll ? CHECKS : []), ...largestFirst(files).map(testJob)])
+  const { results, outputs } = await runJobs([...(isAll ? CHECKS : []), ...testJobs(files)])
 
   if (results.length > 10) {
     console.log('\nSlowest:')
     for (const { name, seconds } of results.toSorted((a, b) => b.seconds - a.seconds).slice(0, 5))
       console.log(`${seconds.toFixed(1).padStart(7)} s  ${name}`)
   }
-  const failed = results.filter(({ passed }) => !passed)
+  const failed = results.filter((result) => !result.passed)
   if (failed.length > 0) console.log(`\nFailed:\n${failed.map(({ name }) => `  ${name}`).join('\n')}`)
+  const lines = outputs.flatMap((output) => output.split('\n'))
   const count = (what: string): number =>
-    results.reduce(
-      (sum, { output }) => sum + Number(RegExp(`^ℹ ${what} (\\d+)$`, 'm').exec(output)?.[1] ?? 0),
-      0,
-    )
+    lines.reduce((sum, line) => sum + Number(RegExp(`^ℹ ${what} (\\d+)$`).exec(line)?.[1] ?? 0), 0)
+  // test-files.ts adds two tests of its own between files.
+  const added = 2 * lines.filter((line) => line.startsWith(`✔ ${NEXT_FILE} (`)).length
+  const passed = Math.max(0, count('pass') - added)
   // A file that crashes, or a failed check, reports no failed test.
   const failures = Math.max(count('fail') + count('cancelled'), failed.length)
   console.log(`\n${files.length} files in ${((performance.now() - started) / 1000).toFixed(0)} s`)
-  console.log(`${count('pass')} passed, ${failures} failed`)
-  return failures === 0 && count('pass') > 0
+  console.log(`${passed} passed, ${failures} failed`)
+  return failures === 0 && passed > 0
 }
 
-/** File size is a rough guess at the duration. A long file that started last would leave the other cores idle. */
-function largestFirst(files: readonly string[]): string[] {
-  const sizes = new Map(files.map((file) => [file, statSync(resolve(ROOT, file)).size]))
-  return files.toSorted((a, b) => sizes.get(b)! - sizes.get(a)!)
-}
-
-function testJob(file: string): Job {
-  return {
-    name: file,
-    command: process.execPath,
-    args: ['--import', './scripts/test-setup.ts', '--test-reporter=spec', file],
+/**
+ * Lets the files of a directory share a process, which saves a third of the time: they load the same modules, and the
+ * JIT compiler has optimized them already. Larger jobs come first, so that no core idles at the end.
+ */
+function testJobs(files: readonly string[]): Job[] {
+  const sources = new Map(files.map((file) => [file, readFileSync(resolve(ROOT, file), 'utf8')]))
+  const groups = new Map<string, string[]>()
+  const batches: string[][] = []
+  for (const [file, source] of sources) {
+    const key = NEEDS_OWN_PROCESS.test(source) ? file : dirname(file)
+    const batch = groups.get(key)
+    if (batch !== undefined && batch.length < FILES_PER_PROCESS) batch.push(file)
+    else {
+      const first = [file]
+      groups.set(key, first)
+      batches.push(first)
+    }
   }
+  const sizeOf = (batch: readonly string[]): number =>
+    batch.reduce((sum, file) => sum + sources.get(file)!.length, 0)
+  return batches
+    .toSorted((a, b) => sizeOf(b) - sizeOf(a))
+    .map((names) => ({
+      names,
+      command: process.execPath,
+      args: ['--test-reporter=spec', 'scripts/test-files.ts', ...names],
+    }))
 }
 
 if (import.meta.main && !(await main(process.argv.slice(2)))) process.exitCode = 1

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { crashTest, testStore } from 'millrace/testing'
 import type { Store } from 'millrace'
 import { seededRandom } from '../../interop/crash/random.ts'
-import { sized } from '../../packages/millrace/src/testing/size.ts'
+import { sized, slowTest } from '../../packages/millrace/src/testing/size.ts'
 import { faultsOf } from './invoices.ts'
 import { type Invoice, invoicesIn, ordersIn, type Step, work } from './invoicing.ts'
 import { Progress } from './progress.ts'
@@ -87,7 +87,7 @@ test('if the lease of a prepared transaction runs out, its orders are invoiced a
   deepEqual(faultsOf(await invoicesOf(store), ordered), [])
 })
 
-test('scaling of both streams and power cuts between the steps do no harm', async () => {
+slowTest('scaling of both streams and power cuts between the steps do no harm', async () => {
   await using store = await testStore()
   const ordered = new Map<string, number>()
   let segments = 1
@@ -105,7 +105,7 @@ test('scaling of both streams and power cuts between the steps do no harm', asyn
   deepEqual(faultsOf(await invoicesOf(store), ordered), [])
 })
 
-for (const seed of [13, 20, 24])
+for (const seed of sized([13], [13, 20, 24]))
   test(`failures while the input merges segments cause no missing or duplicate invoices (seed ${seed})`, async () => {
     await using store = await testStore({ seed })
     const random = seededRandom(seed)

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
+import { slowTest } from './testing/size.ts'
 import { open } from './index.ts'
 
 const PROGRAM = `
@@ -90,22 +91,25 @@ const READER = `
   const others = await group.lag().then(({ readers }) => readers.length, () => 0)
   for await (const { value } of group.reader()) console.log(others + ' ' + value)`
 
-test('embedded: a worker that was killed is no member of its group any more when it starts again, and reads on', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'millrace-shared-'))
-  t.after(() => rmSync(folder, { recursive: true }))
-  const store = await open(folder)
-  await store.stream<string>('shop/orders', { key: null }).writeAll(['a', 'b', 'c'])
-  // With and without another process that owns the directory.
-  for (let life = 0; life < 4; life++) {
-    if (life === 2) await store.close()
-    const child = spawn(process.execPath, ['--input-type=module', '-e', READER, folder], {
-      stdio: ['ignore', 'pipe', 'inherit'],
-    })
-    t.after(() => child.kill('SIGKILL'))
-    const [line] = (await once(createInterface({ input: child.stdout }), 'line')) as [string]
-    child.kill('SIGKILL')
-    await once(child, 'exit')
-    // On other systems nothing is known of processes.
-    if (process.platform === 'linux' || process.platform === 'darwin') strictEqual(line, '0 a')
-  }
-})
+slowTest(
+  'embedded: a worker that was killed is no member of its group any more when it starts again, and reads on',
+  async (t) => {
+    const folder = mkdtempSync(join(tmpdir(), 'millrace-shared-'))
+    t.after(() => rmSync(folder, { recursive: true }))
+    const store = await open(folder)
+    await store.stream<string>('shop/orders', { key: null }).writeAll(['a', 'b', 'c'])
+    // With and without another process that owns the directory.
+    for (let life = 0; life < 4; life++) {
+      if (life === 2) await store.close()
+      const child = spawn(process.execPath, ['--input-type=module', '-e', READER, folder], {
+        stdio: ['ignore', 'pipe', 'inherit'],
+      })
+      t.after(() => child.kill('SIGKILL'))
+      const [line] = (await once(createInterface({ input: child.stdout }), 'line')) as [string]
+      child.kill('SIGKILL')
+      await once(child, 'exit')
+      // On other systems nothing is known of processes.
+      if (process.platform === 'linux' || process.platform === 'darwin') strictEqual(line, '0 a')
+    }
+  },
+)

@@ -9,7 +9,7 @@ import { sleep } from './base/waiting.ts'
 import { embeddedStore } from './testing/stores/embedded-store.ts'
 import { simulate } from './testing/sim/simulate.ts'
 import type { SimNode, World } from './testing/sim/world.ts'
-import { sized } from './testing/size.ts'
+import { sized, slowTest } from './testing/size.ts'
 
 const unavailable = (error: unknown): boolean =>
   isMillraceError(error) && error.code === 'unavailable' && /must be reopened/.test(error.message)
@@ -249,32 +249,35 @@ test('embedded: processes that share a directory are killed at random, and every
   }
 })
 
-test('embedded: a process that closes its store while the owner dies does not keep the directory', async () => {
-  for (let seed = 0; seed < 3; seed++)
-    await simulate(`closing ${seed}`, async (world) => {
-      const one = world.node('one')
-      const [two, three] = ['two', 'three'].map((name) => world.node(name, { on: one }))
-      await embed({ host: one.host, data: 'data', containers: 4, join: true }, undefined)
-      const second = await embed(
-        { host: slowlyConnecting(two!.host), data: 'data', containers: 4, join: true },
-        undefined,
-      )
-      const orders = second.store.stream<string>('shop/orders', { key: null })
-      await orders.write('1')
-      const group = orders.group('billing')
-      for await (const _ of group.reader({ until: 'tail' }));
-      await world.sleep(1500)
-      one.crash()
-      await world.sleep(0.5)
-      const lag = group.lag().catch(() => undefined)
-      await world.sleep(world.random.ratio())
-      await second.store.close()
-      await lag
-      await world.sleep(1500)
-      const third = await embed({ host: three!.host, data: 'data', containers: 4, join: false }, undefined)
-      await third.store.close()
-    })
-})
+slowTest(
+  'embedded: a process that closes its store while the owner dies does not keep the directory',
+  async () => {
+    for (let seed = 0; seed < 3; seed++)
+      await simulate(`closing ${seed}`, async (world) => {
+        const one = world.node('one')
+        const [two, three] = ['two', 'three'].map((name) => world.node(name, { on: one }))
+        await embed({ host: one.host, data: 'data', containers: 4, join: true }, undefined)
+        const second = await embed(
+          { host: slowlyConnecting(two!.host), data: 'data', containers: 4, join: true },
+          undefined,
+        )
+        const orders = second.store.stream<string>('shop/orders', { key: null })
+        await orders.write('1')
+        const group = orders.group('billing')
+        for await (const _ of group.reader({ until: 'tail' }));
+        await world.sleep(1500)
+        one.crash()
+        await world.sleep(0.5)
+        const lag = group.lag().catch(() => undefined)
+        await world.sleep(world.random.ratio())
+        await second.store.close()
+        await lag
+        await world.sleep(1500)
+        const third = await embed({ host: three!.host, data: 'data', containers: 4, join: false }, undefined)
+        await third.store.close()
+      })
+  },
+)
 
 /** The same host, but a connection takes some milliseconds, also if it is refused. */
 function slowlyConnecting(host: Host): Host {

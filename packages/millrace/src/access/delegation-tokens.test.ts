@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { nodeHost } from '../base/node/host.ts'
 import type { Right } from '../protocol/access/resources.ts'
 import { simulate } from '../testing/sim/simulate.ts'
+import { slowTest } from '../testing/size.ts'
 import { DelegationTokens } from './delegation-tokens.ts'
 
 const MINUTE = 60_000
@@ -161,7 +162,7 @@ test('delegation tokens: expire with the credentials they were issued for', asyn
   })
 })
 
-test('delegation tokens: the last 10,000 verified tokens are cached', () => {
+slowTest('delegation tokens: the last 10,000 verified tokens are cached', () => {
   const tokens = tokensOf()
   const token = tokens.issue(ORDERS, alice)
   const claim = tokens.check(token)

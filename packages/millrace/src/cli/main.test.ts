@@ -4,6 +4,7 @@ import { open, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { COMMAND, CommandProcess, inDirectory, serveProcess } from '../testing/harness/command-line.ts'
+import { slowTest } from '../testing/size.ts'
 
 test('cli: keeps the compile cache out of the shared temporary directory', () =>
   inDirectory(async (temporary) => {
@@ -20,7 +21,7 @@ test('cli: does not treat a directory as empty input', () =>
     deepStrictEqual([status, String(stderr).includes('it is a directory')], [1, true])
   }))
 
-test('cli: a short write to a file fails the command, and the group redelivers those events', () =>
+slowTest('cli: a short write to a file fails the command, and the group redelivers those events', () =>
   inDirectory(async (directory) => {
     const { server, ready } = await serveProcess(join(directory, 'data'))
     await using _ = server
@@ -34,7 +35,8 @@ test('cli: a short write to a file fails the command, and the group redelivers t
     strictEqual(run(`seq 1000 | ${millrace} write shop/orders`).status, 0)
     strictEqual(run(`ulimit -f 1; ${millrace} read shop/orders --group export > part`).status, 1)
     strictEqual(run(`${millrace} read shop/orders --group export | tail -n 1`).stdout, '1000\n')
-  }))
+  }),
+)
 
 test('cli: rejects an empty path, which usually comes from an unset variable', () =>
   inDirectory(async (directory) => {

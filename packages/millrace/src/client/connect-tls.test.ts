@@ -89,7 +89,7 @@ test('tls: connect fails immediately with the reason for a trust failure', async
   const good = serverCertificate()
   const { uri, use } = await serve(t, good)
   const others = makeAuthority('Others', days(-1, 1))
-  await rejects(connect(uri), failsWith('untrusted', /not from an authority that this program trusts/))
+  await rejects(connect(uri), failsWith('untrusted', /not signed by a trusted CA/))
   await rejects(connect(uri, { tls: { ca: others.cert } }), failsWith('untrusted', /--tls-ca/))
   const named = { ...CA, serverName: 'example.org' }
   await rejects(
@@ -125,7 +125,7 @@ test('tls: supports client certificates (mTLS)', async (t) => {
   for (const certificate of [{}, unknown])
     await rejects(
       connect(uri, { tls: { ...CA, ...certificate } }),
-      failsWith('unauthorized', /only clients with a certificate of its authority/),
+      failsWith('unauthorized', /requires a client certificate signed by its CA/),
     )
   await using store = await connect(uri, { tls: { ...CA, ...clientCertificate('reports') } })
   await store.stream('demo/known', { key: null }).write(1)

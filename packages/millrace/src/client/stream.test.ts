@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { failsWith, type Order, order, withClient } from '../testing/harness/client.ts'
 import { idRange } from '../testing/harness/group.ts'
+import { slowTest } from '../testing/size.ts'
 import type { StreamPolicy } from './metadata/policy.ts'
 import type { Stream } from './stream.ts'
 
@@ -103,7 +104,7 @@ test(
 )
 
 for (const signal of [undefined, new AbortController().signal])
-  test(
+  slowTest(
     `stream: arrays can be modified after writeAll is called, and stay in order during an outage${signal ? ', with a signal' : ''}`,
     withClient(async ({ orders, stored, world }) => {
       await orders.write(order(0))

@@ -378,8 +378,8 @@ const SCENARIOS: readonly Scenario[] = [
   },
 ]
 
-/** The quick run crashes at every third call. */
-const STEP = sized(3, 1)
+/** The quick run crashes at every fifth call. */
+const STEP = sized(5, 1)
 
 for (const scenario of SCENARIOS) {
   test(`crash: ${scenario.name} takes effect once if it is retried after a crash at any call`, async () => {

@@ -5,7 +5,7 @@ import { simulate } from '../testing/sim/simulate.ts'
 import { allDurable, appendTo } from '../testing/stores/segments.ts'
 import { type AnyMessage, LONG_MIN } from '../protocol/wire/commands.ts'
 import type { World } from '../testing/sim/world.ts'
-import { sized } from '../testing/size.ts'
+import { sized, slowTest } from '../testing/size.ts'
 import type { Container } from './container/container.ts'
 import { openSegmentStore } from './open-store.ts'
 import type { SegmentStore } from './segment-store.ts'
@@ -173,7 +173,7 @@ test('full volume: with tables in many containers, deleting events frees the log
     })
 })
 
-test('full volume: deleting events frees space, whatever has made the state large', async () => {
+slowTest('full volume: deleting events frees space, whatever has made the state large', async () => {
   const growths: Record<string, (container: Container, nth: number) => unknown> = {
     segments: (container, nth) => create(container, `shop/orders-of-customer-${nth}/0.#epoch.0`),
     'small entries': (container, nth) => {
@@ -256,44 +256,47 @@ test('full volume: truncations free space although a table has grown by concurre
     })
 })
 
-test('full volume: truncations free space although another process filled the volume before the table was checkpointed', async () => {
-  const [fileBytes, bytes] = [1024 * 1024, 32 * 1024]
-  for (const [events, share] of [
-    [137, 0.39],
-    [140, 0.38],
-  ] as const)
-    await simulate('another program', async (world) => {
-      const { host, disk } = world.node('server')
-      const log = { fileBytesFirst: 2 * bytes, fileBytesMax: fileBytes }
-      const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
-      const container = store.containers[0]!
-      create(container, 'events')
-      container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
-      let number = 0
-      const append = (): unknown =>
-        appendTo(container, 'events', { eventNumber: ++number, data: Buffer.alloc(bytes) })
-      while (container.stateBytes < share * fileBytes) {
-        const entry = {
-          key: Buffer.from(`${container.stateBytes}`),
-          value: Buffer.alloc(bytes / 4),
-          version: LONG_MIN,
+slowTest(
+  'full volume: truncations free space although another process filled the volume before the table was checkpointed',
+  async () => {
+    const [fileBytes, bytes] = [1024 * 1024, 32 * 1024]
+    for (const [events, share] of [
+      [137, 0.39],
+      [140, 0.38],
+    ] as const)
+      await simulate('another program', async (world) => {
+        const { host, disk } = world.node('server')
+        const log = { fileBytesFirst: 2 * bytes, fileBytesMax: fileBytes }
+        const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
+        const container = store.containers[0]!
+        create(container, 'events')
+        container.submit({ kind: 'create', name: 'table', type: 'table', attributes: [] })
+        let number = 0
+        const append = (): unknown =>
+          appendTo(container, 'events', { eventNumber: ++number, data: Buffer.alloc(bytes) })
+        while (container.stateBytes < share * fileBytes) {
+          const entry = {
+            key: Buffer.from(`${container.stateBytes}`),
+            value: Buffer.alloc(bytes / 4),
+            version: LONG_MIN,
+          }
+          if (number < events) append()
+          else container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
+          await allDurable(container)
         }
-        if (number < events) append()
-        else container.submit({ kind: 'table-put', name: 'table', tableOffset: -1, entries: [entry] })
-        await allDurable(container)
-      }
-      await world.sleep(2000)
-      disk.capacityBytes = disk.usedBytes
-      await fill(world, store, bytes, append)
-      // Small changes would make the state larger still.
-      deepStrictEqual(store.diskSpace(100), 'scarce')
-      await truncateOftenAndDelete(world, store)
-      deepStrictEqual(store.diskSpace(100), 'open')
-      await store.close()
-    })
-})
+        await world.sleep(2000)
+        disk.capacityBytes = disk.usedBytes
+        await fill(world, store, bytes, append)
+        // Small changes would make the state larger still.
+        deepStrictEqual(store.diskSpace(100), 'scarce')
+        await truncateOftenAndDelete(world, store)
+        deepStrictEqual(store.diskSpace(100), 'open')
+        await store.close()
+      })
+  },
+)
 
-test("full volume: concurrent small requests do not take the checkpoint's headroom", async () => {
+slowTest("full volume: concurrent small requests do not take the checkpoint's headroom", async () => {
   const fileBytes = 1024 * 1024
   const name = 'shop/_RGbilling/table'
   for (const [files, stateBytes, kind] of [
@@ -491,7 +494,7 @@ test('full volume: a checkpoint is retried after ENOSPC in an idle store', async
   })
 })
 
-test('full volume: a large checkpoint that does not fit backs off', async () => {
+slowTest('full volume: a large checkpoint that does not fit backs off', async () => {
   for (const room of [0.5, 1.3])
     await simulate(`large checkpoint ${room}`, async (world) => {
       const { host, disk } = world.node('server')
@@ -551,91 +554,100 @@ test('full volume: copies of new checkpoints are removed to make space for the m
   })
 })
 
-test('full volume: truncations that leave much in each file free space, and each byte is copied once', async () => {
-  const MB = 1024 * 1024
-  const volumes = [
-    { fileBytes: 4 * MB, files: 5, kept: 0.75 },
-    { fileBytes: 24 * MB, files: 4, kept: 0.74 },
-  ]
-  for (const { fileBytes, files, kept } of volumes)
-    await simulate('compaction', async (world) => {
+slowTest(
+  'full volume: truncations that leave much in each file free space, and each byte is copied once',
+  async () => {
+    const MB = 1024 * 1024
+    const volumes = [
+      { fileBytes: 4 * MB, files: 5, kept: 0.75 },
+      { fileBytes: 24 * MB, files: 4, kept: 0.74 },
+    ]
+    for (const { fileBytes, files, kept } of volumes)
+      await simulate('compaction', async (world) => {
+        const { host, disk } = world.node('server')
+        const log = { fileBytesFirst: fileBytes, fileBytesMax: fileBytes }
+        const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
+        const container = store.containers[0]!
+        for (const name of ['kept', 'truncated']) create(container, name)
+        disk.capacityBytes = files * fileBytes
+        await fill(world, store, 250_000, (eventNumber) => {
+          appendTo(container, 'kept', { eventNumber, data: Buffer.alloc(200_000 * kept, 1) })
+          appendTo(container, 'truncated', { eventNumber, data: Buffer.alloc(200_000 * (1 - kept), 2) })
+        })
+        truncate(container, 'truncated')
+        const { frameBytes } = store.stats().log
+        await world.sleep(5000)
+        deepStrictEqual(store.diskSpace(250_000), 'open')
+        const copied = store.stats().log.frameBytes - frameBytes
+        ok(copied < 1.2 * container.find('kept')!.length, `${copied} bytes were copied`)
+        await store.close()
+      })
+  },
+)
+
+slowTest(
+  'full volume: deleted space can be rewritten although every file keeps most of its bytes',
+  async () => {
+    const fileBytes = 4 * 1024 * 1024
+    const log = { fileBytesFirst: fileBytes, fileBytesMax: fileBytes }
+    await simulate('deleted evenly', async (world) => {
       const { host, disk } = world.node('server')
-      const log = { fileBytesFirst: fileBytes, fileBytesMax: fileBytes }
       const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
       const container = store.containers[0]!
-      for (const name of ['kept', 'truncated']) create(container, name)
-      disk.capacityBytes = files * fileBytes
-      await fill(world, store, 250_000, (eventNumber) => {
-        appendTo(container, 'kept', { eventNumber, data: Buffer.alloc(200_000 * kept, 1) })
-        appendTo(container, 'truncated', { eventNumber, data: Buffer.alloc(200_000 * (1 - kept), 2) })
+      for (const name of ['kept', 'deleted']) create(container, name)
+      disk.capacityBytes = 16 * fileBytes
+      const eventBytes = 80_000
+      await fill(world, store, eventBytes, (eventNumber) => {
+        const name = eventNumber % 6 === 0 ? 'deleted' : 'kept'
+        appendTo(container, name, { eventNumber, data: Buffer.alloc(eventBytes, 1) })
       })
-      truncate(container, 'truncated')
-      const { frameBytes } = store.stats().log
+      const { length: keptBefore } = container.find('kept')!
+      const { length: deleted } = container.find('deleted')!
+      container.submit({ kind: 'delete', name: 'deleted', type: 'stream', mustBeEmpty: false })
       await world.sleep(5000)
-      deepStrictEqual(store.diskSpace(250_000), 'open')
-      const copied = store.stats().log.frameBytes - frameBytes
-      ok(copied < 1.2 * container.find('kept')!.length, `${copied} bytes were copied`)
+      let eventNumber = 1_000_000
+      await fill(world, store, eventBytes, () => {
+        appendTo(container, 'kept', { eventNumber: eventNumber++, data: Buffer.alloc(eventBytes, 1) })
+      })
+      const written = container.find('kept')!.length - keptBefore
+      ok(written > 0.7 * deleted, `${written} bytes had room after ${deleted} were deleted`)
+      // What cannot become smaller is left alone.
+      const { frames } = store.stats().log
+      await world.sleep(60_000)
+      deepStrictEqual(store.stats().log.frames, frames)
       await store.close()
     })
-})
+  },
+)
 
-test('full volume: deleted space can be rewritten although every file keeps most of its bytes', async () => {
-  const fileBytes = 4 * 1024 * 1024
-  const log = { fileBytesFirst: fileBytes, fileBytesMax: fileBytes }
-  await simulate('deleted evenly', async (world) => {
-    const { host, disk } = world.node('server')
-    const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
-    const container = store.containers[0]!
-    for (const name of ['kept', 'deleted']) create(container, name)
-    disk.capacityBytes = 16 * fileBytes
-    const eventBytes = 80_000
-    await fill(world, store, eventBytes, (eventNumber) => {
-      const name = eventNumber % 6 === 0 ? 'deleted' : 'kept'
-      appendTo(container, name, { eventNumber, data: Buffer.alloc(eventBytes, 1) })
-    })
-    const { length: keptBefore } = container.find('kept')!
-    const { length: deleted } = container.find('deleted')!
-    container.submit({ kind: 'delete', name: 'deleted', type: 'stream', mustBeEmpty: false })
-    await world.sleep(5000)
-    let eventNumber = 1_000_000
-    await fill(world, store, eventBytes, () => {
-      appendTo(container, 'kept', { eventNumber: eventNumber++, data: Buffer.alloc(eventBytes, 1) })
-    })
-    const written = container.find('kept')!.length - keptBefore
-    ok(written > 0.7 * deleted, `${written} bytes had room after ${deleted} were deleted`)
-    // What cannot become smaller is left alone.
-    const { frames } = store.stats().log
-    await world.sleep(60_000)
-    deepStrictEqual(store.stats().log.frames, frames)
-    await store.close()
-  })
-})
-
-test('full volume: a thousand truncations succeed although another process takes every byte that they free', async () => {
-  await simulate('neighbour', async (world) => {
-    const { host, disk } = world.node('server')
-    const store = await openSegmentStore({ host, directory: 'data', containers: 1 })
-    const container = store.containers[0]!
-    create(container, 'events')
-    disk.capacityBytes = 60_000_000
-    for (let eventNumber = 1; !store.isDiskFull; eventNumber++) {
-      if (store.diskSpace(20_000) !== 'wait')
-        appendTo(container, 'events', { eventNumber, data: Buffer.alloc(20_000, 1) })
-      await world.sleep(10)
-    }
-    await world.sleep(2000)
-    for (let offset = 2000; offset <= 2_000_000; offset += 2000) {
+slowTest(
+  'full volume: a thousand truncations succeed although another process takes every byte that they free',
+  async () => {
+    await simulate('neighbour', async (world) => {
+      const { host, disk } = world.node('server')
+      const store = await openSegmentStore({ host, directory: 'data', containers: 1 })
+      const container = store.containers[0]!
+      create(container, 'events')
+      disk.capacityBytes = 60_000_000
+      for (let eventNumber = 1; !store.isDiskFull; eventNumber++) {
+        if (store.diskSpace(20_000) !== 'wait')
+          appendTo(container, 'events', { eventNumber, data: Buffer.alloc(20_000, 1) })
+        await world.sleep(10)
+      }
+      await world.sleep(2000)
+      for (let offset = 2000; offset <= 2_000_000; offset += 2000) {
+        disk.capacityBytes = disk.usedBytes
+        ok('operation' in container.submit({ kind: 'truncate', name: 'events', offset }))
+        await world.sleep(10 + 40 * ((offset / 2000) % 3))
+      }
       disk.capacityBytes = disk.usedBytes
-      ok('operation' in container.submit({ kind: 'truncate', name: 'events', offset }))
-      await world.sleep(10 + 40 * ((offset / 2000) % 3))
-    }
-    disk.capacityBytes = disk.usedBytes
-    container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
-    await world.sleep(10_000)
-    deepStrictEqual(store.diskSpace(20_000), 'open')
-    await store.close()
-  })
-})
+      container.submit({ kind: 'delete', name: 'events', type: 'stream', mustBeEmpty: false })
+      await world.sleep(10_000)
+      deepStrictEqual(store.diskSpace(20_000), 'open')
+      await store.close()
+    })
+  },
+)
 
 test('full volume: a briefly unreadable file is compacted later', async () => {
   await simulate('too many open files', async (world) => {

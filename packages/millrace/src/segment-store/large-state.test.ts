@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { LONG_MIN } from '../protocol/wire/commands.ts'
 import { wrapDisk } from '../testing/disks/wrapped-disk.ts'
 import { simulate } from '../testing/sim/simulate.ts'
+import { slowTest } from '../testing/size.ts'
 import { allDurable, appendTo } from '../testing/stores/segments.ts'
 import { openSegmentStore } from './open-store.ts'
 
@@ -10,7 +11,7 @@ const KB = 1024
 const LOG = { fileBytesFirst: 64 * KB, fileBytesMax: 64 * KB }
 const TABLE_BYTES = 512 * KB
 
-test('large state: checkpoints write less than the log, and replay is bounded', async () => {
+slowTest('large state: checkpoints write less than the log, and replay is bounded', async () => {
   await simulate('large table', async (world) => {
     const node = world.node('server')
     const open = { directory: 'data', containers: 2, log: LOG }

@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../testing/sim/simulate.ts'
-import { sized } from '../testing/size.ts'
+import { sized, slowTest } from '../testing/size.ts'
 import { allDurable, appendTo, readAll } from '../testing/stores/segments.ts'
 import { openSegmentStore } from './open-store.ts'
 import type { SegmentStore } from './segment-store.ts'
@@ -61,7 +61,7 @@ test('open: a store whose directory was deleted stops, and does not touch a new 
   })
 })
 
-test('open: a hundred runs of one event each do not accumulate files', async () => {
+slowTest('open: a hundred runs of one event each do not accumulate files', async () => {
   await simulate('short lives', async (world) => {
     const node = world.node('server')
     const counts: number[] = []
@@ -80,7 +80,7 @@ test('open: a hundred runs of one event each do not accumulate files', async () 
   })
 })
 
-test('open: a failure at any call leaves no file open', async () => {
+slowTest('open: a failure at any call leaves no file open', async () => {
   for (const action of ['size', 'write', 'sync', 'remove'] as const)
     for (let nth = 0; nth < 12; nth++)
       await simulate(`${action} ${nth}`, async (world) => {

@@ -4,6 +4,7 @@ import type { Host } from '../base/host.ts'
 import { wrapDisk, wrapFile } from '../testing/disks/wrapped-disk.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
+import { slowTest } from '../testing/size.ts'
 import { allDurable, appendTo, readAll } from '../testing/stores/segments.ts'
 import { BLOCK_BYTES_MIN } from './container/block-cache.ts'
 import type { ReadRequest, ReadResult } from './container/reader.ts'
@@ -14,32 +15,37 @@ import type { SegmentStore } from './segment-store.ts'
 const STREAMS = 20
 const ROUNDS = 20
 
-test('small blocks: reading small events that are far apart in the log causes little read amplification', async () => {
-  await simulate('small blocks', async (world) => {
-    const read = { bytes: 0 }
-    const { store, close } = await embeddedStore(world.node('a').host)
-    const names = Array.from({ length: STREAMS }, (_, n) => `shop/s${n}`)
-    const others = store.stream<string>('shop/others', { key: null })
-    for (let round = 0; round < ROUNDS; round++) {
-      await Promise.all(names.map((name) => store.stream<string>(name, { key: null }).write('x'.repeat(100))))
-      await others.write('x'.repeat(100_000))
-    }
-    await close()
-    // After a restart nothing is in memory.
-    const again = await embeddedStore(counting(world.node('a').host, read))
-    read.bytes = 0
-    let events = 0
-    await Promise.all(
-      names.map(async (name) => {
-        for await (const _ of again.store.stream<string>(name, { key: null }).read({ until: 'tail' }))
-          events++
-      }),
-    )
-    strictEqual(events, STREAMS * ROUNDS)
-    ok(read.bytes < events * 6000, `${read.bytes / events} bytes for an event`)
-    await again.close()
-  })
-})
+slowTest(
+  'small blocks: reading small events that are far apart in the log causes little read amplification',
+  async () => {
+    await simulate('small blocks', async (world) => {
+      const read = { bytes: 0 }
+      const { store, close } = await embeddedStore(world.node('a').host)
+      const names = Array.from({ length: STREAMS }, (_, n) => `shop/s${n}`)
+      const others = store.stream<string>('shop/others', { key: null })
+      for (let round = 0; round < ROUNDS; round++) {
+        await Promise.all(
+          names.map((name) => store.stream<string>(name, { key: null }).write('x'.repeat(100))),
+        )
+        await others.write('x'.repeat(100_000))
+      }
+      await close()
+      // After a restart nothing is in memory.
+      const again = await embeddedStore(counting(world.node('a').host, read))
+      read.bytes = 0
+      let events = 0
+      await Promise.all(
+        names.map(async (name) => {
+          for await (const _ of again.store.stream<string>(name, { key: null }).read({ until: 'tail' }))
+            events++
+        }),
+      )
+      strictEqual(events, STREAMS * ROUNDS)
+      ok(read.bytes < events * 6000, `${read.bytes / events} bytes for an event`)
+      await again.close()
+    })
+  },
+)
 
 const TINY = 'shop/tiny/0.#epoch.0'
 const TINY_EVENTS = 1000
@@ -75,7 +81,7 @@ function readOnce(
   return answer as Promise<ReadResult>
 }
 
-test('small blocks: a one-byte or cancelled read does not load thousands of blocks', async () => {
+slowTest('small blocks: a one-byte or cancelled read does not load thousands of blocks', async () => {
   const requests = {
     'one byte': () => ({ capacity: () => 1 }),
     'given up': (read: { bytes: number }) => ({ capacity: () => 1e6, isCancelled: () => read.bytes > 0 }),

@@ -11,6 +11,7 @@ import { wrapDisk } from '../testing/disks/wrapped-disk.ts'
 import { CONTROLLER, securedServer, SEGMENT_STORE } from '../testing/harness/secured-server.ts'
 import { WireClient } from '../testing/harness/wire-client.ts'
 import { simulate } from '../testing/sim/simulate.ts'
+import { slowTest } from '../testing/size.ts'
 import type { LoginSource } from './access-control.ts'
 import { startServer } from './server.ts'
 
@@ -125,10 +126,11 @@ async function workForLong(loginMs?: number): Promise<void> {
   })
 }
 
-test('access control: clients keep working as delegation tokens expire', () => workForLong())
+slowTest('access control: clients keep working as delegation tokens expire', () => workForLong())
 
-test('access control: clients keep working as their credentials expire every minute', () =>
-  workForLong(MINUTE))
+slowTest('access control: clients keep working as their credentials expire every minute', () =>
+  workForLong(MINUTE),
+)
 
 test('access control: audits direct segment changes, the same change at most once a second', async () => {
   await simulate('changes', async (world) => {

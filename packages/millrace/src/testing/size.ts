@@ -1,7 +1,17 @@
 /**
- * Picks the size of a test: `quick` in `npm test`, `full` in `npm run test:full`, which sets `TEST_SIZE=full` and runs
- * every test file that imports this module.
+ * Separates the quick run of the tests from the full one. `npm run test:full` sets `TEST_SIZE=full` and runs every test
+ * file that imports this module.
  */
+import { test, type TestFn } from 'node:test'
+
+export const IS_FULL: boolean = process.env['TEST_SIZE'] === 'full'
+
+/** Picks a size, such as a number of seeds: `quick` in `npm test`, `full` in `npm run test:full`. */
 export function sized<T>(quick: T, full: T): T {
-  return process.env['TEST_SIZE'] === 'full' ? full : quick
+  return IS_FULL ? full : quick
+}
+
+/** Defines a test that belongs to `npm run test:full` alone, because it takes seconds and has no smaller size. */
+export function slowTest(name: string, body: TestFn): void {
+  if (IS_FULL) test(name, body)
 }

@@ -20,6 +20,7 @@ import {
   NOTHING_LEFT,
 } from '../../testing/harness/group.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { slowTest } from '../../testing/size.ts'
 import { showCut } from '../read/cuts.ts'
 import type { Event } from '../read/events.ts'
 import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
@@ -295,7 +296,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'checkpoint: a reader asks for the successors of a limited number of segments at a time',
   groupHarness(1, async ({ orders, world }) => {
     await orders.create()

@@ -11,6 +11,7 @@ import {
   sorted,
   NOTHING_LEFT,
 } from '../../testing/harness/group.ts'
+import { slowTest } from '../../testing/size.ts'
 import type { Diagnostic } from '../diagnostics.ts'
 import type { Event } from '../read/events.ts'
 import { shownReader } from './reader/reader-id.ts'
@@ -125,7 +126,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'failover: a reader keeps its segments while its event loop is blocked for minutes, if its process is visibly alive',
   groupHarness(1, async ({ orders, world, client, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 2))
@@ -184,7 +185,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'failover: a reader stays in the group while its application takes minutes for one event',
   groupHarness(2, async ({ orders, world, ordersOf, diagnostics }) => {
     await orders.writeAll(numbered(0, 20))

@@ -18,6 +18,7 @@ import {
   sorted,
   NOTHING_LEFT,
 } from '../../testing/harness/group.ts'
+import { slowTest } from '../../testing/size.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
 import type { Event } from '../read/events.ts'
 import { newGroupConfig } from './state/configuration.ts'
@@ -283,7 +284,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'group: a process that stalled while opening a group does not restart it after others have read the new stream',
   groupHarness(1, async ({ orders, ordersOf, client, world }) => {
     await orders.writeAll(numbered(0, 1))
@@ -381,7 +382,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'group: readers whose segments were truncated so long ago that the stream has forgotten them continue at its head',
   groupHarness(2, async ({ orders, diagnostics }) => {
     await orders.writeAll(numbered(0, 10))
@@ -404,7 +405,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'group: readers continue at the head although the stream has forgotten what one of their segments waits for',
   groupHarness(2, async ({ orders }) => {
     await orders.writeAll(numbered(0, 10))
@@ -510,7 +511,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'group: a group that is created while another application deletes one of its name can be used',
   groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))
@@ -714,49 +715,55 @@ const fromAsync = (items: AsyncIterable<unknown>): Promise<unknown[]> =>
   (Array as unknown as { fromAsync: typeof fromAsync }).fromAsync(items)
 
 for (const isCreatedByReader of [true, false])
-  test(`group: a reader of a deleted stream obeys its signal whenever the server goes away, if ${isCreatedByReader ? 'it' : 'a writer'} recreates the stream`, async () => {
-    for (let answers = 1, isGone = true; isGone; answers++)
+  slowTest(
+    `group: a reader of a deleted stream obeys its signal whenever the server goes away, if ${isCreatedByReader ? 'it' : 'a writer'} recreates the stream`,
+    async () => {
+      for (let answers = 1, isGone = true; isGone; answers++)
+        await simulate(answers, async (world) => {
+          await new CrashingServer(world).start()
+          let left = Number.POSITIVE_INFINITY
+          const after = (): undefined => void (--left === 0 && world.node('server').crash())
+          const store = connect(world.node('program').host, aroundCalls({ after }))
+          const stream = store.stream<number>('shop/orders', { key: null, create: {} })
+          const readAll = (signal?: AbortSignal): Promise<unknown> =>
+            fromAsync(stream.group('billing').reader({ signal }))
+          await stream.write(1)
+          await stream.seal()
+          await readAll()
+          await stream.delete()
+          if (!isCreatedByReader) await stream.write(2)
+          left = answers
+          const stop = new AbortController()
+          const reading = readAll(stop.signal).catch(() => undefined)
+          await world.sleep(900)
+          isGone = left <= 0
+          stop.abort()
+          strictEqual(await Promise.race([reading.then(() => 'ended'), world.sleep(120_000)]), 'ended')
+        })
+    },
+  )
+
+slowTest(
+  'group: a reader recreates its deleted stream, at whichever step the creator of its group was killed',
+  async () => {
+    for (let answers = 1, isKilled = true; isKilled; answers++)
       await simulate(answers, async (world) => {
         await new CrashingServer(world).start()
-        let left = Number.POSITIVE_INFINITY
-        const after = (): undefined => void (--left === 0 && world.node('server').crash())
-        const store = connect(world.node('program').host, aroundCalls({ after }))
-        const stream = store.stream<number>('shop/orders', { key: null, create: {} })
-        const readAll = (signal?: AbortSignal): Promise<unknown> =>
-          fromAsync(stream.group('billing').reader({ signal }))
+        const streamOf = (store: Store): Stream<number> =>
+          store.stream('shop/orders', { key: null, create: {} })
+        const stream = streamOf(connect(world.node('next').host))
         await stream.write(1)
-        await stream.seal()
-        await readAll()
+        const killed = world.node('killed')
+        let left = answers
+        const after = (): Promise<never> | undefined =>
+          --left === 0 ? new Promise(() => killed.crash()) : undefined
+        void streamOf(connect(killed.host, aroundCalls({ after })))
+          .group('billing')
+          .create()
+        await world.sleep(1000)
+        isKilled = left <= 0
         await stream.delete()
-        if (!isCreatedByReader) await stream.write(2)
-        left = answers
-        const stop = new AbortController()
-        const reading = readAll(stop.signal).catch(() => undefined)
-        await world.sleep(900)
-        isGone = left <= 0
-        stop.abort()
-        strictEqual(await Promise.race([reading.then(() => 'ended'), world.sleep(120_000)]), 'ended')
+        deepStrictEqual(await fromAsync(stream.group('billing').reader({ until: 'tail' })), [])
       })
-  })
-
-test('group: a reader recreates its deleted stream, at whichever step the creator of its group was killed', async () => {
-  for (let answers = 1, isKilled = true; isKilled; answers++)
-    await simulate(answers, async (world) => {
-      await new CrashingServer(world).start()
-      const streamOf = (store: Store): Stream<number> =>
-        store.stream('shop/orders', { key: null, create: {} })
-      const stream = streamOf(connect(world.node('next').host))
-      await stream.write(1)
-      const killed = world.node('killed')
-      let left = answers
-      const after = (): Promise<never> | undefined =>
-        --left === 0 ? new Promise(() => killed.crash()) : undefined
-      void streamOf(connect(killed.host, aroundCalls({ after })))
-        .group('billing')
-        .create()
-      await world.sleep(1000)
-      isKilled = left <= 0
-      await stream.delete()
-      deepStrictEqual(await fromAsync(stream.group('billing').reader({ until: 'tail' })), [])
-    })
-})
+  },
+)

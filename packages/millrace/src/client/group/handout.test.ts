@@ -11,6 +11,7 @@ import {
   perCustomer,
   sorted,
 } from '../../testing/harness/group.ts'
+import { slowTest } from '../../testing/size.ts'
 import type { Stream } from '../stream.ts'
 import type { GroupSegmentsOptions } from './group.ts'
 import type { GroupSegment } from './handout.ts'
@@ -100,7 +101,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'group segments: loses nothing and redelivers nothing acknowledged while coordinators die and the stream scales',
   groupHarness(2, async ({ client, ordersOf, orders, world }) => {
     const { random } = world

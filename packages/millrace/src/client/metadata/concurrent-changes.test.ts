@@ -4,6 +4,7 @@ import { aroundCalls, connect, CrashingServer, SHORT_HISTORY } from '../../testi
 import { idRange, idsOf, numbered, type Order, sorted } from '../../testing/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { slowTest } from '../../testing/size.ts'
 import { isMillraceError } from '../errors.ts'
 import type { Stream } from '../stream.ts'
 
@@ -50,44 +51,50 @@ async function atEachAnswer(scenario: (scene: Scene) => Promise<void>): Promise<
   ok(nth > 3)
 }
 
-test('metadata: the checkpoint of a finished group does not skip events of a concurrently recreated stream', () =>
-  atEachAnswer(async ({ orders, counted, interrupt }) => {
-    await orders.writeAll(numbered(0, 10))
-    await orders.seal()
-    const group = counted.group('billing')
-    await idsOf(group.reader())
-    const { cuts } = await interrupt(
-      () => group.checkpoint(),
-      async () => {
-        await orders.delete()
-        await orders.create()
-        await orders.writeAll(numbered(100, 110))
-      },
-    )
-    await idsOf(orders.read({ from: cuts['shop/orders']!, until: 'tail' })).then(
-      (ids) => deepStrictEqual(sorted(ids), idRange(100, 110)),
-      // It was taken before.
-      (error: unknown) => ok(isMillraceError(error) && error.code === 'stream-not-found'),
-    )
-  }))
+slowTest(
+  'metadata: the checkpoint of a finished group does not skip events of a concurrently recreated stream',
+  () =>
+    atEachAnswer(async ({ orders, counted, interrupt }) => {
+      await orders.writeAll(numbered(0, 10))
+      await orders.seal()
+      const group = counted.group('billing')
+      await idsOf(group.reader())
+      const { cuts } = await interrupt(
+        () => group.checkpoint(),
+        async () => {
+          await orders.delete()
+          await orders.create()
+          await orders.writeAll(numbered(100, 110))
+        },
+      )
+      await idsOf(orders.read({ from: cuts['shop/orders']!, until: 'tail' })).then(
+        (ids) => deepStrictEqual(sorted(ids), idRange(100, 110)),
+        // It was taken before.
+        (error: unknown) => ok(isMillraceError(error) && error.code === 'stream-not-found'),
+      )
+    }),
+)
 
-test('metadata: a reader in a forgotten segment continues although the stream forgets more meanwhile', () =>
-  atEachAnswer(async ({ orders, counted, interrupt }) => {
-    const moveOn = async (id: number): Promise<void> => {
-      for (let scale = 0; scale < 6; scale++) await orders.scale(2 - (scale % 2))
-      await orders.truncate(await orders.cut('tail'))
-      await orders.writeAll(numbered(id, id + 1))
-    }
-    await orders.create({ scaling: { segments: 1 } })
-    const from = await orders.cut('tail')
-    await moveOn(1)
-    await using reader = counted.read({ from })
-    const { done } = await interrupt(
-      () => reader[Symbol.asyncIterator]().next(),
-      () => moveOn(2),
-    )
-    ok(done !== true)
-  }))
+slowTest(
+  'metadata: a reader in a forgotten segment continues although the stream forgets more meanwhile',
+  () =>
+    atEachAnswer(async ({ orders, counted, interrupt }) => {
+      const moveOn = async (id: number): Promise<void> => {
+        for (let scale = 0; scale < 6; scale++) await orders.scale(2 - (scale % 2))
+        await orders.truncate(await orders.cut('tail'))
+        await orders.writeAll(numbered(id, id + 1))
+      }
+      await orders.create({ scaling: { segments: 1 } })
+      const from = await orders.cut('tail')
+      await moveOn(1)
+      await using reader = counted.read({ from })
+      const { done } = await interrupt(
+        () => reader[Symbol.asyncIterator]().next(),
+        () => moveOn(2),
+      )
+      ok(done !== true)
+    }),
+)
 
 test('metadata: the checkpoint of a finished group does not skip events of a recreated stream that a reader starts meanwhile', () =>
   atEachAnswer(async ({ world, orders, counted, interrupt }) => {
@@ -107,7 +114,7 @@ test('metadata: the checkpoint of a finished group does not skip events of a rec
     deepStrictEqual(sorted(await idsOf(group.reader({ until: 'tail' }))), idRange(100, 110))
   }))
 
-test('metadata: the cut for a time is right although the stream forgets its head meanwhile', () =>
+slowTest('metadata: the cut for a time is right although the stream forgets its head meanwhile', () =>
   atEachAnswer(async ({ world, orders, counted, interrupt }) => {
     await orders.create({ scaling: { segments: 1 } })
     for (let scale = 0; scale < 4; scale++) await orders.scale(2 - (scale % 2))
@@ -123,7 +130,8 @@ test('metadata: the cut for a time is right although the stream forgets its head
       },
     )
     deepStrictEqual(await idsOf(orders.read({ until })), idRange(1, 5))
-  }))
+  }),
+)
 
 test('metadata: an update of the scaling does not bring back a retention that is removed meanwhile', () =>
   atEachAnswer(async ({ orders, counted, interrupt }) => {

@@ -4,8 +4,9 @@ import { connect, CrashingServer } from '../../testing/product/crashing-server.t
 import { failsWith } from '../../testing/harness/client.ts'
 import { groupHarness, idRange, idsOf, numbered, type Order, run } from '../../testing/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { slowTest } from '../../testing/size.ts'
 
-test(
+slowTest(
   'cut: resuming from a saved cut continues after the last event, whatever happens to the stream',
   groupHarness(1, async ({ orders, world }) => {
     const { random } = world
@@ -157,7 +158,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'cut: commit reports an event acknowledged while the reader was leaving the group',
   groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { embed } from '../../embedded.ts'
 import { type TestStore, testStore } from '../../testing/index.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized } from '../../testing/size.ts'
+import { sized, slowTest } from '../../testing/size.ts'
 import type { Stream } from '../stream.ts'
 import type { Position } from './positions.ts'
 
@@ -110,7 +110,7 @@ test('positions: a future or invalid time is rejected with a helpful message', a
   await rejects(stream.truncate(5 as unknown as Position), { code })
 })
 
-test('positions: an age means the same events, whichever clock is wrong', async () => {
+slowTest('positions: an age means the same events, whichever clock is wrong', async () => {
   const cases = [
     { client: 10 * MINUTE, server: 0 },
     { client: -10 * MINUTE, server: 0 },

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { FakeStore } from '../../testing/fakes/store.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { slowTest } from '../../testing/size.ts'
 import { Locations } from '../wire/locations.ts'
 import { StorePool } from '../wire/store-pool.ts'
 import { type SegmentChunk, SegmentReaders } from './segment-readers.ts'
@@ -72,25 +73,28 @@ test('segment readers: however many segments have large events, an application t
   })
 })
 
-test('segment readers: each of thousands of quiet segments keeps a read open, and its next event is delivered while others fill the memory', async () => {
-  await simulate(1, async (world) => {
-    const { store, readers, add, takeAll } = await bench(world)
-    const small = events(1, 100)
-    const large = events(4, 7 * MEGABYTE)
-    for (let id = 0; id < 3000; id++) add(id, small)
-    await world.sleep(10_000)
-    strictEqual(takeAll().length, 3000)
-    for (let id = 3000; id < 3008; id++) add(id, large)
-    await world.sleep(10_000)
-    const quiet = [...store.segments.values()].slice(0, 3000)
-    ok(quiet.every(({ waiting }) => waiting.length === 1))
-    for (const segment of quiet) segment.append(small)
-    const seen = new Set<bigint>()
-    for (let round = 0; round < 4; round++) {
+slowTest(
+  'segment readers: each of thousands of quiet segments keeps a read open, and its next event is delivered while others fill the memory',
+  async () => {
+    await simulate(1, async (world) => {
+      const { store, readers, add, takeAll } = await bench(world)
+      const small = events(1, 100)
+      const large = events(4, 7 * MEGABYTE)
+      for (let id = 0; id < 3000; id++) add(id, small)
       await world.sleep(10_000)
-      for (const { id } of takeAll()) seen.add(id)
-    }
-    strictEqual(seen.size, 3008)
-    readers.close()
-  })
-})
+      strictEqual(takeAll().length, 3000)
+      for (let id = 3000; id < 3008; id++) add(id, large)
+      await world.sleep(10_000)
+      const quiet = [...store.segments.values()].slice(0, 3000)
+      ok(quiet.every(({ waiting }) => waiting.length === 1))
+      for (const segment of quiet) segment.append(small)
+      const seen = new Set<bigint>()
+      for (let round = 0; round < 4; round++) {
+        await world.sleep(10_000)
+        for (const { id } of takeAll()) seen.add(id)
+      }
+      strictEqual(seen.size, 3008)
+      readers.close()
+    })
+  },
+)

@@ -12,6 +12,7 @@ import {
 } from '../../testing/harness/client.ts'
 import { groupHarness, numbered } from '../../testing/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { slowTest } from '../../testing/size.ts'
 import { isMillraceError } from '../errors.ts'
 
 const UNKNOWN_ID = '00000000-0000-0007-0000-00000000ffff'
@@ -428,7 +429,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'transaction: a long list may be emptied after the call of writeAll, and later writes come after it',
   withClient(async ({ orders, stored }) => {
     const long = 'x'.repeat(1024 * 1024)
@@ -443,7 +444,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'transaction: a commit that does not await a writeAll waits for all its values, or fails with it',
   withClient(async ({ orders, controller, stored }) => {
     const long = 'x'.repeat(1024 * 1024)

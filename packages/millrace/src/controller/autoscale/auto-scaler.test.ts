@@ -10,6 +10,7 @@ import { fixed } from '../../testing/harness/controller.ts'
 import { deferred } from '../../base/deferred.ts'
 import { byEvents } from '../../testing/models/load.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { IS_FULL } from '../../testing/size.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { refuse } from '../stream/refusal.ts'
 import { type AutoScaleEvent, AutoScaler } from './auto-scaler.ts'
@@ -475,25 +476,26 @@ play('thousands of streams are checked with a limited number of concurrent calls
   ok(runningMax <= 64, `${runningMax} calls at once`)
 })
 
-play(
-  'a stream is split although another scope has traffic on more streams than can be watched',
-  async (scene) => {
-    const crowd = Array.from({ length: 66_000 }, (_, i) => scene.stream(`other/s${i}`))
-    const orders = scene.stream('shop/orders')
-    scene.start()
-    // Their loads are evicted, but the streams stay watched for an hour.
-    for (const some of [crowd.slice(0, 33_000), crowd.slice(33_000)]) {
-      for (const { segments } of some)
-        scene.loads.appended({ segment: segments[0]!.stored, eventCount: 1, length: 1 })
-      await scene.pass(2 * SECOND)
-      for (const { segments } of some) segments[0]!.stored.sealed = true
-      await scene.pass(SECOND)
-    }
-    orders.rate = 10 * TARGET
-    await scene.pass(10 * SECOND)
-    ok(orders.segments.length > 1)
-  },
-)
+if (IS_FULL)
+  play(
+    'a stream is split although another scope has traffic on more streams than can be watched',
+    async (scene) => {
+      const crowd = Array.from({ length: 66_000 }, (_, i) => scene.stream(`other/s${i}`))
+      const orders = scene.stream('shop/orders')
+      scene.start()
+      // Their loads are evicted, but the streams stay watched for an hour.
+      for (const some of [crowd.slice(0, 33_000), crowd.slice(33_000)]) {
+        for (const { segments } of some)
+          scene.loads.appended({ segment: segments[0]!.stored, eventCount: 1, length: 1 })
+        await scene.pass(2 * SECOND)
+        for (const { segments } of some) segments[0]!.stored.sealed = true
+        await scene.pass(SECOND)
+      }
+      orders.rate = 10 * TARGET
+      await scene.pass(10 * SECOND)
+      ok(orders.segments.length > 1)
+    },
+  )
 
 play(
   'streams with very many segments are checked in turns of their own, and not at every poll',

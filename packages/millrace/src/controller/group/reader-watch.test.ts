@@ -21,6 +21,7 @@ import {
   sorted,
 } from '../../testing/harness/group.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { slowTest } from '../../testing/size.ts'
 import { ReaderWatch } from './reader-watch.ts'
 import { GroupReplicas } from './replicas.ts'
 
@@ -57,7 +58,7 @@ for (const [where, on, mostMs] of [
     }),
   )
 
-test(
+slowTest(
   'reader watch: keeps thirty high-latency readers, although most of their appends conflict',
   groupHarness(30, async ({ orders, world, ordersOf, diagnostics }) => {
     await orders.create()
@@ -73,7 +74,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'reader watch: an idle large group writes little, and loses a powered-off reader within 10 s',
   groupHarness(20, async ({ orders, world, client, ordersOf, stateOf }) => {
     await orders.create()
@@ -170,7 +171,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'reader watch: removes a stopped or hung remote reader after 5 minutes',
   groupHarness(1, async ({ orders, world, client, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
@@ -265,7 +266,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'reader watch: removes a dead Java reader whose connection has served 1,000 earlier readers',
   javaScene(async ({ world, client, stateOf, java }) => {
     for (let job = 0; job < 1000; job++) {
@@ -313,7 +314,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'reader watch: removes thousands of dead readers in one append, unless the state is too large',
   javaScene(async ({ client, server, stateOf, world, orders }) => {
     const populate = async (group: string, count: number): Promise<void> => {

@@ -4,6 +4,7 @@ import fc from 'fast-check'
 import { splitEvenly } from '../../protocol/key-range.ts'
 import { cutOf } from '../../testing/harness/controller.ts'
 import { drawScale, readingCuts, scaled } from '../../testing/models/scaled-history.ts'
+import { slowTest } from '../../testing/size.ts'
 import {
   cutOf as cutOfFrontier,
   earlierOf,
@@ -143,7 +144,7 @@ test('cut: the segments between two cuts include those that the cuts divide', ()
   deepStrictEqual(between({ '1.2': 3 }, { '2.3': 0, '2.4': 0 }), [2, 3, 4])
 })
 
-test('cut: operations on cuts take linear time', () => {
+slowTest('cut: operations on cuts take linear time', () => {
   // With work for each pair of segments, this would take many minutes.
   const count = 50_000
   const rescaled = [1, count].reduce<History>(

@@ -7,7 +7,7 @@ import { splitEvenly } from '../../protocol/key-range.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { drawScale, readingCuts } from '../../testing/models/scaled-history.ts'
 import { CONTAINERS, fixed } from '../../testing/harness/controller.ts'
-import { sized } from '../../testing/size.ts'
+import { sized, slowTest } from '../../testing/size.ts'
 import { cutOf, type Frontier, frontierOf, headCut, isBefore, segmentsBetween, tailFrontier } from './cut.ts'
 import { forgetPassed } from './forgetting.ts'
 import {
@@ -34,67 +34,70 @@ const DAYS = 365
 /** Each day. */
 const SCALES = 40
 
-test('history pruning: the record of a stream that keeps scaling and truncating stays small for a year', async () => {
-  const fake = new FakeSegments()
-  const records = new StreamRecords(
-    { segments: fake.connect(), random: nodeHost().random, containers: CONTAINERS },
-    { cacheBytesMax: 64 * 1024 * 1024 },
-  )
-  const key = { table: 'streams', key: 's/orders' }
-  await fake.connect().createTable(key.table)
-  const settings = {
-    scalingPolicy: fixed(1),
-    retentionPolicy: undefined,
-    tags: [],
-    timestampAggregationTimeout: 0n,
-    rolloverSizeBytes: 0n,
-  }
-  let record = newStream({ settings, firstNumber: 7, hasMark: false, nowMs: 0 })
-  let stored = await records.put(key, record, undefined)
-
-  async function change(event: StreamEvent): Promise<void> {
-    const changed = await records.ask(key, record, (known) => changeStream(known, event))
-    if ('refused' in changed) throw new Error(changed.refused.reason)
-    ;({ record } = changed)
-    while (hasWork(record)) {
-      for (const work of (await records.ask(key, record, workOf)).flat())
-        if (work.kind === 'remove-pages') {
-          // Only a truncation that forgets something needs the record to be stored in between.
-          stored = await records.put(key, record, stored)
-          ;({ record } = stored!)
-          await records.removePages(key, work.pages)
-        }
-      record = (await records.ask(key, record, afterWork))!
+slowTest(
+  'history pruning: the record of a stream that keeps scaling and truncating stays small for a year',
+  async () => {
+    const fake = new FakeSegments()
+    const records = new StreamRecords(
+      { segments: fake.connect(), random: nodeHost().random, containers: CONTAINERS },
+      { cacheBytesMax: 64 * 1024 * 1024 },
+    )
+    const key = { table: 'streams', key: 's/orders' }
+    await fake.connect().createTable(key.table)
+    const settings = {
+      scalingPolicy: fixed(1),
+      retentionPolicy: undefined,
+      tags: [],
+      timestampAggregationTimeout: 0n,
+      rolloverSizeBytes: 0n,
     }
-  }
+    let record = newStream({ settings, firstNumber: 7, hasMark: false, nowMs: 0 })
+    let stored = await records.put(key, record, undefined)
 
-  const sizes: { bytes: number; pages: number; extra: number }[] = []
-  for (let day = 0; day < DAYS; day++) {
-    const transactionEpoch = currentEpoch(record)
-    for (let i = 0; i < SCALES; i++) {
-      const nowMs = (day + i / SCALES) * 24 * 3_600_000
-      const seal = currentSegments(record).map(({ id }) => id)
-      await change({ kind: 'scale', seal, into: splitEvenly(1 + (i % 3)), nowMs, cause: 'load' })
+    async function change(event: StreamEvent): Promise<void> {
+      const changed = await records.ask(key, record, (known) => changeStream(known, event))
+      if ('refused' in changed) throw new Error(changed.refused.reason)
+      ;({ record } = changed)
+      while (hasWork(record)) {
+        for (const work of (await records.ask(key, record, workOf)).flat())
+          if (work.kind === 'remove-pages') {
+            // Only a truncation that forgets something needs the record to be stored in between.
+            stored = await records.put(key, record, stored)
+            ;({ record } = stored!)
+            await records.removePages(key, work.pages)
+          }
+        record = (await records.ask(key, record, afterWork))!
+      }
     }
-    await change({ kind: 'roll', epoch: transactionEpoch, transactions: ['a'], nowMs: 0 })
-    const cut = new Map(currentSegments(record).map(({ id }) => [id, 0]))
-    await change({ kind: 'truncate', cut, inUseSince: transactionEpoch })
-    stored = await records.put(key, record, stored)
-    ;({ record } = stored!)
-    const [table = ''] = HISTORIES_TABLES
-    const pages = fake.tables.has(table) ? [...fake.dump(table).values()] : []
-    strictEqual(pages.length, record.past.length)
-    const extra = pages.reduce((sum, page) => sum + page.length, 0)
-    sizes.push({ bytes: fake.dump(key.table).get(key.key)!.length, pages: record.past.length, extra })
-  }
-  const largest = (from: number, to: number, part: 'bytes' | 'pages' | 'extra'): number =>
-    Math.max(...sizes.slice(from, to).map((size) => size[part]))
-  // Later numbers have more digits.
-  for (const part of ['bytes', 'pages', 'extra'] as const)
-    ok(largest(100, DAYS, part) < 1.2 * largest(0, 100, part), `The record has more and more ${part}`)
-  strictEqual(firstNumber(record), 7)
-  strictEqual(currentEpoch(record), DAYS * (SCALES + 2))
-})
+
+    const sizes: { bytes: number; pages: number; extra: number }[] = []
+    for (let day = 0; day < DAYS; day++) {
+      const transactionEpoch = currentEpoch(record)
+      for (let i = 0; i < SCALES; i++) {
+        const nowMs = (day + i / SCALES) * 24 * 3_600_000
+        const seal = currentSegments(record).map(({ id }) => id)
+        await change({ kind: 'scale', seal, into: splitEvenly(1 + (i % 3)), nowMs, cause: 'load' })
+      }
+      await change({ kind: 'roll', epoch: transactionEpoch, transactions: ['a'], nowMs: 0 })
+      const cut = new Map(currentSegments(record).map(({ id }) => [id, 0]))
+      await change({ kind: 'truncate', cut, inUseSince: transactionEpoch })
+      stored = await records.put(key, record, stored)
+      ;({ record } = stored!)
+      const [table = ''] = HISTORIES_TABLES
+      const pages = fake.tables.has(table) ? [...fake.dump(table).values()] : []
+      strictEqual(pages.length, record.past.length)
+      const extra = pages.reduce((sum, page) => sum + page.length, 0)
+      sizes.push({ bytes: fake.dump(key.table).get(key.key)!.length, pages: record.past.length, extra })
+    }
+    const largest = (from: number, to: number, part: 'bytes' | 'pages' | 'extra'): number =>
+      Math.max(...sizes.slice(from, to).map((size) => size[part]))
+    // Later numbers have more digits.
+    for (const part of ['bytes', 'pages', 'extra'] as const)
+      ok(largest(100, DAYS, part) < 1.2 * largest(0, 100, part), `The record has more and more ${part}`)
+    strictEqual(firstNumber(record), 7)
+    strictEqual(currentEpoch(record), DAYS * (SCALES + 2))
+  },
+)
 
 test('history pruning: a pruned history matches the full one for all retained events', () => {
   let forgot = 0

@@ -21,6 +21,7 @@ import {
   streamConfig,
   streamInfo,
 } from '../../testing/harness/controller.ts'
+import { slowTest } from '../../testing/size.ts'
 
 const orders = streamInfo('shop/orders')
 const LONG_MAX = 2n ** 63n - 1n
@@ -119,21 +120,24 @@ test('streams: impossible policies are invalid arguments and leave nothing behin
   deepStrictEqual(fixture.failures, [])
 })
 
-test('streams: the record of a stream with the most segments fits into a table value, even during truncation', async () => {
-  const { service, fake } = await openOrders(10_000)
-  const { segmentRanges } = await service.getCurrentSegments(orders)
-  strictEqual(segmentRanges.length, 10_000)
-  const offset = 1_000_000_000_000
-  const cut = new Map(segmentRanges.map(({ segmentId }) => [segmentId.segmentId, offset]))
-  for (let number = 0; number < 10_000; number++) fake.append(`shop/orders/${number}.#epoch.0`, 2 * offset)
-  for (let times = 1; times <= 2; times++) {
-    const further = new Map([...cut].map(([id, at]) => [id, at + times]))
-    deepStrictEqual(await service.truncateStream({ streamInfo: orders, cut: further }), {
-      status: UpdateStreamStatus.SUCCESS,
-    })
-  }
-  deepStrictEqual(await service.sealStream(orders), { status: UpdateStreamStatus.SUCCESS })
-})
+slowTest(
+  'streams: the record of a stream with the most segments fits into a table value, even during truncation',
+  async () => {
+    const { service, fake } = await openOrders(10_000)
+    const { segmentRanges } = await service.getCurrentSegments(orders)
+    strictEqual(segmentRanges.length, 10_000)
+    const offset = 1_000_000_000_000
+    const cut = new Map(segmentRanges.map(({ segmentId }) => [segmentId.segmentId, offset]))
+    for (let number = 0; number < 10_000; number++) fake.append(`shop/orders/${number}.#epoch.0`, 2 * offset)
+    for (let times = 1; times <= 2; times++) {
+      const further = new Map([...cut].map(([id, at]) => [id, at + times]))
+      deepStrictEqual(await service.truncateStream({ streamInfo: orders, cut: further }), {
+        status: UpdateStreamStatus.SUCCESS,
+      })
+    }
+    deepStrictEqual(await service.sealStream(orders), { status: UpdateStreamStatus.SUCCESS })
+  },
+)
 
 test('streams: of sixteen clients that create the same stream, one succeeds and the others learn that it exists (pravega.md 78)', async () => {
   const fixture = await openShop()

@@ -14,6 +14,7 @@ import {
   streamConfig,
   streamInfo,
 } from '../../testing/harness/controller.ts'
+import { slowTest } from '../../testing/size.ts'
 import { StaleTables } from '../records/stale-tables.ts'
 import { firstEpoch } from './history.ts'
 import { Subscribers, type StreamSubscribers } from './subscribers.ts'
@@ -71,7 +72,7 @@ test('subscribers: a subscription is not hidden by a concurrent read that finds 
   deepStrictEqual([await asked, await subscribers.names()], [[], ['a/b']])
 })
 
-test('subscribers: a stream scales however many groups have reported their positions', async () => {
+slowTest('subscribers: a stream scales however many groups have reported their positions', async () => {
   const { service, fake } = openController()
   await service.createScope({ scope: 'shop' })
   await service.createStream(streamConfig('shop/orders', { scalingPolicy: fixed(1000) }))

@@ -4,6 +4,7 @@ import type { Host } from '../../base/host.ts'
 import { FakeSegments } from '../../testing/fakes/segments.ts'
 import { fixed, openController, streamConfig, streamInfo } from '../../testing/harness/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { slowTest } from '../../testing/size.ts'
 import { Tombstones, TOMBSTONES_TABLE } from './tombstones.ts'
 
 const DAY_MS = 24 * 3_600_000
@@ -81,22 +82,25 @@ test('tombstones: thousands of deleted groups leave few tombstones, and numbers 
   })
 })
 
-test('tombstones: memory stays bounded under constant deletions, even with frequent restarts', async () => {
-  await simulate('many streams', async (world) => {
-    const fake = new FakeSegments()
-    fake.pageEntries = 1000
-    const { host } = world.node('a')
-    let tombstones = open(fake, host)
-    for (let i = 0; i < 12_000; i++) {
-      if (i % 4000 === 0) tombstones = open(fake, host)
-      await tombstones.put({ scope: 'shop', stream: `job${i}` }, 1 + (i % 3))
-    }
-    await world.sleep(1000)
-    ok(entries(fake).length <= 2001, `${entries(fake).length} entries`)
-    for (const stream of ['job2', 'job11999', 'new'])
-      strictEqual(await tombstones.firstNumber({ scope: 'shop', stream }), 3)
-  })
-})
+slowTest(
+  'tombstones: memory stays bounded under constant deletions, even with frequent restarts',
+  async () => {
+    await simulate('many streams', async (world) => {
+      const fake = new FakeSegments()
+      fake.pageEntries = 1000
+      const { host } = world.node('a')
+      let tombstones = open(fake, host)
+      for (let i = 0; i < 12_000; i++) {
+        if (i % 4000 === 0) tombstones = open(fake, host)
+        await tombstones.put({ scope: 'shop', stream: `job${i}` }, 1 + (i % 3))
+      }
+      await world.sleep(1000)
+      ok(entries(fake).length <= 2001, `${entries(fake).length} entries`)
+      for (const stream of ['job2', 'job11999', 'new'])
+        strictEqual(await tombstones.firstNumber({ scope: 'shop', stream }), 3)
+    })
+  },
+)
 
 test('tombstones: a name that has used up many numbers keeps its tombstone, and other streams their numbers', async () => {
   await simulate(

@@ -22,6 +22,7 @@ import {
   type Service,
   stateOf,
 } from '../../testing/harness/transaction.ts'
+import { slowTest } from '../../testing/size.ts'
 
 const id = (number: bigint, epoch: bigint): bigint => (epoch << 32n) | number
 
@@ -252,44 +253,47 @@ test('roll: an abort after a scale deletes the segments of the transaction', asy
   deepStrictEqual(segmentsOf(fixture.fake), ['(0.0)', '(1.0)', '2.1', '3.1'])
 })
 
-test('roll: a commit whose roll does not fit into the record waits without blocking changes that shrink it', async () => {
-  const fixture = await openOrders(1)
-  const { service, fake } = fixture
-  const transaction = await begin(fixture)
-  fake.append(transaction.parts[0]!, 5)
-  const current = async (): Promise<bigint[]> =>
-    (await service.getCurrentSegments(orders)).segmentRanges.map(({ segmentId }) => segmentId.segmentId)
-  const boundary = (nth: number): number => {
-    if (nth % 10_000 === 0) return nth / 10_000
-    let key = 1e-6 + nth * Math.PI * 1e-10
-    while (`${key}`.length < 24) key *= 1 + 3e-16
-    return key
-  }
-  for (const step of [25, 1]) {
-    const ranges = Array.from(
-      { length: 10_000 / step },
-      (_, nth) => [boundary(nth * step), boundary(nth * step + step)] as const,
-    )
-    await scale(fixture, await current(), ranges)
-  }
-  await service.truncateStream({
-    streamInfo: orders,
-    cut: new Map((await current()).map((each) => [each, 0])),
-  })
-  const tag = (count: number): Promise<unknown> => {
-    const tags = Array.from({ length: count }, (_, nth) => `${nth}`.padEnd(256, '\u0001'))
-    return service.updateStream(
-      streamConfig('shop/orders', { scalingPolicy: byEvents(100), tags: { tag: tags } }),
-    )
-  }
-  const refusal = await tag(128).catch((error: Error) => error.message)
-  const [, bytes, bytesMax] = /take (\d+) bytes, but at most (\d+)/.exec(String(refusal))!
-  await tag(127 - Math.ceil((Number(bytes) - Number(bytesMax)) / 1500))
-  await commit(fixture, transaction)
-  deepStrictEqual(await tag(0), { status: UpdateStreamStatus.SUCCESS })
-  await service.sealStream(orders)
-  strictEqual(await stateOf(fixture, transaction), 'COMMITTED')
-})
+slowTest(
+  'roll: a commit whose roll does not fit into the record waits without blocking changes that shrink it',
+  async () => {
+    const fixture = await openOrders(1)
+    const { service, fake } = fixture
+    const transaction = await begin(fixture)
+    fake.append(transaction.parts[0]!, 5)
+    const current = async (): Promise<bigint[]> =>
+      (await service.getCurrentSegments(orders)).segmentRanges.map(({ segmentId }) => segmentId.segmentId)
+    const boundary = (nth: number): number => {
+      if (nth % 10_000 === 0) return nth / 10_000
+      let key = 1e-6 + nth * Math.PI * 1e-10
+      while (`${key}`.length < 24) key *= 1 + 3e-16
+      return key
+    }
+    for (const step of [25, 1]) {
+      const ranges = Array.from(
+        { length: 10_000 / step },
+        (_, nth) => [boundary(nth * step), boundary(nth * step + step)] as const,
+      )
+      await scale(fixture, await current(), ranges)
+    }
+    await service.truncateStream({
+      streamInfo: orders,
+      cut: new Map((await current()).map((each) => [each, 0])),
+    })
+    const tag = (count: number): Promise<unknown> => {
+      const tags = Array.from({ length: count }, (_, nth) => `${nth}`.padEnd(256, '\u0001'))
+      return service.updateStream(
+        streamConfig('shop/orders', { scalingPolicy: byEvents(100), tags: { tag: tags } }),
+      )
+    }
+    const refusal = await tag(128).catch((error: Error) => error.message)
+    const [, bytes, bytesMax] = /take (\d+) bytes, but at most (\d+)/.exec(String(refusal))!
+    await tag(127 - Math.ceil((Number(bytes) - Number(bytesMax)) / 1500))
+    await commit(fixture, transaction)
+    deepStrictEqual(await tag(0), { status: UpdateStreamStatus.SUCCESS })
+    await service.sealStream(orders)
+    strictEqual(await stateOf(fixture, transaction), 'COMMITTED')
+  },
+)
 
 test('roll: sealing a stream waits for a commit that needs a roll', async () => {
   const fixture = await openOrders(1)

@@ -32,6 +32,7 @@ import {
   type Service,
   stateOf,
 } from '../../testing/harness/transaction.ts'
+import { slowTest } from '../../testing/size.ts'
 import type { ControllerOptions } from '../controller.ts'
 
 function openWith(fake: FakeSegments, options: Partial<ControllerOptions>): ControllerFixture {
@@ -966,7 +967,7 @@ test('transactions: a stream refuses transactions above its limit of unfinished 
   await begin(fixture)
 })
 
-test('transactions: thousands of open transactions take little memory, and all of them end', async () => {
+slowTest('transactions: thousands of open transactions take little memory, and all of them end', async () => {
   await simulate('thousands', async (world) => {
     const { host } = world.node('a')
     const fixture = await openOrders(1, openWith(new FakeSegments(), { host }))

@@ -4,7 +4,7 @@ import { type Disk, DiskError, type Host } from '../../base/host.ts'
 import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { sized } from '../../testing/size.ts'
+import { sized, slowTest } from '../../testing/size.ts'
 import { allDurable, appendTo, readAll } from '../../testing/stores/segments.ts'
 import { type DiskSpace, type DurableLog, FILE_BLOCKS_MAX } from '../log/durable-log.ts'
 import { logName } from '../log/format/names.ts'
@@ -94,32 +94,35 @@ test('compaction: a quiet stream does not keep the files of a busy one that is t
   }
 })
 
-test('compaction: keeps up with a busy stream despite slow reads and hundreds of quiet streams per file', async () => {
-  await simulate('keeping up', async (world) => {
-    const { host } = world.node('server')
-    const disk = wrapDisk(host.disk, {
-      open: async (path, mode) => {
-        const file = await host.disk.open(path, mode)
-        return wrapFile(file, { read: (...call) => world.sleep(2).then(() => file.read(...call)) })
-      },
+slowTest(
+  'compaction: keeps up with a busy stream despite slow reads and hundreds of quiet streams per file',
+  async () => {
+    await simulate('keeping up', async (world) => {
+      const { host } = world.node('server')
+      const disk = wrapDisk(host.disk, {
+        open: async (path, mode) => {
+          const file = await host.disk.open(path, mode)
+          return wrapFile(file, { read: (...call) => world.sleep(2).then(() => file.read(...call)) })
+        },
+      })
+      const log = { fileBytesFirst: 1024 * 1024, fileBytesMax: 1024 * 1024 }
+      const store = await openSegmentStore({ host: { ...host, disk }, directory: 'data', containers: 1, log })
+      const container = store.containers[0]!
+      const quiet = Array.from({ length: 320 }, (_, nth) => `shop/quiet${nth}/0.#epoch.0`)
+      for (const name of [BUSY, ...quiet])
+        container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
+      for (let eventNumber = 1; eventNumber <= 80; eventNumber++) {
+        for (const name of quiet) appendTo(container, name, { eventNumber, data: Buffer.alloc(20) })
+        await append(store, BUSY, eventNumber, Buffer.alloc(900_000))
+        container.submit({ kind: 'truncate', name: BUSY, offset: eventNumber * 900_000 })
+        await world.sleep(100)
+      }
+      const { files } = store.stats().log
+      ok(files < 30, `${files} log files are left, of about 80 that were written`)
+      await store.close()
     })
-    const log = { fileBytesFirst: 1024 * 1024, fileBytesMax: 1024 * 1024 }
-    const store = await openSegmentStore({ host: { ...host, disk }, directory: 'data', containers: 1, log })
-    const container = store.containers[0]!
-    const quiet = Array.from({ length: 320 }, (_, nth) => `shop/quiet${nth}/0.#epoch.0`)
-    for (const name of [BUSY, ...quiet])
-      container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
-    for (let eventNumber = 1; eventNumber <= 80; eventNumber++) {
-      for (const name of quiet) appendTo(container, name, { eventNumber, data: Buffer.alloc(20) })
-      await append(store, BUSY, eventNumber, Buffer.alloc(900_000))
-      container.submit({ kind: 'truncate', name: BUSY, offset: eventNumber * 900_000 })
-      await world.sleep(100)
-    }
-    const { files } = store.stats().log
-    ok(files < 30, `${files} log files are left, of about 80 that were written`)
-    await store.close()
-  })
-})
+  },
+)
 
 test('compaction: retries a file whose bytes were truncated during the read, or were briefly unreadable', async () => {
   for (const trouble of ['none', 'truncated', 'damaged'])
@@ -164,7 +167,7 @@ test('compaction: retries a file whose bytes were truncated during the read, or 
     })
 })
 
-test("compaction: an idle store frees a deleted stream's space, then stays idle", async () => {
+slowTest("compaction: an idle store frees a deleted stream's space, then stays idle", async () => {
   await simulate('idle', async (world) => {
     const node = world.node('server')
     const store = await open(node.host)
@@ -194,7 +197,7 @@ test("compaction: an idle store frees a deleted stream's space, then stays idle"
   })
 })
 
-test('compaction: terminates when the overhead per event far exceeds its size', async () => {
+slowTest('compaction: terminates when the overhead per event far exceeds its size', async () => {
   await simulate('tiny segments', async (world) => {
     const store = await open(world.node('server').host)
     const names = Array.from({ length: 1500 }, (_, nth) => `shop/tiny${nth}/0.#epoch.0`)
@@ -211,26 +214,29 @@ test('compaction: terminates when the overhead per event far exceeds its size', 
   })
 })
 
-test('compaction: on a full volume, does not copy a file for an unused end that the copy would have too', async () => {
-  await simulate('unused ends', async (world) => {
-    const { host, disk } = world.node('server')
-    const fileBytes = 4 * 1024 * 1024
-    disk.capacityBytes = 10 * fileBytes
-    const log = { fileBytesFirst: fileBytes, fileBytesMax: fileBytes }
-    const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
-    store.containerOf(BUSY).submit({ kind: 'create', name: BUSY, type: 'stream', attributes: [] })
-    const event = Buffer.alloc(1_450_000)
-    let events = 0
-    for (let second = 0; second < 30; second++) {
-      while (store.diskSpace(event.length) === 'open') await append(store, BUSY, ++events, event)
-      await world.sleep(1000)
-    }
-    ok(store.isDiskFull)
-    const copiedBytes = store.stats().log.frameBytes - events * event.length
-    ok(copiedBytes < event.length, `${copiedBytes} bytes were written besides ${events} events`)
-    await store.close()
-  })
-})
+slowTest(
+  'compaction: on a full volume, does not copy a file for an unused end that the copy would have too',
+  async () => {
+    await simulate('unused ends', async (world) => {
+      const { host, disk } = world.node('server')
+      const fileBytes = 4 * 1024 * 1024
+      disk.capacityBytes = 10 * fileBytes
+      const log = { fileBytesFirst: fileBytes, fileBytesMax: fileBytes }
+      const store = await openSegmentStore({ host, directory: 'data', containers: 1, log })
+      store.containerOf(BUSY).submit({ kind: 'create', name: BUSY, type: 'stream', attributes: [] })
+      const event = Buffer.alloc(1_450_000)
+      let events = 0
+      for (let second = 0; second < 30; second++) {
+        while (store.diskSpace(event.length) === 'open') await append(store, BUSY, ++events, event)
+        await world.sleep(1000)
+      }
+      ok(store.isDiskFull)
+      const copiedBytes = store.stats().log.frameBytes - events * event.length
+      ok(copiedBytes < event.length, `${copiedBytes} bytes were written besides ${events} events`)
+      await store.close()
+    })
+  },
+)
 
 test('compaction: terminates in the last small files of a full volume', async () => {
   const log = { fileBytesFirst: 32 * 1024, fileBytesMax: 128 * 1024 }
@@ -409,7 +415,7 @@ test('compaction: on a full volume, spends no space on a file that is corrupt ne
   })
 })
 
-test('compaction: skips a file whose copy would reach the block limit of another', async () => {
+slowTest('compaction: skips a file whose copy would reach the block limit of another', async () => {
   await simulate('tiny blocks', async (world) => {
     const log = { fileBytesFirst: 64 * 1024 * 1024 }
     const store = await openSegmentStore({

@@ -3,6 +3,7 @@ import { mock, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { nodeHost } from '../../base/node/host.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
+import { slowTest } from '../../testing/size.ts'
 import { MemoryLog } from '../../testing/stores/memory-log.ts'
 import { allDurable, appendTo, readAll, WRITER_ID } from '../../testing/stores/segments.ts'
 import { LINKED_PER_CHECKPOINT, RUNS_OF_SOURCE_MAX } from '../limits.ts'
@@ -132,7 +133,7 @@ test('container: checkpoints in steps, and recovers operations accepted between 
   strictEqual(again.find('events')!.writers.get(WRITER_ID), steps)
 })
 
-test('container: merges that link many runs trigger a checkpoint, also across restarts', async () => {
+slowTest('container: merges that link many runs trigger a checkpoint, also across restarts', async () => {
   const log = new MemoryLog()
   const open = (): Container => openContainer(log, { mergeCopyBytesMax: 0 })
   let container = open()

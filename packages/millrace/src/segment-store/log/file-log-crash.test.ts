@@ -10,7 +10,7 @@ import { sized } from '../../testing/size.ts'
 import { type DurableLog, LogError } from './durable-log.ts'
 import { openFileLog } from './file-log.ts'
 
-const SEEDS = sized(15, 150)
+const SEEDS = sized(10, 150)
 const STORE_ID = Buffer.alloc(16, 7)
 const COMMAND = 'node packages/millrace/src/segment-store/log/file-log-crash.test.ts'
 

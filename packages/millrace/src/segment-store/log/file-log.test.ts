@@ -7,7 +7,7 @@ import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
 import { durable, failsWith, LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { sized } from '../../testing/size.ts'
+import { sized, slowTest } from '../../testing/size.ts'
 import { openSegmentStore } from '../open-store.ts'
 import { LogError } from './durable-log.ts'
 
@@ -350,7 +350,7 @@ test('log: beginning a checkpoint cancels the previous one, and each new file re
   })
 })
 
-test('log: with large files and ample space, checkpoints wait for 128 MiB or three seconds', async () => {
+slowTest('log: with large files and ample space, checkpoints wait for 128 MiB or three seconds', async () => {
   const MIB = 1024 ** 2
   const lengths = Array.from({ length: 16 }, () => 64 * 1024)
   for (const hasSpace of [true, false])
@@ -511,36 +511,39 @@ test('log: runs at full speed when the volume does not report its free space', a
   })
 })
 
-test('log: refills the reserve after a checkpoint borrowed from it while the next file grew', async () => {
-  for (let seed = 0; seed < 5; seed++)
-    await simulate(`growing ${seed}`, async (world) => {
-      const { disk, host } = world.node('a')
-      const growing = deferred<void>()
-      let mayGrow = Promise.resolve()
-      const open: Host['disk']['open'] = async (path, mode) => {
-        const file = await host.disk.open(path, mode)
-        return isLog(path) ? wrapFile(file, { sync: () => mayGrow.then(() => file.sync()) }) : file
-      }
-      const store = await openSegmentStore({
-        host: { ...host, disk: wrapDisk(host.disk, { open }) },
-        directory: 'data',
-        containers: 1,
+slowTest(
+  'log: refills the reserve after a checkpoint borrowed from it while the next file grew',
+  async () => {
+    for (let seed = 0; seed < 5; seed++)
+      await simulate(`growing ${seed}`, async (world) => {
+        const { disk, host } = world.node('a')
+        const growing = deferred<void>()
+        let mayGrow = Promise.resolve()
+        const open: Host['disk']['open'] = async (path, mode) => {
+          const file = await host.disk.open(path, mode)
+          return isLog(path) ? wrapFile(file, { sync: () => mayGrow.then(() => file.sync()) }) : file
+        }
+        const store = await openSegmentStore({
+          host: { ...host, disk: wrapDisk(host.disk, { open }) },
+          directory: 'data',
+          containers: 1,
+        })
+        store.containerOf('a').submit({ kind: 'create', name: 'a', type: 'stream', attributes: [] })
+        await world.sleep(2000)
+        mayGrow = growing.promise
+        strictEqual(store.diskSpace(8 * 1024 * 1024), 'wait')
+        await world.sleep(1000)
+        disk.capacityBytes = disk.usedBytes
+        store.containerOf('a').checkpointDue()
+        await world.sleep(1000)
+        ok(store.isDiskFull)
+        disk.capacityBytes = Number.POSITIVE_INFINITY
+        growing.resolve()
+        await world.sleep(3000)
+        strictEqual(store.diskSpace(100), 'open')
       })
-      store.containerOf('a').submit({ kind: 'create', name: 'a', type: 'stream', attributes: [] })
-      await world.sleep(2000)
-      mayGrow = growing.promise
-      strictEqual(store.diskSpace(8 * 1024 * 1024), 'wait')
-      await world.sleep(1000)
-      disk.capacityBytes = disk.usedBytes
-      store.containerOf('a').checkpointDue()
-      await world.sleep(1000)
-      ok(store.isDiskFull)
-      disk.capacityBytes = Number.POSITIVE_INFINITY
-      growing.resolve()
-      await world.sleep(3000)
-      strictEqual(store.diskSpace(100), 'open')
-    })
-})
+  },
+)
 
 test('log: survives running out of file descriptors temporarily', async () => {
   for (let seed = 0; seed < 10; seed++)

@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
+import { slowTest } from '../../testing/size.ts'
 import { SparseIndex } from './sparse-index.ts'
 
 const SECOND = 1000
@@ -66,7 +67,7 @@ test('sparse index: an event is found by its number within 1 MiB in the newest G
   }
 })
 
-test('sparse index: the index of a large, old segment stays below 256 KiB', () => {
+slowTest('sparse index: the index of a large, old segment stays below 256 KiB', () => {
   const { sparseIndex } = filled(({ offset }) =>
     offset > 1024 * GIB ? undefined : { bytes: 4 * MIB, ms: offset % 3 === 0 ? 3000 : 100 },
   )

@@ -2,6 +2,7 @@ import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import { slowTest } from '../../testing/size.ts'
 import { UpdateType } from './attributes.ts'
 import { ContainerState, type Effects } from './state.ts'
 import { accept, type Refusal, type Request } from './requests.ts'
@@ -337,7 +338,7 @@ test('state: a table at its key limit refuses new keys, but accepts updates and 
   strictEqual(store.submit(put('t', LONG_MIN)), 'invalid')
 })
 
-test('state: a segment accepts any number of writers, and remembers the newest', () => {
+slowTest('state: a segment accepts any number of writers, and remembers the newest', () => {
   const store = new Store()
   const a = store.create('a')
   const idOf = (number: number): string => `${number}`.padStart(16)
@@ -373,23 +374,26 @@ test('state: a writer is remembered for two weeks after its last append, then ex
   deepStrictEqual(known[30]!.includes(busy), true)
 })
 
-test('state: a writer is remembered for two weeks even if its generation fills right after its append', () => {
-  const day = 24 * 3_600_000
-  const store = new Store()
-  const a = store.create('a')
-  const idOf = (number: number): string => `${number}`.padStart(16)
-  for (let number = 0; number < WRITERS_PER_GENERATION_MAX + 10; number++) a.writers.set(idOf(number), 1)
-  const probes = [0, WRITERS_PER_GENERATION_MAX - 1, WRITERS_PER_GENERATION_MAX + 9].map(idOf)
-  for (const today of [14, 27]) {
-    store.state.forgetWriters(timeAt(today * day))
-    deepStrictEqual(
-      probes.map((id) => a.writers.get(id)),
-      [1, 1, 1],
-    )
-  }
-  for (const today of [28, 42]) store.state.forgetWriters(timeAt(today * day))
-  strictEqual(a.writers.size, 0)
-})
+slowTest(
+  'state: a writer is remembered for two weeks even if its generation fills right after its append',
+  () => {
+    const day = 24 * 3_600_000
+    const store = new Store()
+    const a = store.create('a')
+    const idOf = (number: number): string => `${number}`.padStart(16)
+    for (let number = 0; number < WRITERS_PER_GENERATION_MAX + 10; number++) a.writers.set(idOf(number), 1)
+    const probes = [0, WRITERS_PER_GENERATION_MAX - 1, WRITERS_PER_GENERATION_MAX + 9].map(idOf)
+    for (const today of [14, 27]) {
+      store.state.forgetWriters(timeAt(today * day))
+      deepStrictEqual(
+        probes.map((id) => a.writers.get(id)),
+        [1, 1, 1],
+      )
+    }
+    for (const today of [28, 42]) store.state.forgetWriters(timeAt(today * day))
+    strictEqual(a.writers.size, 0)
+  },
+)
 
 test('state: writers of only large events count as writers, also for a deleted segment', () => {
   const store = new Store()
@@ -460,7 +464,7 @@ test('state: a reference to a deleted or merged segment retains none of its memo
   ])
 })
 
-test('state: the writers of deleted segments are bounded, however they are spread over segments', () => {
+slowTest('state: the writers of deleted segments are bounded, however they are spread over segments', () => {
   for (const writersEach of [1, 200, 2 * DELETED_WRITERS_MAX]) {
     const { state, memory } = new Store()
     const writers = (): Writers =>

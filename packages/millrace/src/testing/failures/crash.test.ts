@@ -1,7 +1,7 @@
 import { notStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Simulation, simulate } from '../sim/simulate.ts'
-import { sized } from '../size.ts'
+import { sized, slowTest } from '../size.ts'
 import { crashes } from './crashes.ts'
 
 function play(seed: string | number): Promise<Simulation<number>> {
@@ -10,11 +10,11 @@ function play(seed: string | number): Promise<Simulation<number>> {
 
 test('simulation: kills and power cuts do not lose, duplicate or reorder acknowledged events', async () => {
   let written = 0
-  for (let seed = 0; seed < sized(4, 25); seed++) written += (await play(seed)).value
-  ok(written > sized(800, 5000), `${written} events in all`)
+  for (let seed = 0; seed < sized(2, 25); seed++) written += (await play(seed)).value
+  ok(written > sized(100, 5000), `${written} events in all`)
 })
 
-test('simulation: the crash scenario is deterministic', async () => {
+slowTest('simulation: the crash scenario is deterministic', async () => {
   const first = await play('replay')
   const again = await play('replay')
   strictEqual(again.traceHash, first.traceHash)

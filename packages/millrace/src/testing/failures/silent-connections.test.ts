@@ -9,6 +9,7 @@ import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { type Server, startServer } from '../../server/server.ts'
 import { GatedDisk } from '../disks/gated-disk.ts'
 import { simulate } from '../sim/simulate.ts'
+import { slowTest } from '../size.ts'
 
 const CONTROLLER = { host: 'server', port: 9090 }
 const SEGMENT_STORE = { host: 'server', port: 12_345 }
@@ -24,31 +25,34 @@ function ordersOf(host: Host, diagnostics: Diagnostic[]): Stream<string> {
   return store.stream<string>('shop/orders', { key: null })
 }
 
-test('connections: a client reconnects soon after a firewall drops its connections, and keeps its group membership', async () => {
-  await simulate(1, async (world) => {
-    await serve(world.node('server').host)
-    const heard: Diagnostic[] = []
-    const [orders, others] = ['one', 'two'].map((name) => ordersOf(world.node(name).host, heard))
-    await orders!.write('0')
-    const readers = [orders!, others!].map((stream) =>
-      stream.group('billing').reader()[Symbol.asyncIterator](),
-    )
-    await readers[0]!.next()
-    const other = readers[1]!.next()
-    other.catch(() => undefined)
-    await world.sleep(60_000)
-    world.network.forgetConnections('one', SEGMENT_STORE)
-    const forgottenMs = world.nowMs
-    await orders!.write('1')
-    ok(world.nowMs - forgottenMs < 16_000, `${world.nowMs - forgottenMs} ms`)
-    await Promise.race([readers[0]!.next(), other])
-    await world.sleep(60_000)
-    deepStrictEqual(
-      heard.filter(({ kind }) => kind === 'reader-silent'),
-      [],
-    )
-  })
-})
+slowTest(
+  'connections: a client reconnects soon after a firewall drops its connections, and keeps its group membership',
+  async () => {
+    await simulate(1, async (world) => {
+      await serve(world.node('server').host)
+      const heard: Diagnostic[] = []
+      const [orders, others] = ['one', 'two'].map((name) => ordersOf(world.node(name).host, heard))
+      await orders!.write('0')
+      const readers = [orders!, others!].map((stream) =>
+        stream.group('billing').reader()[Symbol.asyncIterator](),
+      )
+      await readers[0]!.next()
+      const other = readers[1]!.next()
+      other.catch(() => undefined)
+      await world.sleep(60_000)
+      world.network.forgetConnections('one', SEGMENT_STORE)
+      const forgottenMs = world.nowMs
+      await orders!.write('1')
+      ok(world.nowMs - forgottenMs < 16_000, `${world.nowMs - forgottenMs} ms`)
+      await Promise.race([readers[0]!.next(), other])
+      await world.sleep(60_000)
+      deepStrictEqual(
+        heard.filter(({ kind }) => kind === 'reader-silent'),
+        [],
+      )
+    })
+  },
+)
 
 test('connections: a writer with many appends in flight recovers soon from an unresponsive connection', async () => {
   await simulate(1, async (world) => {

@@ -8,7 +8,7 @@ import { MemoryLog } from '../stores/memory-log.ts'
 import { memoryStore } from '../stores/memory-store.ts'
 import { appendTo, WRITER_ID } from '../stores/segments.ts'
 import { connect, CrashingServer } from '../product/crashing-server.ts'
-import { sized } from '../size.ts'
+import { sized, slowTest } from '../size.ts'
 import { wrongClock } from './wrong-clock.ts'
 
 const HOUR_MS = 3_600_000
@@ -81,73 +81,81 @@ test('wrong clock: a transaction stays open across a restart that steps the cloc
 })
 
 for (const end of ['closed', 'closed on a full volume', 'killed'] as const)
-  test(`wrong clock: an idle store that is ${end} after a one-year clock step keeps recent events`, async () => {
-    await simulate(
-      end,
-      async (world) => {
-        const node = world.node('server')
-        const open = async (): Promise<Store> =>
-          (await embed({ host: node.host, data: 'data' }, undefined)).store
-        const create = { retention: { ageMs: 7 * DAY_MS } }
-        const first = await open()
-        await first.stream('shop/orders', { key: null, create }).write('young')
-        await world.sleep(9 * HOUR_MS)
-        if (end === 'closed on a full volume') {
-          node.disk.capacityBytes = node.disk.usedBytes
-          const filler = first.stream('shop/orders', { key: null })
-          await rejects(
-            async () => {
-              for (;;) await filler.write('x'.repeat(100_000))
-            },
-            { code: 'disk-full' },
-          )
-          await world.sleep(60_000)
-        }
-        node.shiftClock(365 * DAY_MS)
-        if (end !== 'killed') await first.close()
-        else {
-          await world.sleep(HOUR_MS / 10)
-          node.crash()
-          node.restart()
+  slowTest(
+    `wrong clock: an idle store that is ${end} after a one-year clock step keeps recent events`,
+    async () => {
+      await simulate(
+        end,
+        async (world) => {
+          const node = world.node('server')
+          const open = async (): Promise<Store> =>
+            (await embed({ host: node.host, data: 'data' }, undefined)).store
+          const create = { retention: { ageMs: 7 * DAY_MS } }
+          const first = await open()
+          await first.stream('shop/orders', { key: null, create }).write('young')
+          await world.sleep(9 * HOUR_MS)
+          if (end === 'closed on a full volume') {
+            node.disk.capacityBytes = node.disk.usedBytes
+            const filler = first.stream('shop/orders', { key: null })
+            await rejects(
+              async () => {
+                for (;;) await filler.write('x'.repeat(100_000))
+              },
+              { code: 'disk-full' },
+            )
+            await world.sleep(60_000)
+          }
           node.shiftClock(365 * DAY_MS)
-        }
-        node.disk.capacityBytes = Number.POSITIVE_INFINITY
-        const second = await open()
-        await world.sleep(2 * HOUR_MS)
-        ok((await second.stream('shop/orders', { key: null }).info()).events > 0)
-        await second.close()
-      },
-      { limitMs: DAY_MS },
-    )
-  })
-
-test('wrong clock: stream history is eventually pruned on a machine that runs only briefly each day, for reads', async () => {
-  const scenario = async (world: World): Promise<void> => {
-    const node = world.node('server')
-    const names = Array.from({ length: 20 }, (_, nth) => `shop/orders${nth}`)
-    const run = async (use: (store: Store) => Promise<unknown>): Promise<void> => {
-      const { store } = await embed({ host: node.host, data: 'data', containers: 1 }, undefined)
-      await use(store)
-      await store.close()
-      node.crash({ power: true })
-      await world.sleep(DAY_MS + world.random.integer(1000))
-      node.restart()
-    }
-    const create = { retention: { ageMs: DAY_MS } }
-    await run((store) => Promise.all(names.map((name) => store.stream(name, { key: null, create }).write(1))))
-    for (let day = 0; day < 30; day++) await run(() => world.sleep(40))
-    await run(async (store) => {
-      const infos = await Promise.all(names.map((name) => store.stream(name, { key: null }).info()))
-      deepStrictEqual(
-        infos.map(({ events }) => events),
-        names.map(() => 0),
+          if (end !== 'killed') await first.close()
+          else {
+            await world.sleep(HOUR_MS / 10)
+            node.crash()
+            node.restart()
+            node.shiftClock(365 * DAY_MS)
+          }
+          node.disk.capacityBytes = Number.POSITIVE_INFINITY
+          const second = await open()
+          await world.sleep(2 * HOUR_MS)
+          ok((await second.stream('shop/orders', { key: null }).info()).events > 0)
+          await second.close()
+        },
+        { limitMs: DAY_MS },
       )
-    })
-  }
-  await simulate('moments', scenario, { limitMs: 40 * DAY_MS })
-})
+    },
+  )
 
-test('wrong clock: transaction outcomes expire on time after the clock was a year ahead', async () => {
+slowTest(
+  'wrong clock: stream history is eventually pruned on a machine that runs only briefly each day, for reads',
+  async () => {
+    const scenario = async (world: World): Promise<void> => {
+      const node = world.node('server')
+      const names = Array.from({ length: 20 }, (_, nth) => `shop/orders${nth}`)
+      const run = async (use: (store: Store) => Promise<unknown>): Promise<void> => {
+        const { store } = await embed({ host: node.host, data: 'data', containers: 1 }, undefined)
+        await use(store)
+        await store.close()
+        node.crash({ power: true })
+        await world.sleep(DAY_MS + world.random.integer(1000))
+        node.restart()
+      }
+      const create = { retention: { ageMs: DAY_MS } }
+      await run((store) =>
+        Promise.all(names.map((name) => store.stream(name, { key: null, create }).write(1))),
+      )
+      for (let day = 0; day < 30; day++) await run(() => world.sleep(40))
+      await run(async (store) => {
+        const infos = await Promise.all(names.map((name) => store.stream(name, { key: null }).info()))
+        deepStrictEqual(
+          infos.map(({ events }) => events),
+          names.map(() => 0),
+        )
+      })
+    }
+    await simulate('moments', scenario, { limitMs: 40 * DAY_MS })
+  },
+)
+
+slowTest('wrong clock: transaction outcomes expire on time after the clock was a year ahead', async () => {
   const scenario = async (world: World): Promise<void> => {
     const node = world.node('server')
     const { store } = await embed({ host: node.host, data: 'data', containers: 1 }, undefined)

@@ -2,6 +2,7 @@ import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
+import { sized } from '../size.ts'
 import { closeAndCheckLeaks, EMPTY_FILES_MAX } from './leak-check.ts'
 import { connect, CrashingServer } from './crashing-server.ts'
 import { repeat } from './repetition.ts'
@@ -10,7 +11,7 @@ import { repeat } from './repetition.ts'
 test('leak check: a workload that cleans up leaves the same files however often it runs', async () => {
   await simulate(1, async (world) => {
     const afterFew = await filesAfter(world, 2)
-    deepStrictEqual(await filesAfter(world, 15), afterFew)
+    deepStrictEqual(await filesAfter(world, sized(5, 15)), afterFew)
   })
 })
 

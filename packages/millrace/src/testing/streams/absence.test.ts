@@ -6,7 +6,7 @@ import { absence } from './absence.ts'
 
 test('simulation: readers of forgotten segments get no duplicates and miss only truncated events', async () => {
   let written = 0
-  for (let seed = 0; seed < sized(3, 16); seed++)
+  for (let seed = 0; seed < sized(1, 16); seed++)
     written += (await simulate(seed, absence, { command: 'npm run sim -- absence' })).value
-  ok(written > sized(90, 500), `${written} events in all`)
+  ok(written > sized(10, 500), `${written} events in all`)
 })

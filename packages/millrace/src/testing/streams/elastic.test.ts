@@ -1,12 +1,12 @@
 import { notStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
-import { sized } from '../size.ts'
+import { sized, slowTest } from '../size.ts'
 import { playElastic } from './elastic.ts'
 import type { History } from './history.ts'
 
 const COMMAND = { command: 'npm run sim -- elastic' }
-const SEEDS = sized(3, 15)
+const SEEDS = sized(2, 15)
 
 test('simulation: scaling with crashes does not lose, duplicate or reorder events, or split transactions', async () => {
   const histories: History[] = []
@@ -38,7 +38,7 @@ test('simulation: scaling with crashes does not lose, duplicate or reorder event
     ok(times >= SEEDS / 5, `${what}: ${times}`)
 })
 
-test('simulation: the elastic scenario is deterministic', async () => {
+slowTest('simulation: the elastic scenario is deterministic', async () => {
   const play = (seed: string): ReturnType<typeof simulate<History>> =>
     simulate(seed, (world) => playElastic(world), COMMAND)
   const first = await play('replay')

@@ -12,7 +12,7 @@ import { forgetting } from './forgetting.ts'
 import { keyOf, Received } from './numbers.ts'
 
 test('simulation: a reader starting at an old position while history is pruned gets no duplicates and misses only truncated events', async () => {
-  for (let seed = 28; seed < sized(30, 40); seed++)
+  for (let seed = 28; seed < sized(29, 40); seed++)
     await simulate(seed, forgetting, { command: 'npm run sim -- forgetting' })
 })
 

@@ -4,6 +4,6 @@ import { sized } from '../size.ts'
 import { positions } from './positions.ts'
 
 test('simulation: every cut of a reader that started during a merge resumes at exactly its unread events', async () => {
-  for (let seed = 20; seed < sized(22, 30); seed++)
+  for (let seed = 20; seed < sized(21, 30); seed++)
     await simulate(seed, positions, { command: 'npm run sim -- positions' })
 })

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import type { StreamCut } from '../../client/read/cuts.ts'
 import type { Stream } from '../../client/stream.ts'
+import { slowTest } from '../size.ts'
 import { crashTest } from './crash-test.ts'
 import { CrashRun, HANG_LIMITS, type HangLimits, type Application } from './run.ts'
 import type { TestStore } from './sim-server.ts'
@@ -55,55 +56,61 @@ async function failureOf(testing: Promise<void>): Promise<Failure> {
   return failure as Failure
 }
 
-test('crashTest: passes an application that acknowledges each segment after storing its results', async () => {
-  const bills = new Set<number>()
-  await crashTest(
-    async (store) => {
-      const orders = ordersIn(store)
-      for await (const segment of orders.group('billing').segments({ until: 'tail' })) {
-        for await (const { value } of orders.read({ segments: [segment] })) bills.add(value)
-        await segment.ack()
-      }
-    },
-    {
-      seeds: 10,
-      prepare: async (store) => {
-        bills.clear()
-        await order(store)
-        await ordersIn(store).scale(3)
-        await ordersIn(store).writeAll(NUMBERS.map((number) => number + 10))
+slowTest(
+  'crashTest: passes an application that acknowledges each segment after storing its results',
+  async () => {
+    const bills = new Set<number>()
+    await crashTest(
+      async (store) => {
+        const orders = ordersIn(store)
+        for await (const segment of orders.group('billing').segments({ until: 'tail' })) {
+          for await (const { value } of orders.read({ segments: [segment] })) bills.add(value)
+          await segment.ack()
+        }
       },
-      check: async () =>
-        deepStrictEqual(ascending([...bills]), [...NUMBERS, ...NUMBERS.map((number) => number + 10)]),
-    },
-  )
-})
+      {
+        seeds: 10,
+        prepare: async (store) => {
+          bills.clear()
+          await order(store)
+          await ordersIn(store).scale(3)
+          await ordersIn(store).writeAll(NUMBERS.map((number) => number + 10))
+        },
+        check: async () =>
+          deepStrictEqual(ascending([...bills]), [...NUMBERS, ...NUMBERS.map((number) => number + 10)]),
+      },
+    )
+  },
+)
 
-test('crashTest: passes an application that stores its position atomically with its results', async () => {
-  let position: StreamCut | undefined
-  let bills: number[] = []
-  let starts = 0
-  await crashTest(
-    async (store) => {
-      starts++
-      const reader = ordersIn(store).read({ from: position ?? 'head', until: 'tail' })
-      for await (const { value } of reader) {
-        bills.push(value)
-        position = reader.cut()
-      }
-    },
-    {
-      seeds: 30,
-      prepare: async (store) => {
-        position = undefined
-        bills = []
-        await order(store)
+slowTest(
+  'crashTest: passes an application that stores its position atomically with its results',
+  async () => {
+    let position: StreamCut | undefined
+    let bills: number[] = []
+    let starts = 0
+    await crashTest(
+      async (store) => {
+        starts++
+        const reader = ordersIn(store).read({ from: position ?? 'head', until: 'tail' })
+        for await (const { value } of reader) {
+          bills.push(value)
+          position = reader.cut()
+        }
       },
-      check: async () => deepStrictEqual(ascending(bills), NUMBERS),
-    },
-  )
-  ok(starts > 40, `30 runs had ${starts} starts`)
-})
+      {
+        seeds: 30,
+        prepare: async (store) => {
+          position = undefined
+          bills = []
+          await order(store)
+        },
+        check: async () => deepStrictEqual(ascending(bills), NUMBERS),
+      },
+    )
+    ok(starts > 40, `30 runs had ${starts} starts`)
+  },
+)
 
 test('crashTest: catches a duplicate write after redelivery, and the seed reproduces the run', async () => {
   const options = { prepare: order, check: checkBills }
@@ -159,7 +166,7 @@ test('crashTest: a run does not depend on real time spent outside the store', as
   notStrictEqual(await play(4, (store) => bill(store, undefined)), timeline)
 })
 
-test('crashTest: calls from a killed application have no effect', async () => {
+slowTest('crashTest: calls from a killed application have no effect', async () => {
   const dead: TestStore[] = []
   let called = 0
   const application = async (store: TestStore): Promise<void> => {

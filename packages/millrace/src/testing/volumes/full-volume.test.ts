@@ -13,7 +13,7 @@ import { groupConfig, streamConfig, streamInfo } from '../harness/controller.ts'
 import { WireClient } from '../harness/wire-client.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode, World } from '../sim/world.ts'
-import { sized } from '../size.ts'
+import { sized, slowTest } from '../size.ts'
 import {
   fill,
   fillCompletely,
@@ -52,30 +52,33 @@ test('full disk: streams can be truncated, sealed and deleted, and groups keep r
   })
 })
 
-test('full disk: a group keeps reading after its state updates have exceeded the size of the reserve', async () => {
-  await simulate('long read', async (world) => {
-    const node = world.node('server')
-    const { server, store } = await openOn(node)
-    const orders = streamOf(store, 'orders')
-    const events = Array.from({ length: 1500 }, (_, nth) => String(nth).padEnd(5000))
-    await orders.writeAll(events)
-    const reader = orders.group('billing').reader({ until: 'tail' })
-    await orders.group('billing').create()
-    node.disk.capacityBytes = node.disk.usedBytes
-    await fillCompletely(world, streamOf(store, 'other'))
-    let committed = 0
-    for await (const _ of reader) {
-      for (let tries = 1; !(await fitsOnDisk(reader.commit())); tries++) {
-        ok(tries < 10, `Only ${committed} commits were taken`)
-        await world.sleep(1000)
+slowTest(
+  'full disk: a group keeps reading after its state updates have exceeded the size of the reserve',
+  async () => {
+    await simulate('long read', async (world) => {
+      const node = world.node('server')
+      const { server, store } = await openOn(node)
+      const orders = streamOf(store, 'orders')
+      const events = Array.from({ length: 1500 }, (_, nth) => String(nth).padEnd(5000))
+      await orders.writeAll(events)
+      const reader = orders.group('billing').reader({ until: 'tail' })
+      await orders.group('billing').create()
+      node.disk.capacityBytes = node.disk.usedBytes
+      await fillCompletely(world, streamOf(store, 'other'))
+      let committed = 0
+      for await (const _ of reader) {
+        for (let tries = 1; !(await fitsOnDisk(reader.commit())); tries++) {
+          ok(tries < 10, `Only ${committed} commits were taken`)
+          await world.sleep(1000)
+        }
+        committed++
       }
-      committed++
-    }
-    strictEqual(committed, events.length)
-    await store.close()
-    await server.close()
-  })
-})
+      strictEqual(committed, events.length)
+      await store.close()
+      await server.close()
+    })
+  },
+)
 
 test('full disk: retention frees space when streams exceed their limits', async () => {
   for (const retention of [{ bytes: 300_000 }, { ageMs: 30_000 }])
@@ -125,7 +128,7 @@ test('full disk: a group reader survives a period in which nothing can be writte
   })
 })
 
-test('full disk: streams can be truncated whatever a client tries to store', async () => {
+slowTest('full disk: streams can be truncated whatever a client tries to store', async () => {
   for (const bytes of [4 * MB, 5000])
     await simulate(`greedy client ${bytes}`, async (world) => {
       const node = world.node('server')
@@ -169,7 +172,7 @@ test('full disk: streams can be truncated whatever a client tries to store', asy
     })
 })
 
-test('full disk: a flood of repeated truncations leaves space for a deletion', async () => {
+slowTest('full disk: a flood of repeated truncations leaves space for a deletion', async () => {
   await simulate(
     'flood',
     async (world) => {
@@ -204,112 +207,121 @@ test('full disk: a flood of repeated truncations leaves space for a deletion', a
   )
 })
 
-test('full disk: groups keep reading and streams can be deleted whatever clients ask of the controller', async () => {
-  const AT_ONCE = 100
-  const cut = (length: number): Map<bigint, number> =>
-    new Map(Array.from({ length }, (_, n) => [BigInt(n), n]))
-  const group = (nth: number, offsets: number): ReaderGroupConfiguration =>
-    groupConfig(`shop/g${nth}`, ['shop/other'], {
-      startingStreamCuts: [{ streamInfo: streamInfo('shop/other'), cut: cut(offsets) }],
-    })
-  const calls: Record<string, (controller: Server['controller'], nth: number) => Promise<unknown>> = {
-    groups: (controller, nth) => controller.createReaderGroup(group(nth, 300)),
-    'wide groups': (controller, nth) => controller.createReaderGroup(group(nth, 12_000)),
-    'long names': (controller, nth) =>
-      controller.createReaderGroup(groupConfig(`shop/g${nth}`, ['shop/'.padEnd(200_000, 'n')])),
-    tags: (controller, nth) => {
-      const tag = Array.from({ length: 128 }, (_, i) => `${i} `.padEnd(Math.min(256, 64 + nth), 't'))
-      return controller.updateStream(streamConfig(`shop/t${Math.abs(nth) % AT_ONCE}`, { tags: { tag } }))
-    },
-    scopes: (controller, nth) => controller.createScope({ scope: String(nth).padEnd(200, 's') }),
-    transactions: (controller) =>
-      controller.createTransaction({
-        streamInfo: streamInfo('shop/other'),
-        lease: 600_000n,
-        scaleGracePeriod: 0n,
-      }),
-  }
-  for (const [what, call] of Object.entries(calls))
-    await simulate(what, async (world) => {
+slowTest(
+  'full disk: groups keep reading and streams can be deleted whatever clients ask of the controller',
+  async () => {
+    const AT_ONCE = 100
+    const cut = (length: number): Map<bigint, number> =>
+      new Map(Array.from({ length }, (_, n) => [BigInt(n), n]))
+    const group = (nth: number, offsets: number): ReaderGroupConfiguration =>
+      groupConfig(`shop/g${nth}`, ['shop/other'], {
+        startingStreamCuts: [{ streamInfo: streamInfo('shop/other'), cut: cut(offsets) }],
+      })
+    const calls: Record<string, (controller: Server['controller'], nth: number) => Promise<unknown>> = {
+      groups: (controller, nth) => controller.createReaderGroup(group(nth, 300)),
+      'wide groups': (controller, nth) => controller.createReaderGroup(group(nth, 12_000)),
+      'long names': (controller, nth) =>
+        controller.createReaderGroup(groupConfig(`shop/g${nth}`, ['shop/'.padEnd(200_000, 'n')])),
+      tags: (controller, nth) => {
+        const tag = Array.from({ length: 128 }, (_, i) => `${i} `.padEnd(Math.min(256, 64 + nth), 't'))
+        return controller.updateStream(streamConfig(`shop/t${Math.abs(nth) % AT_ONCE}`, { tags: { tag } }))
+      },
+      scopes: (controller, nth) => controller.createScope({ scope: String(nth).padEnd(200, 's') }),
+      transactions: (controller) =>
+        controller.createTransaction({
+          streamInfo: streamInfo('shop/other'),
+          lease: 600_000n,
+          scaleGracePeriod: 0n,
+        }),
+    }
+    for (const [what, call] of Object.entries(calls))
+      await simulate(what, async (world) => {
+        const node = world.node('server')
+        const { server, store } = await openOn(node)
+        const orders = streamOf(store, 'orders')
+        await streamOf(store, 'other').write('x')
+        const group = streamOf(store, 'other').group('billing')
+        await group.create()
+        if (what === 'tags') for (let nth = 0; nth < AT_ONCE; nth++) await streamOf(store, `t${nth}`).create()
+        // Deleting these must free more than the next log file takes, or the last call is rightly refused.
+        for (let i = 0; i < 120; i++) await orders.write('x'.repeat(50_000))
+        node.disk.capacityBytes = node.disk.usedBytes
+        await fillCompletely(world, orders)
+        let nth = 0
+        await untilRefused(world, async () => {
+          // Tags that no longer grow are never refused.
+          if (nth >= (what === 'tags' ? 500 : 5000)) return false
+          const outcomes = await Promise.allSettled(
+            Array.from({ length: AT_ONCE }, () => call(server.controller, nth++)),
+          )
+          return outcomes.some(({ status }) => status === 'fulfilled')
+        })
+        const read: string[] = []
+        for await (const { value } of group.reader({ until: 'tail' })) read.push(value)
+        deepStrictEqual(read, ['x'])
+        await orders.delete()
+        await world.sleep(2000)
+        strictEqual(await tryWrite(streamOf(store, 'other'), 'x'), true)
+        await call(server.controller, -1)
+        await store.close()
+        await server.close()
+      })
+  },
+)
+
+slowTest(
+  'full disk: a group that holds back retention can release events when new groups are refused',
+  async () => {
+    await simulate('release', async (world) => {
       const node = world.node('server')
       const { server, store } = await openOn(node)
-      const orders = streamOf(store, 'orders')
-      await streamOf(store, 'other').write('x')
-      const group = streamOf(store, 'other').group('billing')
+      const orders = store.stream<string>('shop/orders', { key: () => 'a' })
+      await orders.create({ scaling: { segments: 32 }, retention: { bytes: 1000 } })
+      const group = orders.group('billing', { keeps: 'unreleased' })
       await group.create()
-      if (what === 'tags') for (let nth = 0; nth < AT_ONCE; nth++) await streamOf(store, `t${nth}`).create()
-      // Deleting these must free more than the next log file takes, or the last call is rightly refused.
-      for (let i = 0; i < 120; i++) await orders.write('x'.repeat(50_000))
+      const other = streamOf(store, 'other')
+      await other.write('x')
+      for (let i = 0; i < 100; i++) await orders.write('x'.repeat(50_000))
       node.disk.capacityBytes = node.disk.usedBytes
       await fillCompletely(world, orders)
-      let nth = 0
+      const asked = { streamInfo: streamInfo('shop/other'), lease: 600_000n, scaleGracePeriod: 0n }
       await untilRefused(world, async () => {
-        // Tags that no longer grow are never refused.
-        if (nth >= (what === 'tags' ? 500 : 5000)) return false
-        const outcomes = await Promise.allSettled(
-          Array.from({ length: AT_ONCE }, () => call(server.controller, nth++)),
-        )
-        return outcomes.some(({ status }) => status === 'fulfilled')
+        const [outcome] = await Promise.allSettled([server.controller.createTransaction(asked)])
+        return outcome.status === 'fulfilled'
       })
-      const read: string[] = []
-      for await (const { value } of group.reader({ until: 'tail' })) read.push(value)
-      deepStrictEqual(read, ['x'])
-      await orders.delete()
-      await world.sleep(2000)
-      strictEqual(await tryWrite(streamOf(store, 'other'), 'x'), true)
-      await call(server.controller, -1)
+      await group.release(await orders.cut('tail'))
+      await world.sleep(30_000)
+      strictEqual(await tryWrite(other, 'x'), true)
       await store.close()
       await server.close()
     })
-})
+  },
+)
 
-test('full disk: a group that holds back retention can release events when new groups are refused', async () => {
-  await simulate('release', async (world) => {
-    const node = world.node('server')
-    const { server, store } = await openOn(node)
-    const orders = store.stream<string>('shop/orders', { key: () => 'a' })
-    await orders.create({ scaling: { segments: 32 }, retention: { bytes: 1000 } })
-    const group = orders.group('billing', { keeps: 'unreleased' })
-    await group.create()
-    const other = streamOf(store, 'other')
-    await other.write('x')
-    for (let i = 0; i < 100; i++) await orders.write('x'.repeat(50_000))
-    node.disk.capacityBytes = node.disk.usedBytes
-    await fillCompletely(world, orders)
-    const asked = { streamInfo: streamInfo('shop/other'), lease: 600_000n, scaleGracePeriod: 0n }
-    await untilRefused(world, async () => {
-      const [outcome] = await Promise.allSettled([server.controller.createTransaction(asked)])
-      return outcome.status === 'fulfilled'
+slowTest(
+  'full disk: a reset that is recorded but too large to apply is not reported as refused',
+  async () => {
+    await simulate('wide reset', async (world) => {
+      const node = world.node('server')
+      const { server, store } = await openOn(node)
+      const orders = store.stream<string>('shop/orders', { key: String })
+      await orders.create({ scaling: { segments: 3000 } })
+      await orders.write('skipped')
+      const group = orders.group('billing')
+      await group.create()
+      const other = streamOf(store, 'other')
+      for (let i = 0; i < 400; i++) await other.write('x'.repeat(50_000))
+      node.disk.capacityBytes = node.disk.usedBytes
+      await fillCompletely(world, other)
+      for (const _ of ['first', 'again']) await rejects(group.reset('tail'), { code: 'unknown-outcome' })
+      await other.delete()
+      await world.sleep(2000)
+      strictEqual((await group.lag()).bytes, 0)
+      await store.close()
+      await server.close()
     })
-    await group.release(await orders.cut('tail'))
-    await world.sleep(30_000)
-    strictEqual(await tryWrite(other, 'x'), true)
-    await store.close()
-    await server.close()
-  })
-})
-
-test('full disk: a reset that is recorded but too large to apply is not reported as refused', async () => {
-  await simulate('wide reset', async (world) => {
-    const node = world.node('server')
-    const { server, store } = await openOn(node)
-    const orders = store.stream<string>('shop/orders', { key: String })
-    await orders.create({ scaling: { segments: 3000 } })
-    await orders.write('skipped')
-    const group = orders.group('billing')
-    await group.create()
-    const other = streamOf(store, 'other')
-    for (let i = 0; i < 400; i++) await other.write('x'.repeat(50_000))
-    node.disk.capacityBytes = node.disk.usedBytes
-    await fillCompletely(world, other)
-    for (const _ of ['first', 'again']) await rejects(group.reset('tail'), { code: 'unknown-outcome' })
-    await other.delete()
-    await world.sleep(2000)
-    strictEqual((await group.lag()).bytes, 0)
-    await store.close()
-    await server.close()
-  })
-})
+  },
+)
 
 test('full disk: concurrently created wide streams leave space for a truncation', async () => {
   await simulate(
@@ -344,65 +356,71 @@ test('full disk: concurrently created wide streams leave space for a truncation'
   )
 })
 
-test('full disk: a commit across a scale succeeds unless its segments would take the space that groups need', async () => {
-  for (const [segments, status] of [
-    [10, 'committed'],
-    [1000, 'committing'],
-  ] as const)
-    await simulate(`roll ${segments}`, async (world) => {
-      const node = world.node('server')
-      const { server, store } = await openOn(node)
-      const orders = store.stream<string>('shop/orders', { key: () => 'a' })
-      await orders.create({ scaling: { segments } })
-      const transaction = await orders.transaction()
-      await transaction.write('late')
-      await orders.scale(segments + 1)
-      const other = streamOf(store, 'other')
-      for (let i = 0; i < 100; i++) await other.write('x'.repeat(50_000))
-      node.disk.capacityBytes = node.disk.usedBytes
-      await fillCompletely(world, other)
-      const committed = transaction.commit()
-      await world.sleep(10_000)
-      strictEqual(await orders.transactionStatus(transaction.id), status)
-      for await (const _ of other.group('billing').reader()) break
-      await other.truncate(await other.cut('tail'))
-      await committed
-      deepStrictEqual(await readAll(orders), ['late'])
-      await store.close()
-      await server.close()
-    })
-})
+slowTest(
+  'full disk: a commit across a scale succeeds unless its segments would take the space that groups need',
+  async () => {
+    for (const [segments, status] of [
+      [10, 'committed'],
+      [1000, 'committing'],
+    ] as const)
+      await simulate(`roll ${segments}`, async (world) => {
+        const node = world.node('server')
+        const { server, store } = await openOn(node)
+        const orders = store.stream<string>('shop/orders', { key: () => 'a' })
+        await orders.create({ scaling: { segments } })
+        const transaction = await orders.transaction()
+        await transaction.write('late')
+        await orders.scale(segments + 1)
+        const other = streamOf(store, 'other')
+        for (let i = 0; i < 100; i++) await other.write('x'.repeat(50_000))
+        node.disk.capacityBytes = node.disk.usedBytes
+        await fillCompletely(world, other)
+        const committed = transaction.commit()
+        await world.sleep(10_000)
+        strictEqual(await orders.transactionStatus(transaction.id), status)
+        for await (const _ of other.group('billing').reader()) break
+        await other.truncate(await other.cut('tail'))
+        await committed
+        deepStrictEqual(await readAll(orders), ['late'])
+        await store.close()
+        await server.close()
+      })
+  },
+)
 
-test('full disk: accepts a hundred concurrent deletions of large streams, but not thousands of transactions', async () => {
-  await simulate(
-    'at once',
-    async (world) => {
-      const node = world.node('server')
-      const { server, store } = await openOn(node)
-      const names = Array.from({ length: 100 }, (_, nth) => `t${nth}`)
-      const tag = Array.from({ length: 128 }, (_, i) => `${i} `.padEnd(256, 't'))
-      await server.controller.createScope({ scope: 'shop' })
-      for (const name of names)
-        await server.controller.createStream(streamConfig(`shop/${name}`, { tags: { tag } }))
-      const orders = streamOf(store, 'orders')
-      for (let i = 0; i < 100; i++) await orders.write('x'.repeat(50_000))
-      node.disk.capacityBytes = node.disk.usedBytes
-      await fillCompletely(world, orders)
-      const asked = { streamInfo: streamInfo('shop/orders'), lease: 600_000n, scaleGracePeriod: 0n }
-      const begun = await Promise.allSettled(
-        Array.from({ length: 2000 }, () => server.controller.createTransaction(asked)),
-      )
-      strictEqual(begun.filter(({ status }) => status === 'fulfilled').length, 100)
-      await Promise.all(names.map((name) => streamOf(store, name).delete()))
-      await orders.delete()
-      await world.sleep(2000)
-      strictEqual(await tryWrite(streamOf(store, 'other'), 'x'), true)
-      await store.close()
-      await server.close()
-    },
-    { limitMs: 300_000 },
-  )
-})
+slowTest(
+  'full disk: accepts a hundred concurrent deletions of large streams, but not thousands of transactions',
+  async () => {
+    await simulate(
+      'at once',
+      async (world) => {
+        const node = world.node('server')
+        const { server, store } = await openOn(node)
+        const names = Array.from({ length: 100 }, (_, nth) => `t${nth}`)
+        const tag = Array.from({ length: 128 }, (_, i) => `${i} `.padEnd(256, 't'))
+        await server.controller.createScope({ scope: 'shop' })
+        for (const name of names)
+          await server.controller.createStream(streamConfig(`shop/${name}`, { tags: { tag } }))
+        const orders = streamOf(store, 'orders')
+        for (let i = 0; i < 100; i++) await orders.write('x'.repeat(50_000))
+        node.disk.capacityBytes = node.disk.usedBytes
+        await fillCompletely(world, orders)
+        const asked = { streamInfo: streamInfo('shop/orders'), lease: 600_000n, scaleGracePeriod: 0n }
+        const begun = await Promise.allSettled(
+          Array.from({ length: 2000 }, () => server.controller.createTransaction(asked)),
+        )
+        strictEqual(begun.filter(({ status }) => status === 'fulfilled').length, 100)
+        await Promise.all(names.map((name) => streamOf(store, name).delete()))
+        await orders.delete()
+        await world.sleep(2000)
+        strictEqual(await tryWrite(streamOf(store, 'other'), 'x'), true)
+        await store.close()
+        await server.close()
+      },
+      { limitMs: 300_000 },
+    )
+  },
+)
 
 test('sparse log: stores an event larger than a log file', async () => {
   await simulate('sparse', async (world) => {
@@ -549,7 +567,7 @@ test('full disk: a transaction with a refused event cannot be committed, even by
   })
 })
 
-test('full disk: thousands of idle segments use no further space, and can be truncated', async () => {
+slowTest('full disk: thousands of idle segments use no further space, and can be truncated', async () => {
   await simulate('many segments', async (world) => {
     const node = world.node('server')
     // With the usual log files.
@@ -589,11 +607,11 @@ test('full disk: refuses new streams and leaves nothing of them behind', async (
   })
 })
 
-test('full disk: survives 50 cycles of filling and truncating, with restarts', async () => {
+slowTest('full disk: survives 50 cycles of filling and truncating, with restarts', async () => {
   await simulate('volume', (world) => liveOnSmallVolume(world, 50), { limitMs: 1e7 })
 })
 
-test('full disk: survives the same cycles on a copy-on-write volume', async () => {
+slowTest('full disk: survives the same cycles on a copy-on-write volume', async () => {
   const onNewPlaces = (world: World): Promise<void> => {
     world.node('server').disk.copyOnWrite = true
     return liveOnSmallVolume(world, 10)

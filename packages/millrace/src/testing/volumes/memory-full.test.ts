@@ -16,6 +16,7 @@ import { WireClient } from '../harness/wire-client.ts'
 import { simulate } from '../sim/simulate.ts'
 import type { SimNode } from '../sim/world.ts'
 import { connect, CONTROLLER, SEGMENT_STORE } from '../product/crashing-server.ts'
+import { slowTest } from '../size.ts'
 
 const STATE_BYTES_MAX = 2 * 1024 * 1024
 
@@ -244,7 +245,7 @@ test('state memory: when low, an attribute does not become a writer', async () =
   })
 })
 
-test("state memory: concurrently created groups cannot exceed their scope's limit", async () => {
+slowTest("state memory: concurrently created groups cannot exceed their scope's limit", async () => {
   await simulate('groups', async (world) => {
     const server = await serve(world.node('server'))
     const { host } = world.node('client')
@@ -308,65 +309,71 @@ test("state memory: controller metadata counts towards its scope's limit", async
   })
 })
 
-test('state memory: subscribers cannot fill it with wide cuts, and can keep reporting their positions', async () => {
-  await simulate('wide cuts', async (world) => {
-    const server = await serve(world.node('server'))
-    const store = connect(world.node('client').host)
-    const orders = store.stream<string>('greedy/orders', { key: null })
-    await orders.create({ scaling: { segments: 400 } })
-    const groups = Array.from({ length: 2 }, (_, nth) => orders.group(`g${nth}`, { keeps: 'unreleased' }))
-    for (const group of groups) await group.create()
-    await groups[0]!.release('tail')
-    ok(isFull(await failureOf((nth) => store.stream(`greedy/s${nth}`, { key: null }).create())))
-    await rejects(groups[1]!.release('tail'), isFull)
-    await groups[0]!.release('tail')
-    await store.close()
-    await server.close()
-  })
-})
-
-test('state memory: a cross-scope subscriber is charged to its own scope, even after a restart', async () => {
-  await simulate('foreign subscribers', async (world) => {
-    const node = world.node('server')
-    let server = await serve(node)
-    const { host } = world.node('client')
-    const store = connect(host)
-    const controller = connectLocalController(host, CONTROLLER)
-    const streams = Array.from({ length: 20 }, (_, nth) => ({ scope: 'modest', stream: `s${nth}` }))
-    for (const { stream } of streams) await store.stream(`modest/${stream}`, { key: null }).create()
-    const own = store.stream('greedy/own', { key: null })
-    await own.create()
-    await own.group('model', { keeps: 'unreleased' }).create()
-    const { config } = await controller.getReaderGroupConfig({
-      scope: 'greedy',
-      readerGroup: 'model',
-      readerGroupId: '',
-      generation: 0n,
-    })
-    const startingStreamCuts = streams.map((streamInfo) => ({ streamInfo, cut: new Map() }))
-    const subscribe = (nth: number): Promise<unknown> =>
-      controller.createReaderGroup({
-        ...config!,
-        readerGroupName: `g${nth}`,
-        startingStreamCuts,
-        endingStreamCuts: [],
-      })
-    ok(isFull(await failureOf(subscribe)))
-    for (const name of ['before', 'after']) {
-      await store.stream<string>(`modest/${name}`, { key: null }).write('event')
-      await rejects(subscribe(-1), isFull)
+slowTest(
+  'state memory: subscribers cannot fill it with wide cuts, and can keep reporting their positions',
+  async () => {
+    await simulate('wide cuts', async (world) => {
+      const server = await serve(world.node('server'))
+      const store = connect(world.node('client').host)
+      const orders = store.stream<string>('greedy/orders', { key: null })
+      await orders.create({ scaling: { segments: 400 } })
+      const groups = Array.from({ length: 2 }, (_, nth) => orders.group(`g${nth}`, { keeps: 'unreleased' }))
+      for (const group of groups) await group.create()
+      await groups[0]!.release('tail')
+      ok(isFull(await failureOf((nth) => store.stream(`greedy/s${nth}`, { key: null }).create())))
+      await rejects(groups[1]!.release('tail'), isFull)
+      await groups[0]!.release('tail')
+      await store.close()
       await server.close()
-      node.crash()
-      node.restart()
-      server = await serve(node)
-    }
-    await controller.deleteScopeRecursive({ scope: 'modest' })
-    await store.stream<string>('greedy/again', { key: null }).write('event')
-    await controller.close()
-    await store.close()
-    await server.close()
-  })
-})
+    })
+  },
+)
+
+slowTest(
+  'state memory: a cross-scope subscriber is charged to its own scope, even after a restart',
+  async () => {
+    await simulate('foreign subscribers', async (world) => {
+      const node = world.node('server')
+      let server = await serve(node)
+      const { host } = world.node('client')
+      const store = connect(host)
+      const controller = connectLocalController(host, CONTROLLER)
+      const streams = Array.from({ length: 20 }, (_, nth) => ({ scope: 'modest', stream: `s${nth}` }))
+      for (const { stream } of streams) await store.stream(`modest/${stream}`, { key: null }).create()
+      const own = store.stream('greedy/own', { key: null })
+      await own.create()
+      await own.group('model', { keeps: 'unreleased' }).create()
+      const { config } = await controller.getReaderGroupConfig({
+        scope: 'greedy',
+        readerGroup: 'model',
+        readerGroupId: '',
+        generation: 0n,
+      })
+      const startingStreamCuts = streams.map((streamInfo) => ({ streamInfo, cut: new Map() }))
+      const subscribe = (nth: number): Promise<unknown> =>
+        controller.createReaderGroup({
+          ...config!,
+          readerGroupName: `g${nth}`,
+          startingStreamCuts,
+          endingStreamCuts: [],
+        })
+      ok(isFull(await failureOf(subscribe)))
+      for (const name of ['before', 'after']) {
+        await store.stream<string>(`modest/${name}`, { key: null }).write('event')
+        await rejects(subscribe(-1), isFull)
+        await server.close()
+        node.crash()
+        node.restart()
+        server = await serve(node)
+      }
+      await controller.deleteScopeRecursive({ scope: 'modest' })
+      await store.stream<string>('greedy/again', { key: null }).write('event')
+      await controller.close()
+      await store.close()
+      await server.close()
+    })
+  },
+)
 
 test('state memory: concurrent stream changes use no more than sequential ones', async () => {
   await simulate('wide streams', async (world) => {
@@ -414,36 +421,39 @@ test('state memory: creating a wide stream leaves memory for other streams', asy
   })
 })
 
-test('state memory: commits that copy segments wait for memory, without blocking deletion of the stream', async () => {
-  await simulate('rolls', async (world) => {
-    const server = await serve(world.node('server'))
-    const { host } = world.node('client')
-    const store = connect(host)
-    const controller = connectLocalController(host, CONTROLLER)
-    const orders = store.stream<string>('greedy/orders', { key: null })
-    await orders.create({ scaling: { segments: 50 } })
-    const open: Transaction<string>[] = []
-    for (let number = 0; number < 6; number++) {
-      const transaction = await orders.transaction()
-      await transaction.write(`${number}`)
-      open.push(transaction)
-      await orders.scale(51 + number)
-    }
-    const committing = open.map((transaction) => transaction.commit())
-    const committed = Promise.allSettled(committing)
-    await world.sleep(10_000)
-    const { bytes } = server.store.stateMemory
-    ok(bytes > 0.6 * STATE_BYTES_MAX && bytes < STATE_BYTES_MAX, `${bytes} bytes`)
-    await rejects(orders.seal(), isFull)
-    await store.stream<string>('modest/orders', { key: null }).write('another tenant')
-    strictEqual((await controller.deleteScopeRecursive({ scope: 'greedy' })).status, 0)
-    ok(server.store.stateMemory.bytes < 0.1 * STATE_BYTES_MAX)
-    await controller.close()
-    await store.close()
-    await committed
-    await server.close()
-  })
-})
+slowTest(
+  'state memory: commits that copy segments wait for memory, without blocking deletion of the stream',
+  async () => {
+    await simulate('rolls', async (world) => {
+      const server = await serve(world.node('server'))
+      const { host } = world.node('client')
+      const store = connect(host)
+      const controller = connectLocalController(host, CONTROLLER)
+      const orders = store.stream<string>('greedy/orders', { key: null })
+      await orders.create({ scaling: { segments: 50 } })
+      const open: Transaction<string>[] = []
+      for (let number = 0; number < 6; number++) {
+        const transaction = await orders.transaction()
+        await transaction.write(`${number}`)
+        open.push(transaction)
+        await orders.scale(51 + number)
+      }
+      const committing = open.map((transaction) => transaction.commit())
+      const committed = Promise.allSettled(committing)
+      await world.sleep(10_000)
+      const { bytes } = server.store.stateMemory
+      ok(bytes > 0.6 * STATE_BYTES_MAX && bytes < STATE_BYTES_MAX, `${bytes} bytes`)
+      await rejects(orders.seal(), isFull)
+      await store.stream<string>('modest/orders', { key: null }).write('another tenant')
+      strictEqual((await controller.deleteScopeRecursive({ scope: 'greedy' })).status, 0)
+      ok(server.store.stateMemory.bytes < 0.1 * STATE_BYTES_MAX)
+      await controller.close()
+      await store.close()
+      await committed
+      await server.close()
+    })
+  },
+)
 
 test('state memory: open transactions are charged to their scope until they end', async () => {
   await simulate('transactions', async (world) => {
@@ -486,26 +496,29 @@ test('state memory: opening a writer per request uses no more than a single writ
 })
 
 for (const fillsAt of [0, 3000])
-  test(`state memory: a group reader continues when it is full after ${fillsAt} events, ${fillsAt > 0 ? 'and compacts' : 'before it first compacts'} its log`, async () => {
-    await simulate('reading on', async (world) => {
-      const server = await serve(world.node('server'))
-      const { host } = world.node('client')
-      const segments = createSegmentCalls({ host, locate: async () => SEGMENT_STORE })
-      // Each commit has the name.
-      const orders = connect(host).stream<number>(`greedy/${'o'.repeat(200)}`, { key: null })
-      await orders.writeAll(Array.from({ length: fillsAt + 6000 }, (_, number) => number))
-      await segments.createTable('greedy/table')
-      const put = (number: number): Promise<unknown> =>
-        segments.updateTable('greedy/table', [
-          { key: Buffer.from(`${number}`), value: Buffer.alloc(50_000), condition: 'any' },
-        ])
-      const reader = orders.group('billing').reader({ until: 'tail' })
-      for await (const event of reader) {
-        if (event.value === fillsAt) ok(isFull(await failureOf(put)))
-        event.ack()
-        await reader.commit()
-      }
-      const log = server.store.containers[0]!.find('greedy/_RGbilling/0.#epoch.0')!
-      strictEqual(log.startOffset > 0, fillsAt > 0)
-    })
-  })
+  slowTest(
+    `state memory: a group reader continues when it is full after ${fillsAt} events, ${fillsAt > 0 ? 'and compacts' : 'before it first compacts'} its log`,
+    async () => {
+      await simulate('reading on', async (world) => {
+        const server = await serve(world.node('server'))
+        const { host } = world.node('client')
+        const segments = createSegmentCalls({ host, locate: async () => SEGMENT_STORE })
+        // Each commit has the name.
+        const orders = connect(host).stream<number>(`greedy/${'o'.repeat(200)}`, { key: null })
+        await orders.writeAll(Array.from({ length: fillsAt + 6000 }, (_, number) => number))
+        await segments.createTable('greedy/table')
+        const put = (number: number): Promise<unknown> =>
+          segments.updateTable('greedy/table', [
+            { key: Buffer.from(`${number}`), value: Buffer.alloc(50_000), condition: 'any' },
+          ])
+        const reader = orders.group('billing').reader({ until: 'tail' })
+        for await (const event of reader) {
+          if (event.value === fillsAt) ok(isFull(await failureOf(put)))
+          event.ack()
+          await reader.commit()
+        }
+        const log = server.store.containers[0]!.find('greedy/_RGbilling/0.#epoch.0')!
+        strictEqual(log.startOffset > 0, fillsAt > 0)
+      })
+    },
+  )

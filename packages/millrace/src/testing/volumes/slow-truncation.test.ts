@@ -1,7 +1,7 @@
 import { test } from 'node:test'
 import { simulate } from '../sim/simulate.ts'
 import type { World } from '../sim/world.ts'
-import { sized } from '../size.ts'
+import { sized, slowTest } from '../size.ts'
 import { slowTruncation } from './slow-truncation.ts'
 
 /** Regression seeds: a large write waited for space that only operations queued behind it could free. */
@@ -11,7 +11,7 @@ test('full disk: after many small truncations, deleting everything frees space',
   for (const seed of sized(SEEDS.slice(0, 1), SEEDS)) await simulate(seed, slowTruncation)
 })
 
-test('full disk: the same holds for a quota that the file system does not report', async () => {
+slowTest('full disk: the same holds for a quota that the file system does not report', async () => {
   const withQuota = (world: World): Promise<number> => {
     world.node('server').disk.hasQuota = true
     return slowTruncation(world)

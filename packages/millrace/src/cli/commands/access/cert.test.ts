@@ -9,6 +9,7 @@ import { test } from 'node:test'
 import { connect as connectTls } from 'node:tls'
 import { connect } from '../../../client/connect.ts'
 import { inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
+import { slowTest } from '../../../testing/size.ts'
 
 test('cert: creates a CA and a certificate, and overwrites nothing', () =>
   inDirectory(async (directory) => {
@@ -84,7 +85,7 @@ test('cert: commands that trust the CA can reach a server with these certificate
     }
   }))
 
-test('cert: a server reloads a renewed certificate without disconnecting clients', () =>
+slowTest('cert: a server reloads a renewed certificate without disconnecting clients', () =>
   inDirectory(async (directory) => {
     const tls = join(directory, 'tls')
     const [ca, cert, key] = ['ca.pem', 'server.pem', 'server-key.pem'].map((name) => join(tls, name))
@@ -117,7 +118,8 @@ test('cert: a server reloads a renewed certificate without disconnecting clients
     } finally {
       unsubscribe('millrace', onEvent)
     }
-  }))
+  }),
+)
 
 /** Of the certificate that a new connection gets. */
 async function fingerprintAt(uri: string): Promise<string> {

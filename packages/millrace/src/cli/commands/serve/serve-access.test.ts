@@ -10,6 +10,7 @@ import {
   type Outcome,
   serveProcess,
 } from '../../../testing/harness/command-line.ts'
+import { slowTest } from '../../../testing/size.ts'
 
 const OUTSIDE = ['--host', '0.0.0.0']
 
@@ -72,26 +73,29 @@ test('serve: a new store on a public address requires authentication, and prints
     ok(!server.stderr.includes(admin['password']!) && !JSON.stringify(lines).includes('guess'))
   }))
 
-test('serve: reads the admin password from a file, and --insecure leaves a server open until it has users', () =>
-  inDirectory(async (directory) => {
-    const secret = join(directory, 'secret')
-    await writeFile(secret, 'open sesame\n')
-    const locked = join(directory, 'locked')
-    const file = ['--admin-password-file', secret]
-    const first = await serveProcess(locked, [...OUTSIDE, ...file])
-    strictEqual(first.ready.event, 'ready')
-    await first.server.end('SIGTERM')
-    const both = await millrace(['serve', '--data', locked, '--insecure'])
-    strictEqual(both.status, 2)
-    match(both.stderr, /has users, so --insecure has no effect/)
+slowTest(
+  'serve: reads the admin password from a file, and --insecure leaves a server open until it has users',
+  () =>
+    inDirectory(async (directory) => {
+      const secret = join(directory, 'secret')
+      await writeFile(secret, 'open sesame\n')
+      const locked = join(directory, 'locked')
+      const file = ['--admin-password-file', secret]
+      const first = await serveProcess(locked, [...OUTSIDE, ...file])
+      strictEqual(first.ready.event, 'ready')
+      await first.server.end('SIGTERM')
+      const both = await millrace(['serve', '--data', locked, '--insecure'])
+      strictEqual(both.status, 2)
+      match(both.stderr, /has users, so --insecure has no effect/)
 
-    const open = await serveProcess(join(directory, 'open'), [...OUTSIDE, '--insecure'])
-    await using _ = open.server
-    const write = ['write', 'demo/x', ...reach(open.ready.controller)]
-    strictEqual((await millrace(write, { input: '1\n' })).status, 0)
-    await millrace(['user', 'add', 'alice', '--generate', '--data', join(directory, 'open')])
-    strictEqual((await millrace(write, { input: '2\n' })).status, 1)
-  }))
+      const open = await serveProcess(join(directory, 'open'), [...OUTSIDE, '--insecure'])
+      await using _ = open.server
+      const write = ['write', 'demo/x', ...reach(open.ready.controller)]
+      strictEqual((await millrace(write, { input: '1\n' })).status, 0)
+      await millrace(['user', 'add', 'alice', '--generate', '--data', join(directory, 'open')])
+      strictEqual((await millrace(write, { input: '2\n' })).status, 1)
+    }),
+)
 
 const HOOK = `import { registerHooks } from 'node:module'
   registerHooks({ load: (url, context, next) => (console.error('loads', url), next(url, context)) })`
@@ -107,7 +111,7 @@ test('serve: does not load the logger until there is something to log', () =>
     doesNotMatch(server.stderr, /loads .*pino/)
   }))
 
-test('serve: loads access control only once a valid users file appears', () =>
+slowTest('serve: loads access control only once a valid users file appears', () =>
   inDirectory(async (directory) => {
     const data = join(directory, 'data')
     const { server, ready } = await serveProcess(data, [], TELLS_LOADS)
@@ -127,7 +131,8 @@ test('serve: loads access control only once a valid users file appears', () =>
     await writeFile(join(data, 'users'), 'alice:$certificate:\n')
     await logged(/users file reloaded/)
     match((await write()).stderr, /Authentication required/)
-  }))
+  }),
+)
 
 test('serve: audits changes even without users', () =>
   inDirectory(async (directory) => {
@@ -144,7 +149,7 @@ test('serve: audits changes even without users', () =>
     deepStrictEqual(line, { call: 'createScope', resource: 'prn::/scope:shop', outcome: 'done' })
   }))
 
-test('serve: a store from before access control stays open with a warning until it has a user', () =>
+slowTest('serve: a store from before access control stays open with a warning until it has a user', () =>
   inDirectory(async (directory) => {
     const data = join(directory, 'data')
     const first = await serveProcess(data)
@@ -164,4 +169,5 @@ test('serve: a store from before access control stays open with a warning until 
     await millrace(['user', 'add', 'alice', '--generate', '--data', data])
     while ((await millrace(['read', 'demo/x', ...at])).status === 0) await new Promise(setImmediate)
     strictEqual((await millrace(['read', 'demo/x', '--data', data])).stdout, '1\n')
-  }))
+  }),
+)

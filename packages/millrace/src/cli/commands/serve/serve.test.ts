@@ -7,6 +7,7 @@ import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { open } from '../../../open.ts'
 import { CommandProcess, inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
+import { slowTest } from '../../../testing/size.ts'
 
 test('serve: --json prints addresses and startup time on one line, and SIGTERM exits with 0', () =>
   inDirectory(async (data) => {
@@ -68,7 +69,7 @@ test('serve: a second server in the same directory fails and names the first', (
     strictEqual(second.stdout, '')
   }))
 
-test("serve: a command names the directory's owner if that does not respond", () =>
+slowTest("serve: a command names the directory's owner if that does not respond", () =>
   inDirectory(async (data) => {
     const { server } = await serveProcess(data)
     await using _ = server
@@ -86,9 +87,10 @@ test("serve: a command names the directory's owner if that does not respond", ()
         strictEqual(status, 0)
       }
     })
-  }))
+  }),
+)
 
-test('serve: a command releases the directory on Ctrl-Z, and resumes afterwards', () =>
+slowTest('serve: a command releases the directory on Ctrl-Z, and resumes afterwards', () =>
   inDirectory(async (data) => {
     await (await open(data)).close()
     await millrace(['write', 'shop/orders', '--data', data], { input: 'before\n' })
@@ -100,9 +102,10 @@ test('serve: a command releases the directory on Ctrl-Z, and resumes afterwards'
     // The process may be suspended only now.
     using _ = setInterval(() => command.child.kill('SIGCONT'), 100)
     strictEqual(await command.line(), 'meanwhile')
-  }))
+  }),
+)
 
-test("serve: a command continues with a notice when the directory's owner exits", () =>
+slowTest("serve: a command continues with a notice when the directory's owner exits", () =>
   inDirectory(async (data) => {
     const { server } = await serveProcess(data)
     await using _ = server
@@ -116,7 +119,8 @@ test("serve: a command continues with a notice when the directory's owner exits"
     strictEqual(await command.end(), 0)
     match(command.stderr, /^The process that owned the data directory closed it; continuing\n2 events/)
     strictEqual(await shown(), 'first\nsecond\n')
-  }))
+  }),
+)
 
 test('serve: the error for a port in use names the flag to change', () =>
   inDirectory(async (data) => {
@@ -153,7 +157,7 @@ test('serve: after kill -9 the next server starts immediately with all acknowled
     strictEqual(stdout, input)
   }))
 
-test('serve: a restart under load loses and duplicates nothing', () =>
+slowTest('serve: a restart under load loses and duplicates nothing', () =>
   inDirectory(async (data) => {
     const first = await serveProcess(data)
     const lines = numbers(40_000)
@@ -187,9 +191,10 @@ test('serve: a restart under load loses and duplicates nothing', () =>
       await first.server.end('SIGKILL')
       await second?.server.end('SIGKILL')
     }
-  }))
+  }),
+)
 
-test('serve: read exits with 0 on a closed pipe and on SIGINT', () =>
+slowTest('serve: read exits with 0 on a closed pipe and on SIGINT', () =>
   inDirectory(async (data) => {
     const { server, ready } = await serveProcess(data)
     await using _ = server
@@ -212,9 +217,10 @@ test('serve: read exits with 0 on a closed pipe and on SIGINT', () =>
     } while (seen === '')
     strictEqual(seen, 'x')
     deepStrictEqual([await stopped.end('SIGINT'), stopped.stderr], [0, ''])
-  }))
+  }),
+)
 
-test('serve: write exits with 3 if interrupted while the server is down', () =>
+slowTest('serve: write exits with 3 if interrupted while the server is down', () =>
   inDirectory(async (data) => {
     const { server, ready } = await serveProcess(data)
     await using _ = server
@@ -227,7 +233,8 @@ test('serve: write exits with 3 if interrupted while the server is down', () =>
     strictEqual(await writer.end('SIGTERM'), 3)
     // The command may not have learned yet that the first event is durable; the second one never is.
     match(writer.stderr, /The server is not responding\nDurable: at least (0 events|1 event)\n$/)
-  }))
+  }),
+)
 
 function numbers(count: number): string {
   return Array.from({ length: count }, (_, index) => `${index + 1}\n`).join('')

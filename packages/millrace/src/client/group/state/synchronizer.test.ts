@@ -5,6 +5,7 @@ import { randomUuid } from '../../../protocol/uuid.ts'
 import { FakeStore } from '../../../testing/fakes/store.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
 import type { SimNode, World } from '../../../testing/sim/world.ts'
+import { slowTest } from '../../../testing/size.ts'
 import { isMillraceError } from '../../errors.ts'
 import { Locations } from '../../wire/locations.ts'
 import { segmentCalls } from '../../wire/segment-client.ts'
@@ -217,7 +218,7 @@ test(
   }),
 )
 
-test(
+slowTest(
   'group state: a group whose state is too large for one request continues without compaction',
   inWorld(async ({ open, init }, world) => {
     const group = open(world.node('a'), 100)
