@@ -22,7 +22,7 @@ test('importing millrace and opening a store loads no foreign packages, no test 
     const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program])
     const loaded = (JSON.parse(stdout) as string[]).filter((url) => !url.startsWith('node:'))
     ok(loaded.length > 10)
-    const layers = ['base', 'protocol', 'segment-store', 'client', 'controller', 'server']
+    const layers = ['base', 'admission', 'protocol', 'segment-store', 'client', 'controller', 'server']
     const foreign = loaded.filter((url) => {
       const path = url.startsWith(SOURCE) ? url.slice(SOURCE.length) : undefined
       return path === undefined || (path.includes('/') && !layers.includes(path.split('/')[0] ?? ''))

@@ -10,7 +10,7 @@ test('locate: in-process clients get the internal address', () => {
   const answer = { endpoint: 'store.millrace', port: 1 }
   deepStrictEqual(locate({ localAddress: { host: 'controller.millrace', port: 1 } }), answer)
   deepStrictEqual(locate({}), answer)
-  throws(() => locate({ localAddress }), /listens inside only/)
+  throws(() => locate({ localAddress }), /has no network listener/)
 })
 
 test('pravega.md 29: callers from outside get the advertised host, the host they know, or the address they reached', () => {

@@ -78,7 +78,7 @@ test('cert: commands that trust the CA can reach a server with these certificate
     ]) {
       const anonymous = await millrace([...command, ...known])
       strictEqual(anonymous.status, 1)
-      match(anonymous.stderr, /^This server takes only clients with a certificate of its authority/)
+      match(anonymous.stderr, /^This server requires a client certificate signed by its CA/)
       const unsure = await millrace([...command, '--server', ready.controller])
       strictEqual(unsure.status, 1)
       match(unsure.stderr, /is not signed by a trusted CA.*--tls-ca/)
