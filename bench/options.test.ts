@@ -28,15 +28,16 @@ test('parts are sorted, and unknown names are reported', () => {
 })
 
 test('only our own client and server can be compared with another commit', () => {
-  const { against, parts, targets, clients } = readOptions(['--against', 'HEAD'])
+  const resolveCommit = (name: string): string | undefined => (name === 'HEAD' ? '0123456789ab' : undefined)
+  const { against, parts, targets, clients } = readOptions(['--against', 'HEAD'], resolveCommit)
   match(against ?? '', /^[0-9a-f]{12,}$/)
   deepEqual(
     [parts, targets, clients],
     [['P1', 'P2', 'P3', 'P4', 'P5', 'P6', 'P7', 'P8', 'P9', 'P10'], ['millrace'], ['ts']],
   )
-  throws(() => readOptions(['P12', '--against', 'HEAD']), /P12 cannot be compared/)
-  throws(() => readOptions(['--client', 'java', '--against', 'HEAD']), UsageError)
-  throws(() => readOptions(['--against', 'nowhere']), /Commit 'nowhere' is not in/)
+  throws(() => readOptions(['P12', '--against', 'HEAD'], resolveCommit), /P12 cannot be compared/)
+  throws(() => readOptions(['--client', 'java', '--against', 'HEAD'], resolveCommit), UsageError)
+  throws(() => readOptions(['--against', 'nowhere'], resolveCommit), /Commit 'nowhere' is not in/)
 })
 
 test('Kafka runs the parts at full speed, with its own load generator', () => {

@@ -93,7 +93,8 @@ export class UsageError extends Error {
   override readonly name = 'UsageError'
 }
 
-export function readOptions(args: readonly string[]): Options {
+/** Tests replace `resolveCommit`, so that they need no git. */
+export function readOptions(args: readonly string[], resolveCommit: typeof findCommit = findCommit): Options {
   const { values, positionals } = parse(args)
   const full = values.full === true
   const seconds = (text: string | undefined, fallback: number, flag: string): number => {
@@ -105,7 +106,7 @@ export function readOptions(args: readonly string[]): Options {
   const pairs = Number(values.pairs ?? (full ? 5 : 3))
   if (!Number.isInteger(pairs) || pairs < 1)
     throw new UsageError(`--pairs must be a whole number, not '${values.pairs}'`)
-  const against = values.against === undefined ? undefined : findCommit(values.against)
+  const against = values.against === undefined ? undefined : resolveCommit(values.against)
   if (against === undefined && values.against !== undefined)
     throw new UsageError(`Commit '${values.against}' is not in this repository`)
   if (values.page === true && args.length > 1)

@@ -1,5 +1,5 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
-import { type ChildProcess, spawn } from 'node:child_process'
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { chown, mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -67,15 +67,17 @@ test('lock: does not follow a symlink planted in the directory', async (t) => {
   strictEqual(await readFile(other, 'utf8'), 'precious')
 })
 
-test('lock: survives its holder reading every file in the directory', async (t) => {
-  const directory = await makeDirectory(t)
-  const [holder, other] = [await startContender(t, directory), await startContender(t, directory)]
-  await holder.ask('lock')
-  match(await holder.ask('read'), /^done/)
-  match(await other.ask('lock'), /^refused .*contender/)
-  await holder.ask('release')
-  match(await other.ask('lock'), /^done/)
-})
+// On Linux this protection needs the `flock` command, which minimal images lack.
+if (process.platform !== 'linux' || spawnSync('flock', ['--version']).error === undefined)
+  test('lock: survives its holder reading every file in the directory', async (t) => {
+    const directory = await makeDirectory(t)
+    const [holder, other] = [await startContender(t, directory), await startContender(t, directory)]
+    await holder.ask('lock')
+    match(await holder.ask('read'), /^done/)
+    match(await other.ask('lock'), /^refused .*contender/)
+    await holder.ask('release')
+    match(await other.ask('lock'), /^done/)
+  })
 
 test('lock: detects a deleted directory, and does not disturb the lock of its replacement', async (t) => {
   const directory = join(await makeDirectory(t), 'data')
