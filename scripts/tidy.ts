@@ -55,6 +55,27 @@ const NODE_FILES =
 const CITATION = /\bpravega\.md (\d+(?:, \d+)*)/g
 const PRAVEGA_FACTS = new Set(readFileSync('docs/pravega.md', 'utf8').match(/(?<=^\| )\d+(?= \|)/gm))
 
+/** Paraphrases that hide who acts or what happens, each with what to write instead. */
+const FORBIDDEN_WORDS: readonly (readonly [words: RegExp, instead: string])[] = [
+  [/\b(whoever|somebody)\b/, 'the actor, such as the client or the writer'],
+  [/\bstrangers?\b/, 'unauthenticated client'],
+  [/\bmend(s|ed|ing)?\b/, 'repair or fix'],
+  [/\bunder ?way\b/, 'in flight'],
+  [/\bcomes? again\b/, 'is redelivered'],
+  [/\bcompany['’]s login\b/, 'OIDC provider'],
+  [/\berror output\b/, 'stderr'],
+  [/\bamid\b/, 'during'],
+  [/\banew\b/, 'again'],
+]
+
+/** Splits identifiers into words and joins wrapped lines, so that one pattern finds a phrase in code and in prose. */
+function wordsOf(text: string): string {
+  return text
+    .replaceAll(/(?<=[a-z\d])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])|_/g, ' ')
+    .replaceAll(/\s*\n\s*(?:(?:\/\/+|\*|#)\s*)?/g, ' ')
+    .toLowerCase()
+}
+
 function layerOf(path: string): string {
   const rest = path.slice(SOURCE.length)
   return rest.includes('/') ? (rest.split('/')[0] ?? '') : ''
@@ -115,6 +136,11 @@ function findViolations(): string[] {
     if (code && lines > LINES_MAX) findings.push(`${file}: ${lines} lines, at most ${LINES_MAX}`)
     if (file !== 'scripts/tidy.ts' && /\b(FIXME|TODO|XXX|HACK)\b|@ts-(ignore|nocheck)/.test(text))
       findings.push(`${file}: contains a word for unfinished work`)
+    const words = file === 'scripts/tidy.ts' ? '' : wordsOf(text)
+    for (const [forbidden, instead] of FORBIDDEN_WORDS) {
+      const found = forbidden.exec(words)?.[0]
+      if (found !== undefined) findings.push(`${file}: contains "${found}"; write ${instead}`)
+    }
     if (file.endsWith('.test.ts') && /\b(test|it|describe|suite|t)\.(skip|only|todo)\(/.test(text))
       findings.push(`${file}: a test is skipped or focused`)
     for (const [, cited = ''] of text.matchAll(CITATION)) {
