@@ -109,36 +109,40 @@ test('connections: one user leaves some to others, and an open server keeps some
   }, limit)
 })
 
-test('in flight: a greedy user is blocked on all its connections, while other users and the controller continue', () =>
+test('in flight: a greedy user is held to its share, while other users and the controller continue', () =>
   withControl(async ({ world, connect, connectMany, control }) => {
-    const ofEve = connectMany(10, 'eve')
-    for (const { flow } of ofEve) while (flow.admits(MIB)) flow.charge('inFlight', MIB)
-    strictEqual(control.stats().inFlight, 48 * MIB)
-    ok(connect('ann').flow.admits(MIB))
+    const ofEve = connectMany(4, 'eve')
+    for (const { flow } of ofEve) while (!flow.isBlocked) flow.charge('inFlight', MIB)
+    // The last connection was light, so it got one request in.
+    strictEqual(control.stats().inFlight, 49 * MIB)
+    const ann = connect('ann').flow
+    ann.charge('inFlight', MIB)
+    ok(!ann.isBlocked)
     const system = connect('system').flow
     while (!system.isBlocked) system.charge('inFlight', MIB)
-    strictEqual(control.stats().inFlight, (48 + 16) * MIB)
+    strictEqual(control.stats().inFlight, (50 + 16) * MIB)
     const waiter = ofEve.at(-1)!
-    ofEve[0]!.flow.charge('inFlight', -MIB)
+    ofEve[0]!.flow.charge('inFlight', -4 * MIB)
     await world.sleep(1)
-    deepStrictEqual([waiter.resumes, waiter.flow.admits(MIB)], [1, true])
+    deepStrictEqual([waiter.resumes, waiter.flow.isBlocked], [1, false])
   }))
 
 test('in flight: light flows pass a full pool, up to a fixed overdraft', () =>
   withControl(async ({ connectMany, control }) => {
-    for (const { flow } of connectMany(5, EVERYONE)) while (flow.admits(MIB)) flow.charge('inFlight', MIB)
+    for (const { flow } of connectMany(4, EVERYONE)) while (!flow.isBlocked) flow.charge('inFlight', MIB)
     for (const { flow } of connectMany(2000, EVERYONE)) if (!flow.isBlocked) flow.charge('inFlight', MIB / 64)
     strictEqual(control.stats().inFlight, (64 + 16) * MIB)
   }))
 
-test('in flight: reconnecting does not reset the share of work that is still running', () =>
-  withControl(async ({ connect, control }) => {
-    for (let attempt = 0; attempt < 100; attempt++) {
-      const { flow } = connect('eve')
-      if (flow.admits(MIB)) flow.charge('inFlight', MIB)
-      flow.close()
-    }
-    strictEqual(control.stats().inFlight, 48 * MIB)
+test('in flight: work stays charged to its principal after the connection has closed', () =>
+  withControl(async ({ connect }) => {
+    const { flow } = connect('eve')
+    flow.charge('inFlight', 48 * MIB)
+    flow.close()
+    deepStrictEqual(
+      [connect('eve'), connect('ann')].map((again) => again.flow.hasCapacity('inFlight')),
+      [false, true],
+    )
   }))
 
 test('receive: large requests wait for a reservation, and small ones do not', () =>

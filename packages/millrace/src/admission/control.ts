@@ -10,7 +10,7 @@
 import type { Clock, Timer } from '../base/host.ts'
 import { type Budget, budgetOf, type Pool, POOLS } from './budget.ts'
 import type { Flow, FlowHandler } from './flow.ts'
-import { type Holder, noUsage, Pools, type Principal, type Usage } from './pools.ts'
+import { type Holder, labelOf, noUsage, Pools, type Principal, type Usage } from './pools.ts'
 import { Scheduler, type Task } from './scheduler.ts'
 
 /** How long a connection may stay anonymous. The same limit applies to a TLS handshake. */
@@ -138,8 +138,6 @@ class OpenFlow implements Flow, Holder, Task {
   #arrived = 0
   /** `#arrived` at the last progress check. Negative if the client has not had a full interval to send. */
   #checked = -Infinity
-  /** The smallest request that was refused since the flow last resumed. */
-  #refusedBytes = Infinity
   #isClosed = false
 
   constructor(shared: Shared, handler: FlowHandler, principal: Principal) {
@@ -159,7 +157,10 @@ class OpenFlow implements Flow, Holder, Task {
   }
 
   get isBlocked(): boolean {
-    return !this.admits(0)
+    if (this.#isClosed || this.#isThrottled()) return true
+    if (this.#hasMemory()) return false
+    this.#shared.starved.add(this)
+    return true
   }
 
   get reservedBytes(): number {
@@ -170,21 +171,13 @@ class OpenFlow implements Flow, Holder, Task {
     return this.bytes.receive < this.#expected
   }
 
-  admits(bytes: number): boolean {
-    if (this.#isClosed || this.#isThrottled()) return false
-    if (this.#hasMemory(bytes)) return true
-    this.#refusedBytes = Math.min(this.#refusedBytes, bytes)
-    this.#shared.starved.add(this)
-    return false
-  }
-
   assign(name: string): void {
     if (this.#isClosed || !this.isAnonymous) return
     const pools = this.#pools
     const principal = pools.join(name, this)
     if (principal === undefined)
       return this.evict(
-        `Too many connections: ${name.replace('\0', '')} has used its share of the limit of ` +
+        `Too many connections: ${labelOf(name)} has used its share of the limit of ` +
           `${pools.budget.connections} (--max-connections)`,
       )
     this.#deadline?.cancel()
@@ -270,9 +263,7 @@ class OpenFlow implements Flow, Holder, Task {
 
   /** Memory was released. */
   wake(): void {
-    if (!this.#hasMemory(this.#refusedBytes) || !this.#shared.starved.delete(this)) return
-    this.#refusedBytes = Infinity
-    this.#handler.resume()
+    if (this.#hasMemory() && this.#shared.starved.delete(this)) this.#handler.resume()
   }
 
   checkProgress(): void {
@@ -286,9 +277,9 @@ class OpenFlow implements Flow, Holder, Task {
     )
   }
 
-  #hasMemory(bytes: number): boolean {
+  #hasMemory(): boolean {
     this.#reserve()
-    return !this.lacksReservation && this.#pools.admits(this.#principal, this, bytes)
+    return !this.lacksReservation && this.#pools.admits(this.#principal, this)
   }
 
   #reserve(): void {

@@ -20,13 +20,8 @@ export interface FlowHandler {
 
 export interface Flow {
   readonly isAnonymous: boolean
-  /**
-   * Whether the listener must not start another request. It gets `resume` when that may have changed.
-   * The same as `!admits(0)`.
-   */
+  /** Whether the listener must not start another request. It gets `resume` when that may have changed. */
   readonly isBlocked: boolean
-  /** Whether the listener may start a request that it will charge so many bytes of `inFlight`. If not, it gets `resume`. */
-  admits(bytes: number): boolean
   /**
    * Moves an anonymous flow and its charges to a principal, and cancels the authentication deadline. Does nothing for
    * any other flow. Evicts the flow if the principal has too many connections.

@@ -43,11 +43,6 @@ export class Principal {
     this.name = name
     this.time = new TimeAccount(name === SYSTEM ? Infinity : name === ANONYMOUS ? ANONYMOUS_MS : PRINCIPAL_MS)
   }
-
-  /** For messages. */
-  get label(): string {
-    return this.name.replace('\0', '')
-  }
 }
 
 export class Pools {
@@ -96,16 +91,16 @@ export class Pools {
     return isWithinShare(principal, principal.bytes[pool], this.budget[pool] - this.used[pool])
   }
 
-  /** Whether a flow may start a request that takes so many bytes of `inFlight`. */
-  admits(principal: Principal, flow: Holder, bytes: number): boolean {
+  /** Whether a flow may start another request. */
+  admits(principal: Principal, flow: Holder): boolean {
     const held = flow.bytes.inFlight
     if (held >= FLOW_IN_FLIGHT_BYTES_MAX) return false
     if (principal === this.system) return true
     if (principal === this.anonymous && principal.bytes.inFlight >= ANONYMOUS_IN_FLIGHT_BYTES_MAX)
       return false
     if (this.hasCapacity(principal, 'inFlight')) return true
-    // Light flows may overdraw the pool. While writers wait for the disk, others can still read, truncate and delete.
-    return held + bytes <= LIGHT_BYTES && this.used.inFlight < this.budget.inFlight + FLOW_IN_FLIGHT_BYTES_MAX
+    // Light flows may overdraw the pool. Otherwise writers that wait for the disk would hold up every reader.
+    return held <= LIGHT_BYTES && this.used.inFlight < this.budget.inFlight + FLOW_IN_FLIGHT_BYTES_MAX
   }
 
   /** Evicts flows if the `session` pool is overfull. Backpressure cannot help: only its clients can release it. */
@@ -130,6 +125,11 @@ export class Pools {
   }
 }
 
+/** The name of a principal, for messages. */
+export function labelOf(name: string): string {
+  return name.replace('\0', '')
+}
+
 function isWithinShare({ name }: Principal, held: number, free: number): boolean {
   return name === EVERYONE ? free > 0 : isWithinFairShare(held, free)
 }
@@ -143,12 +143,12 @@ function evict(principal: Principal, flows: readonly Holder[], limit: number): v
     if (held === 0) continue
     toFree -= held
     flow.evict(
-      `Session memory is full: this connection (${principal.label}) holds ${showKib(held)} of unread replies, ` +
-        `buffered requests, writers and reads. The limit is ${showKib(limit)} ${setting}`,
+      `Session memory is full: this connection (${labelOf(principal.name)}) holds ${showSize(held)} of unread replies, ` +
+        `buffered requests, writers and reads. The limit is ${showSize(limit)} ${setting}`,
     )
   }
 }
 
-function showKib(bytes: number): string {
+function showSize(bytes: number): string {
   return bytes < 2 ** 20 ? `${Math.ceil(bytes / 1024)} KiB` : `${Math.round(bytes / 2 ** 20)} MiB`
 }

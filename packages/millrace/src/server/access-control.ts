@@ -92,6 +92,8 @@ export class AccessControl {
     return this.#loaded?.logins.identify(...call)
   }
 
+  readonly requiresLogin = (): boolean => this.#tokens.areNeeded
+
   readonly admit: Admit = (rpc, caller) => this.#loaded?.admit(rpc, caller)
 
   /**

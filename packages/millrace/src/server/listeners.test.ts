@@ -77,10 +77,11 @@ test('listeners: if the server cannot start, waiting clients are refused and the
 
 test('listeners: calls over gRPC wait, too, until the controller runs or the start fails', async () => {
   const free = { host: '127.0.0.1', port: 0 }
+  const admission = new AdmissionControl(nodeHost().clock)
   const open = (): Promise<Listeners> =>
     openListeners({
       host: nodeHost(),
-      admission: new AdmissionControl(nodeHost().clock),
+      admission,
       controller: free,
       segmentStore: free,
       onFailure: () => undefined,
@@ -93,7 +94,7 @@ test('listeners: calls over gRPC wait, too, until the controller runs or the sta
     const answered = comes
       ? asked.then(({ exists }) => ok(exists))
       : rejects(asked, { code: 'unavailable', message: /could not start/ })
-    await new Promise((resolve) => setTimeout(resolve, 100))
+    while (admission.stats().inFlight === 0) await new Promise((resolve) => setImmediate(resolve))
     if (comes) front.serve({ controller, takeConnection: () => undefined })
     else await front.close()
     await answered

@@ -25,6 +25,8 @@ export interface ListenersOptions {
   readonly transport?: 'grpc' | 'local' | undefined
   /** Authenticates callers. */
   readonly identify?: Identify | undefined
+  /** Whether authentication is enabled now. */
+  readonly requiresLogin?: (() => boolean) | undefined
   /** Refuses a gRPC caller before its request is decoded. */
   readonly admit?: Admit | undefined
   /** For both ports, see `Network.listen`. */

@@ -238,6 +238,7 @@ async function start(options: ServerOptions): Promise<Server> {
         admission,
         onBroken,
         identify: access?.identify,
+        requiresLogin: access?.requiresLogin,
         admit: access?.admit,
         onFailure,
       })

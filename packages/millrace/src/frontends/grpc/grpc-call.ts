@@ -18,12 +18,15 @@ import {
   ControllerError,
   type ControllerService,
   type Identify,
+  type RpcName,
 } from '../../protocol/controller/service.ts'
 
 export interface CallOptions {
   readonly service: ControllerService
   /** Authenticates the caller. */
   readonly identify?: Identify | undefined
+  /** Whether authentication is enabled now. Default: no. */
+  readonly requiresLogin?: (() => boolean) | undefined
   /** Refuses a caller before its request is decoded. */
   readonly admit?: Admit | undefined
   /** Called when a call fails through no fault of the client. */
@@ -44,9 +47,23 @@ const DECODED_PER_BYTE = 32
 /** Charged in advance for a reply that is a list: the segments of a wide stream take megabytes. */
 const LIST_BYTES = 4 * 1024 * 1024
 /** `createTransaction` also returns a list, but all its replies for a stream share that list. */
-const RETURNS_LIST = /^(get(?!ControllerServerList|URI|DelegationToken)|list|scale$)/
-/** Calls that are charged more than this wait in a lane of their own. */
-const SMALL_CALL_BYTES = 32 * 1024
+const RETURNS_LIST: ReadonlySet<RpcName> = new Set<RpcName>([
+  'getCurrentSegments',
+  'getCurrentSegmentsKeyValueTable',
+  'getEpochSegments',
+  'getReaderGroupConfig',
+  'getSegments',
+  'getSegmentsBetween',
+  'getSegmentsImmediatelyFollowing',
+  'getSegmentsImmediatlyFollowing',
+  'listCompletedTransactions',
+  'listKeyValueTablesInScope',
+  'listScopes',
+  'listStreamsInScope',
+  'listStreamsInScopeForTag',
+  'listSubscribers',
+  'scale',
+])
 
 /** Java clients accept 8 KiB of headers, and a percent-encoded character can take nine bytes. */
 const MESSAGE_LENGTH_MAX = 800
@@ -55,13 +72,8 @@ const methods: ReadonlyMap<string | undefined, GrpcMethod> = new Map(
   GRPC_METHODS.map((method) => [method.path, method]),
 )
 
-export type Lane = 'reply' | 'small' | 'large'
-
-/** Work of a call that waits for event-loop time, and for `bytes` of the `inFlight` pool. */
-export interface Step {
-  readonly bytes: number
-  run(): void
-}
+/** Both wait for event-loop time and for the client to read. `calls` also wait for memory. */
+export type Queue = 'calls' | 'replies'
 
 export interface CallConnection {
   readonly options: CallOptions
@@ -75,7 +87,7 @@ export interface CallConnection {
   /** The identity is undefined on a server without authentication. */
   onAuthenticated(identity: Identity | undefined): void
   /** Runs a step now, or when the flow allows it. Returns a function that cancels it. */
-  schedule(lane: Lane, step: Step): () => void
+  schedule(queue: Queue, step: () => void): () => void
   /** Charges an encoded reply. A negative number releases it. */
   countUnsent(bytes: number): void
 }
@@ -154,10 +166,15 @@ export class GrpcCall {
       // Authenticates first, so that the work is charged to the right principal.
       if (flow.isAnonymous && !isPublic)
         await this.#inFlight(this.#headerBytes, () => this.#authenticate(method))
-      const requestBytes = this.#headerBytes + (isPublic ? 0 : this.#decodedBytes)
-      const listBytes = RETURNS_LIST.test(method.rpc) ? LIST_BYTES : 0
-      const response = await this.#inFlight(requestBytes + listBytes, () => this.#call(method, requestBytes))
-      await this.#replyWhenReady(method, response, listBytes)
+      const bytes = this.#headerBytes + (isPublic ? 0 : this.#decodedBytes)
+      if (RETURNS_LIST.has(method.rpc))
+        // Encoded without a wait, while the advance still covers it.
+        return await this.#inFlight(bytes + LIST_BYTES, async () => {
+          const response = await this.#call(method, bytes)
+          this.#timed(() => this.#reply(method, response))
+        })
+      const response = await this.#inFlight(bytes, () => this.#call(method, bytes))
+      await this.#schedule('replies', async () => this.#reply(method, response))
     } catch (error) {
       if (!this.#isOpen) return
       if (!(error instanceof ControllerError)) options.onFailure?.({ rpc: method?.rpc ?? '', error })
@@ -177,23 +194,39 @@ export class GrpcCall {
 
   /** Starts the work when the flow admits it, and charges the bytes until it ends. */
   #inFlight<T>(bytes: number, work: () => Promise<T>): Promise<T> {
-    const { flow } = this.#connection
-    return this.#schedule(bytes > SMALL_CALL_BYTES ? 'large' : 'small', bytes, async () => {
-      flow.charge('inFlight', bytes)
-      try {
-        return await work()
-      } finally {
-        flow.charge('inFlight', -bytes)
-      }
+    return this.#schedule('calls', () => {
+      const { isAnonymous } = this.#connection.flow
+      const result = work()
+      // A login can wait long for its password hash. As `inFlight` it would block all other new connections, so its
+      // `session` charge has to do while the stream is open.
+      if (isAnonymous) this.#closed.signal.addEventListener('abort', () => this.#chargeUntil(result, bytes))
+      else this.#chargeUntil(result, bytes)
+      return result
     })
   }
 
+  #chargeUntil(work: Promise<unknown>, bytes: number): void {
+    const { flow } = this.#connection
+    const release = (): void => flow.charge('inFlight', -bytes)
+    flow.charge('inFlight', bytes)
+    work.then(release, release)
+  }
+
   /** Never settles if the call is cancelled before the work starts. */
-  #schedule<T>(lane: Lane, bytes: number, work: () => Promise<T>): Promise<T> {
+  #schedule<T>(queue: Queue, work: () => Promise<T>): Promise<T> {
     return new Promise((resolve) => {
-      if (this.#isOpen)
-        this.#cancelStep = this.#connection.schedule(lane, { bytes, run: () => resolve(work()) })
+      if (this.#isOpen) this.#cancelStep = this.#connection.schedule(queue, () => resolve(work()))
     })
+  }
+
+  /** Charges the time of work that runs outside of a scheduled step. */
+  #timed<T>(work: () => T): T {
+    const startMs = performance.now()
+    try {
+      return work()
+    } finally {
+      this.#connection.flow.spend(performance.now() - startMs)
+    }
   }
 
   async #authenticate({ rpc }: GrpcMethod): Promise<CallContext> {
@@ -206,28 +239,22 @@ export class GrpcCall {
     const authority = this.#headers[':authority'] ?? this.#headers.host
     const context = { authority, localAddress, remoteAddress, identity, metadata, signal }
     options.admit?.(rpc, context)
-    if (!isForAnybody(rpc)) this.#connection.onAuthenticated(identity)
+    if (identity !== undefined || options.requiresLogin?.() !== true)
+      this.#connection.onAuthenticated(identity)
     return context
   }
 
   async #call(method: GrpcMethod, requestBytes: number): Promise<object> {
-    const { options, flow } = this.#connection
+    const { service } = this.#connection.options
     // Authenticates after any wait: a principal that has lost its rights meanwhile must not use them.
     const context = await this.#authenticate(method)
     if (!this.#isOpen) throw CANCELLED
     // Work that continues after a cancellation still holds the request.
-    const onAbandoned = (work: Promise<unknown>): void => {
-      const release = (): void => flow.charge('inFlight', -requestBytes)
-      flow.charge('inFlight', requestBytes)
-      work.then(release, release)
-    }
-    const startMs = performance.now()
-    try {
+    const onAbandoned = (work: Promise<unknown>): void => this.#chargeUntil(work, requestBytes)
+    return this.#timed(() => {
       const request = this.#takeRequest(method)
-      return callByName(options.service, { rpc: method.rpc, request, context: { ...context, onAbandoned } })
-    } finally {
-      flow.spend(performance.now() - startMs)
-    }
+      return callByName(service, { rpc: method.rpc, request, context: { ...context, onAbandoned } })
+    })
   }
 
   #takeRequest(method: GrpcMethod): object {
@@ -249,18 +276,9 @@ export class GrpcCall {
     return !destroyed && !closed && !headersSent
   }
 
-  /** A reply that waits for its client is `session` memory. As `inFlight` it would block the other clients of the principal. */
-  #replyWhenReady(method: GrpcMethod, response: object, listBytes: number): Promise<void> {
-    let heldBytes = 0
-    const sent = this.#schedule('reply', 0, async () => {
-      this.#hold(-heldBytes)
-      this.#reply(method.encodeResponse(response))
-    })
-    if (this.#isOpen) this.#hold((heldBytes = listBytes))
-    return sent
-  }
-
-  #reply(message: Uint8Array): void {
+  #reply(method: GrpcMethod, response: object): void {
+    if (!this.#isOpen) return
+    const message = method.encodeResponse(response)
     this.#unsentBytes = message.length
     this.#connection.countUnsent(message.length)
     if (!this.#isOpen) return

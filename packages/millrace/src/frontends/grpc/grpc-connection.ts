@@ -5,7 +5,7 @@ import { EVERYONE, type Flow } from '../../admission/flow.ts'
 import { type Address, showAddress } from '../../base/host.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { accountOf, type Identity, isConcerned } from '../../protocol/access/identity.ts'
-import { type CallConnection, type CallOptions, GrpcCall, type Lane, type Step } from './grpc-call.ts'
+import { type CallConnection, type CallOptions, GrpcCall, type Queue } from './grpc-call.ts'
 
 export interface ConnectionOptions extends CallOptions {
   /** Called when admission control closes a connection. */
@@ -41,7 +41,7 @@ export class GrpcConnection implements CallConnection {
   readonly #transport: FlowSocket
   readonly #session: ServerHttp2Session
   /** Steps that wait for the flow, oldest first. */
-  readonly #lanes: Record<Lane, Set<Step>> = { reply: new Set(), small: new Set(), large: new Set() }
+  readonly #queues: Record<Queue, Set<() => void>> = { replies: new Set(), calls: new Set() }
   #isRunning = false
   #unsentBytes = 0
   /** The latest identity of the principal that authenticated first. */
@@ -86,10 +86,10 @@ export class GrpcConnection implements CallConnection {
     if (!this.#session.destroyed) this.#session.settings({ maxConcurrentStreams: CALLS_MAX })
   }
 
-  schedule(lane: Lane, step: Step): () => void {
-    this.#lanes[lane].add(step)
+  schedule(queue: Queue, step: () => void): () => void {
+    this.#queues[queue].add(step)
     this.#runSteps()
-    return () => void this.#lanes[lane].delete(step)
+    return () => void this.#queues[queue].delete(step)
   }
 
   countUnsent(bytes: number): void {
@@ -115,27 +115,22 @@ export class GrpcConnection implements CallConnection {
   }
 
   #runSteps(): void {
-    const { reply, small, large } = this.#lanes
-    if (this.#isRunning || reply.size + small.size + large.size === 0) return
+    const { replies, calls } = this.#queues
+    if (this.#isRunning || replies.size + calls.size === 0) return
     this.#isRunning = true
     try {
-      // A step that waits for memory does not hold up the other lanes.
-      this.flow.run(
-        () =>
-          this.#unsentBytes <= UNSENT_BYTES_MAX &&
-          (this.#runFirst(reply) || this.#runFirst(small) || this.#runFirst(large)),
-      )
+      this.flow.run(() => {
+        const queue = replies.size > 0 ? replies : calls
+        const [step] = queue
+        if (step === undefined || this.#unsentBytes > UNSENT_BYTES_MAX) return false
+        if (queue === calls && this.flow.isBlocked) return false
+        queue.delete(step)
+        step()
+        return true
+      })
     } finally {
       this.#isRunning = false
     }
-  }
-
-  #runFirst(lane: Set<Step>): boolean {
-    const [step] = lane
-    if (step === undefined || (step.bytes > 0 && !this.flow.admits(step.bytes))) return false
-    lane.delete(step)
-    step.run()
-    return true
   }
 
   #ping(): void {

@@ -9,6 +9,7 @@ import { connect as connectTls } from 'node:tls'
 import { gzipSync } from 'node:zlib'
 import { budgetOf } from '../../admission/budget.ts'
 import { AdmissionControl } from '../../admission/control.ts'
+import { EVERYONE } from '../../admission/flow.ts'
 import { deferred } from '../../base/deferred.ts'
 import { NetworkError } from '../../base/host.ts'
 import { nodeClock } from '../../base/node/clock.ts'
@@ -188,6 +189,7 @@ test('grpc: requests that are too long, not whole or compressed in an unknown wa
 
 /** Accepts any name as a credential. */
 const secured: Partial<GrpcServerOptions> = {
+  requiresLogin: () => true,
   identify: async (name) => (name === undefined ? undefined : { name, permissionOn: () => undefined }),
   admit: (rpc, { identity }) => {
     if (identity === undefined && rpc !== 'getControllerServerList')
@@ -258,29 +260,68 @@ test('grpc: large and compressed requests are charged before they are decoded', 
   done.resolve({})
 })
 
-test("grpc: one user's slow list calls block neither other users nor its own small calls", async (t) => {
-  const started: string[] = []
-  const done = deferred<object>()
-  const handler: Handler = async (rpc, _request, { identity }) => {
-    if (rpc !== 'listScopes') return { exists: true }
-    started.push(identity!.name)
-    return done.promise
-  }
-  const { server } = await serveWith(t, handler, secured)
-  const list = async (authorization: string): Promise<ClientHttp2Session> => {
+test('grpc: list calls are served while writers hold the whole in-flight pool', async (t) => {
+  const { client, admission } = await serveWith(t, async () => ({ scopes: ['a'] }))
+  const writer = admission.open({ resume: () => undefined, evict: () => undefined })
+  writer.assign(EVERYONE)
+  writer.charge('inFlight', admission.budget.inFlight)
+  const lists = await Promise.all(Array.from({ length: 10 }, () => client.listScopes({})))
+  writer.close()
+  deepStrictEqual(new Set(lists.flatMap(({ scopes }) => scopes)), new Set(['a']))
+})
+
+test('grpc: many clients that ask for lists at once are not evicted', async (t) => {
+  // Every step takes a millisecond on this clock, so calls have to wait for time.
+  let nowMs = 0
+  const admission = new AdmissionControl(
+    { ...nodeClock, monotonicMs: () => nowMs++ },
+    { ...budgetOf(), session: 8 * 2 ** 20 },
+  )
+  const { server } = await serveWith(t, () => nextLoopIteration({ scopes: ['a'] }), { admission })
+  const sessions = await Promise.all(Array.from({ length: 50 }, () => connectRude(t, server)))
+  const calls = sessions.flatMap((session) =>
+    Array.from({ length: 4 }, () => statusOf(session, 'listScopes', {})),
+  )
+  deepStrictEqual([new Set(await Promise.all(calls)), admission.stats().evictions], [new Set(['0']), 0])
+})
+
+test('grpc: a new user connects while many wrong logins wait for their password hashes', async (t) => {
+  const hashed = deferred<undefined>()
+  let guesses = 0
+  const { server } = await serveWith(t, async () => ({ exists: true }), {
+    ...secured,
+    identify: async (name = '') => {
+      if (name === 'alice') return { name, permissionOn: () => undefined }
+      guesses++
+      return hashed.promise
+    },
+  })
+  const headers = { authorization: 'x'.repeat(10_000) }
+  for (let connection = 0; connection < 4; connection++) {
     const session = await connectRude(t, server)
-    for (let call = 0; call < 3; call++) void statusOf(session, 'listScopes', { authorization })
-    await seen(session)
-    return session
+    for (let call = 0; call < 100; call++) void statusOf(session, 'checkScopeExists', headers)
   }
-  for (let connection = 0; connection < 7; connection++) await list('eve')
-  while (started.length < 12) await nextLoopIteration()
-  strictEqual(await statusOf(await list('eve'), 'checkScopeExists', { authorization: 'eve' }), '0')
-  const ofAlice = await list('alice')
-  while (!started.includes('alice')) await seen(ofAlice)
-  strictEqual(started.filter((name) => name === 'eve').length, 12)
-  done.resolve({ scopes: [] })
-  while (started.length < 27) await seen(ofAlice)
+  while (guesses < 400) await nextLoopIteration()
+  strictEqual(
+    await statusOf(await connectRude(t, server), 'checkScopeExists', { authorization: 'alice' }),
+    '0',
+  )
+  hashed.resolve(undefined)
+})
+
+test('grpc: a health check authenticates a connection, unless it lacks a required login', async (t) => {
+  const cases = [
+    [{}, {}, 1000],
+    [secured, { authorization: 'alice' }, 1000],
+    [secured, {}, 100],
+  ] as const
+  for (const [options, headers, callsMax] of cases) {
+    const { server } = await serveWith(t, async () => ({}), options)
+    const session = await connectRude(t, server)
+    strictEqual(await statusOf(session, 'getControllerServerList', headers), '0')
+    await seen(session)
+    strictEqual(session.remoteSettings.maxConcurrentStreams, callsMax)
+  }
 })
 
 test('grpc: a client that never finishes its requests is evicted', async (t) => {
