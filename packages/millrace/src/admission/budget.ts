@@ -40,8 +40,11 @@ export function budgetOf(memoryBytes: number = MEMORY_BYTES_DEFAULT): Budget {
   }
 }
 
-/** A flow stops reading when it has this much in flight. Light flows may overdraw the pool by the same amount. */
+/** A flow stops reading when it has this much in flight. */
 export const FLOW_IN_FLIGHT_BYTES_MAX: number = 16 * MIB
+
+/** Light clients may overdraw `receive` and `inFlight` by this much each, so that heavy ones do not hold them up. */
+export const OVERDRAFT_BYTES: number = 16 * MIB
 
 /** What all anonymous flows together may hold of the `session` and `inFlight` pools. */
 export const ANONYMOUS_SESSION_BYTES_MAX: number = 16 * MIB
@@ -49,6 +52,6 @@ export const ANONYMOUS_IN_FLIGHT_BYTES_MAX: number = 4 * MIB
 
 /** Memory for traffic when all pools are full at once. The last request admitted to a pool may exceed it by its own size. */
 export function totalBytesOf(budget: Budget): number {
-  const pools = POOLS.reduce((sum, pool) => sum + budget[pool], FLOW_IN_FLIGHT_BYTES_MAX)
+  const pools = POOLS.reduce((sum, pool) => sum + budget[pool], 2 * OVERDRAFT_BYTES)
   return budget.cache + pools + budget.connections * CONNECTION_BYTES
 }

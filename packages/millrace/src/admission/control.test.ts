@@ -28,7 +28,10 @@ class Client {
       isWaitingForServer: () => this.waitsForServer,
     }
     this.flow = principal === 'system' ? control.openSystem(handler) : control.open(handler)
-    if (principal !== undefined) this.flow.assign(principal)
+    const refusal = principal === undefined ? undefined : this.flow.assign(principal)
+    if (refusal === undefined) return
+    this.flow.close()
+    handler.evict(refusal)
   }
 }
 
@@ -69,7 +72,7 @@ test('budget: every limit follows from the memory setting', () => {
     [128, 64, 64, 32, 256],
   )
   strictEqual(budget.connections, 8192)
-  strictEqual(totalBytesOf(budget) / MIB, 816)
+  strictEqual(totalBytesOf(budget) / MIB, 832)
   deepStrictEqual([budgetOf(1).session / MIB, budgetOf(1).inFlight / MIB], [64, 4])
 })
 
@@ -102,7 +105,7 @@ test('connections: one user leaves some to others, and an open server keeps some
   await withControl(async ({ connectMany }) => {
     const ofEve = connectMany(200, 'eve')
     deepStrictEqual([admitted(ofEve), admitted(connectMany(10, 'ann'))], [113, 10])
-    match(ofEve.at(-1)!.evicted!, /^Too many connections: eve /)
+    match(ofEve.at(-1)!.evicted!, /^Too many connections: user "eve" has 113,/)
   }, limit)
   await withControl(async ({ connectMany }) => {
     deepStrictEqual([admitted(connectMany(200, EVERYONE)), admitted(connectMany(10))], [150, 10])
@@ -159,6 +162,26 @@ test('receive: large requests wait for a reservation, and small ones do not', ()
     deepStrictEqual([blocked().includes(true), ofEve[3]!.resumes], [false, 1])
   }))
 
+test('receive: other users and ordinary batches pass a pool that one user has filled', () =>
+  withControl(
+    async ({ connect }) => {
+      const requests = [
+        ['eve', 8],
+        ['eve', 8],
+        ['eve', 1],
+        ['ann', 8],
+        ['ann', 8],
+      ] as const
+      const blocked = requests.map(([principal, mebibytes]) => {
+        const { flow } = connect(principal)
+        flow.expect(mebibytes * MIB)
+        return flow.isBlocked
+      })
+      deepStrictEqual(blocked, [false, true, false, false, true])
+    },
+    budgetOf(16 * MIB),
+  ))
+
 test('receive: requests that grow after their first part do not deadlock', () =>
   withControl(async ({ world, connectMany }) => {
     const clients = connectMany(8, EVERYONE)
@@ -179,9 +202,10 @@ test('receive: while others wait, only a holder that has stopped sending is clos
     for (const { flow } of clients.slice(0, 3)) flow.expect(22 * MIB)
     await world.sleep(60_000)
     deepStrictEqual(evictedOf(clients), [])
+    sending.flow.expect(22 * MIB, 100_000)
     for (const { flow } of clients.slice(3)) flow.expect(22 * MIB)
-    for (let second = 1; second <= 25; second++) {
-      sending.flow.expect(22 * MIB, second * 10_000)
+    for (let second = 1; second <= 9; second++) {
+      sending.flow.expect(22 * MIB, 100_000 + second * 10_000)
       await world.sleep(1000)
     }
     deepStrictEqual(evictedOf(clients), [0])

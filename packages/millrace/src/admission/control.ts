@@ -9,8 +9,8 @@
  */
 import type { Clock, Timer } from '../base/host.ts'
 import { type Budget, budgetOf, type Pool, POOLS } from './budget.ts'
-import type { Flow, FlowHandler } from './flow.ts'
-import { type Holder, labelOf, noUsage, Pools, type Principal, type Usage } from './pools.ts'
+import { DeadlineError, type Flow, type FlowHandler } from './flow.ts'
+import { type Holder, noUsage, Pools, type Principal, type Usage } from './pools.ts'
 import { Scheduler, type Task } from './scheduler.ts'
 
 /** How long a connection may stay anonymous. The same limit applies to a TLS handshake. */
@@ -19,14 +19,14 @@ export const AUTHENTICATION_MS = 30_000
 const TIME_SLICE_MS = 2
 /** Smaller requests need no reservation. */
 const SMALL_REQUEST_BYTES = 64 * 1024
-/** While other flows wait for a reservation, a flow that holds one must receive this much per interval. */
-const PROGRESS = { bytes: 64 * 1024, ms: 10_000 }
+/** While other flows wait for a reservation, a flow that holds one must have received this much in this time. */
+const PROGRESS = { bytes: 64 * 1024, ms: 10_000, checkMs: 1000 }
 
 /** What clients hold now. Pools are in bytes. */
 export interface AdmissionStats extends Readonly<Usage> {
   /** Connections from outside the process, on all ports. */
   readonly connections: number
-  /** Connections that admission control has closed since the start. */
+  /** Connections that were closed or refused for lack of memory or connection slots, since the start. */
   readonly evictions: number
 }
 
@@ -115,7 +115,7 @@ class Shared {
       this.watchProgress()
       for (const flow of flows) flow.checkProgress()
     }
-    this.#progressTimer ??= this.clock.setTimer(PROGRESS.ms, check, { weak: true })
+    this.#progressTimer ??= this.clock.setTimer(PROGRESS.checkMs, check, { weak: true })
   }
 
   stopReceiving(flow: OpenFlow): void {
@@ -135,9 +135,9 @@ class OpenFlow implements Flow, Holder, Task {
   #principal: Principal
   /** The length of the large request that is arriving, or 0. */
   #expected = 0
-  #arrived = 0
-  /** `#arrived` at the last progress check. Negative if the client has not had a full interval to send. */
-  #checked = -Infinity
+  /** How much of it had arrived when it last made progress, and when that was. */
+  #progress = { arrived: 0, atMs: 0 }
+  #wasRefused = false
   #isClosed = false
 
   constructor(shared: Shared, handler: FlowHandler, principal: Principal) {
@@ -147,8 +147,10 @@ class OpenFlow implements Flow, Holder, Task {
     this.#principal = principal
     principal.flows.add(this)
     if (!this.isAnonymous) return
-    const expire = (): void =>
-      this.evict(`The client did not authenticate within ${AUTHENTICATION_MS / 1000} s`)
+    const expire = (): void => {
+      this.close()
+      handler.evict(new DeadlineError(`The client did not authenticate within ${AUTHENTICATION_MS / 1000} s`))
+    }
     this.#deadline = shared.clock.setTimer(AUTHENTICATION_MS, expire, { weak: true })
   }
 
@@ -171,15 +173,15 @@ class OpenFlow implements Flow, Holder, Task {
     return this.bytes.receive < this.#expected
   }
 
-  assign(name: string): void {
-    if (this.#isClosed || !this.isAnonymous) return
+  assign(name: string): Error | undefined {
+    if (this.#isClosed || !this.isAnonymous) return undefined
     const pools = this.#pools
     const principal = pools.join(name, this)
-    if (principal === undefined)
-      return this.evict(
-        `Too many connections: ${labelOf(name)} has used its share of the limit of ` +
-          `${pools.budget.connections} (--max-connections)`,
-      )
+    if (principal instanceof Error) {
+      if (!this.#wasRefused) this.#shared.evictions++
+      this.#wasRefused = true
+      return principal
+    }
     this.#deadline?.cancel()
     for (const pool of POOLS) {
       pools.add(pools.anonymous, pool, -this.bytes[pool])
@@ -189,6 +191,7 @@ class OpenFlow implements Flow, Holder, Task {
     this.#principal = principal
     if (pools.anonymous.time.queue.delete(this)) this.#yield()
     this.#shared.wakeSoon()
+    return undefined
   }
 
   charge(pool: Pool, bytes: number): void {
@@ -208,8 +211,9 @@ class OpenFlow implements Flow, Holder, Task {
     if (length > SMALL_REQUEST_BYTES) {
       // Anonymous flows must not make others wait. Their input counts as `session` memory instead.
       if (this.#isClosed || this.isAnonymous || this.#principal === this.#pools.system) return
+      if (this.#expected === 0 || arrived - this.#progress.arrived >= PROGRESS.bytes)
+        this.#markProgress(arrived)
       this.#expected = length
-      this.#arrived = arrived
       this.#shared.receiving.add(this)
       this.#reserve()
     } else if (this.#expected > 0) {
@@ -269,12 +273,15 @@ class OpenFlow implements Flow, Holder, Task {
   checkProgress(): void {
     const isExcused =
       this.lacksReservation || this.#shared.starved.has(this) || this.#handler.isWaitingForServer?.() === true
-    const progress = this.#arrived - this.#checked
-    this.#checked = isExcused ? -Infinity : this.#arrived
-    if (isExcused || progress >= PROGRESS.bytes) return
-    this.evict(
-      `Stalled request: ${progress} bytes arrived in ${PROGRESS.ms / 1000} s, while other clients waited for its memory`,
-    )
+    if (isExcused) this.#markProgress()
+    else if (this.#shared.clock.monotonicMs() - this.#progress.atMs >= PROGRESS.ms)
+      this.evict(
+        `Stalled request: it has not advanced for ${PROGRESS.ms / 1000} s, while other clients wait for its memory`,
+      )
+  }
+
+  #markProgress(arrived = this.#progress.arrived): void {
+    this.#progress = { arrived, atMs: this.#shared.clock.monotonicMs() }
   }
 
   #hasMemory(): boolean {
@@ -285,9 +292,10 @@ class OpenFlow implements Flow, Holder, Task {
   #reserve(): void {
     if (!this.lacksReservation) return
     const [oldest] = this.#shared.receiving
-    if (oldest !== this && !this.hasCapacity('receive')) return this.#shared.watchProgress()
+    if (oldest !== this && !this.#pools.grants(this.#principal, this.#expected))
+      return this.#shared.watchProgress()
     this.charge('receive', this.#expected - this.bytes.receive)
-    this.#checked = -Infinity
+    this.#markProgress()
   }
 
   /** Joins the queue if the principal has no time left. */

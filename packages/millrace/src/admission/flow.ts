@@ -8,6 +8,9 @@ export const EVERYONE = '\0everyone'
 /** Clients inside the process, such as the controller. Other principals never block or evict them. */
 export const SYSTEM = '\0system'
 
+/** The reason when a flow is still anonymous at its deadline. Idle clients cause this, so it is no sign of trouble. */
+export class DeadlineError extends Error {}
+
 /** Implemented by the listener, for one connection. */
 export interface FlowHandler {
   /** The flow was blocked and may be able to continue. Never called from within another call of this flow. */
@@ -24,9 +27,10 @@ export interface Flow {
   readonly isBlocked: boolean
   /**
    * Moves an anonymous flow and its charges to a principal, and cancels the authentication deadline. Does nothing for
-   * any other flow. Evicts the flow if the principal has too many connections.
+   * any other flow. If the principal has too many connections, the flow stays anonymous, and the listener must refuse
+   * the client with the returned error.
    */
-  assign(principal: string): void
+  assign(principal: string): Error | undefined
   /**
    * A negative number releases. The listener releases `inFlight` and `reply` itself, also after `close`, because
    * work and writes can outlast the connection.

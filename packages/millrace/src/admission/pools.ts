@@ -5,6 +5,7 @@ import {
   ANONYMOUS_SESSION_BYTES_MAX,
   type Budget,
   FLOW_IN_FLIGHT_BYTES_MAX,
+  OVERDRAFT_BYTES,
   type Pool,
 } from './budget.ts'
 import { ANONYMOUS, EVERYONE, SYSTEM } from './flow.ts'
@@ -15,6 +16,8 @@ const PRINCIPAL_MS = 20
 const ANONYMOUS_MS = 2
 /** A flow with no more than this in flight is light. */
 const LIGHT_BYTES = 64 * 1024
+/** Clients send batches of about half this length. Only single large events are longer. */
+const LIGHT_REQUEST_BYTES = 2 * 1024 * 1024
 /** This part of the connection limit is kept for clients that have yet to authenticate, and for health checks. */
 const ANONYMOUS_CONNECTIONS = 1 / 16
 /** Choosing whom to evict sorts flows. Freeing this part of the pool at a time makes that rare. */
@@ -63,11 +66,17 @@ export class Pools {
     return this.#authenticatedFlows + this.anonymous.flows.size
   }
 
-  /** Adds an authenticated flow. Returns undefined if the principal has its share of the connections. */
-  join(name: string, flow: Holder): Principal | undefined {
+  /** Adds an authenticated flow. Returns an error if the principal has its share of the connections. */
+  join(name: string, flow: Holder): Principal | Error {
     const principal = this.#authenticated.get(name) ?? new Principal(name)
     const limit = Math.floor(this.budget.connections * (1 - ANONYMOUS_CONNECTIONS))
-    if (!isWithinShare(principal, principal.flows.size, limit - this.#authenticatedFlows)) return undefined
+    if (!isWithinShare(principal, principal.flows.size, limit - this.#authenticatedFlows)) {
+      const holder = name === EVERYONE ? 'clients have' : `user "${name}" has`
+      return new Error(
+        `Too many connections: ${holder} ${principal.flows.size}, and the rest of the server's limit of ` +
+          `${this.budget.connections} is in use or reserved. Close some, or raise --max-connections`,
+      )
+    }
     this.#authenticated.set(name, principal)
     this.#authenticatedFlows++
     principal.flows.add(flow)
@@ -100,7 +109,14 @@ export class Pools {
       return false
     if (this.hasCapacity(principal, 'inFlight')) return true
     // Light flows may overdraw the pool. Otherwise writers that wait for the disk would hold up every reader.
-    return held <= LIGHT_BYTES && this.used.inFlight < this.budget.inFlight + FLOW_IN_FLIGHT_BYTES_MAX
+    return held <= LIGHT_BYTES && this.used.inFlight < this.budget.inFlight + OVERDRAFT_BYTES
+  }
+
+  /** Whether a request of this length may be reserved. */
+  grants(principal: Principal, length: number): boolean {
+    if (this.hasCapacity(principal, 'receive')) return true
+    const isLight = length <= LIGHT_REQUEST_BYTES || principal.bytes.receive === 0
+    return isLight && this.used.receive < this.budget.receive + OVERDRAFT_BYTES
   }
 
   /** Evicts flows if the `session` pool is overfull. Backpressure cannot help: only its clients can release it. */
@@ -125,11 +141,6 @@ export class Pools {
   }
 }
 
-/** The name of a principal, for messages. */
-export function labelOf(name: string): string {
-  return name.replace('\0', '')
-}
-
 function isWithinShare({ name }: Principal, held: number, free: number): boolean {
   return name === EVERYONE ? free > 0 : isWithinFairShare(held, free)
 }
@@ -143,7 +154,7 @@ function evict(principal: Principal, flows: readonly Holder[], limit: number): v
     if (held === 0) continue
     toFree -= held
     flow.evict(
-      `Session memory is full: this connection (${labelOf(principal.name)}) holds ${showSize(held)} of unread replies, ` +
+      `Session memory is full: this connection (${principal.name.replace('\0', '')}) holds ${showSize(held)} of unread replies, ` +
         `buffered requests, writers and reads. The limit is ${showSize(limit)} ${setting}`,
     )
   }

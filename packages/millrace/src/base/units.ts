@@ -11,6 +11,6 @@ export function readSpan(text: string): number {
 
 /** Converts a size such as `4096`, `10GiB` or `1.5m` to bytes. All units are powers of 1024. */
 export function readSize(text: string): number {
-  const match = /^(\d+(?:\.\d+)?)\s*([kmgt]?)(?:i?b)?$/i.exec(text.trim())
+  const match = /^(\d+(?:\.\d+)?)\s*([kmgt]?)i?b?$/i.exec(text.trim())
   return match === null ? Number.NaN : Math.round(Number(match[1]) * SIZES[match[2]!.toLowerCase()]!)
 }

@@ -99,7 +99,7 @@ export async function runCommand(args: readonly string[], terminal: Terminal): P
 
 async function programFor(args: readonly string[], terminal: Terminal): Promise<Command> {
   const program = new Command('millrace')
-    .description('Elastic stream storage: a durable store that speaks Pravega')
+    .description('Durable event streams: run a server, and write, read and manage streams')
     .helpCommand('help [command]', 'show help for a command')
     .addHelpText('after', HELP)
     .hook('preAction', (_program, command) => checkPaths(command))

@@ -67,7 +67,7 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
         throw new MillraceError('unauthorized', error.message, { cause: error })
       throw new MillraceError(
         'unavailable',
-        `Cannot connect to ${uri}. Check the address and that the server is running`,
+        `Cannot connect to ${uri}. Check the address and that the server is running (${error.message})`,
         { cause: error },
       )
     }

@@ -132,7 +132,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_MEMORY',
     key: 'memoryBytes',
     argument: 'SIZE',
-    help: 'sizes the cache and the buffers for client traffic, such as 1GiB',
+    help: 'sizes the cache and the buffers for client traffic, such as 1GiB; at least 16MiB',
     fallback: MEMORY_BYTES_DEFAULT,
     parse: parseMemory,
   },

@@ -84,7 +84,7 @@ export interface CallConnection {
   readonly remoteAddress: Address | undefined
   /** See `Identify`. */
   readonly peer: string | undefined
-  /** The identity is undefined on a server without authentication. */
+  /** The identity is undefined on a server without authentication. Throws if its principal has too many connections. */
   onAuthenticated(identity: Identity | undefined): void
   /** Runs a step now, or when the flow allows it. Returns a function that cancels it. */
   schedule(queue: Queue, step: () => void): () => void

@@ -1,14 +1,15 @@
 /** One gRPC connection: its HTTP/2 session, its flow, and the calls that wait for that flow. */
 import { constants, performServerHandshake, type ServerHttp2Session } from 'node:http2'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
-import { EVERYONE, type Flow } from '../../admission/flow.ts'
+import { DeadlineError, EVERYONE, type Flow } from '../../admission/flow.ts'
 import { type Address, showAddress } from '../../base/host.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { accountOf, type Identity, isConcerned } from '../../protocol/access/identity.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
 import { type CallConnection, type CallOptions, GrpcCall, type Queue } from './grpc-call.ts'
 
 export interface ConnectionOptions extends CallOptions {
-  /** Called when admission control closes a connection. */
+  /** Called when admission control closes or refuses a connection. */
   readonly onBroken?: ((remote: string, reason: Error) => void) | undefined
   /** For tests. */
   readonly pingMs?: number
@@ -69,7 +70,8 @@ export class GrpcConnection implements CallConnection {
     transport.on('unblocked', () => this.#runSteps())
     transport.once('evicted', (reason: Error) => {
       this.disconnect()
-      if (this.remoteAddress !== undefined) options.onBroken?.(showAddress(this.remoteAddress), reason)
+      // Java's channels reconnect on their own, without a call to authenticate with.
+      if (!(reason instanceof DeadlineError)) this.#report(reason)
     })
     const timer = setInterval(() => this.#ping(), options.pingMs ?? PING_MS).unref()
     transport.once('close', () => clearInterval(timer))
@@ -82,7 +84,11 @@ export class GrpcConnection implements CallConnection {
       this.#pingsUnverified = undefined
     }
     if (!isAnonymous) return
-    this.flow.assign(accountOf(identity) ?? EVERYONE)
+    const tooMany = this.flow.assign(accountOf(identity) ?? EVERYONE)
+    if (tooMany !== undefined) {
+      this.#report(tooMany)
+      throw new ControllerError('unavailable', tooMany.message)
+    }
     if (!this.#session.destroyed) this.#session.settings({ maxConcurrentStreams: CALLS_MAX })
   }
 
@@ -112,6 +118,10 @@ export class GrpcConnection implements CallConnection {
     this.#session.destroy(undefined, constants.NGHTTP2_REFUSED_STREAM)
     // The session alone would wait until the client has read what was written.
     this.#transport.destroy()
+  }
+
+  #report(reason: Error): void {
+    if (this.remoteAddress !== undefined) this.options.onBroken?.(showAddress(this.remoteAddress), reason)
   }
 
   #runSteps(): void {

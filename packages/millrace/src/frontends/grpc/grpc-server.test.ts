@@ -309,6 +309,21 @@ test('grpc: a new user connects while many wrong logins wait for their password 
   hashed.resolve(undefined)
 })
 
+test('grpc: at the connection limit, a call is told why it is refused', async (t) => {
+  const admission = new AdmissionControl(nodeClock, { ...budgetOf(), connections: 16 })
+  const { server, client } = await serveWith(t, async () => ({ exists: true }), { admission })
+  const sessions = await Promise.all(Array.from({ length: 15 }, () => connectRude(t, server)))
+  for (const session of sessions) strictEqual(await statusOf(session, 'checkScopeExists', {}), '0')
+  const call = (): Promise<object> => client.checkScopeExists({ scope: 'a' })
+  await rejects(call(), {
+    code: 'unavailable',
+    message: /^Too many connections: clients have 15.*--max-connections/,
+  })
+  sessions[0]!.destroy()
+  while (admission.stats().connections > 15) await nextLoopIteration()
+  deepStrictEqual(await call(), { exists: true })
+})
+
 test('grpc: a health check authenticates a connection, unless it lacks a required login', async (t) => {
   const cases = [
     [{}, {}, 1000],

@@ -95,7 +95,7 @@ test('memory: writers of deleted segments take about as much as they are charged
 })
 
 test('memory: large appends wait for a reservation, and all of them complete', async (t) => {
-  const { store, server, clients, turns } = await serve(t, 8)
+  const { store, server, clients, turns } = await serve(t, 24)
   for (const [i, client] of clients.entries()) {
     const segment = `shop/orders/${i}.#epoch.0`
     createSegment(store, segment)

@@ -426,9 +426,10 @@ export class ServerConnection implements ClientConnection {
     }
     if (message.kind === 'append') return this.#appends.append(message)
     const refusal = this.#authorizer?.refusalOf(message)
-    if (this.flow.isAnonymous && this.#authorizer?.isAnonymous === false)
-      this.flow.assign(this.user ?? EVERYONE)
-    if (this.#ending) return
+    if (this.flow.isAnonymous && this.#authorizer?.isAnonymous === false) {
+      const tooMany = this.flow.assign(this.user ?? EVERYONE)
+      if (tooMany !== undefined) return this.fail(tooMany)
+    }
     if (refusal !== undefined) return this.reply(refusal)
     switch (message.kind) {
       case 'hello':

@@ -107,7 +107,11 @@ function ofAdmission({ admission }: Server): Family[] {
   return [
     gauge('connections', used.connections, 'Client connections on all ports'),
     gauge('connections_max', budget.connections, 'Limit of connections (--max-connections)'),
-    counter('evicted_connections_total', used.evictions, 'Connections closed by admission control'),
+    counter(
+      'evicted_connections_total',
+      used.evictions,
+      'Connections closed or refused for lack of memory or connection slots',
+    ),
     gauge('receive_bytes', used.receive, 'Memory reserved for large requests that are still arriving'),
     gauge('receive_bytes_max', budget.receive, 'Above this limit, large requests wait'),
     gauge(
