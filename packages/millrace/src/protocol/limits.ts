@@ -7,3 +7,5 @@ export const INT32_MAX: number = 2 ** 31 - 1
 export const SEGMENTS_MAX = 10_000
 
 export const TABLE_VALUE_BYTES_MAX: number = 1024 * 1024 - 8192
+/** Pravega's limit for a table whose keys have a fixed length. Primary and secondary key count together. */
+export const FIXED_KEY_BYTES_MAX = 256

@@ -14,3 +14,5 @@ export const EVENT_COUNT: string = coreAttribute(1)
 export const SCALE_TYPE: string = coreAttribute(2)
 export const SCALE_RATE: string = coreAttribute(3)
 export const ROLLOVER_BYTES: string = coreAttribute(4)
+/** The length in bytes of every key of a table. Not set if keys may have any length. */
+export const KEY_LENGTH: string = coreAttribute(12)

@@ -6,7 +6,7 @@ import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { ATTRIBUTES_PER_SEGMENT_MAX, RUNS_OF_SOURCE_MAX, TABLE_KEYS_MAX } from '../limits.ts'
 import { type AttributeUpdate, sumOf, updated } from './attributes.ts'
 import type { AttributeValue, Operation, SegmentType } from './operation.ts'
-import { attributeOf, type Segment, writerOfMerge } from './segment.ts'
+import { attributeOf, keyLengthOf, type Segment, writerOfMerge } from './segment.ts'
 import type { ContainerState } from './state.ts'
 import { type Table, versionFits } from './table.ts'
 
@@ -223,7 +223,7 @@ function acceptFor(
 }
 
 function acceptPut(segment: Segment, request: Request & { kind: 'table-put' }): Outcome {
-  const table = openTable(segment, request.tableOffset)
+  const table = openTable(segment, request.tableOffset, request.entries)
   if ('refused' in table) return table
   for (const { key, version } of request.entries) {
     const entry = table.get(key)
@@ -241,7 +241,7 @@ function acceptPut(segment: Segment, request: Request & { kind: 'table-put' }): 
 }
 
 function acceptRemove(segment: Segment, request: Request & { kind: 'table-remove' }): Outcome {
-  const table = openTable(segment, request.tableOffset)
+  const table = openTable(segment, request.tableOffset, request.keys)
   if ('refused' in table) return table
   for (const { key, version } of request.keys) {
     const entry = table.get(key)
@@ -252,11 +252,19 @@ function acceptRemove(segment: Segment, request: Request & { kind: 'table-remove
   return { operation: { kind: 'table-remove', segment: segment.id, length: table.length, keys } }
 }
 
-/** The segment's table, if it may be changed. */
-function openTable(segment: Segment, expectedLength: number): Table | { readonly refused: Refusal } {
+/** The segment's table, if these keys of it may be changed. */
+function openTable(
+  segment: Segment,
+  expectedLength: number,
+  keys: readonly { readonly key: Buffer }[],
+): Table | { readonly refused: Refusal } {
   const { name, table } = segment
   if (table === undefined)
     return { refused: { code: 'invalid', segment: name, reason: 'The segment is not a table' } }
+  const keyLength = keyLengthOf(segment)
+  const misfit = keyLength === 0 ? undefined : keys.find(({ key }) => key.length !== keyLength)
+  if (misfit !== undefined)
+    return invalid(segment, `A key has ${misfit.key.length} bytes, but the keys of ${name} have ${keyLength}`)
   if (expectedLength >= 0 && expectedLength !== table.length)
     return { refused: { code: 'table-offset', segment: name, length: table.length } }
   if (segment.sealed) return { refused: { code: 'sealed', segment: name } }
@@ -267,6 +275,6 @@ function refuse(refused: Refusal): Outcome {
   return { refused }
 }
 
-function invalid(segment: Segment, reason: string): Outcome {
-  return refuse({ code: 'invalid', segment: segment.name, reason })
+function invalid(segment: Segment, reason: string): { readonly refused: Refusal } {
+  return { refused: { code: 'invalid', segment: segment.name, reason } }
 }

@@ -1,6 +1,7 @@
 /** The in-memory state of a segment. `Extents` tracks where its bytes are. */
+import { FIXED_KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { isTransactionSegment } from '../../protocol/names.ts'
-import { EVENT_COUNT } from '../../protocol/segment-attributes.ts'
+import { EVENT_COUNT, KEY_LENGTH } from '../../protocol/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { attributesBytes, longNameBytes, MERGED_RUN_BYTES, SEGMENT_BYTES, WRITER_BYTES } from '../limits.ts'
 import type { Attributes } from './attributes.ts'
@@ -125,6 +126,13 @@ export function encodedBytesOf({ name, attributes, writers, runs, sparseIndex, t
 /** Pravega stores a writer's last event number as an attribute, keyed by the writer id. */
 export function attributeOf({ writers, attributes }: Segment, id: string): Long | undefined {
   return writers.get(id) ?? attributes.get(id)
+}
+
+/** The length of every key of a table, or 0 if keys may have any length. */
+export function keyLengthOf({ attributes }: Segment): number {
+  // Clients can set the attribute to any value.
+  const length = Number(attributes.get(KEY_LENGTH) ?? 0)
+  return length > 0 && length <= FIXED_KEY_BYTES_MAX ? length : 0
 }
 
 /** The merge of a large event sets one attribute: the event number of its writer, which may never have appended. */

@@ -106,3 +106,35 @@ test("table: a hot key in a large table leaves no tombstones in V8's map to slow
   mock.restore()
   strictEqual(mock.calls.filter(({ arguments: [key] }) => key === 'hot').length, 0)
 })
+
+test('table: listings in key order stay correct while the table grows and shrinks', () => {
+  const table = new Table()
+  const expected = new Set<number>()
+  const none = Buffer.alloc(0)
+  const keyOf = (number: number): Buffer => Buffer.from([number >> 8, number & 255])
+  const between = (first: Buffer, last: Buffer): number[] =>
+    [...table.between(first, last)].map(({ key }) => key.readUInt16BE())
+  // An odd step visits the keys in a scattered order. A step of 1 empties whole pages.
+  const rounds = [
+    { isPut: true, step: 40_503, count: 2000 },
+    { isPut: true, step: 1, count: 3000 },
+    { isPut: false, step: 1, count: 40_000 },
+    { isPut: true, step: 7919, count: 5000 },
+    { isPut: false, step: 40_503, count: 65_536 },
+    { isPut: true, step: 65_535, count: 1500 },
+  ]
+  for (const { isPut, step, count } of rounds) {
+    for (let nth = 0; nth < count; nth++) {
+      const number = (nth * step) % 65_536
+      if (isPut) table.put(keyOf(number), none)
+      else table.remove(keyOf(number))
+      expected[isPut ? 'add' : 'delete'](number)
+    }
+    const sorted = [...expected].toSorted((a, b) => a - b)
+    deepStrictEqual(between(none, none), sorted)
+    deepStrictEqual(
+      between(keyOf(1000), keyOf(65_000)),
+      sorted.filter((number) => number >= 1000 && number <= 65_000),
+    )
+  }
+})

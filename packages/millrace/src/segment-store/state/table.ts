@@ -7,6 +7,7 @@ import { firstIndexWhere } from '../../base/binary-search.ts'
 import { ChurnMap } from '../../base/churn-map.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { TABLE_ENTRY_BYTES } from '../limits.ts'
+import { SortedKeys } from './sorted-keys.ts'
 
 export interface StoredEntry {
   readonly key: Buffer
@@ -64,6 +65,8 @@ export class Table {
   #length: number
   #bytes = 0
   #cut: OpenCut | undefined
+  /** Built by the first listing in key order, so that other tables do not pay for it. */
+  #sorted: SortedKeys | undefined
 
   constructor(length = 0) {
     this.#length = length
@@ -100,6 +103,7 @@ export class Table {
   remove(key: Buffer): void {
     const mapKey = mapKeyOf(key.toString('latin1'))
     const entry = this.#entries.get(mapKey)
+    if (entry !== undefined) this.#sorted?.delete(entry.name)
     this.#entries.delete(mapKey)
     this.#outdate(entry)
     this.#length += entryBytes(key)
@@ -115,6 +119,7 @@ export class Table {
     const before = this.#entries.get(mapKey)
     // Reuse the map's existing key string, so that a long key is not held twice.
     const name = before?.name ?? text
+    if (before === undefined) this.#sorted?.add(name)
     this.#outdate(before)
     const entry = { name, value: own, version }
     this.#entries.set(mapKey, entry)
@@ -151,6 +156,23 @@ export class Table {
       const { name, value, version: at } = all[index]!
       if (value !== undefined) yield { key: Buffer.from(name, 'latin1'), value, version: at }
       else if (all === this.#byVersion && ++this.#passed >= all.length) this.#dropOld()
+    }
+  }
+
+  /**
+   * The entries between two keys, both included, in unsigned byte order. An empty `last` means no upper bound. The table
+   * must not change during the iteration.
+   */
+  *between(first: Buffer, last: Buffer): Generator<StoredEntry> {
+    // Strings in latin1 compare as their bytes do.
+    this.#sorted ??= new SortedKeys(
+      this.#byVersion.filter(({ value }) => value !== undefined).map(({ name }) => name),
+    )
+    const end = last.toString('latin1')
+    for (const name of this.#sorted.from(first.toString('latin1'))) {
+      if (end !== '' && name > end) return
+      const { value, version } = this.#entries.get(mapKeyOf(name))!
+      yield { key: Buffer.from(name, 'latin1'), value: value!, version }
     }
   }
 

@@ -19,14 +19,14 @@ const head = (): { requestId: string; segment: string; delegationToken: string }
   delegationToken: '',
 })
 
-async function openTable(t: TestContext): Promise<WireClient> {
+async function openTable(t: TestContext, keyLength = 0): Promise<WireClient> {
   const host = timelessHost()
   const { store, admission } = memoryStore(host)
   const server = await startSegmentServer({ host, store, admission, inside: address })
   t.after(() => server.close())
   const client = await WireClient.connect(host.network, address)
   await client.call(
-    { kind: 'create-table-segment', ...head(), sortedDeprecated: false, keyLength: 0, rolloverBytes: 0 },
+    { kind: 'create-table-segment', ...head(), sortedDeprecated: false, keyLength, rolloverBytes: 0 },
     'segment-created',
   )
   return client
@@ -231,12 +231,53 @@ test('tables: an entry that is too large is refused with the limit, and so are t
     kind: 'create-table-segment',
     ...head(),
     sortedDeprecated: false,
-    keyLength: 8,
+    keyLength: 257,
     rolloverBytes: 0,
   } as const
-  match((await client.call(sorted, 'operation-unsupported')).operationName, /fixed length/)
+  match((await client.call(sorted, 'error-message')).message, /257 bytes, but the limit is 256/)
   const plain = { kind: 'get-table-segment-info', ...head(), segment: 'no/such/0' } as const
   await client.call(plain, 'no-such-segment')
+})
+
+async function keysBetween(client: WireClient, from: string, to: string, count = 10): Promise<string[]> {
+  const args = { continuationToken: Buffer.alloc(0), fromKey: Buffer.from(from), toKey: Buffer.from(to) }
+  const request = { ...head(), suggestedCount: count, args }
+  const { keys, continuationToken } = await client.call(
+    { kind: 'read-table-keys', ...request },
+    'table-keys-read',
+  )
+  const { entries } = await client.call({ kind: 'read-table-entries', ...request }, 'table-entries-read')
+  deepStrictEqual(
+    entries.map(({ key, version }) => ({ key, version })),
+    keys,
+  )
+  strictEqual(continuationToken.length, 0)
+  return keys.map(({ key }) => key.toString())
+}
+
+test('tables: a listing from a key is in byte order, and includes both bounds', async (t) => {
+  const client = await openTable(t)
+  await put(client, ['é', '1'], ['b', '2'], ['ab', '3'], ['a', '4'], ['10', '5'])
+  deepStrictEqual(await keysBetween(client, '\0', ''), ['10', 'a', 'ab', 'b', 'é'])
+  deepStrictEqual(await keysBetween(client, 'a', 'b'), ['a', 'ab', 'b'])
+  deepStrictEqual(await keysBetween(client, 'a\0', '', 2), ['ab', 'b'])
+  deepStrictEqual(await keysBetween(client, 'b', 'a'), [])
+})
+
+test('tables: with a fixed key length, every listing is in byte order and other lengths are refused', async (t) => {
+  const client = await openTable(t, 2)
+  await put(client, ['bb', '1'], ['aa', '2'])
+  for (const request of [
+    update([
+      ['cc', '3'],
+      ['c', '4'],
+    ]),
+    remove([['aa'], ['c']]),
+  ])
+    match((await client.call(request, 'error-message')).message, /has 1 bytes, but the keys of .* have 2/)
+  deepStrictEqual(await keysBetween(client, '', ''), ['aa', 'bb'])
+  const info = await client.call({ kind: 'get-table-segment-info', ...head() }, 'table-segment-info')
+  strictEqual(info.keyLength, 2)
 })
 
 test('pravega.md 53: a client can create a table under any name, once', async (t) => {
@@ -396,7 +437,7 @@ test('tables: a reply keeps neither the values of the keys that it lists nor its
   const listed = answer({
     kind: 'read-table-keys',
     suggestedCount: 1,
-    args: { continuationToken: Buffer.alloc(0) },
+    args: { continuationToken: Buffer.alloc(0), ...noBounds },
   })
   deepStrictEqual((listed as Message<'table-keys-read'>).keys, [{ key: entry.key, version: 0 }])
   const { entries } = answer({ kind: 'read-table', keys: [entry] }) as Message<'table-read'>

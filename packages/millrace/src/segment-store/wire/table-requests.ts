@@ -1,12 +1,14 @@
-/** Answers requests about tables. Pravega's sorted tables, whose keys have a fixed length, are not supported. */
-import { TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
+/** Answers requests about tables. */
+import { FIXED_KEY_BYTES_MAX, TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
+import { KEY_LENGTH } from '../../protocol/segment-attributes.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
+import { keyLengthOf } from '../state/segment.ts'
 import { entryBytes } from '../state/table.ts'
 import { ITEMS_MAX, TABLE_KEY_BYTES_MAX, TABLE_REPLY_BYTES_MAX } from '../limits.ts'
 import type { TablePut } from '../state/operation.ts'
 import type { StoredEntry, Table } from '../state/table.ts'
-import { errorMessage, refusalReply, tooManyItems, unsupportedReply } from './replies.ts'
+import { errorMessage, refusalReply, tooManyItems } from './replies.ts'
 import { change, create } from './segment-requests.ts'
 import type { ClientConnection } from './client-connection.ts'
 
@@ -26,9 +28,7 @@ export function answerTableRequest(
 ): AnyMessage | undefined {
   switch (message.kind) {
     case 'create-table-segment':
-      if (message.keyLength > 0 || message.sortedDeprecated)
-        return unsupportedReply(message.requestId, 'create-table-segment with keys of a fixed length')
-      return create(connection, container, { ...message, type: 'table', attributes: [] })
+      return createTable(connection, container, message)
     case 'delete-table-segment':
       return change(
         container,
@@ -48,6 +48,22 @@ export function answerTableRequest(
     default:
       return undefined
   }
+}
+
+function createTable(
+  connection: ClientConnection,
+  container: Container,
+  message: Message<'create-table-segment'>,
+): AnyMessage {
+  const { requestId, segment, keyLength } = message
+  if (keyLength > FIXED_KEY_BYTES_MAX)
+    return errorMessage(
+      requestId,
+      segment,
+      `The key length is ${keyLength} bytes, but the limit is ${FIXED_KEY_BYTES_MAX}`,
+    )
+  const attributes = keyLength > 0 ? [{ id: KEY_LENGTH, value: keyLength }] : []
+  return create(connection, container, { requestId, segment, type: 'table', attributes })
 }
 
 function update(container: Container, message: Message<'update-table-entries'>): AnyMessage {
@@ -97,14 +113,16 @@ function query(container: Container, message: Query): AnyMessage {
         startOffset: 0,
         length: table.length,
         entryCount: table.size,
-        keyLength: 0,
+        keyLength: keyLengthOf(segment),
       }
     case 'read-table':
       return read(table, message)
     case 'read-table-entries-delta':
       return delta(table, message)
     default:
-      return list(table, message)
+      return keyLengthOf(segment) > 0 || message.args.fromKey.length > 0
+        ? listByKey(table, message)
+        : listByVersion(table, message)
   }
 }
 
@@ -129,20 +147,38 @@ function read(table: Table, message: Message<'read-table'>): AnyMessage {
   return { kind: 'table-read', requestId, segment, entries }
 }
 
+type Listing = Message<'read-table-keys' | 'read-table-entries'>
+
+/** One page of a listing in key order. The client continues with a `fromKey` above the last key, until a page is empty. */
+function listByKey(table: Table, message: Listing): AnyMessage {
+  const { requestId, segment, suggestedCount, args } = message
+  if (args.continuationToken.length > 0)
+    return errorMessage(requestId, segment, 'A listing in key order continues from a key, not from a token')
+  return listed(message, page(table.between(args.fromKey, args.toKey), suggestedCount).entries, EMPTY)
+}
+
 /**
  * One page of a listing, in the order of versions. The continuation token is the first version of the next page. An entry that
  * changes during a listing gets a newer version, so it may be listed twice, but none is missed.
  */
-function list(table: Table, message: Message<'read-table-keys'> | Message<'read-table-entries'>): AnyMessage {
+function listByVersion(table: Table, message: Listing): AnyMessage {
   const { requestId, segment, suggestedCount } = message
   const token = message.args.continuationToken
   if (token.length !== 0 && token.length !== 8)
     return errorMessage(requestId, segment, `A continuation token has 8 bytes, not ${token.length}`)
   const from = token.length === 0 ? 0 : Number(token.readBigInt64BE())
-  const { entries, next } = page(table, from, suggestedCount)
+  const { entries, next } = page(table.from(from), suggestedCount)
   const continuationToken = Buffer.alloc(8)
-  continuationToken.writeBigInt64BE(BigInt(next))
-  if (message.kind === 'read-table-entries')
+  continuationToken.writeBigInt64BE(BigInt(next?.version ?? table.length))
+  return listed(message, entries, continuationToken)
+}
+
+function listed(
+  { kind, requestId, segment }: Listing,
+  entries: readonly StoredEntry[],
+  continuationToken: Buffer,
+): AnyMessage {
+  if (kind === 'read-table-entries')
     return { kind: 'table-entries-read', requestId, segment, entries, continuationToken }
   // Drops the values, which the reply would otherwise keep in memory without being charged for them.
   const keys = entries.map(({ key, version }) => ({ key, version }))
@@ -151,33 +187,29 @@ function list(table: Table, message: Message<'read-table-keys'> | Message<'read-
 
 function delta(table: Table, message: Message<'read-table-entries-delta'>): AnyMessage {
   const { requestId, segment, fromPosition, suggestedCount } = message
-  const { entries, next, reachedEnd } = page(table, fromPosition, suggestedCount)
+  const { entries, next } = page(table.from(fromPosition), suggestedCount)
   return {
     kind: 'table-entries-delta-read',
     requestId,
     segment,
     entries,
     shouldClear: false,
-    reachedEnd,
-    lastPosition: next,
+    reachedEnd: next === undefined,
+    lastPosition: next?.version ?? table.length,
   }
 }
 
-function page(
-  table: Table,
-  from: number,
-  count: number,
-): { entries: StoredEntry[]; next: number; reachedEnd: boolean } {
+/** The entries that fit in one reply, and the first one that does not. */
+function page(all: Iterable<StoredEntry>, count: number): { entries: StoredEntry[]; next?: StoredEntry } {
   const entries: StoredEntry[] = []
   let bytes = 0
-  for (const entry of table.from(from)) {
-    const next = entry.version
+  for (const next of all) {
     if (entries.length >= Math.min(Math.max(count, 1), ITEMS_MAX) || bytes >= TABLE_REPLY_BYTES_MAX)
-      return { entries, next, reachedEnd: false }
-    entries.push(entry)
-    bytes += bytesInReply(entry)
+      return { entries, next }
+    entries.push(next)
+    bytes += bytesInReply(next)
   }
-  return { entries, next: table.length, reachedEnd: true }
+  return { entries }
 }
 
 function sizeProblem(

@@ -42,7 +42,7 @@ final class TableCases {
                 Case.of("tables: entries are put, read and removed", TableCases::entries),
                 Case.of("tables: conditions on versions apply to the whole request", TableCases::conditions),
                 Case.of("tables: all keys and entries of a hash table, page by page", TableCases::iterate),
-                Case.of("tables: a sorted table iterates in the order of bytes, between bounds", TableCases::sorted).pravegaOnly(),
+                Case.of("tables: a sorted table iterates in the order of bytes, between bounds", TableCases::sorted),
                 Case.of("tables: changes since a position", TableCases::delta),
                 Case.of("tables: a table that is not empty can be protected from deletion", TableCases::notEmpty),
                 Case.of("tables: large keys and values", TableCases::large),
@@ -127,13 +127,6 @@ final class TableCases {
         @Override
         public void close() {
             client.close();
-        }
-    }
-
-    /** Returns the answer to a request for a sorted table. */
-    static Reply createSorted(Fixture fixture) throws Exception {
-        try (Table table = new Table(fixture, "sorted")) {
-            return table.send(id -> new WireCommands.CreateTableSegment(id, table.name, true, 8, "", 0));
         }
     }
 

@@ -8,7 +8,6 @@ import io.pravega.client.control.impl.Controller;
 import io.pravega.client.stream.Stream;
 import io.pravega.client.stream.impl.WriterPosition;
 import io.pravega.client.tables.KeyValueTableConfiguration;
-import io.pravega.shared.protocol.netty.WireCommands;
 import java.util.List;
 import java.util.Map;
 
@@ -31,7 +30,6 @@ final class UnservedCases {
         Expect.refused(Status.Code.UNIMPLEMENTED, "making a key-value table", () -> tables.createKeyValueTable(fixture.scope, "table",
                 KeyValueTableConfiguration.builder().partitionCount(1).primaryKeyLength(8).secondaryKeyLength(8).build()));
         Expect.that(!tables.listKeyValueTables(fixture.scope).hasNext(), "there is no key-value table");
-        Expect.that(TableCases.createSorted(fixture) instanceof WireCommands.OperationUnsupported, "a sorted table is refused");
         // This call does not wait for an answer. The writer must stay usable.
         var plain = fixture.writer("stream");
         plain.noteTime(1);
