@@ -1,5 +1,6 @@
 /** The public API: `open` a store in a directory, or `connect` to a server. */
 export type { ClientTls, ServerTls } from './base/host.ts'
+export { codecs } from './client/codecs.ts'
 export { connect, type ConnectOptions } from './client/connect.ts'
 export type { StreamCut } from './client/read/cuts.ts'
 export type { Position } from './client/read/positions.ts'

@@ -1,5 +1,6 @@
 /** Polls a small configuration file that operators edit while the server runs. */
 import { type Disk, DiskError, type Host, type Timer } from '../base/host.ts'
+import { textOfFile } from '../base/text.ts'
 
 const POLL_MS = 1000
 /** An editor may write a file in several steps, so a change counts only once it has been stable for this long. */
@@ -35,7 +36,7 @@ export class WatchedFile {
     this.#reported = await readSmall(host.disk, path)
     this.#seen = this.#reported
     this.#pollIn(POLL_MS)
-    return this.#reported?.toString()
+    return this.#reported && textOfFile(this.#reported)
   }
 
   /** Starts polling, and reports an existing file as a change. */
@@ -71,7 +72,7 @@ export class WatchedFile {
       this.#seen = found
       if (isSettled && !isSame(found, this.#reported)) {
         this.#reported = found
-        onChange(found?.toString())
+        onChange(found && textOfFile(found))
       }
     } catch (error) {
       if (!this.#hasFailed && !this.#closed) onFailure(error as Error)

@@ -1,4 +1,5 @@
 /** Reads passwords and tokens. They are never passed as arguments, which other users of the host can see. */
+import { textOfFile } from '../base/text.ts'
 import { CommandError, Exit } from './exit.ts'
 import type { Terminal } from './terminal.ts'
 
@@ -26,7 +27,5 @@ async function inputOf(terminal: Terminal): Promise<string> {
     length += (piece as Buffer).length
     if (length > 2 * SECRET_BYTES_MAX) break
   }
-  return Buffer.concat(pieces)
-    .toString()
-    .replace(/\r?\n$/, '')
+  return textOfFile(Buffer.concat(pieces)).replace(/\r?\n$/, '')
 }

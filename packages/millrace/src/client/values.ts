@@ -1,9 +1,10 @@
 /** Encodes values as event bytes, and decodes them. */
+import { utf8Of, withoutByteOrderMark } from '../base/text.ts'
 import { encodeFailed, eventTooLarge, invalidArgument, type MillraceError } from './errors.ts'
 import { EVENT_BYTES_MAX } from './write/event-queue.ts'
 import { checkBy, type StandardSchemaV1 } from './schema.ts'
 
-/** Any value that JSON can represent. */
+/** Any value that JSON can represent. Reading rounds an integer above 2^53, so 64-bit ids need a codec. */
 export type Json = null | boolean | number | string | readonly Json[] | { readonly [name: string]: Json }
 
 /** `T`, with `never` in place of everything that JSON would lose or change, such as a `Date`. */
@@ -29,12 +30,13 @@ export type FormOf<T> = [T] extends [JsonOf<T>]
 
 /**
  * Converts values to and from bytes, for formats other than JSON. Both functions must be synchronous.
+ * `codecs` has ready-made ones for text and bytes.
  *
  * @example
  * ```ts
- * const text: Codec<string> = {
- *   encode: (value) => Buffer.from(value),
- *   decode: (bytes) => new TextDecoder().decode(bytes),
+ * const times: Codec<Date> = {
+ *   encode: (date) => codecs.text.encode(date.toISOString()),
+ *   decode: (bytes) => new Date(codecs.text.decode(bytes)),
  * }
  * ```
  */
@@ -136,7 +138,7 @@ function jsonForm<T>(stream: string): ValueForm<T> {
       if (text.length * 3 > EVENT_BYTES_MAX) checkLength(stream, Buffer.byteLength(text))
       return text
     },
-    decode: (data, start, end) => JSON.parse(data.toString('utf8', start, end)) as T,
+    decode: (data, start, end) => JSON.parse(withoutByteOrderMark(utf8Of(data, start, end))) as T,
   }
 }
 

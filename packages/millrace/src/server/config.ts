@@ -4,6 +4,7 @@
  */
 import { readFileSync } from 'node:fs'
 import { MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN } from '../admission/budget.ts'
+import { textOfFile } from '../base/text.ts'
 import { readSize, readSpan } from '../base/units.ts'
 import type { Retention } from '../client/metadata/policy.ts'
 import { userNameProblem } from '../protocol/names.ts'
@@ -369,7 +370,7 @@ export function readConfig(sources: {
 function readFile(path: string): Record<string, string> {
   let parsed: unknown
   try {
-    parsed = JSON.parse(readFileSync(path, 'utf8'))
+    parsed = JSON.parse(textOfFile(readFileSync(path)))
   } catch (error) {
     throw new ConfigError(`Cannot read the configuration ${path}: ${(error as Error).message}`, {
       cause: error,

@@ -1,5 +1,6 @@
 /** Finds the routing key in an event that is a line of text or a JSON document. */
 import { type Command, InvalidArgumentError, Option } from 'commander'
+import { byteOrderMarkBytes, withoutByteOrderMark } from '../../base/text.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { showCount } from '../show.ts'
 
@@ -65,7 +66,7 @@ export function pointerSelector(tokens: readonly string[]): KeySelector {
 }
 
 function findField(event: Uint8Array, field: number): { start: number; end: number } | undefined {
-  let position = 0
+  let position = byteOrderMarkBytes(event)
   for (let count = 1; ; count++) {
     while (position < event.length && isBlank(event[position])) position++
     if (position === event.length) return undefined
@@ -101,7 +102,7 @@ function valueAt(
 ): { text: string } | { problem: string } {
   let value: unknown
   try {
-    value = JSON.parse(textOf(event), reviver)
+    value = JSON.parse(withoutByteOrderMark(textOf(event)), reviver)
   } catch (error) {
     return { problem: `is not JSON: ${(error as Error).message}` }
   }

@@ -1,6 +1,7 @@
 /** `millrace read`: prints the events of a stream, one per line. */
 import { isUtf8 } from 'node:buffer'
 import { Command, Option } from 'commander'
+import { withoutByteOrderMark } from '../../base/text.ts'
 import type { Event } from '../../client/read/events.ts'
 import type { Position } from '../../client/read/positions.ts'
 import type { Reader } from '../../client/read/reader.ts'
@@ -139,10 +140,11 @@ function contentOf(bytes: Buffer): string {
   if (!isUtf8(bytes)) return `"base64":"${bytes.toString('base64')}"`
   const text = bytes.toString()
   try {
-    JSON.parse(text)
+    JSON.parse(withoutByteOrderMark(text))
   } catch {
     return `"text":${JSON.stringify(text)}`
   }
   // Emit the original text, so that large numbers keep their digits. JSON has raw line breaks only between tokens.
+  // `trim` also removes a byte order mark.
   return `"value":${text.trim().replaceAll(/[\r\n]+/g, ' ')}`
 }

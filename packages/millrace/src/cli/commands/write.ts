@@ -2,7 +2,9 @@
 import { fstatSync } from 'node:fs'
 import { setImmediate as nextLoop, setTimeout as sleep } from 'node:timers/promises'
 import { Command } from 'commander'
+import { isUtf16 } from '../../base/text.ts'
 import { orAborted } from '../../base/waiting.ts'
+import { codecs } from '../../client/codecs.ts'
 import type { Store } from '../../client/store.ts'
 import type { Writer } from '../../client/write/writer.ts'
 import { withClientNotes } from '../client-notes.ts'
@@ -10,7 +12,6 @@ import { CommandError, codeOf, Exit, explain } from '../exit.ts'
 import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
 import { LineSplitter } from './lines.ts'
 import { parseName } from '../names.ts'
-import { rawEvents } from './raw-events.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
 import { showBytes, showCount, showNumber, showSeconds } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
@@ -92,7 +93,7 @@ class LineWriter {
 
   async run(store: Store): Promise<void> {
     const key = this.#selector === undefined ? null : () => this.#key
-    const writer = store.stream(this.#stream, { key, codec: rawEvents }).writer()
+    const writer = store.stream(this.#stream, { key, codec: codecs.bytes }).writer()
     if (this.#terminal.stdin.isTTY === true)
       this.#terminal.note('Reading events from the terminal, one per line. Press Ctrl-D to finish.')
     const ticker = setInterval(() => this.#tick(writer), FLUSH_MS)
@@ -146,6 +147,12 @@ class LineWriter {
   }
 
   #push(writer: Writer<Uint8Array>, line: Buffer, number: number): undefined | Promise<void> {
+    // Splitting UTF-16 at newline bytes would store half characters.
+    if (number === 1 && isUtf16(line))
+      throw new CommandError(
+        Exit.failed,
+        'The input is UTF-16. Convert it to UTF-8, for example with `iconv -f utf-16 -t utf-8`',
+      )
     if (this.#selector !== undefined) {
       const key = this.#selector.select(line)
       if (key === undefined)

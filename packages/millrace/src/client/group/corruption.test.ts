@@ -33,10 +33,7 @@ test('group: with onDamage skip, delivers the events after corruption and report
 
     const billing = orders.group('billing')
     await rejects(idsOf(billing.reader({ until: 'tail' })), failsWith('data-loss'))
-    await rejects(
-      idsOf(billing.reader({ until: 'tail', onDecodeError: 'skip', onDamage: 'throw' })),
-      failsWith('data-loss'),
-    )
+    await rejects(idsOf(billing.reader({ until: 'tail', onDecodeError: 'skip' })), failsWith('data-loss'))
     deepStrictEqual(await idsOf(billing.reader({ until: 'tail', onDamage: 'skip' })), idRange(12, 20))
     const missed = diagnostics.flatMap((one) => (one.kind === 'events-missed' ? [one] : []))
     deepStrictEqual(
@@ -44,8 +41,9 @@ test('group: with onDamage skip, delivers the events after corruption and report
       [[{ kind: 'events-missed', stream: 'shop/orders', segment: name, from, to }, true]],
     )
     deepStrictEqual(await idsOf(billing.reader({ until: 'tail' })), [])
-    // `onDamage` defaults to `onDecodeError`.
-    deepStrictEqual(await idsOf(orders.read({ until: 'tail', onDecodeError: 'skip' })), [
+    // Skipping undecodable events must not hide corruption.
+    await rejects(idsOf(orders.read({ until: 'tail', onDecodeError: 'skip' })), { code: 'data-loss' })
+    deepStrictEqual(await idsOf(orders.read({ until: 'tail', onDamage: 'skip' })), [
       ...idRange(0, 10),
       ...idRange(12, 20),
     ])

@@ -89,15 +89,15 @@ export interface ReadOptions extends Wait {
    */
   readonly onDecodeError?: 'throw' | 'skip' | undefined
   /**
-   * What to do when stored data is corrupt. `'throw'` ends the loop with a `data-loss` error. `'skip'` publishes an
-   * `events-missed` diagnostic and continues at the next readable event. The default is the value of `onDecodeError`.
+   * What to do when stored data is corrupt. `'throw'`, the default, ends the loop with a `data-loss` error. `'skip'`
+   * publishes an `events-missed` diagnostic and continues at the next readable event.
    */
   readonly onDamage?: 'throw' | 'skip' | undefined
 }
 
 export function skipsCorrupt({
   onDecodeError,
-  onDamage = onDecodeError,
+  onDamage,
 }: Pick<ReadOptions, 'onDecodeError' | 'onDamage'>): boolean {
   for (const [name, value] of Object.entries({ onDecodeError, onDamage }))
     if (value !== undefined && value !== 'throw' && value !== 'skip')

@@ -2,6 +2,7 @@
 import { chmodSync, mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
+import { textOfFile } from '../../../base/text.ts'
 import type { Credentials } from '../../../client/wire/credentials.ts'
 import { CommandError, codeOf, Exit } from '../../exit.ts'
 
@@ -38,7 +39,7 @@ function readLogins(): Logins {
         Exit.failed,
         `${path} is accessible to other users. Run \`chmod 600\` on it, and change the passwords it contains`,
       )
-    return JSON.parse(readFileSync(path, 'utf8')) as Logins
+    return JSON.parse(textOfFile(readFileSync(path))) as Logins
   } catch (error) {
     if (error instanceof CommandError) throw error
     if (codeOf(error) === 'ENOENT') return {}

@@ -12,6 +12,7 @@ import {
 } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { textOfFile } from '../../../base/text.ts'
 import { Command, Option } from 'commander'
 import { nodeHost } from '../../../base/node/host.ts'
 import { connectLocalController } from '../../../client/wire/local-controller.ts'
@@ -114,7 +115,7 @@ export function entryOf({ byName, groups, tokens }: Users, name: string): Entry 
 
 async function readText(path: string): Promise<string | undefined> {
   return attempt(path, () =>
-    readFile(path, 'utf8').catch((error: unknown) => {
+    readFile(path).then(textOfFile, (error: unknown) => {
       if (codeOf(error) === 'ENOENT') return undefined
       throw error
     }),

@@ -6,6 +6,7 @@ import type { IdentityProvider } from '../../../access/identity.ts'
 import type { LoginEvent, Refusal } from '../../../access/logins.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
+import { textOfFile } from '../../../base/text.ts'
 import type { AuditLine, AuditLog } from '../../../server/audit-log.ts'
 import { ConfigError, type ServerConfig } from '../../../server/config.ts'
 import type { LoginSource } from '../../../server/access-control.ts'
@@ -176,7 +177,7 @@ async function addAdmin(
 function readPassword(path: string): string {
   let password: string
   try {
-    password = readFileSync(path, 'utf8').replace(/\r?\n$/, '')
+    password = textOfFile(readFileSync(path)).replace(/\r?\n$/, '')
   } catch (error) {
     throw new ConfigError(`Cannot read the ${ADMIN} password file: ${(error as Error).message}`, {
       cause: error,

@@ -1,0 +1,31 @@
+/** Text from other programs. Notepad, PowerShell 5 and .NET begin their files with a byte order mark. */
+import { isUtf8 } from 'node:buffer'
+
+/** The length of the UTF-8 byte order mark at the start of `bytes`: 3, or 0 if there is none. */
+export function byteOrderMarkBytes(bytes: Uint8Array): number {
+  return bytes[0] === 0xef && bytes[1] === 0xbb && bytes[2] === 0xbf ? 3 : 0
+}
+
+/** `JSON.parse` rejects a byte order mark, which RFC 8259, section 8.1, lets a parser ignore. */
+export function withoutByteOrderMark(text: string): string {
+  return text.charCodeAt(0) === 0xfeff ? text.slice(1) : text
+}
+
+/** Whether the bytes begin like a file that `>` has written in PowerShell 5: little-endian UTF-16 with a mark. */
+export function isUtf16(bytes: Uint8Array): boolean {
+  return bytes[0] === 0xff && bytes[1] === 0xfe && bytes.includes(0)
+}
+
+/** Decodes a file that a person may have edited, such as a configuration or a password. */
+export function textOfFile(bytes: Buffer): string {
+  return withoutByteOrderMark(bytes.toString(isUtf16(bytes) ? 'utf16le' : 'utf8'))
+}
+
+/** Decodes UTF-8. Throws for invalid bytes, which `toString` would silently replace with U+FFFD. */
+export function utf8Of(data: Buffer, start: number, end: number): string {
+  const text = data.toString('utf8', start, end)
+  // The search returns at once for a Latin-1 string, so most events skip the validation.
+  if (text.includes('\ufffd') && !isUtf8(data.subarray(start, end)))
+    throw new TypeError('the bytes are not UTF-8')
+  return text
+}
