@@ -7,7 +7,7 @@ import {
   permissionOn,
   showAccessList,
 } from '../protocol/access/access-list.ts'
-import type { Permission } from '../protocol/access/resources.ts'
+import { type Grantable, union } from '../protocol/access/resources.ts'
 import type { Stream } from '../client/stream.ts'
 import { securedServer } from '../testing/harness/secured-server.ts'
 import { simulate } from '../testing/sim/simulate.ts'
@@ -19,7 +19,7 @@ const TEAM = 'prn::/scope:shop/reader-group:team'
 function granted(...grants: readonly string[]): AccessList {
   return grants.reduce<AccessList>((list, text) => {
     const [permission, place = ''] = text.split(' ')
-    return grant(list, entriesFor(place, permission as Permission))
+    return grant(list, entriesFor(place, permission as Grantable))
   }, [])
 }
 
@@ -71,6 +71,20 @@ test('grants: accumulate in any order', () => {
   }
 })
 
+test('grants: read and write add up, and never to update', () => {
+  for (const grants of [
+    ['read shop/orders', 'write shop/orders'],
+    ['read shop', 'write shop/orders'],
+    ['write shop', 'read shop/orders'],
+    ['read shop', 'write shop'],
+  ])
+    for (const order of [grants, grants.toReversed()]) {
+      equal(permissionOn(granted(...order), ORDERS), 'read-write')
+      deepEqual(showGrants(granted(...order)).toSorted(), grants.toSorted())
+    }
+  equal(permissionOn(parseAccessList(`${ORDERS},READ;prn::*,NONE;${ORDERS},WRITE`), ORDERS), 'read')
+})
+
 test('grants: any sequence of grants and revocations leaves exactly the unrevoked grants', () => {
   const places = ['*', 'a', 'b', 'a/x', 'a/y', 'b/x', '*/x', 'a/*', 'a/group:g']
   const resources = [
@@ -84,21 +98,23 @@ test('grants: any sequence of grants and revocations leaves exactly the unrevoke
   const groups = ['/scope:a/reader-group:g', '/scope:b/reader-group:g']
   const step = fc.record({
     place: fc.constantFrom(...places),
-    what: fc.constantFrom('read' as const, 'update' as const, undefined),
+    what: fc.constantFrom('read' as const, 'write' as const, 'update' as const, undefined),
   })
-  const check = (steps: readonly { place: string; what: Permission | undefined }[]): void => {
+  const check = (steps: readonly { place: string; what: Grantable | undefined }[]): void => {
     const expected = new Map<string, AccessList>()
     let list: AccessList = []
     for (const { place, what } of steps) {
-      const before = expected.get(place)
       if (what === undefined) expected.delete(place)
-      else if (before?.[0]?.permission !== 'update') expected.set(place, entriesFor(place, what))
+      else expected.set(place, [...(expected.get(place) ?? []), ...entriesFor(place, what)])
       list = what === undefined ? revoke(list, place) : grant(list, entriesFor(place, what))
     }
     for (const resource of [...resources, ...groups].map((path) => `prn::${path}`)) {
-      const all = [...expected.values()].map((entries) => permissionOn(entries, resource))
-      const most = all.includes('update') ? 'update' : all.find((permission) => permission !== undefined)
-      equal(permissionOn(list, resource), most, `${resource} in ${showAccessList(list)}`)
+      const all = [...expected.values()].flat().map((entry) => permissionOn([entry], resource))
+      equal(
+        permissionOn(list, resource),
+        all.reduce(union, undefined),
+        `${resource} in ${showAccessList(list)}`,
+      )
     }
   }
   fc.assert(fc.property(fc.array(step, { maxLength: 8 }), check), { numRuns: 2000 })
@@ -117,7 +133,7 @@ test('grants: editing a Pravega list changes no other resource and lifts no deni
   const patterns = ['prn::*', 'prn::/scope:shop', 'prn::/scope:shop/*', ORDERS, secret]
   const entry = fc.record({
     pattern: fc.constantFrom(...patterns),
-    permission: fc.constantFrom('read' as const, 'update' as const, undefined),
+    permission: fc.constantFrom('read' as const, 'write' as const, 'update' as const, undefined),
   })
   const resources = ['prn::/scope:shop', ORDERS, secret, TEAM]
   const rights = (list: AccessList): unknown => resources.map((resource) => permissionOn(list, resource))
@@ -194,7 +210,9 @@ test('grants: suffice to read in a group, write, and create streams', async () =
     for (const user of ['reader', 'writer', 'owner']) {
       const group = stream(user, 'shop/orders').group(`of-${user}`)
       for await (const { value } of group.reader({ until: 'tail' })) equal(value, 'one')
-      await group.delete()
+      if (user === 'owner') await group.delete()
+      else
+        await rejects(group.delete(), { code: 'unauthorized', message: /needs `update` on shop\/group:of-/ })
     }
     const another = stream('reader', 'shop/orders').group('of-writer')
     await rejects(another.lag(), { code: 'unauthorized' })

@@ -7,14 +7,21 @@ import {
   type AccessEntry,
   type AccessList,
   mayOverlap,
+  permissionOf,
   permissionOn,
   showPermission,
 } from '../protocol/access/access-list.ts'
-import { includes, KINDS, type Permission, shorthandOf } from '../protocol/access/resources.ts'
+import {
+  type Grantable,
+  includes,
+  KINDS,
+  type Permission,
+  shorthandOf,
+} from '../protocol/access/resources.ts'
 import { ProtocolError } from '../protocol/protocol-error.ts'
 
 /** Throws a `malformed` `ProtocolError` for an invalid resource. */
-export function entriesFor(resource: string, permission: Permission): AccessList {
+export function entriesFor(resource: string, permission: Grantable): AccessList {
   if (resource === '*') return [{ pattern: 'prn::*', permission }]
   if (/^prn::[^,;]+$/.test(resource)) return [{ pattern: resource, permission }]
   const [, scope, kind = 'stream', name] =
@@ -41,27 +48,35 @@ function wildcardProblem(resource: string): string | undefined {
 }
 
 /**
- * Adds entries to an access list. The first matching entry wins, so denials go first, then `update`, then `read`.
- * Only a denial (NONE) can reduce permissions.
+ * Adds entries to an access list. The first matching entry wins, so denials go first, then `update`, then `read` and
+ * `write`. Only a denial (NONE) can reduce permissions.
  */
 export function grant(list: AccessList, more: AccessList): AccessList {
   let result = list
   for (const entry of more) {
     const { permission } = entry
+    if (permission !== undefined && includes(permissionIn(result, entry), permission)) continue
     const before = result.find(({ pattern }) => pattern === entry.pattern)
-    if (permission !== undefined && includes(before?.permission, permission)) continue
-    const others = result.filter((other) => other !== before)
+    if (isPartial(entry) && before !== undefined && isPartial(before)) {
+      result = result.toSpliced(result.indexOf(before) + 1, 0, entry)
+      continue
+    }
+    const others = result.filter(({ pattern }) => pattern !== entry.pattern)
     // An imported list can have denials anywhere. Those after the entry being upgraded never applied to it.
     const earlier = before?.permission === undefined ? others : result.slice(0, result.indexOf(before))
     const forbids = earlier.findLastIndex(
       (other) => other.permission === undefined && mayOverlap(other.pattern, entry.pattern),
     )
-    const reads = earlier.findIndex((other, index) => index > forbids && other.permission === 'read')
+    const reads = earlier.findIndex((other, index) => index > forbids && isPartial(other))
     const ofUpdate = reads < 0 ? earlier.length : reads
-    const at = permission === undefined ? 0 : permission === 'read' ? others.length : ofUpdate
+    const at = permission === undefined ? 0 : isPartial(entry) ? others.length : ofUpdate
     result = others.toSpliced(at, 0, entry)
   }
   return result
+}
+
+function isPartial({ permission }: AccessEntry): boolean {
+  return permission === 'read' || permission === 'write'
 }
 
 /** Removes a grant, but keeps entries that other grants need. No entry gains a permission or moves forward. */
@@ -75,13 +90,15 @@ export function revoke(list: AccessList, resource: string): AccessList {
   const others = list.filter((entry) => !taken.includes(entry))
   // A `prn::` pattern removes exactly that entry.
   const needed = (resource.startsWith('prn::') ? [] : others.flatMap(entriesWith)).filter((entry) =>
-    includes(permissionIn(taken, entry), 'read'),
+    includes(permissionIn(taken, entry), 'describe'),
   )
   const stays = ({ pattern, permission = 'read' }: AccessEntry): boolean =>
     needed.some((entry) => entry.pattern === pattern && includes(entry.permission, permission))
+  const rest = list.filter((entry) => others.includes(entry) || stays(entry))
+  const lacking = needed.filter((entry) => !includes(permissionIn(rest, entry), entry.permission!))
   return grant(
-    list.filter((entry) => others.includes(entry) || stays(entry)),
-    needed.map(({ pattern }) => ({ pattern, permission: 'read' })),
+    rest,
+    lacking.map(({ pattern }) => ({ pattern, permission: 'read' })),
   )
 }
 
@@ -112,8 +129,8 @@ export function showGrants(list: AccessList): readonly string[] {
   ]
 }
 
-function permissionIn(list: AccessList, entry: AccessEntry | undefined): Permission | undefined {
-  return list.find(({ pattern }) => pattern === entry?.pattern)?.permission
+function permissionIn(list: AccessList, entry: AccessEntry): Permission | undefined {
+  return permissionOf(list.filter(({ pattern }) => pattern === entry.pattern))
 }
 
 /** All entries of the grant that would have produced this entry. */

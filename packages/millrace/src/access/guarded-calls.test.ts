@@ -3,7 +3,9 @@ import { test } from 'node:test'
 import { deferred } from '../base/deferred.ts'
 import { nodeHost } from '../base/node/host.ts'
 import { parseAccessList, permissionOn } from '../protocol/access/access-list.ts'
+import type { Claim } from '../protocol/access/claims.ts'
 import type { Identity } from '../protocol/access/identity.ts'
+import { AccessOperation } from '../protocol/controller/messages.ts'
 import {
   callByName,
   type CallContext,
@@ -26,6 +28,7 @@ const PEOPLE: Readonly<Record<string, Identity | undefined>> = {
   anonymous: undefined,
   neighbour: identity('neighbour', 'prn::/scope:other,READ_UPDATE;prn::/scope:other/*,READ_UPDATE'),
   reader: identity('reader', 'prn::/scope:shop,READ;prn::/scope:shop/*,READ'),
+  writer: identity('writer', 'prn::/scope:shop,WRITE;prn::/scope:shop/*,WRITE'),
   owner: identity('owner', 'prn::/scope:shop,READ_UPDATE;prn::/scope:shop/*,READ_UPDATE'),
   admin: identity('admin', 'prn::*,READ_UPDATE'),
 }
@@ -53,32 +56,38 @@ const REQUESTS: { readonly [N in RpcName]?: object } = {
   removeWriter: { stream: streamInfo, writer: '' },
 }
 
-/** The least privileged principal that is authorized for each call. */
-const LEAST: Readonly<Record<string, string>> = {
-  getControllerServerList: 'anonymous',
-  listScopes: 'neighbour',
-  ...Object.fromEntries(
-    ['createStream', 'updateStream', 'truncateStream', 'sealStream', 'deleteStream', 'scale'].map((rpc) => [
-      rpc,
-      'owner',
-    ]),
-  ),
-  ...Object.fromEntries(
-    ['createTransaction', 'commitTransaction', 'abortTransaction', 'pingTransaction'].map((rpc) => [
-      rpc,
-      'owner',
-    ]),
-  ),
-  ...Object.fromEntries(
-    ['removeWriter', 'noteTimestampFromWriter', 'createKeyValueTable', 'deleteKeyValueTable'].map((rpc) => [
-      rpc,
-      'owner',
-    ]),
-  ),
-  createScope: 'owner',
-  deleteScope: 'owner',
-  deleteScopeRecursive: 'admin',
-}
+/** The principals that are authorized for each call, besides `admin`. Calls that are not listed only describe. */
+const ALLOWED: readonly (readonly [people: readonly string[], calls: readonly RpcName[]])[] = [
+  [['anonymous', 'neighbour', 'reader', 'writer', 'owner'], ['getControllerServerList']],
+  [['neighbour', 'reader', 'writer', 'owner'], ['listScopes']],
+  [
+    ['reader', 'owner'],
+    [
+      'createReaderGroup',
+      'getReaderGroupConfig',
+      'updateReaderGroup',
+      'listSubscribers',
+      'updateSubscriberStreamCut',
+    ],
+  ],
+  [
+    ['writer', 'owner'],
+    [
+      'createTransaction',
+      'commitTransaction',
+      'abortTransaction',
+      'pingTransaction',
+      'removeWriter',
+      'noteTimestampFromWriter',
+    ],
+  ],
+  [['owner'], ['createStream', 'updateStream', 'truncateStream', 'sealStream', 'deleteStream', 'scale']],
+  [
+    ['owner'],
+    ['createScope', 'deleteScope', 'createKeyValueTable', 'deleteKeyValueTable', 'deleteReaderGroup'],
+  ],
+  [[], ['deleteScopeRecursive']],
+]
 
 const EMPTY_LISTS = { scopes: [], streams: [], kvtables: [], subscribers: [] }
 
@@ -90,7 +99,6 @@ function guarded(answer: object, audit: AuditEvent[] = []): ControllerService {
 
 test('authorization: each call requires its permissions', async () => {
   const calls = guarded(EMPTY_LISTS)
-  const people = Object.keys(PEOPLE)
   for (const rpc of RPC_NAMES) {
     const allowed: string[] = []
     for (const [name, who] of Object.entries(PEOPLE)) {
@@ -102,7 +110,8 @@ test('authorization: each call requires its permissions', async () => {
       if (code === 'allowed') allowed.push(name)
       else equal(code, who === undefined ? 'unauthenticated' : 'permission-denied', `${rpc} by ${name}`)
     }
-    deepEqual(allowed, people.slice(people.indexOf(LEAST[rpc] ?? 'reader')), rpc)
+    const [people = ['reader', 'writer', 'owner']] = ALLOWED.find(([, rpcs]) => rpcs.includes(rpc)) ?? []
+    deepEqual(allowed, [...people, 'admin'], rpc)
   }
 })
 
@@ -159,6 +168,21 @@ test('authorization: issues no token for a table in a nonexistent scope', async 
     )
   await ask(true)
   await rejects(ask(false), { code: 'not-found' })
+})
+
+test('authorization: no call gives a writer a token that reads', async () => {
+  const tokens = new DelegationTokens(nodeHost(), () => true)
+  const service = serviceOf(async () => ({ delegationToken: '' }))
+  const calls = guardCalls({ clock, service, tokens, onAudit: () => undefined })
+  const context = { identity: PEOPLE['writer'] }
+  const permissionIn = ({ delegationToken }: { delegationToken: string }): unknown =>
+    (tokens.check(delegationToken) as Claim).permission
+  for (const accessOperation of [undefined, ...Object.values(AccessOperation)])
+    equal(
+      permissionIn(await calls.getDelegationToken({ ...streamInfo, accessOperation }, context)),
+      accessOperation === AccessOperation.READ ? 'describe' : 'write',
+    )
+  equal(permissionIn(await calls.getCurrentSegments(streamInfo, context)), 'write')
 })
 
 test('authorization: a revocation during a call also applies to the token that it returns', async () => {

@@ -7,6 +7,7 @@ import type { Identity } from '../protocol/access/identity.ts'
 import {
   EVERYTHING,
   includes,
+  intersection,
   type Right,
   scopeResource,
   streamResource,
@@ -128,11 +129,12 @@ async function requireScope(service: ControllerService, scope: string): Promise<
     throw new ControllerError('not-found', `Scope ${scope} does not exist. Create it before its tables`)
 }
 
-/** The caller's permission on the stream, reduced to `read` if that is all it asked for. */
+/** The caller's permission on the stream, reduced to at most `read` if that is all it asked for. */
 function rightInToken(rpc: RpcName, asked: StreamInfo, identity: Identity): Right {
   const resource = streamResource(asked.scope, asked.stream) ?? EVERYTHING
   const onlyReads = rpc === 'getDelegationToken' && asked.accessOperation === AccessOperation.READ
-  const permission = onlyReads ? 'read' : (identity.permissionOn(resource) ?? 'read')
+  const permission =
+    intersection(identity.permissionOn(resource), onlyReads ? 'read' : 'update') ?? 'describe'
   return { resource, permission }
 }
 
@@ -150,7 +152,7 @@ const STREAMS: List = {
   nameOf: ({ stream }: StreamInfo) => stream,
 }
 
-/** List calls. Their responses are filtered to the items that the caller has permission to read. */
+/** List calls. Their responses are filtered to the items on which the caller has any permission. */
 const LISTS: { readonly [N in RpcName]?: List } = {
   listScopes: { items: 'scopes', resourceOf: (scope: string) => scopeResource(scope), nameOf: String },
   listStreamsInScope: STREAMS,
@@ -186,7 +188,7 @@ async function visiblePart(
     const all = response[items] as readonly never[]
     const visible = all.filter((item) => {
       const resource = resourceOf(item)
-      return resource !== undefined && isAllowed(identity, { resource, permission: 'read' })
+      return resource !== undefined && isAllowed(identity, { resource, permission: 'describe' })
     })
     const { continuationToken } = response
     if (continuationToken === undefined) return { ...response, [items]: visible }

@@ -24,7 +24,7 @@ test('users file: an error names the line, and never quotes a hash', () => {
     [`${HASH}:prn::*,READ`, /not a password hash/],
     [`bob:secret:prn::*,READ`, /not a password hash/],
     [`:${HASH}:prn::*,READ`, /name is missing/],
-    [`bob:${HASH}:prn::*,READ;prn::*,WRITE`, /entry 2 of the access list/],
+    [`bob:${HASH}:prn::*,READ;prn::*,APPEND`, /entry 2 of the access list/],
     [`bob:${HASH}:bob:${HASH}:prn::*,READ`, /entry 1 of the access list/],
     [`backup:$token$${'h'.repeat(43)}:prn::*,READ`, /must include its owner, as in alice\/backup/],
     [`billing:$group:prn::*,READ`, /must start with @, as in @billing/],

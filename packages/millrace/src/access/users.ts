@@ -5,7 +5,8 @@
  *     OWNER/NAME:KEY:ACCESS LIST    an API token
  *     @GROUP:$group:ACCESS LIST     an OIDC group
  *
- * Pravega reads tokens and groups as users whom no password matches.
+ * Pravega reads tokens and groups as users whom no password matches. A `write` entry is stored as `RESOURCE=WRITE`:
+ * versions without that permission skip an entry that has no comma, but would refuse to start on an unknown permission.
  */
 import {
   type AccessList,
@@ -13,6 +14,7 @@ import {
   permissionOn,
   showAccessList,
 } from '../protocol/access/access-list.ts'
+import { intersection, union } from '../protocol/access/resources.ts'
 import type { Identity, OidcUser } from './identity.ts'
 import { type PasswordHash, parsePasswordHash } from './password-hash.ts'
 import { parseTokenKey, showTokenKey, type TokenKey } from './tokens.ts'
@@ -102,11 +104,11 @@ function parseList(text: string, refuse: (problem: string) => never): AccessList
   const entries = text.split(';')
   return entries.flatMap((entry, index) => {
     try {
-      return parseAccessList(entry)
+      return parseAccessList(entry.replace(/=WRITE\s*$/, ',WRITE'))
     } catch {
       // Do not quote the entry: if a line break was deleted, it contains the next line's hash.
       return refuse(
-        `entry ${index + 1} of the access list is invalid: expected a resource with NONE, READ or READ_UPDATE, such as prn::/scope:shop,READ`,
+        `entry ${index + 1} of the access list is invalid: expected a resource with NONE, READ, WRITE or READ_UPDATE, such as prn::/scope:shop,READ`,
       )
     }
   })
@@ -128,11 +130,8 @@ export function identityOfToken({ name, key, access }: Token, owner: User): Iden
     name,
     account: owner.name,
     untilMs: key.untilMs,
-    permissionOn: (resource) => {
-      const [own, most] = [permissionOn(access, resource), permissionOn(owner.access, resource)]
-      if (own === undefined || most === undefined) return undefined
-      return own === most ? own : 'read'
-    },
+    permissionOn: (resource) =>
+      intersection(permissionOn(access, resource), permissionOn(owner.access, resource)),
   }
 }
 
@@ -150,10 +149,8 @@ export function identityOfOidcUser({ name, subject, groups, untilMs }: OidcUser,
     account: `${OIDC_PREFIX}:${subject}`,
     untilMs,
     hint: lists.length > 0 ? undefined : groups.length > 0 ? NO_GROUP_KNOWN : NO_GROUPS,
-    permissionOn: (resource) => {
-      const permissions = lists.map((access) => permissionOn(access, resource))
-      return permissions.find((one) => one === 'update') ?? permissions.find((one) => one !== undefined)
-    },
+    permissionOn: (resource) =>
+      lists.map((access) => permissionOn(access, resource)).reduce(union, undefined),
   }
 }
 
@@ -175,7 +172,7 @@ function linesByName({ byName, tokens, groups }: Users): Map<string, string> {
 function lineOf(entry: Entry): string {
   const stored =
     'key' in entry ? showTokenKey(entry.key) : 'password' in entry ? entry.password.text : GROUP_KEY
-  return `${entry.name}:${stored}:${showAccessList(entry.access)}`
+  return `${entry.name}:${stored}:${showAccessList(entry.access).replaceAll(',WRITE', '=WRITE')}`
 }
 
 /** Adds the entry to the file's text, or replaces the entry of the same name. Other lines are preserved. */

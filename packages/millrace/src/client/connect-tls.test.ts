@@ -170,7 +170,7 @@ test('tls: authenticates by client certificate, unless credentials name another 
   const read: number[] = []
   for await (const { value } of same.read({ until: 'tail' })) read.push(value)
   deepStrictEqual(read, [1])
-  await rejects(same.write(2), failsWith('unauthorized', /needs `update`/))
+  await rejects(same.write(2), failsWith('unauthorized', /needs `write`/))
   // Who has a password has to give it.
   for (const name of ['nobody', 'ben']) {
     await using unknown = await connect(uri, { tls: as(name) })

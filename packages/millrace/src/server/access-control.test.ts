@@ -46,7 +46,7 @@ test('access control: enforces access lists, and names the missing permission', 
     await shop.write(2)
     const reader = ordersOf(locked.connect('reader'))
     deepStrictEqual(await valuesOf(reader), [1, 2])
-    await rejects(reader.write(3), { ...refused, message: /user "reader" needs `update` on shop\/orders/ })
+    await rejects(reader.write(3), { ...refused, message: /user "reader" needs `write` on shop\/orders/ })
     await rejects(reader.seal(), {
       ...refused,
       message:

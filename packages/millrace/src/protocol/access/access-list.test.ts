@@ -45,7 +45,7 @@ test('acl: no entry grants access to internal data', () => {
 test('acl: the error quotes an invalid entry', () => {
   const text = 'prn::/scope:shop,READ;prn::/scope:shop/*,READ_UPDATE'
   equal(showAccessList(parseAccessList(`${text};`)), text)
-  for (const wrong of ['shop,READ', 'prn::/scope:shop,WRITE', 'prn::/scope:shop,READ,READ'])
+  for (const wrong of ['shop,READ', 'prn::/scope:shop,APPEND', 'prn::/scope:shop,READ,READ'])
     throws(
       () => parseAccessList(`prn::*,READ;${wrong}`),
       (error: Error) => error.message.startsWith(`Invalid ACL entry '${wrong}'`),

@@ -1,19 +1,19 @@
 /**
  * An access control list in Pravega's syntax: `prn::/scope:shop,READ;prn::/scope:shop/*,READ_UPDATE`. `*` matches zero
- * or more characters. The first entry that matches a resource wins.
+ * or more characters. The first entry that matches a resource wins. `WRITE` is Millrace's own, and adds up with `READ`.
  */
 import { ProtocolError } from '../protocol-error.ts'
-import { EVERYTHING, type Permission, shorthandOf, type Right, SYSTEM } from './resources.ts'
+import { EVERYTHING, type Grantable, type Permission, shorthandOf, type Right, SYSTEM } from './resources.ts'
 
 export interface AccessEntry {
   readonly pattern: string
   /** Undefined denies access. */
-  readonly permission: Permission | undefined
+  readonly permission: Grantable | undefined
 }
 
 export type AccessList = readonly AccessEntry[]
 
-const PERMISSIONS = { NONE: undefined, READ: 'read', READ_UPDATE: 'update' } as const
+const PERMISSIONS = { NONE: undefined, READ: 'read', WRITE: 'write', READ_UPDATE: 'update' } as const
 
 /** Throws a `malformed` `ProtocolError` that quotes the bad entry. Like Pravega, skips entries without a permission. */
 export function parseAccessList(text: string): AccessList {
@@ -29,7 +29,7 @@ function parseEntry(entry: string): AccessEntry {
   if (!pattern.startsWith('prn::') || !Object.hasOwn(PERMISSIONS, name) || more.length > 0)
     throw new ProtocolError(
       'malformed',
-      `Invalid ACL entry '${entry}': expected a resource and NONE, READ or READ_UPDATE, such as prn::/scope:shop,READ`,
+      `Invalid ACL entry '${entry}': expected a resource and NONE, READ, WRITE or READ_UPDATE, such as prn::/scope:shop,READ`,
     )
   return { pattern, permission: PERMISSIONS[name as keyof typeof PERMISSIONS] }
 }
@@ -38,14 +38,30 @@ export function showAccessList(list: AccessList): string {
   return list.map(({ pattern, permission }) => `${pattern},${showPermission(permission)}`).join(';')
 }
 
+/** Each permission in the words of `millrace user grant` and of an ACL. */
+const NAMES: Readonly<Record<Permission, { readonly grant: string; readonly entry: string }>> = {
+  describe: { grant: '`read` or `write`', entry: 'READ or WRITE' },
+  read: { grant: '`read`', entry: 'READ' },
+  write: { grant: '`write`', entry: 'WRITE' },
+  'read-write': { grant: '`read` and `write`', entry: 'READ and WRITE' },
+  update: { grant: '`update`', entry: 'READ_UPDATE' },
+}
+
 export function showPermission(permission: Permission | undefined): string {
-  if (permission === undefined) return 'NONE'
-  return permission === 'read' ? 'READ' : 'READ_UPDATE'
+  return permission === undefined ? 'NONE' : NAMES[permission].entry
 }
 
 export function permissionOn(list: AccessList, resource: string): Permission | undefined {
   if (resource === SYSTEM) return undefined
-  return list.find(({ pattern }) => matches(pattern, resource))?.permission
+  return permissionOf(list.filter(({ pattern }) => matches(pattern, resource)))
+}
+
+/** What the entries that match one resource grant. The first decides, but `read` and `write` add up until a denial. */
+export function permissionOf(matching: AccessList): Permission | undefined {
+  const first = matching[0]?.permission
+  if (first === undefined || first === 'update') return first
+  const next = matching.find(({ permission }) => permission !== first && permission !== 'update')
+  return next?.permission === undefined ? first : 'read-write'
 }
 
 export const FULL_ACCESS: AccessList = [{ pattern: 'prn::*', permission: 'update' }]
@@ -77,5 +93,5 @@ export function mayOverlap(one: string, other: string): boolean {
 export function showRight({ permission, resource }: Right): string {
   const shorthand = resource === EVERYTHING ? '*' : shorthandOf(resource)
   const entry = `${showPermission(permission)} on ${resource}`
-  return shorthand === undefined ? entry : `\`${permission}\` on ${shorthand} (${entry})`
+  return shorthand === undefined ? entry : `${NAMES[permission].grant} on ${shorthand} (${entry})`
 }

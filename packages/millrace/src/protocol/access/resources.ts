@@ -1,8 +1,14 @@
 /** Resources and permissions, with Pravega's resource names. */
 import { anyNameProblem, groupOfStream, streamOfMarks, SYSTEM_SCOPE, tableOfStream } from '../names.ts'
 
-/** `update` includes `read`. */
-export type Permission = 'read' | 'update'
+/** What an ACL entry grants. `read` and `write` are independent, and `update` includes both. */
+export type Grantable = 'read' | 'write' | 'update'
+
+/**
+ * What a principal has on a resource, or a request needs. `describe` is what `read` and `write` have in common: names,
+ * segments, lengths and the status of transactions. `read-write` is the two together, which is less than `update`.
+ */
+export type Permission = Grantable | 'describe' | 'read-write'
 
 export interface Right {
   readonly resource: string
@@ -18,7 +24,25 @@ export const EVERYTHING = 'prn::/'
 export const SYSTEM = ''
 
 export function includes(has: Permission | undefined, needed: Permission): boolean {
-  return has === 'update' || has === needed
+  if (has === undefined) return false
+  if (has === 'update' || has === needed || needed === 'describe') return true
+  return has === 'read-write' && needed !== 'update'
+}
+
+/** The least permission that includes both. */
+export function union(one: Permission | undefined, other: Permission | undefined): Permission | undefined {
+  if (other === undefined || includes(one, other)) return one
+  return one === undefined || includes(other, one) ? other : 'read-write'
+}
+
+/** The greatest permission that both include. */
+export function intersection(
+  one: Permission | undefined,
+  other: Permission | undefined,
+): Permission | undefined {
+  if (one === undefined || other === undefined) return undefined
+  if (includes(one, other)) return other
+  return includes(other, one) ? one : 'describe'
 }
 
 /** `prn::/scope:shop`. Undefined for an invalid name, which could otherwise spoof another resource's path. */

@@ -99,8 +99,46 @@ test('rights: users can create tables only under table names', () => {
 test('rights: a merge needs rights on its target and on every source', () => {
   const all = [ORDERS, 'prn::/scope:evil/stream:x']
   const expected = all.map((resource) => ({ resource, permission: 'update' }))
-  deepEqual(rightsOf('merge-segments', { target: 'shop/orders/0', source: 'evil/x/0' }), expected)
+  deepEqual(
+    rightsOf('merge-segments', { target: 'shop/orders/0', source: 'evil/x/0', attributeUpdates: [] }),
+    expected,
+  )
   deepEqual(rightsOf('merge-segments-batch', { target: 'shop/orders/0', sources: ['evil/x/0'] }), expected)
+})
+
+test('rights: the only merge that a writer may request is that of a large event into its parent', () => {
+  const target = 'shop/orders/0.#epoch.0'
+  const [transaction, parts] = [`${target}#transaction.${ID}`, `#transient.${ID}.${ID}`]
+  const needed = (merge: object): readonly string[] =>
+    rightsOf('merge-segments', { target, attributeUpdates: [], ...merge }).map((one) => one.permission)
+  deepEqual(needed({ source: target + parts }), ['write', 'write'])
+  deepEqual(needed({ target: transaction, source: transaction + parts }), ['write', 'write'])
+  for (const merge of [
+    { source: 'shop/orders/1.#epoch.0' },
+    { source: `shop/orders/1.#epoch.0${parts}` },
+    { source: transaction },
+    { target: target + parts, source: target },
+    { source: target + parts, attributeUpdates: [{}] },
+    { target: 'shop/_MARKorders/0', source: `shop/_MARKorders/0${parts}` },
+  ])
+    deepEqual(needed(merge), ['update', 'update'], JSON.stringify(merge))
+})
+
+test('rights: a writer puts and removes the entries of a table, but cannot read or delete it', () => {
+  const needed = (...kinds: readonly string[]): ReadonlySet<string | undefined> =>
+    new Set(kinds.map((kind) => rightsOf(kind, { segment: 'shop/prices_kvtable/0.#epoch.0' })[0]?.permission))
+  deepEqual(needed('update-table-entries', 'remove-table-keys'), new Set(['write']))
+  const reads = ['read-table', 'read-table-keys', 'read-table-entries', 'read-table-entries-delta']
+  deepEqual(needed('read-segment', ...reads), new Set(['read']))
+  deepEqual(needed('create-table-segment', 'delete-table-segment'), new Set(['update']))
+})
+
+test("rights: a writer cannot reach watermarks or a group's state through a transaction", () => {
+  const { createTransaction } = CALL_RIGHTS
+  ok(createTransaction !== 'anybody')
+  const needed = (stream: string): string | undefined =>
+    createTransaction({ streamInfo: { scope: 'shop', stream } } as never)[0]?.permission
+  deepEqual(['orders', '_MARKorders', '_RGteam'].map(needed), ['write', 'update', 'update'])
 })
 
 test("rights: readers can write and truncate their group's state, but not seal or delete it", () => {
@@ -110,21 +148,21 @@ test("rights: readers can write and truncate their group's state, but not seal o
     ['setup-append', 'update-segment-attribute', 'truncate-segment', 'seal-segment', 'delete-segment'].map(
       (kind) => permission(kind, stream),
     )
-  deepEqual(needed('orders'), ['update', 'update', 'update', 'update', 'update'])
+  deepEqual(needed('orders'), ['write', 'update', 'update', 'update', 'update'])
   deepEqual(needed('_RGteam'), ['read', 'read', 'read', 'update', 'update'])
   deepEqual(needed('_MARKorders'), ['update', 'update', 'update', 'update', 'update'])
 })
 
-test('rights: a write token requires the update permission', () => {
+test('rights: a write token requires the write permission', () => {
   const { getDelegationToken } = CALL_RIGHTS
   ok(getDelegationToken !== 'anybody')
   const needed = (stream: string, accessOperation?: 0 | 3 | 4): string | undefined =>
     getDelegationToken({ scope: 'shop', stream, accessOperation })[0]?.permission
-  equal(needed('orders', AccessOperation.WRITE), 'update')
-  equal(needed('orders', AccessOperation.READ), 'read')
-  equal(needed('orders'), 'read')
+  equal(needed('orders', AccessOperation.WRITE), 'write')
+  equal(needed('orders', AccessOperation.READ), 'describe')
+  equal(needed('orders'), 'describe')
   equal(needed('_RGteam', AccessOperation.WRITE), 'read')
-  equal(needed('_MARKorders', AccessOperation.WRITE), 'read')
+  equal(needed('_MARKorders', AccessOperation.WRITE), 'describe')
 })
 
 test('rights: a group needs rights on itself and on every stream that it reads', () => {

@@ -2,7 +2,8 @@
  * The authorization table: the rights that each controller call and each segment store request needs.
  *
  * Rights depend only on names, so a denial does not reveal whether a resource exists. Controller calls need the same
- * rights as in Pravega, so its ACLs carry over, except that reader groups always need rights of their own.
+ * rights as in Pravega, so its ACLs carry over, except that reader groups always need rights of their own, and that
+ * deleting one needs `update`. Pravega has no `write`.
  */
 import type { StreamInfo } from '../controller/messages.ts'
 import { AccessOperation } from '../controller/messages.ts'
@@ -10,6 +11,7 @@ import type { ControllerService, RpcName } from '../controller/service.ts'
 import {
   groupOfSegment,
   groupOfStream,
+  isInternalName,
   isMarkStream,
   segmentNameOfId,
   tableOfStream,
@@ -29,7 +31,7 @@ import {
 
 type RequestOf<N extends RpcName> = Parameters<ControllerService[N]>[0]
 
-/** `anybody` includes unauthenticated callers. List calls filter their results by the caller's read permission. */
+/** `anybody` includes unauthenticated callers. List calls filter their results by the caller's permissions. */
 type CallRights = { readonly [N in RpcName]: ((request: RequestOf<N>) => readonly Right[]) | 'anybody' }
 
 /** An invalid name requires administrator rights. */
@@ -44,7 +46,7 @@ const administration = (): readonly Right[] => [ADMINISTRATION]
 const authenticated = (): readonly Right[] => []
 
 const listIn = ({ scope }: { readonly scope: { readonly scope: string } }): readonly Right[] => [
-  right('read', scopeResource(scope.scope)),
+  right('describe', scopeResource(scope.scope)),
 ]
 
 const stream =
@@ -54,18 +56,28 @@ const stream =
     return [right(permission, streamResource(scope, name))]
   }
 
+/** Calls of a stream's writers. Only the server's own streams have internal names, and `write` does not cover them. */
+function producer(named: StreamInfo | { readonly streamInfo: StreamInfo }): readonly Right[] {
+  const info = 'streamInfo' in named ? named.streamInfo : named
+  return stream(isInternalName(info.stream) ? 'update' : 'write')(info)
+}
+
 const table =
   (permission: Permission) =>
   ({ scope, kvtName }: { readonly scope: string; readonly kvtName: string }): readonly Right[] => [
     right(permission, tableResource(scope, kvtName)),
   ]
 
-/** Readers write their group's state anyway, so `read` on a group also permits creating and deleting it. */
-function group({ scope, readerGroup }: RequestOf<'getReaderGroupConfig'>): readonly Right[] {
-  return [right('read', groupResource(scope, readerGroup))]
-}
+const group =
+  (permission: Permission) =>
+  ({ scope, readerGroup }: RequestOf<'getReaderGroupConfig'>): readonly Right[] => [
+    right(permission, groupResource(scope, readerGroup)),
+  ]
 
-/** Also requires `read` on the group's streams: the group reads them, and can hold back their retention. */
+/**
+ * The first reader creates its group, and any reader may finish an interrupted reset, so `read` on the group suffices.
+ * Also requires `read` on the group's streams: the group reads them, and can hold back their retention.
+ */
 function groupOfStreams(config: RequestOf<'createReaderGroup'>): readonly Right[] {
   const cuts = [...config.startingStreamCuts, ...config.endingStreamCuts]
   return [right('read', groupResource(config.scope, config.readerGroupName)), ...cuts.flatMap(stream('read'))]
@@ -80,14 +92,17 @@ function newStream({ streamInfo }: RequestOf<'createStream'>): readonly Right[] 
   return [right('update', scopeResource(streamInfo.scope))]
 }
 
-/** Depends on the requested operation. Older clients state none, and get a token for the permission they have. */
+/**
+ * A token never exceeds the caller's permission, so this only refuses a writer early. Java requests a read token to get
+ * a segment's length, and older clients state no operation.
+ */
 function token(request: StreamInfo): readonly Right[] {
   const { WRITE, READ_WRITE } = AccessOperation
   // Java readers request write access to a stream's watermarks, although they only read them.
   const writes =
     !isMarkStream(request.stream) &&
     (request.accessOperation === WRITE || request.accessOperation === READ_WRITE)
-  return stream(writes ? permissionToChange(request.stream, 'write') : 'read')(request)
+  return stream(writes ? permissionToChange(request.stream, 'write') : 'describe')(request)
 }
 
 /** Whether the call needs no authentication. Such calls have empty requests. */
@@ -103,37 +118,37 @@ export const CALL_RIGHTS: CallRights = {
   truncateStream: stream('update'),
   sealStream: stream('update'),
   deleteStream: stream('update'),
-  getCurrentSegments: stream('read'),
-  getEpochSegments: stream('read'),
-  getSegments: stream('read'),
-  getSegmentsImmediatlyFollowing: stream('read'),
-  getSegmentsImmediatelyFollowing: stream('read'),
-  getSegmentsBetween: stream('read'),
+  getCurrentSegments: stream('describe'),
+  getEpochSegments: stream('describe'),
+  getSegments: stream('describe'),
+  getSegmentsImmediatlyFollowing: stream('describe'),
+  getSegmentsImmediatelyFollowing: stream('describe'),
+  getSegmentsBetween: stream('describe'),
   scale: stream('update'),
-  checkScale: stream('read'),
-  getURI: stream('read'),
-  isSegmentValid: stream('read'),
-  isStreamCutValid: stream('read'),
-  createTransaction: stream('update'),
-  commitTransaction: stream('update'),
-  abortTransaction: stream('update'),
-  pingTransaction: stream('update'),
-  checkTransactionState: stream('read'),
-  listCompletedTransactions: stream('read'),
+  checkScale: stream('describe'),
+  getURI: stream('describe'),
+  isSegmentValid: stream('describe'),
+  isStreamCutValid: stream('describe'),
+  createTransaction: producer,
+  commitTransaction: producer,
+  abortTransaction: producer,
+  pingTransaction: producer,
+  checkTransactionState: stream('describe'),
+  listCompletedTransactions: stream('describe'),
   createScope: emptyScope,
   listScopes: authenticated,
-  checkScopeExists: ({ scope }) => [right('read', scopeResource(scope))],
-  checkStreamExists: stream('read'),
+  checkScopeExists: ({ scope }) => [right('describe', scopeResource(scope))],
+  checkStreamExists: stream('describe'),
   listStreamsInScope: listIn,
   deleteScope: emptyScope,
   deleteScopeRecursive: administration,
   getDelegationToken: token,
-  removeWriter: ({ stream: info }) => stream('update')(info),
-  noteTimestampFromWriter: ({ position }) => stream('update')(position),
+  removeWriter: ({ stream: info }) => producer(info),
+  noteTimestampFromWriter: ({ position }) => producer(position),
   createKeyValueTable: ({ scope }) => [right('update', scopeResource(scope))],
-  getCurrentSegmentsKeyValueTable: table('read'),
+  getCurrentSegmentsKeyValueTable: table('describe'),
   listKeyValueTablesInScope: listIn,
-  getKeyValueTableConfiguration: table('read'),
+  getKeyValueTableConfiguration: table('describe'),
   deleteKeyValueTable: table('update'),
   listSubscribers: stream('read'),
   updateSubscriberStreamCut: ({ subscriber, streamCut }) => [
@@ -141,10 +156,10 @@ export const CALL_RIGHTS: CallRights = {
     ...stream('read')(streamCut),
   ],
   createReaderGroup: groupOfStreams,
-  getReaderGroupConfig: group,
-  deleteReaderGroup: group,
+  getReaderGroupConfig: group('read'),
+  deleteReaderGroup: group('update'),
   updateReaderGroup: groupOfStreams,
-  getStreamConfiguration: stream('read'),
+  getStreamConfiguration: stream('describe'),
   listStreamsInScopeForTag: listIn,
 }
 
@@ -165,9 +180,19 @@ export function subjectOf(rpc: RpcName, request: object): string {
 
 /**
  * What a request does with each segment that it names. `create` is for administrators: a segment that the controller
- * does not know of would never be deleted.
+ * does not know of would never be deleted. `annotate` is not writing, because attributes hold the segment's policy and
+ * the progress of other writers.
  */
-type Use = 'read' | 'write' | 'write-large' | 'truncate' | 'change' | 'create-table' | 'create'
+type Use =
+  | 'describe'
+  | 'read'
+  | 'write'
+  | 'write-large'
+  | 'annotate'
+  | 'truncate'
+  | 'change'
+  | 'create-table'
+  | 'create'
 
 type KindWithToken = {
   [K in CommandKind]: 'delegationToken' extends keyof Message<K> ? K : never
@@ -178,16 +203,16 @@ export type RequestWithToken = Message<KindWithToken>
 
 const USES: Readonly<Record<KindWithToken, Use>> = {
   'read-segment': 'read',
-  'get-stream-segment-info': 'read',
-  'get-segment-attribute': 'read',
-  'get-table-segment-info': 'read',
+  'get-stream-segment-info': 'describe',
+  'get-segment-attribute': 'describe',
+  'get-table-segment-info': 'describe',
   'read-table': 'read',
   'read-table-keys': 'read',
   'read-table-entries': 'read',
   'read-table-entries-delta': 'read',
   'setup-append': 'write',
   'create-transient-segment': 'write-large',
-  'update-segment-attribute': 'write',
+  'update-segment-attribute': 'annotate',
   'update-table-entries': 'write',
   'remove-table-keys': 'write',
   'truncate-segment': 'truncate',
@@ -203,6 +228,14 @@ const USES: Readonly<Record<KindWithToken, Use>> = {
   'list-storage-chunks': 'change',
 }
 
+/** Java finishes a large event by merging its parts into their parent. Any other merge removes events from its source. */
+function useOf(message: RequestWithToken): Use {
+  if (message.kind !== 'merge-segments') return USES[message.kind]
+  const isLargeEvent = message.source.startsWith(`${message.target}#transient.`)
+  // The head of a large request is checked before its updates are decoded.
+  return isLargeEvent && message.attributeUpdates?.length === 0 ? 'write-large' : 'change'
+}
+
 export function needsToken(message: AnyMessage): message is RequestWithToken {
   return Object.hasOwn(USES, message.kind)
 }
@@ -212,7 +245,7 @@ export function needsToken(message: AnyMessage): message is RequestWithToken {
  * because a request may name thousands of segments and the first denial ends the check.
  */
 export function* rightsOfRequest(message: RequestWithToken): Generator<Right, void> {
-  const use = USES[message.kind]
+  const use = useOf(message)
   const segments = segmentsOf(message)
   if (segments.length === 0 || use === 'create') return yield ADMINISTRATION
   for (const segment of segments) yield rightOnSegment(segment, use)
@@ -223,8 +256,8 @@ export function* rightsOfRequest(message: RequestWithToken): Generator<Right, vo
  * transaction and large-event segments count as writing. Truncating a group's state counts as reading.
  */
 export function changesStream(message: RequestWithToken): boolean {
-  const use = USES[message.kind]
-  if (use === 'read' || use === 'write' || use === 'write-large') return false
+  const use = useOf(message)
+  if (['describe', 'read', 'write', 'write-large', 'annotate'].includes(use)) return false
   // The target of a merge only gains events. Its sources are deleted.
   const changed = segmentsOf(message).slice('target' in message ? 1 : 0)
   const endsGroup = (segment: string): boolean => use === 'change' && groupOfSegment(segment) !== undefined
@@ -249,7 +282,10 @@ function rightOnSegment(segment: string, use: Exclude<Use, 'create'>): Right {
   // Under any other name, a table would outlive its stream or take the name of a future segment.
   if (use === 'create-table' && !(isTable(name) && segment === segmentNameOfId(scope, name, 0n)))
     return ADMINISTRATION
-  return right(use === 'read' ? use : permissionToChange(name, use), streamResource(scope, name))
+  return right(
+    use === 'describe' || use === 'read' ? use : permissionToChange(name, use),
+    streamResource(scope, name),
+  )
 }
 
 /** Whether this stream is authorized as a table. The Rust and Python clients create its only segment themselves. */
@@ -257,7 +293,12 @@ export function isTable(stream: string): boolean {
   return tableOfStream(stream) !== undefined && groupOfStream(stream) === undefined
 }
 
-/** Readers append to and truncate their group's state, so those need only `read`. */
-function permissionToChange(name: string, use: Exclude<Use, 'read' | 'create'>): Permission {
-  return groupOfStream(name) !== undefined && (use === 'write' || use === 'truncate') ? 'read' : 'update'
+/**
+ * Readers append to, mark and truncate their group's state, so those need only `read`. A stream's watermarks are the
+ * controller's to write.
+ */
+function permissionToChange(name: string, use: Exclude<Use, 'describe' | 'read' | 'create'>): Permission {
+  if (groupOfStream(name) !== undefined)
+    return use === 'write' || use === 'annotate' || use === 'truncate' ? 'read' : 'update'
+  return (use === 'write' || use === 'write-large') && !isMarkStream(name) ? 'write' : 'update'
 }

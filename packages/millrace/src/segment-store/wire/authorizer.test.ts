@@ -82,6 +82,8 @@ test('authorizer: no request from outside the process reaches a table of the con
 const CLAIMS: Readonly<Record<string, Claim>> = {
   reader: claim('shop/stream:orders', 'read'),
   writer: claim('shop/stream:orders', 'update'),
+  producer: claim('shop/stream:orders', 'write'),
+  observer: claim('shop/stream:orders', 'describe'),
   other: claim('shop/stream:returns', 'update'),
   lookalike: claim('shop/stream:order', 'update'),
   'other scope': claim('evil/stream:orders', 'update'),
@@ -111,9 +113,11 @@ test('authorizer: each request needs a token for what it does with the stream', 
       if (delegationToken === 'late') strictEqual(codeOf(reply), 1)
       return reply === undefined
     })
-    const reads = /^(get|read)-/.test(kind)
+    const reader = /^(get|read)-/.test(kind) ? ['reader'] : []
+    const produces = /^(get-|setup-append|create-transient|update-table|remove-table)/.test(kind)
+    const lesser = [...(produces ? ['producer'] : []), ...(kind.startsWith('get-') ? ['observer'] : [])]
     const writes = kind === 'create-segment' || kind === 'create-table-segment' ? [] : ['writer']
-    deepStrictEqual(admitted, reads ? ['reader', 'writer'] : writes, kind)
+    deepStrictEqual(admitted, [...reader, ...writes, ...lesser], kind)
   }
   for (const sources of [['shop/returns/0.#epoch.0'], [segment, 'evil/orders/0.#epoch.0']]) {
     const { requestId } = EXAMPLES

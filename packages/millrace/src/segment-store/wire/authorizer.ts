@@ -105,7 +105,7 @@ export class Authorizer {
     return refusal(REFUSED, `${who} needs ${showRight(missing)}`)
   }
 
-  /** Audits a change. A client with write access can truncate or delete a segment directly, bypassing the controller. */
+  /** Audits a change. A client with `update` can truncate or delete a segment directly, bypassing the controller. */
   auditChange(message: AnyMessage, answer: AnyMessage): void {
     const isDone = CHANGES_MADE.has(answer.kind)
     // A batch that fails may still have done some of its merges.

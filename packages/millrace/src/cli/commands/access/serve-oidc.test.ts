@@ -46,9 +46,12 @@ test('serve: an OIDC token has the permissions granted to its groups', () =>
     const idle: readonly (readonly [groups: readonly string[], message: RegExp])[] = [
       [
         ['sales'],
-        /^Permission denied: user "oidc:olivia" needs `read` on .*: none of the token's groups has any permissions/,
+        /^Permission denied: user "oidc:olivia" needs `read` or `write` on .*: none of the token's groups has any permissions/,
       ],
-      [[], /^Permission denied: user "oidc:olivia" needs `read` on .*: the token has no groups in the claim/],
+      [
+        [],
+        /^Permission denied: user "oidc:olivia" needs `read` or `write` on .*: the token has no groups in the claim/,
+      ],
     ]
     for (const [groups, message] of idle) {
       await using other = await connect(ready.controller, { credentials: { token: tokenOf(groups) } })

@@ -18,6 +18,7 @@ permissions with \`millrace user grant\` and \`millrace user revoke\`.
 Examples:
   millrace token add alice/billing
   millrace token add alice/report read shop/orders --until 90d
+  millrace token add alice/till write shop/orders
   millrace user grant alice/report read shop/carts`
 
 interface AddOptions extends UsersOptions {
@@ -26,7 +27,7 @@ interface AddOptions extends UsersOptions {
 
 export function tokenCommand(terminal: Terminal): Command {
   const command = new Command('token').description('create and revoke API tokens')
-  const args = ['<user/name>', '[read|update]', '[resources...]']
+  const args = ['<user/name>', '[read|write|update]', '[resources...]']
   addUsersVerb(
     command,
     'add',

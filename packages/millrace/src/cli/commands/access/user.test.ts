@@ -218,10 +218,10 @@ test(
   inFolder(async (run) => {
     await run('user add bob --generate')
     const wrong = {
-      'user grant bob write shop': /Invalid permission 'write'\. Use read or update/,
+      'user grant bob append shop': /Invalid permission 'append'\. Use read, write or update/,
       'user grant bob read': /Missing resource after 'read'/,
       'user grant bob read a/b/c': /Invalid resource 'a\/b\/c'/,
-      'user grant bob prn::a,WRITE': /READ_UPDATE/,
+      'user grant bob prn::a,APPEND': /READ_UPDATE/,
     }
     for (const [args, message] of Object.entries(wrong)) {
       const { status, stderr } = await run(args)

@@ -19,12 +19,14 @@ A server requires authentication as soon as it has a user. Changes take effect w
 Examples:
   millrace user add alice
   millrace user grant alice read shop/orders shop/group:reports
+  millrace user grant till write shop/orders
   millrace user grant bob update shop
   millrace user grant carol update '*'
   millrace user grant @billing read shop/orders
 
-The update permission includes reading, writing, reconfiguring and deleting. A resource is scope/stream,
-scope/group:name (a reader group), scope (with all its contents) or '*' (everything). Names can contain the wildcard *.
+The permissions read and write are independent. update includes both, and also creating, reconfiguring and deleting.
+A resource is scope/stream, scope/group:name (a reader group), scope/table:name, scope (with all its contents) or '*'
+(everything). Names can contain the wildcard *.
 @billing means the members of the OIDC group billing; see --oidc-issuer in \`millrace serve --help\`.`
 
 interface PasswordOptions extends UsersOptions {
@@ -47,7 +49,7 @@ export function userCommand(terminal: Terminal): Command {
   addUsersVerb(command, 'remove', ['<name>'], 'remove a user and revoke their tokens').action(
     (name: string, options: UsersOptions) => remove(terminal, name, options),
   )
-  const right = '<read|update>'
+  const right = '<read|write|update>'
   addUsersVerb(
     command,
     'grant',
@@ -243,11 +245,11 @@ function revoked(name: string, before: AccessList, resources: readonly string[])
   }, before)
 }
 
-/** Parses `read` or `update` with resources, or a Pravega access list. */
+/** Parses `read`, `write` or `update` with resources, or a Pravega access list. */
 export function rightsOf(right: string, resources: readonly string[]): AccessList {
   if (right.startsWith('prn::') && resources.length === 0) return orUsage(() => parseAccessList(right))
-  if (right !== 'read' && right !== 'update')
-    throw new CommandError(Exit.usage, `Invalid permission '${right}'. Use read or update`)
+  if (right !== 'read' && right !== 'write' && right !== 'update')
+    throw new CommandError(Exit.usage, `Invalid permission '${right}'. Use read, write or update`)
   if (resources.length === 0)
     throw new CommandError(Exit.usage, `Missing resource after '${right}', such as shop/orders`)
   return resources.flatMap((resource) => orUsage(() => entriesFor(resource, right)))
