@@ -23,6 +23,7 @@ export type {
   StandardSchemaResult,
   StandardSchemaV1,
 } from './client/schema.ts'
+export type { State, StateOptions } from './client/state/state.ts'
 export type { Credentials, CredentialsSource } from './client/wire/credentials.ts'
 export type { Wait } from './client/wire/segment-calls.ts'
 export type { EngineStats, ListOptions, Store, StoreStats } from './client/store.ts'

@@ -23,6 +23,7 @@ import { KeyHashes } from './write/key-hashes.ts'
 import { Tokens } from './wire/tokens.ts'
 import { SlabPool } from './write/slabs.ts'
 import { type Closeable, openPool, type StoreContext } from './store-context.ts'
+import { type State, StateHandle, type StateOptions } from './state/state.ts'
 import type { StorePool } from './wire/store-pool.ts'
 import { type Stream, StreamHandle, type StreamOptions } from './stream.ts'
 import type { StreamInfo } from './metadata/info.ts'
@@ -55,6 +56,19 @@ export interface Store extends Closeable {
    * @throws `unauthorized` without permission to list or describe them.
    */
   streams(options?: ListOptions): AsyncIterable<StreamInfo>
+  /**
+   * Returns a handle to a state that several processes share. This does no I/O.
+   *
+   * @param name The name of the stream that holds the state, as for {@link Store.stream}.
+   * @throws `invalid-argument` for an invalid name or option.
+   * @throws `encode` if `initial` is not plain JSON.
+   * @example
+   * ```ts
+   * await using visits = store.state('shop/visits', { initial: 0, apply: (sum, more: number) => sum + more })
+   * await visits.change(() => [1])
+   * ```
+   */
+  state<S, C>(name: string, options: StateOptions<S, C>): State<S, C>
   /** Returns a snapshot of this client's resource usage. It does no I/O. */
   stats(): StoreStats
   /**
@@ -183,6 +197,11 @@ class StoreHandle implements Store {
     checkOptions('streams()', options, { scope: true, tag: true, signal: true })
     const { scope, tag, signal } = options
     return listStreams(this.#context, { scope, tag, signal })
+  }
+
+  state<S, C>(name: string, options: StateOptions<S, C>): State<S, C> {
+    this.#closing.signal.throwIfAborted()
+    return new StateHandle(this.#context, parseStreamName(name), options)
   }
 
   stats(): StoreStats {

@@ -690,11 +690,12 @@ export class StreamHandle<T> implements Stream<T> {
   async #make(policy: StreamPolicy): Promise<boolean> {
     const config = configOf(policy, this.#metadata.info)
     const { controller } = this.#context
-    let { status } = await controller.createStream(config)
+    const call = policy.retention === null ? { metadata: { [KEEPS_RETENTION]: 'true' } } : undefined
+    let { status } = await controller.createStream(config, call)
     // Create the scope only on demand: permission to create streams does not imply permission to create scopes.
     if (status === CreateStreamStatus.SCOPE_NOT_FOUND) {
       await controller.createScope({ scope: config.streamInfo.scope })
-      status = (await controller.createStream(config)).status
+      status = (await controller.createStream(config, call)).status
     }
     if (status === CreateStreamStatus.STREAM_EXISTS) return false
     if (status === CreateStreamStatus.SUCCESS) return true

@@ -24,7 +24,7 @@ export interface StreamPolicy {
   readonly scaling?: Scaling | undefined
   /**
    * When old events are deleted. By default they are kept forever, unless the server was started with `--retention`.
-   * Pass `null` in an update to remove the limit.
+   * Pass `null` for no limit.
    */
   readonly retention?: Retention | null | undefined
   /**

@@ -83,10 +83,11 @@ export function streamCalls(
   }
 
   return {
-    async createStream(config) {
+    async createStream(config, call) {
       const { scope, stream } = config.streamInfo
       const asked = settingsOf(config)
-      const own = asked.retentionPolicy ?? (isInternalName(stream) ? undefined : retentionOfNew)
+      const keepsAll = isInternalName(stream) || call?.metadata?.[KEEPS_RETENTION] !== undefined
+      const own = asked.retentionPolicy ?? (keepsAll ? undefined : retentionOfNew)
       const settings = { ...asked, retentionPolicy: own }
       if (
         anyNameProblem('stream', stream) !== undefined ||

@@ -5,6 +5,7 @@ import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
 import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { isInternalName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
+import { STATE_TAG } from '../../protocol/state-changes.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
 import {
@@ -83,7 +84,11 @@ export function retainableStreams(
       if (open !== undefined)
         for await (const page of streams.everyRecord(open))
           for (const { stream, record } of page)
-            if (!isInternalName(stream) && canBeTruncated(record))
+            if (
+              !isInternalName(stream) &&
+              !record.settings.tags.includes(STATE_TAG) &&
+              canBeTruncated(record)
+            )
               found.push(new RetainedStream(controlled, { open, stream, record }))
       return shrinkTogether(found, bytes)
     },

@@ -109,7 +109,10 @@ export const OR_FIRST_KNOWN = 'millrace-or-first-known'
  */
 export const KEEPS_SCALING = 'millrace-keeps-scaling'
 
-/** The same for retention. Writing back a stale policy could delete events that another client has chosen to keep. */
+/**
+ * The same for retention. Writing back a stale policy could delete events that another client has chosen to keep. With
+ * `createStream`, the server's default retention does not apply.
+ */
 export const KEEPS_RETENTION = 'millrace-keeps-retention'
 
 /** Metadata key for `Basic` or `Bearer` credentials. The transport authenticates them and does not pass them on. */

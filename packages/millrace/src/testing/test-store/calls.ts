@@ -22,9 +22,8 @@ export interface CallHooks {
   readonly onResponse: (call: Call, answer: unknown) => void
 }
 
-/** Members that return handles, whose calls are tracked too. */
+/** Methods that return handles, whose calls are tracked too. */
 const HANDLES: ReadonlySet<string | symbol> = new Set([
-  'clock',
   'stream',
   'streams',
   'writer',
@@ -34,6 +33,8 @@ const HANDLES: ReadonlySet<string | symbol> = new Set([
   'reader',
   'batches',
   'watch',
+  'state',
+  'changes',
   'transaction',
   'openTransaction',
   Symbol.asyncIterator,
@@ -72,7 +73,7 @@ export class Calls {
         if (typeof member === 'function')
           return (...args: unknown[]) =>
             this.#call(() => Reflect.apply(member, target, args) as unknown, key, nameOf(name, key, args))
-        return HANDLES.has(key) ? this.watch(member as object, nameOf(name, key)) : member
+        return key === 'clock' ? this.watch(member as object, nameOf(name, key)) : member
       },
     })
   }

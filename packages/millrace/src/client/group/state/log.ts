@@ -1,238 +1,29 @@
-/**
- * The change log of a group's state, shared by its readers: a single-segment stream with one event per change. Appends
- * are conditional, so a writer must have read all earlier changes.
- *
- * Occasionally a reader writes a full snapshot and moves the mark to it. The mark (Pravega's term) is a segment
- * attribute that says where to start reading. Everything before the previous mark is truncated.
- */
-import { ByteBudget } from '../../../base/byte-budget.ts'
+/** The change log of a group's state, shared by its readers. */
 import { encodeGroupChange, type GroupChange } from '../../../protocol/reader-group/group-changes.ts'
-import { parseUuid } from '../../../protocol/uuid.ts'
 import { PAYLOAD_BYTES_MAX } from '../../../protocol/wire/commands.ts'
-import { groupNotFound, groupTooLarge, MillraceError } from '../../errors.ts'
-import { SegmentReader } from '../../read/segment-reader.ts'
-import { type ConnectionParts, connectTo } from '../../wire/segment-connection.ts'
-import { isSegmentError, type SegmentCalls, SegmentError } from '../../wire/segment-calls.ts'
-import type { StoreConnection } from '../../wire/store-connection.ts'
-import { EVENT_HEADER_BYTES } from '../../write/event-queue.ts'
-import { ANYWHERE, type Author, ConditionalWriter } from '../../write/conditional-writer.ts'
+import { groupNotFound, groupTooLarge } from '../../errors.ts'
+import { ChangeLog, type ChangeLogParts } from '../../state/change-log.ts'
 
-/** Java's `SegmentAttribute.RevisionStreamClientMark`. */
-const MARK = parseUuid('7df9a874-246c-c9d6-9397-cdd19ead68c5')
-const READ_BYTES = 256 * 1024
-/** A larger change is read alone. */
-const CHANGE_BYTES_MAX = 4 * READ_BYTES
 /** A change is written in one request, which has some other fields. */
 const WRITTEN_BYTES_MAX = PAYLOAD_BYTES_MAX - 1024
 
-interface GroupLogParts extends ConnectionParts {
-  readonly segments: SegmentCalls
-  /** A budget shared by several groups for changes that are read but not yet applied. It also caps a change's size. */
-  readonly changes?: ByteBudget
-  /** If absent, the log uses a new writer id. */
-  readonly author?: Author
-}
-
 /** All calls reject `group-not-found` if the stream was deleted, or sealed, which is the first step of deleting it. */
-export class GroupLog {
+export class GroupLog extends ChangeLog<GroupChange> {
   readonly group: string
-  readonly #parts: GroupLogParts
-  readonly #segment: string
-  readonly #writer: ConditionalWriter
 
   /** `group` is `scope/group`, `segment` the full name of the stream's segment. */
-  constructor(parts: GroupLogParts, { group, segment }: { group: string; segment: string }) {
+  constructor(parts: ChangeLogParts, { group, segment }: { group: string; segment: string }) {
+    super(parts, {
+      segment,
+      title: `The state of reader group ${group}`,
+      details: { group },
+      ended: (_, cause) => groupNotFound(group, cause),
+      encode(change) {
+        const payload = encodeGroupChange(change)
+        if (payload.length > WRITTEN_BYTES_MAX) throw groupTooLarge(group, payload.length, WRITTEN_BYTES_MAX)
+        return payload
+      },
+    })
     this.group = group
-    this.#parts = parts
-    this.#segment = segment
-    this.#writer = new ConditionalWriter(parts, segment, parts.author)
   }
-
-  /** Identifies the connection on which this process last wrote. Undefined once that has closed. */
-  get connectionNumber(): number | undefined {
-    return this.#writer.connectionNumber
-  }
-
-  /** Called when the connection on which this process wrote breaks. */
-  set onLost(callback: (() => void) | undefined) {
-    this.#writer.onLost = callback
-  }
-
-  /** Where to start reading without a state. */
-  start(): Promise<number> {
-    return this.#call(async () => {
-      const { segments } = this.#parts
-      const mark = await segments.attribute(this.#segment, MARK)
-      if (mark !== undefined) return offsetOf(mark)
-      return (await segments.segmentState(this.#segment)).startOffset
-    })
-  }
-
-  /**
-   * Calls `onChange` for each change from an offset to the present end. Resolves with that end, or with `truncated` if changes at
-   * the offset are missing. Rejects `data-loss` if the log ends before the offset, which can only be after the store was restored.
-   */
-  read(from: number, onChange: OnChange): Promise<number | 'truncated'> {
-    return this.#call(async () => {
-      const { startOffset, writeOffset } = await this.#parts.segments.segmentState(this.#segment)
-      if (from < startOffset) return 'truncated'
-      if (from > writeOffset) {
-        const problem = `The state of reader group ${this.group} went back in time: the store was restored from an older backup`
-        throw new MillraceError('data-loss', problem, { group: this.group })
-      }
-      return from === writeOffset ? from : this.#readBetween(from, writeOffset, onChange)
-    })
-  }
-
-  /**
-   * Long-polls the log, and calls back once: with the first changes after `from`, or with `lost` if the connection
-   * breaks. It does not keep the process alive. Returns a function that cancels it.
-   */
-  watch(from: number, onEnd: (end: News | 'lost') => void): () => void {
-    let isOver = false
-    const end = (news: News | 'lost'): void => {
-      if (isOver) return
-      isOver = true
-      onEnd(news)
-    }
-    const ask = (connection: StoreConnection): void => {
-      if (isOver) return
-      const request = { kind: 'read-segment', segment: this.#segment, offset: from } as const
-      const id = connection.open(
-        { ...request, suggestedLength: READ_BYTES, delegationToken: '' },
-        {
-          // The next regular read reports any other outcome, such as a truncation.
-          reply: (reply) => {
-            connection.unlisten(id!)
-            end({ offset: from, data: reply.kind === 'segment-read' ? reply.data : NOTHING })
-          },
-          closed: () => end('lost'),
-        },
-      )
-    }
-    connectTo(this.#parts, this.#segment).then(ask, () => end('lost'))
-    return () => {
-      isOver = true
-    }
-  }
-
-  /** Resolves with where the change ends, or with undefined if the log does not end at `at`. */
-  append(change: GroupChange, at: number): Promise<number | undefined> {
-    return this.#call(async () => {
-      const event = this.#eventOf(change)
-      const stored = await this.#writer.append({ event, expectedOffset: at })
-      return stored ? at + event.length : undefined
-    })
-  }
-
-  /** Appends the change wherever the log ends. */
-  async appendAnywhere(change: GroupChange): Promise<void> {
-    await this.#call(() => this.#writer.append({ event: this.#eventOf(change), expectedOffset: ANYWHERE }))
-  }
-
-  /** The full state was written at this offset. Truncates everything before the previous full state. */
-  moveMark(to: number): Promise<void> {
-    return this.#call(async () => {
-      const { segments } = this.#parts
-      const old = await segments.attribute(this.#segment, MARK)
-      if (old === undefined || old < to) await this.#setMark(old, to)
-      if (old !== undefined && old < to) await segments.truncateSegment(this.#segment, offsetOf(old))
-    })
-  }
-
-  #eventOf(change: GroupChange): Buffer {
-    const payload = encodeGroupChange(change)
-    if (payload.length > WRITTEN_BYTES_MAX) throw groupTooLarge(this.group, payload.length, WRITTEN_BYTES_MAX)
-    const event = Buffer.alloc(EVENT_HEADER_BYTES + payload.length)
-    event.writeInt32BE(payload.length, 4)
-    event.set(payload, EVENT_HEADER_BYTES)
-    return event
-  }
-
-  async #setMark(expected: number | bigint | undefined, value: number): Promise<void> {
-    try {
-      // Has no effect if another process has moved the mark first, which is just as good.
-      await this.#parts.segments.updateAttribute(this.#segment, { attributeId: MARK, value, expected })
-    } catch (error) {
-      // A failed move is harmless, because the next compaction rereads the mark. Setting it the first time needs server
-      // memory.
-      if (!isSegmentError(error, 'unknown-outcome') && !isSegmentError(error, 'memory-full')) throw error
-    }
-  }
-
-  async #readBetween(from: number, endOffset: number, onChange: OnChange): Promise<number | 'truncated'> {
-    const { pool, changes } = this.#parts
-    let wake = (): void => undefined
-    const reader = new SegmentReader(this.#parts, {
-      segment: this.#segment,
-      offset: from,
-      endOffset,
-      eventBytesMax: changes?.bytesMax ?? Number.POSITIVE_INFINITY,
-      budget: changes ?? new ByteBudget({ bytesMax: CHANGE_BYTES_MAX }),
-      readBytes: () => READ_BYTES,
-      onReady: () => wake(),
-    })
-    reader.start()
-    let end = from
-    try {
-      for (;;) {
-        const chunk = reader.take()
-        if (chunk === undefined) {
-          await new Promise<void>((resolve) => {
-            wake = resolve
-          })
-        } else if (chunk.kind === 'events') end = readChanges(chunk, onChange)
-        else if (chunk.kind === 'limit') return end
-        else if (chunk.kind === 'gap') return 'truncated'
-        else if (chunk.kind === 'failed') throw pool.closing.aborted ? pool.closing.reason : chunk.error
-        else throw groupNotFound(this.group)
-      }
-    } finally {
-      reader.close()
-    }
-  }
-
-  async #call<T>(call: () => Promise<T>): Promise<T> {
-    try {
-      return await call()
-    } catch (error) {
-      if (error instanceof SegmentError && (error.code === 'no-such-segment' || error.code === 'sealed'))
-        throw groupNotFound(this.group, error)
-      throw error
-    }
-  }
-}
-
-/** Bytes of the log from an offset on. The last change may be incomplete. */
-export interface News {
-  readonly offset: number
-  readonly data: Buffer
-}
-
-const NOTHING = Buffer.alloc(0)
-
-/** Offsets in the log. */
-export interface ChangeRange {
-  readonly start: number
-  readonly end: number
-}
-
-/** The payload is input for `decodeGroupChange`, and valid only during the call. */
-export type OnChange = (payload: Buffer, range: ChangeRange) => void
-
-/** Returns where the last complete change ends. */
-export function readChanges({ data, offset }: News, onChange: OnChange): number {
-  let at = 0
-  while (at + EVENT_HEADER_BYTES <= data.length) {
-    const end = at + EVENT_HEADER_BYTES + data.readUInt32BE(at + 4)
-    if (end > data.length) break
-    onChange(data.subarray(at + EVENT_HEADER_BYTES, end), { start: offset + at, end: offset + end })
-    at = end
-  }
-  return offset + at
-}
-
-function offsetOf(mark: number | bigint): number {
-  if (typeof mark === 'number' && mark >= 0) return mark
-  throw new MillraceError('internal', `The mark of a group's log is ${mark}, which is not an offset`)
 }

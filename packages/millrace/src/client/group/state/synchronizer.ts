@@ -1,320 +1,63 @@
 /**
  * This process's replica of a group's state. All readers of one `Group` share it, so they see each other's changes
  * immediately, and those of other processes after the next fetch.
- *
- * Changes use optimistic concurrency: each is decided on the replica and appended on the condition that the replica is
- * current. On a conflict, the replica catches up and decides again. Calls are serialized.
  */
-import { assert } from '../../../base/assert.ts'
 import type { Host } from '../../../base/host.ts'
-import { Backoff } from '../../../base/waiting.ts'
-import { Mutex } from '../../../base/mutex.ts'
 import { ProtocolError } from '../../../protocol/protocol-error.ts'
-import { decodeGroupChange, type GroupChange } from '../../../protocol/reader-group/group-changes.ts'
+import { decodeGroupChange } from '../../../protocol/reader-group/group-changes.ts'
 import { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupInit, GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
-import { isMillraceError, MillraceError } from '../../errors.ts'
+import { MillraceError } from '../../errors.ts'
+import {
+  type Proposal as AnyProposal,
+  type StateModel,
+  Synchronizer,
+  type SynchronizerOptions,
+} from '../../state/synchronizer.ts'
 import { Heartbeats } from '../reader/heartbeats.ts'
-import { type ChangeRange, type GroupLog, type News, readChanges } from './log.ts'
-
-/**
- * Once the log has grown past the last snapshot by this much and by the snapshot's size, each refresh compacts with
- * probability `COMPACTION_CHANCE`.
- */
-const COMPACTION_BYTES_MIN = 512 * 1024
-const COMPACTION_CHANCE = 0.05
-
-/** How long long-polled changes can substitute for a fetch. Only a fetch proves that none is missing. */
-const FETCH_MS = 1000
+import type { GroupLog } from './log.ts'
 
 const PAUSE_MS_PER_READER = 10
 const PAUSE_MS_MAX = 1000
 
-/** Updates to write, if any, and what `update` resolves with once they are written. */
-export interface Proposal<R> {
-  readonly updates: readonly GroupUpdate[]
-  readonly result: R
-}
+export type Proposal<R> = AnyProposal<GroupUpdate, R>
 
-interface SynchronizerOptions {
-  readonly compactionBytesMin?: number | undefined
-}
-
-export class GroupSynchronizer {
+export class GroupSynchronizer extends Synchronizer<GroupState, GroupInit, GroupUpdate> {
   readonly heartbeats: Heartbeats
-  readonly #host: Host
-  readonly #log: GroupLog
-  readonly #compactionBytesMin: number
-  #state: GroupState | undefined
-  /** Some updates were truncated away unread: later ones cannot be applied before the next full state. */
-  #skipping = true
-  /** The next change to read starts at this offset of the log. */
-  #end = 0
-  /** The log offset after which the next snapshot is due. */
-  #compactsAfter = 0
-  #fetchedMs = Number.NEGATIVE_INFINITY
-  readonly #mutex = new Mutex()
-  /** A fetch that has not started yet: further callers share it. */
-  #nextFetch: Promise<void> | undefined
-  readonly #listeners = new Set<() => void>()
-  /** The long poll for changes after `offset`. */
-  #watch: { readonly offset: number; stop(): void } | undefined
-  /** The result of the last long poll. */
-  #news: News | undefined
 
   constructor(host: Host, log: GroupLog, options: SynchronizerOptions = {}) {
-    this.heartbeats = new Heartbeats(host.processes)
-    this.#host = host
-    this.#log = log
-    this.#compactionBytesMin = options.compactionBytesMin ?? COMPACTION_BYTES_MIN
+    const heartbeats = new Heartbeats(host.processes)
+    super(host, log, groupModel(host, log, heartbeats), options)
+    this.heartbeats = heartbeats
   }
+}
 
-  /** Must not be read before a fetch has found a state, or `initialize` has resolved. */
-  get state(): GroupState {
-    assert(this.#state !== undefined, `The state of ${this.#log.group} has been read`)
-    return this.#state
-  }
-
-  get isInitialized(): boolean {
-    return this.#state !== undefined
-  }
-
-  /** Changes whenever the state does. */
-  get revision(): number {
-    return this.#end
-  }
-
-  /** When the last fetch finished, on the monotonic clock. */
-  get fetchedMs(): number {
-    return this.#fetchedMs
-  }
-
-  /** Identifies the connection on which this process last wrote. Undefined once that has closed. */
-  get connectionNumber(): number | undefined {
-    return this.#log.connectionNumber
-  }
-
-  /**
-   * Calls the listener after each state change, and when the write connection closes. Returns an unsubscribe function.
-   */
-  onChange(listener: () => void): () => void {
-    this.#listeners.add(listener)
-    this.#log.onLost = () => {
-      this.#cutOff()
-      this.#notify()
-    }
-    this.#watchOn()
-    return () => {
-      this.#listeners.delete(listener)
-      if (this.#listeners.size === 0) this.#log.onLost = undefined
-      this.#watchOn()
-    }
-  }
-
-  /** Applies everything that other processes have written. */
-  fetch(): Promise<void> {
-    this.#nextFetch ??= this.#mutex.run(() => {
-      this.#nextFetch = undefined
-      return this.#fetch()
-    })
-    return this.#nextFetch
-  }
-
-  /** Writes the first state, unless the group has one already. */
-  initialize(init: GroupInit): Promise<void> {
-    return this.#mutex.run(async () => {
-      const backoff = new Backoff(this.#host)
-      while (this.#state === undefined) {
-        const start = await this.#log.start()
-        const change = { kind: 'init', init } as const
-        const end = await this.#log.append(change, start)
-        if (end === undefined) await this.#catchUp(backoff)
-        else this.#apply(change, { start, end })
-      }
-    })
-  }
-
-  /** May call `decide` several times; only its last proposal is written. */
-  update<R>(decide: (state: GroupState) => Proposal<R>): Promise<R> {
-    return this.#mutex.run(async () => {
-      const backoff = new Backoff(this.#host)
-      this.#applyNews()
-      for (;;) {
-        const { updates, result } = decide(this.state)
-        if (updates.length === 0) return result
-        const change = { kind: 'updates', updates } as const
-        const start = this.#end
-        const startMs = this.#host.clock.monotonicMs()
-        const end = await this.#log.append(change, start).catch((error: unknown) => {
-          // Other readers probably cannot write either, for example on a full disk, so their silence proves nothing.
-          this.heartbeats.missed(this.#host.clock.monotonicMs())
-          throw error
-        })
-        if (end !== undefined) {
-          this.#apply(change, { start, end })
-          this.#caughtUp(startMs)
-          this.#watchOn()
-          return result
-        }
-        await this.#catchUp(backoff)
-      }
-    })
-  }
-
-  /** Appends unconditionally, for updates that are valid whatever others have written. It cannot lose a race. */
-  writeAnyway(decide: () => readonly GroupUpdate[]): Promise<void> {
-    return this.#mutex.run(async () => {
-      // Fetch first: that rejects if the store was restored from an older backup, where the updates would be invalid.
-      await this.#fetch()
-      await this.#log.appendAnywhere({ kind: 'updates', updates: decide() })
-      await this.#fetch()
-    })
-  }
-
-  /** As `update`, for callers that need no result. */
-  async write(decide: (state: GroupState) => readonly GroupUpdate[]): Promise<void> {
-    await this.update((state) => ({ updates: decide(state), result: undefined }))
-  }
-
-  async compactIfNeeded(): Promise<void> {
-    if (this.#end <= this.#compactsAfter) return
-    if (this.#host.random.ratio() >= COMPACTION_CHANCE) return
-    await this.compact().catch((error: unknown) => {
-      if (!isMillraceError(error) || error.code !== 'event-too-large') throw error
-      // The snapshot is too large. Let the log grow, and retry later when there may be fewer segments.
-      this.#compactsAfter = this.#end + error.bytesMax!
-    })
-  }
-
-  /** Writes the full state, so that older changes can be truncated. */
-  compact(): Promise<void> {
-    return this.#mutex.run(async () => {
-      // A full state does not say which stream the group has finished.
-      if (this.state.isEndOfData) return
-      const start = this.#end
-      const end = await this.#log.append({ kind: 'init', init: this.state.compact() }, start)
-      // Another process has written in the meantime. A later compaction will do.
-      if (end === undefined) return this.#fetch()
-      this.#end = end
-      this.#recordFullState({ start, end })
-      await this.#log.moveMark(start)
-    })
-  }
-
-  /** After an append that was refused because the state has changed. */
-  async #catchUp(backoff: Backoff): Promise<void> {
-    const known = this.#end
-    // With a listener, the long poll has already delivered the conflicting change. In a large group, a fetch would lose
-    // the next race too.
-    const isRecent = this.#host.clock.monotonicMs() - this.#fetchedMs < FETCH_MS
-    if (!isRecent || !this.#applyNews()) await this.#fetch()
-    // The conflicting append may not be fsynced yet, and is invisible until it is.
-    if (this.#end === known) await backoff.wait()
-  }
-
-  async #fetch(): Promise<void> {
-    const startMs = this.#host.clock.monotonicMs()
-    if (this.#state === undefined) this.#end = await this.#log.start()
-    this.#applyNews()
-    while ((await this.#read()) === 'truncated') {
-      const start = await this.#log.start()
-      if (start <= this.#end)
-        throw new MillraceError(
-          'internal',
-          `The state of the group ${this.#log.group} was truncated past its last snapshot`,
-        )
-      this.#end = start
-      this.#skipping = true
-      this.heartbeats.missed(this.#host.clock.monotonicMs())
-    }
-    this.#fetchedMs = this.#host.clock.monotonicMs()
-    this.#caughtUp(startMs)
-    this.#watchOn()
-  }
-
-  /** Keeps a long poll open while there are listeners, so that other processes' changes arrive promptly. */
-  #watchOn(): void {
-    const isWanted = this.#listeners.size > 0 && this.#state !== undefined
-    if (isWanted && this.#watch?.offset === this.#end) return
-    // A long poll cannot be cancelled at the store, so leave it for the next listener.
-    if (!isWanted) return
-    this.#watch?.stop()
-    this.#watch = undefined
-    const stop = this.#log.watch(this.#end, (news) => {
-      if (this.#watch === watch) this.#watch = undefined
-      if (news === 'lost') return this.#cutOff()
-      this.#news = news
-      this.#fetchSoon()
-    })
-    const watch = { offset: this.#end, stop }
-    this.#watch = watch
-  }
-
-  /**
-   * Delays the fetch in proportion to the group's size. Every reader's writes reach all others, so batching matters.
-   */
-  #fetchSoon(): void {
-    const { clock } = this.#host
-    const pauseMs = Math.min(this.state.readers.length * PAUSE_MS_PER_READER, PAUSE_MS_MAX)
-    const delayMs = Math.max(0, this.#fetchedMs + pauseMs - clock.monotonicMs())
-    // A failure ends the readers when they fetch the state themselves.
-    const fetch = (): void => void this.fetch().catch(() => undefined)
-    clock.setTimer(delayMs, () => this.#listeners.size > 0 && fetch(), { weak: true })
-  }
-
-  #cutOff(): void {
-    this.heartbeats.cutOff(this.#host.clock.monotonicMs())
-  }
-
-  #caughtUp(startMs: number): void {
-    this.heartbeats.caughtUp(startMs, this.#host.clock.monotonicMs())
-  }
-
-  /** Returns whether there were any changes that this process did not know. */
-  #applyNews(): boolean {
-    const news = this.#news
-    this.#news = undefined
-    if (news?.offset !== this.#end) return false
-    const isNew = readChanges(news, (payload, range) => this.#applyPayload(payload, range)) > news.offset
-    if (isNew) this.#watchOn()
-    return isNew
-  }
-
-  #read(): Promise<number | 'truncated'> {
-    return this.#log.read(this.#end, (payload, range) => this.#applyPayload(payload, range))
-  }
-
-  #applyPayload(payload: Buffer, range: ChangeRange): void {
-    try {
-      this.#apply(decodeGroupChange(payload), range)
-    } catch (error) {
-      if (!(error instanceof ProtocolError)) throw error
-      const problem = `The state of the group ${this.#log.group} has an invalid change at ${range.start}: ${error.message}`
-      throw new MillraceError('internal', problem, { group: this.#log.group, cause: error })
-    }
-  }
-
-  #apply(change: GroupChange, { start, end }: ChangeRange): void {
-    if (change.kind === 'init') {
-      this.#state = new GroupState(change.init)
-      this.heartbeats.loaded(this.#state, this.#host.clock.monotonicMs())
-      this.#skipping = false
-      this.#recordFullState({ start, end })
-    } else if (!this.#skipping) for (const update of change.updates) this.#applyUpdate(update)
-    this.#end = end
-    this.#notify()
-  }
-
-  #recordFullState({ start, end }: ChangeRange): void {
-    this.#compactsAfter = end + Math.max(this.#compactionBytesMin, end - start)
-  }
-
-  #notify(): void {
-    for (const listener of this.#listeners) listener()
-  }
-
-  #applyUpdate(update: GroupUpdate): void {
-    this.state.apply(update)
-    this.heartbeats.applied(update, this.state, this.#host.clock.monotonicMs())
+function groupModel(
+  { clock }: Host,
+  { group }: GroupLog,
+  heartbeats: Heartbeats,
+): StateModel<GroupState, GroupInit, GroupUpdate> {
+  return {
+    decode: decodeGroupChange,
+    create(init) {
+      const state = new GroupState(init)
+      heartbeats.loaded(state, clock.monotonicMs())
+      return state
+    },
+    apply(state, update) {
+      state.apply(update)
+      heartbeats.applied(update, state, clock.monotonicMs())
+      return state
+    },
+    // A full state does not say which stream the group has finished.
+    snapshot: (state) => (state.isEndOfData ? undefined : state.compact()),
+    invalid(cause, offset) {
+      if (!(cause instanceof ProtocolError)) return cause
+      const problem = `The state of the group ${group} has an invalid change at ${offset}: ${cause.message}`
+      return new MillraceError('internal', problem, { group, cause })
+    },
+    // Every reader's writes reach all others, so batching matters in a large group.
+    pauseMs: ({ readers }) => Math.min(readers.length * PAUSE_MS_PER_READER, PAUSE_MS_MAX),
+    observer: heartbeats,
   }
 }

@@ -1,0 +1,249 @@
+/** The `State` handle that `store.state` returns. It does no I/O until it is used. */
+import { Mutex } from '../../base/mutex.ts'
+import { anyOf, orAborted, pause, throwIfAborted } from '../../base/waiting.ts'
+import type { StreamName } from '../../protocol/names.ts'
+import { STATE_TAG } from '../../protocol/state-changes.ts'
+import {
+  asMillraceError,
+  invalidArgument,
+  isMillraceError,
+  MillraceError,
+  streamNotFound,
+  streamSealed,
+} from '../errors.ts'
+import { StreamMetadata } from '../metadata/metadata.ts'
+import { checkOptions } from '../options.ts'
+import type { Closeable, StoreContext } from '../store-context.ts'
+import { StreamHandle } from '../stream.ts'
+import type { Wait } from '../wire/segment-calls.ts'
+import { ChangeLog } from './change-log.ts'
+import { decodeJsonChange, encodeJsonChange, type JsonChange } from './json.ts'
+import { type Proposal, Synchronizer } from './synchronizer.ts'
+
+/** Options of `store.state()`. The state and its changes must be plain JSON. */
+export interface StateOptions<S, C> {
+  /** The first state. It is ignored if the state already exists. */
+  readonly initial: S
+  /**
+   * Returns the state after a change. Every process calls it for every change, so it must be synchronous and
+   * deterministic: put times and random numbers in the change.
+   */
+  readonly apply: (state: S, change: C) => S
+}
+
+/**
+ * A value that several processes share and change atomically. It is stored as a stream of changes, in the format of
+ * Pravega's `StateSynchronizer`. The first call creates that stream.
+ *
+ * Calls have no timeout. Besides the codes listed on each method, they can reject with `stream-not-found`,
+ * `stream-sealed`, `unauthorized`, `disk-full`, `memory-full`, `data-loss`, `unavailable` and `closed`.
+ */
+export interface State<S, C> extends Closeable {
+  /**
+   * The latest state that this handle has read, or `initial` before its first call. It advances during `change` and
+   * `changes`. Do not modify it.
+   */
+  readonly state: S
+  /**
+   * Calls `decide` with the latest state, stores the changes that it returns, and resolves with the state after them.
+   * They are stored atomically and exactly once. If another process changes the state first, `decide` is called again.
+   * Return `[]` to only read the state. If `decide` or `apply` throws, nothing is stored.
+   *
+   * @throws `encode` if a change or the new state is not plain JSON.
+   * @throws `event-too-large` if the changes or the new state exceed 8 MiB.
+   * @throws `decode` if a stored change is not JSON, or `apply` throws for it.
+   * @example
+   * ```ts
+   * const { leader } = await election.change(({ leader }) => (leader === null ? [{ elect: me }] : []))
+   * ```
+   */
+  change(decide: (state: S) => readonly C[], options?: Wait): Promise<S>
+  /**
+   * Yields the latest state, then the new state whenever it differs. A slow loop skips intermediate states. The
+   * iteration ends when the handle or the store is closed.
+   *
+   * @throws `decode` if a stored change is not JSON, or `apply` throws for it.
+   */
+  changes(options?: Wait): AsyncIterable<S>
+  /** Ends the iterations of `changes`. A pending `change` rejects with `closed`, and may still be stored. */
+  close(): Promise<void>
+}
+
+/** The state is boxed, because it may be `null` or a number. */
+type Replica<S> = Synchronizer<{ readonly value: S }, unknown, unknown>
+
+/** A long poll delivers changes at once. This fetch notices a broken connection, and keeps the process alive. */
+const FETCH_MS = 1000
+
+export class StateHandle<S, C> implements State<S, C> {
+  readonly #context: StoreContext
+  readonly #metadata: StreamMetadata
+  readonly #apply: StateOptions<S, C>['apply']
+  readonly #initial: Buffer
+  readonly #closed: AbortController = new AbortController()
+  readonly #mutex = new Mutex()
+  #replica: Replica<S> | undefined
+  #state: S
+
+  constructor(context: StoreContext, name: StreamName, options: StateOptions<S, C>) {
+    checkOptions('state()', options, { initial: true, apply: true })
+    if (typeof options.apply !== 'function' || options.initial === undefined)
+      throw invalidArgument(
+        'state() needs `initial`, and a function `apply` that returns the state after a change',
+      )
+    this.#context = context
+    this.#metadata = new StreamMetadata(context.controller, name)
+    this.#apply = options.apply
+    this.#initial = this.#encode({ kind: 'init', init: options.initial })
+    this.#state = options.initial
+  }
+
+  get state(): S {
+    return this.#state
+  }
+
+  async change(decide: (state: S) => readonly C[], options: Wait = {}): Promise<S> {
+    checkOptions('change()', options, { signal: true })
+    const signals = [options.signal, this.#context.closing, this.#closed.signal]
+    // The lock is held until an abandoned append has ended, so that later calls see its outcome.
+    const changed = this.#mutex.run(async () => {
+      throwIfAborted(signals)
+      const replica = await this.#latest()
+      const state = await replica.update(({ value }) => {
+        throwIfAborted(signals)
+        return this.#propose(value, decide(value))
+      })
+      // The change is durable, so a failure here must not invite a retry. A later change compacts instead.
+      await replica.compactIfNeeded().catch(() => undefined)
+      return state
+    })
+    return orAborted(changed, ...signals).catch((error: unknown) => {
+      throw asMillraceError(error, this.#metadata.stream)
+    })
+  }
+
+  async *changes(options: Wait = {}): AsyncGenerator<S, void> {
+    checkOptions('changes()', options, { signal: true })
+    const signal = anyOf(options.signal, this.#context.closing, this.#closed.signal)
+    signal.throwIfAborted()
+    let changed = new AbortController()
+    const wake = (): void => changed.abort()
+    signal.addEventListener('abort', wake)
+    let stopListening: (() => void) | undefined
+    try {
+      const opening = this.#mutex.run(() => this.#latest())
+      const replica = await orAborted(opening, signal)
+      stopListening = replica.onChange(wake)
+      for (let shown: string | undefined; ; ) {
+        changed = new AbortController()
+        // A compaction, or changes that cancel out, leave the state as it was.
+        const text = JSON.stringify(replica.state.value)
+        if (text !== shown) yield JSON.parse(text) as S
+        shown = text
+        await pause(this.#context.host.clock, FETCH_MS, changed.signal)
+        await orAborted(this.#fetch(replica), signal)
+      }
+    } catch (error) {
+      if (!signal.aborted) throw asMillraceError(error, this.#metadata.stream)
+      options.signal?.throwIfAborted()
+    } finally {
+      stopListening?.()
+      signal.removeEventListener('abort', wake)
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#closed.abort(new MillraceError('closed', `The state ${this.#metadata.stream} was closed`))
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  /** Tries the changes on a copy. A change that cannot be applied, or a state that cannot be compacted, would be permanent. */
+  #propose(state: S, changes: readonly C[]): Proposal<unknown, S> {
+    if (!Array.isArray(changes))
+      throw invalidArgument(
+        'The function passed to change() must return an array of changes, and must not be async',
+      )
+    if (changes.length === 0) return { updates: [], result: state }
+    const payload = this.#encode({ kind: 'updates', updates: changes })
+    const copyOfChanges = (): readonly C[] =>
+      (decodeJsonChange(payload) as { updates: readonly unknown[] }).updates as C[]
+    let result = structuredClone(state)
+    for (const change of copyOfChanges()) result = this.#apply(result, change)
+    this.#encode({ kind: 'init', init: result })
+    return { updates: copyOfChanges(), result }
+  }
+
+  /** Starts over if the stream was recreated, or the store was restored from a backup. */
+  async #latest(): Promise<Replica<S>> {
+    const known = this.#replica
+    if (known !== undefined) {
+      try {
+        await this.#fetch(known)
+        return known
+      } catch (error) {
+        if (!isMillraceError(error) || !['stream-not-found', 'data-loss'].includes(error.code)) throw error
+      }
+    }
+    const replica = this.#replicaOf(await this.#segment())
+    await this.#fetch(replica)
+    await replica.initialize((decodeJsonChange(this.#initial) as { init: unknown }).init)
+    return (this.#replica = replica)
+  }
+
+  async #fetch(replica: Replica<S>): Promise<void> {
+    await replica.fetch()
+    if (!replica.hasGap) return
+    const { stream } = this.#metadata
+    const problem = `The state ${stream} was truncated past its last snapshot. Delete the stream to start over`
+    throw new MillraceError('data-loss', problem, { stream })
+  }
+
+  async #segment(): Promise<string> {
+    const metadata = this.#metadata
+    const segments = await metadata.writable().catch(async (error: unknown) => {
+      if (!isMillraceError(error) || error.code !== 'stream-not-found') throw error
+      const policy = { scaling: { segments: 1 }, retention: null, tags: { [STATE_TAG]: '' } }
+      await new StreamHandle(this.#context, metadata.info, { key: null }).create(policy)
+      return metadata.writable()
+    })
+    // After a scale, even back to one segment, the earlier changes are in other segments.
+    const head = await metadata.head()
+    if (segments.length === 1 && head.has(segments[0]!.id)) return segments[0]!.name
+    throw invalidArgument(
+      `Stream ${metadata.stream} cannot hold a state: it must have one segment, and never scale`,
+    )
+  }
+
+  #replicaOf(segment: string): Replica<S> {
+    const { host, locations, segments, callPool: pool } = this.#context
+    const { stream } = this.#metadata
+    const log = new ChangeLog<JsonChange>(
+      { host, locations, segments, pool },
+      {
+        segment,
+        title: `The state ${stream}`,
+        details: { stream },
+        encode: (change) => this.#encode(change),
+        ended: (how) => (how === 'sealed' ? streamSealed(stream) : streamNotFound(stream)),
+      },
+    )
+    return new Synchronizer(host, log, {
+      decode: decodeJsonChange,
+      create: (init) => ({ value: (this.#state = init as S) }),
+      apply: ({ value }, change) => ({ value: (this.#state = this.#apply(value, change as C)) }),
+      snapshot: ({ value }) => value,
+      invalid(cause, offset) {
+        const reason = cause instanceof Error ? cause.message : String(cause)
+        const problem = `Cannot apply the change at offset ${offset} of the state ${stream}: ${reason}`
+        return new MillraceError('decode', problem, { stream, cause })
+      },
+    })
+  }
+
+  #encode(change: JsonChange): Buffer {
+    return encodeJsonChange(this.#metadata.stream, change)
+  }
+}
