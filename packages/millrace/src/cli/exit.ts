@@ -32,6 +32,7 @@ const CLIENT_EXITS: Readonly<Record<ErrorCode, number>> = {
   'event-too-large': Exit.failed,
   'stream-not-found': Exit.notFound,
   'stream-sealed': Exit.failed,
+  conflict: Exit.failed,
   'segment-not-open': Exit.failed,
   'txn-aborted': Exit.failed,
   'txn-committed': Exit.failed,

@@ -54,6 +54,7 @@ const EXAMPLES: Readonly<Record<ErrorCode, unknown>> = {
   'event-too-large': eventTooLarge(S, 9_000_000),
   'stream-not-found': streamNotFound(S),
   'stream-sealed': streamSealed(S),
+  conflict: new MillraceError('conflict', 'The segment has grown'),
   'segment-not-open': segmentNotOpen(S, '1.#epoch.0'),
   'not-retained': fromSegment('truncated', `${SEGMENT} starts at 100`),
   'txn-aborted': txnAborted(T),
@@ -93,6 +94,7 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
   'event-too-large': [false, 'Event too large for shop/orders: 9000000 bytes, and the limit is 8388608'],
   'stream-not-found': [false, 'Stream shop/orders does not exist'],
   'stream-sealed': [false, 'Stream shop/orders is sealed and accepts no more events'],
+  conflict: [false, 'The segment has grown'],
   'segment-not-open': [
     false,
     'Segment 1.#epoch.0 of shop/orders is not open. stream.info() lists the open segments',

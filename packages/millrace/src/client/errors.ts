@@ -15,6 +15,7 @@ const RETRYABLE = {
   'event-too-large': false,
   'stream-not-found': false,
   'stream-sealed': false,
+  conflict: false,
   'segment-not-open': false,
   'not-retained': false,
   'txn-aborted': false,
