@@ -99,7 +99,9 @@ export async function openDirectory(path: string, options: OpenOptions = {}): Pr
   // An empty path is most likely an unset variable.
   if (typeof path !== 'string' || path === '') throw invalidArgument('open() expects the path of a directory')
   if (/^[a-z]+:\/\//i.test(path))
-    throw invalidArgument(`'${path}' is a URL, not a directory. To reach a server, use connect()`)
+    throw invalidArgument(
+      `'${path.replace(/\/\/.*@/s, '//')}' is a URL, not a directory. To reach a server, use connect()`,
+    )
   checkOptions('open()', options, { memoryBytesMax: true, join: true, listen: true })
   const { listen, memoryBytesMax = MEMORY_BYTES, join = listen === undefined } = options
   if (typeof memoryBytesMax !== 'number' || !(memoryBytesMax > 0))

@@ -32,6 +32,22 @@ export async function withClientNotes<T>(terminal: Terminal, run: () => Promise<
         : `Lost the connection to ${diagnostic.address}; retrying until the server is back`,
     )
   }
+  return subscribed(onMessage, run)
+}
+
+/** Says why a command is waiting if the controller answers and the segment store does not. */
+export function withFailureNotes<T>(
+  note: ((text: string) => void) | undefined,
+  run: () => Promise<T>,
+): Promise<T> {
+  return subscribed((message) => {
+    const diagnostic = message as Diagnostic
+    if (diagnostic.kind === 'connection-failed' && diagnostic.retrying)
+      note?.(`${diagnostic.reason}. Retrying`)
+  }, run)
+}
+
+async function subscribed<T>(onMessage: (message: unknown) => void, run: () => Promise<T>): Promise<T> {
   subscribe('millrace', onMessage)
   try {
     return await run()

@@ -49,6 +49,7 @@ const CLIENT_EXITS: Readonly<Record<ErrorCode, number>> = {
   unavailable: Exit.unreachable,
   unauthorized: Exit.failed,
   untrusted: Exit.failed,
+  'wrong-store': Exit.unreachable,
   unsupported: Exit.failed,
   'unknown-outcome': Exit.failed,
   closed: Exit.failed,

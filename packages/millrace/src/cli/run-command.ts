@@ -113,6 +113,8 @@ async function programFor(args: readonly string[], terminal: Terminal): Promise<
   settle(program, {
     writeOut: (text) => void terminal.write(text).catch(() => undefined),
     writeErr: (text) => terminal.note(text.trimEnd()),
+    // Commander quotes arguments that it does not understand, such as a server address after a misspelled flag.
+    outputError: (text, write) => write(text.replace(/(?:(?<=:\/\/)|[^\s'=/:]+:(?!\/\/)).*@/, '')),
   })
   return program
 }

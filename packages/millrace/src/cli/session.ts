@@ -4,17 +4,22 @@ import { join } from 'node:path'
 import { type Command, Option } from 'commander'
 import type { ClientTls } from '../base/host.ts'
 import { connect } from '../client/connect.ts'
-import { connectController, parseControllerUri } from '../client/wire/controller-client.ts'
+import { connectController } from '../client/wire/controller-client.ts'
+import { parseControllerUri } from '../client/wire/controller-uri.ts'
 import type { Store } from '../client/store.ts'
 import type { Embedded } from '../embedded.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
-import { withCredentials } from '../client/wire/credentials.ts'
+import { type Credentials, withCredentials } from '../client/wire/credentials.ts'
+import { withFailureNotes } from './client-notes.ts'
 import { CommandError, codeOf, Exit } from './exit.ts'
 import { credentialsFor } from './commands/access/saved-logins.ts'
 import { onSuspend } from './signals.ts'
 
 export interface ServerOption {
+  /** In its full form, without credentials, so that messages can quote it. */
   readonly server: string
+  /** The credentials that the address had. They take precedence over all others. */
+  readonly credentials?: Credentials | undefined
   readonly data?: string
   /** Paths. */
   readonly tlsCa?: string
@@ -49,9 +54,20 @@ export function addServerOption(command: Command): Command {
       ),
     )
     .hook('preAction', (_, action) => {
+      normalizeServer(action)
       refuseIdle(action)
       action.setOptionValue('note', action.configureOutput().writeErr)
     })
+}
+
+/** Separates the credentials from the address. An empty variable counts as unset, and `--data` ignores the variable. */
+function normalizeServer(command: Command): void {
+  const { data, server } = command.opts<ServerOption>()
+  const source = command.getOptionValueSource('server') ?? 'default'
+  const isUnused = data !== undefined || (server === '' && source === 'env')
+  const { shown, credentials } = parseControllerUri(isUnused ? SERVER : server)
+  command.setOptionValueWithSource('server', shown, source)
+  command.setOptionValue('credentials', credentials)
 }
 
 /** Rejects flags that would have no effect. Environment variables are exempt: they may be set for other commands. */
@@ -83,13 +99,8 @@ export function readTls({ server, tlsCa, tlsCert, tlsKey }: ServerOption): Clien
   return { ca: read(tlsCa), cert: read(tlsCert), key: read(tlsKey) }
 }
 
-/** An invalid URI is reported later, by `connect`. */
 function isSecure(server: string): boolean {
-  try {
-    return parseControllerUri(server).isSecure
-  } catch {
-    return false
-  }
+  return parseControllerUri(server).isSecure
 }
 
 export function hasStore(data: string): boolean {
@@ -177,7 +188,7 @@ export async function withController<T>(
         await controller.close()
       }
     })
-  const credentials = credentialsFor(server)
+  const credentials = options.credentials ?? credentialsFor(server)
   const reached = await connectController({ uri: server, tls: readTls(options) })
   const controller = credentials === undefined ? reached : withCredentials(reached, credentials)
   try {
@@ -193,13 +204,12 @@ export async function withController<T>(
 export async function withStore<T>(options: ServerOption, run: (store: Store) => Promise<T>): Promise<T> {
   const { server, data } = options
   if (data !== undefined) return withDirectory({ ...options, data }, ({ store }) => run(store))
-  const store = await connect(server, { tls: readTls(options), credentials: credentialsFor(server) }).catch(
-    (error: unknown) => {
-      throw unreachable(error, server)
-    },
-  )
+  const credentials = options.credentials ?? credentialsFor(server)
+  const store = await connect(server, { tls: readTls(options), credentials }).catch((error: unknown) => {
+    throw unreachable(error, server)
+  })
   try {
-    return await run(store)
+    return await withFailureNotes(options.note, () => run(store))
   } finally {
     await store.close()
   }

@@ -1,4 +1,4 @@
-import { deepStrictEqual, match, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, doesNotMatch, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -7,7 +7,9 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { inspect } from 'node:util'
 import { nodeHost } from '../base/node/host.ts'
+import { open } from '../open.ts'
 import { failsWith } from '../testing/harness/client.ts'
 import { type EmbeddedStore, embeddedStore } from '../testing/stores/embedded-store.ts'
 import { connect } from './connect.ts'
@@ -61,7 +63,7 @@ test('connect: a client writes and reads over gRPC and TCP', async () => {
 
 test('connect: connecting fails at once without a controller or with an invalid address', async () => {
   await rejects(connect('tcp://127.0.0.1:1'), failsWith('unavailable', /Cannot connect to tcp:\/\/127/))
-  await rejects(connect('localhost:9090'), failsWith('invalid-argument', /expected tcp:\/\/host:port/))
+  await rejects(connect('http://localhost:9090'), failsWith('invalid-argument', /expected tcp:\/\/host:port/))
   const reason = new Error('no time')
   await rejects(connect(uri, { signal: AbortSignal.abort(reason) }), reason)
 })
@@ -129,6 +131,26 @@ test('connect: a store works although the application replaces timers and clocks
   `)
   match(output, /^written\n$/)
   strictEqual(status, 0)
+})
+
+test('connect: proxy variables are ignored', async () => {
+  const { status, output } = await run(`
+    for (const name of ['grpc_proxy', 'https_proxy', 'http_proxy']) process.env[name] = 'http://127.0.0.1:1'
+    process.env.no_grpc_proxy = process.env.no_proxy = 'example.org'
+    const store = await millrace.connect(uri)
+    await store.stream('demo/direct', { key: null }).write(1)
+    console.log('written')
+  `)
+  deepStrictEqual([status, output], [0, 'written\n'])
+})
+
+test('connect: credentials in the address appear in no error', async () => {
+  const error: unknown = await connect('ada:secret@127.0.0.1:1').catch((failure: unknown) => failure)
+  ok(failsWith('unavailable', /^Cannot connect to tcp:\/\/127\.0\.0\.1:1\./)(error))
+  doesNotMatch(inspect(error, { depth: null }), /secret/)
+  await rejects(open('tcp://ada:secret@a:1'), failsWith('invalid-argument', /^'tcp:\/\/a:1' is a URL/))
+  const both = connect('ada:secret@127.0.0.1:1', { credentials: { token: 't' } })
+  await rejects(both, failsWith('invalid-argument', /not both/))
 })
 
 test('connect: diagnostics are published on their channel, and nothing is printed', async () => {

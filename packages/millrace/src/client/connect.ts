@@ -1,12 +1,9 @@
 import { type ClientTls, type Host, TlsError } from '../base/host.ts'
 import { nodeHost } from '../base/node/host.ts'
 import { orAborted } from '../base/waiting.ts'
-import {
-  type ControllerClient,
-  ControllerError,
-  type ControllerErrorCode,
-} from '../protocol/controller/service.ts'
-import { connectController, parseControllerUri } from './wire/controller-client.ts'
+import { ControllerError, type ControllerErrorCode } from '../protocol/controller/service.ts'
+import { connectController } from './wire/controller-client.ts'
+import { parseControllerUri } from './wire/controller-uri.ts'
 import { invalidArgument, MillraceError, untrusted } from './errors.ts'
 import { nodeReport } from './node-diagnostics.ts'
 import { type CredentialsSource, withCredentials } from './wire/credentials.ts'
@@ -20,7 +17,7 @@ export interface ConnectOptions extends Wait {
    * TLS settings for a `tls://` address. Without `ca`, the server's certificate must come from a CA that Node trusts.
    */
   readonly tls?: ClientTls | undefined
-  /** Credentials for a server that requires authentication. */
+  /** Credentials for a server that requires authentication. Omit them if the address has credentials. */
   readonly credentials?: CredentialsSource | undefined
 }
 
@@ -33,10 +30,11 @@ const FAILURES: ReadonlySet<ControllerErrorCode> = new Set<ControllerErrorCode>(
  * Connects to a Millrace or Pravega server.
  *
  * This call fails if no controller responds. Once connected, calls on the store retry through outages until they
- * succeed or their `signal` aborts.
+ * succeed or their `signal` aborts. The client always connects directly: it ignores `http_proxy` and similar variables.
  *
- * @param uri The controller's address: `tcp://host:port`, or `tls://host:port` for TLS. Separate several controllers
- *   with commas (`tcp://a:9090,b:9090`), and put IPv6 addresses in brackets.
+ * @param uri The controller's address: `tcp://host:port`, or `tls://host:port` for TLS. The defaults are `tcp://` and
+ *   port 9090. Separate several controllers with commas (`tcp://a:9090,b:9090`), and put IPv6 addresses in brackets.
+ *   A percent-encoded `user:password@` may precede the first host.
  * @throws `unavailable` if no controller responds.
  * @throws `unauthorized` if authentication fails.
  * @throws `untrusted` if the server's certificate is not trusted, or only one side uses TLS.
@@ -48,10 +46,14 @@ const FAILURES: ReadonlySet<ControllerErrorCode> = new Set<ControllerErrorCode>(
  */
 export async function connect(uri: string, options: ConnectOptions = {}): Promise<Store> {
   checkOptions('connect()', options, { signal: true, tls: true, credentials: true })
-  const { credentials, tls, signal } = options
+  const { tls, signal } = options
   if (tls !== undefined) checkOptions('tls', tls, { ca: true, cert: true, key: true, serverName: true })
   signal?.throwIfAborted()
-  const reached = await orInvalid(connectController({ uri, tls }))
+  const address = await orInvalid(() => parseControllerUri(uri))
+  if (address.credentials !== undefined && options.credentials !== undefined)
+    throw invalidArgument('Pass credentials either in the address or as `credentials`, not both')
+  const credentials = address.credentials ?? options.credentials
+  const reached = await orInvalid(() => connectController({ uri: address.shown, tls }))
   const controller = credentials === undefined ? reached : withCredentials(reached, credentials)
   try {
     await orAborted(controller.getControllerServerList({}, { signal }), signal)
@@ -67,12 +69,12 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
         throw new MillraceError('unauthorized', error.message, { cause: error })
       throw new MillraceError(
         'unavailable',
-        `Cannot connect to ${uri}. Check the address and that the server is running (${error.message})`,
+        `Cannot connect to ${address.shown}. Check the address and that the server is running (${error.message})`,
         { cause: error },
       )
     }
   }
-  const host = parseControllerUri(uri).isSecure ? secure(nodeHost(), tls) : nodeHost()
+  const host = address.isSecure ? secure(nodeHost(), tls) : nodeHost()
   // A client certificate also authenticates.
   const hasCredentials = (credentials ?? tls?.cert) !== undefined
   return createStore({ host, controller, hasCredentials, report: nodeReport })
@@ -87,9 +89,9 @@ function secure(host: Host, tls: ClientTls = {}): Host {
   }
 }
 
-async function orInvalid(connecting: Promise<ControllerClient>): Promise<ControllerClient> {
+async function orInvalid<T>(step: () => T | Promise<T>): Promise<T> {
   try {
-    return await connecting
+    return await step()
   } catch (error) {
     if (error instanceof ControllerError && error.code === 'invalid-argument')
       throw invalidArgument(error.message, error)

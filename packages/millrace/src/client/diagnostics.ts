@@ -16,6 +16,19 @@ export type Diagnostic =
       readonly reason: string
     }
   | {
+      /**
+       * The controller answers, but its segment store cannot be reached, keeps closing the connection, or belongs to
+       * another store. This usually needs an operator.
+       */
+      readonly kind: 'connection-failed'
+      /** The segment store, as `host:port`. */
+      readonly address: string
+      /** What is wrong, and what to do. */
+      readonly reason: string
+      /** False if a call has failed with `wrong-store`. If true, it is published once until the segment store answers. */
+      readonly retrying: boolean
+    }
+  | {
       /** A reader skipped events that were truncated before it reached them or, if `error` is set, are corrupt. */
       readonly kind: 'events-missed'
       /** The stream, as `scope/stream`. */

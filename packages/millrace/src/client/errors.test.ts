@@ -29,6 +29,8 @@ import {
   txnNotFound,
   txnOutcomeUnknown,
 } from './errors.ts'
+import { nodeHost } from '../base/node/host.ts'
+import { ADVERTISE_ADVICE, Reachability } from './wire/reachability.ts'
 import { SegmentError } from './wire/segment-calls.ts'
 import { IncompatibleStoreError } from './wire/store-connection.ts'
 
@@ -57,6 +59,7 @@ const EXAMPLES: Readonly<Record<ErrorCode, unknown>> = {
   conflict: new MillraceError('conflict', 'The segment has grown'),
   'segment-not-open': segmentNotOpen(S, '1.#epoch.0'),
   'not-retained': fromSegment('truncated', `${SEGMENT} starts at 100`),
+  'wrong-store': new Reachability(nodeHost().clock, () => undefined).wrongStore({ host: 'a', port: 1 }),
   'txn-aborted': txnAborted(T),
   'txn-committed': txnCommitted(T),
   'txn-not-found': txnNotFound(T),
@@ -122,6 +125,10 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
   'data-loss': [false, 'shop/orders/0.#epoch.0: block 7 is damaged'],
   unavailable: [true, 'Cannot connect to a:1: nothing there'],
   untrusted: [false, 'Expired'],
+  'wrong-store': [
+    false,
+    `The controller gave the segment store address a:1, but another store answers there. No request was sent to it. ${ADVERTISE_ADVICE}`,
+  ],
   unauthorized: [false, 'No token'],
   unsupported: [false, 'Scaling is not there yet'],
   'unknown-outcome': [false, 'The connection broke'],

@@ -32,6 +32,7 @@ const RETRYABLE = {
   unavailable: true,
   unauthorized: false,
   untrusted: false,
+  'wrong-store': false,
   unsupported: false,
   'unknown-outcome': false,
   closed: false,

@@ -6,6 +6,7 @@ import type { Report } from './diagnostics.ts'
 import type { EventSink } from './write/event-sink.ts'
 import type { KeyHashes } from './write/key-hashes.ts'
 import type { Locations } from './wire/locations.ts'
+import type { Reachability } from './wire/reachability.ts'
 import type { SegmentCalls } from './wire/segment-calls.ts'
 import type { SlabPool } from './write/slabs.ts'
 import { StorePool } from './wire/store-pool.ts'
@@ -26,6 +27,7 @@ export interface StoreContext {
   readonly controllerOnce: ControllerService
   readonly segments: SegmentCalls
   readonly locations: Locations
+  readonly reachability: Reachability
   /** Delegation tokens for segment stores. Undefined without credentials. */
   readonly tokens: Tokens | undefined
   /** All open pools, also those of readers. They are closed with the store. */
@@ -56,10 +58,16 @@ export interface StoreContext {
 
 /** Creates a pool that closes with the store at the latest. */
 export function openPool(
-  { host, report, pools, tokens }: Pick<StoreContext, 'host' | 'report' | 'pools' | 'tokens'>,
+  {
+    host,
+    report,
+    pools,
+    tokens,
+    reachability,
+  }: Pick<StoreContext, 'host' | 'report' | 'pools' | 'tokens' | 'reachability'>,
   { keepAliveMs }: { keepAliveMs?: number } = {},
 ): StorePool {
-  const pool = new StorePool(host, { report, keepAliveMs, tokens })
+  const pool = new StorePool(host, { report, keepAliveMs, tokens, reachability })
   pools.add(pool)
   pool.closing.addEventListener('abort', () => pools.delete(pool))
   return pool

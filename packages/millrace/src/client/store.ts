@@ -16,6 +16,7 @@ import { invalidArgument, storeClosed } from './errors.ts'
 import { checkOptions } from './options.ts'
 import { listStreams } from './metadata/listing.ts'
 import { Locations } from './wire/locations.ts'
+import { Reachability } from './wire/reachability.ts'
 import { retryingController } from './wire/retrying-controller.ts'
 import type { Wait } from './wire/segment-calls.ts'
 import { segmentCalls } from './wire/segment-client.ts'
@@ -156,15 +157,21 @@ class StoreHandle implements Store {
     const locations = new Locations(async (segment, { signal }) => {
       const { scope, stream, number, epoch } = parseSegmentName(segment)
       const segmentId = segmentIdOf({ number, epoch })
-      const { endpoint, port } = await controller.getURI(
+      const { endpoint, port, storeId } = await controller.getURI(
         { streamInfo: { scope, stream }, segmentId },
         { signal },
       )
-      return { host: endpoint, port }
+      return {
+        host: endpoint,
+        port,
+        storeId: storeId === '' ? undefined : storeId,
+        foundMs: host.clock.monotonicMs(),
+      }
     })
     this.#parts = parts
     const pools = new Set<StorePool>()
-    const callPool = openPool({ host, report, pools, tokens })
+    const reachability = new Reachability(host.clock, report)
+    const callPool = openPool({ host, report, pools, tokens, reachability })
     this.#context = {
       host,
       controller,
@@ -173,8 +180,12 @@ class StoreHandle implements Store {
       locations,
       pools,
       callPool,
-      groupPool: openPool({ host, report, pools, tokens }, { keepAliveMs: GROUP_KEEP_ALIVE_MS }),
-      appendPool: openPool({ host, report, pools, tokens }),
+      groupPool: openPool(
+        { host, report, pools, tokens, reachability },
+        { keepAliveMs: GROUP_KEEP_ALIVE_MS },
+      ),
+      appendPool: openPool({ host, report, pools, tokens, reachability }),
+      reachability,
       tokens,
       slabs: new SlabPool(),
       keyHashes: new KeyHashes(),

@@ -101,6 +101,14 @@ export class SegmentStore {
     this.#watchClock()
   }
 
+  /**
+   * Tells this store from others on the network. It is half of the store id. The other half stays secret, so that a
+   * client cannot compute the checksum of a log frame and plant one in an event.
+   */
+  get publicId(): string {
+    return this.#parts.identity.storeId.toString('hex', 0, 8)
+  }
+
   containerOf(segment: string): Container {
     // No such segment exists. Hashing the name would take milliseconds, and caching thousands hundreds of megabytes.
     if (segment.length > NAME_LENGTH_MAX) return this.containers[0]!

@@ -13,8 +13,10 @@ export function locator(options: {
   /** Undefined if there is no network listener. */
   readonly outside: Address | undefined
   readonly advertise?: { readonly host: string; readonly port: number | undefined } | undefined
+  /** Given to remote clients, whose route to the address may end at another store. */
+  readonly storeId?: string
 }): (context: CallContext) => NodeUri {
-  const { inside, outside, advertise } = options
+  const { inside, outside, advertise, storeId } = options
   return (context) => {
     const local = context.localAddress
     if (local === undefined || local.host.endsWith('.millrace') || isSocketFile(local))
@@ -27,6 +29,7 @@ export function locator(options: {
     return {
       endpoint: advertise?.host ?? singleHost(context.authority) ?? local.host,
       port: advertise?.port ?? outside.port,
+      ...(storeId === undefined ? {} : { storeId }),
     }
   }
 }

@@ -392,7 +392,12 @@ function startController(parts: {
     host,
     segments,
     containers: store.containers.length,
-    locate: locator({ inside: STORE_ADDRESS, outside: listeners?.segmentStoreAddress, advertise }),
+    locate: locator({
+      inside: STORE_ADDRESS,
+      outside: listeners?.segmentStoreAddress,
+      advertise,
+      storeId: store.publicId,
+    }),
     self: locator({
       inside: CONTROLLER_ADDRESS,
       outside: listeners?.controllerAddress,

@@ -104,6 +104,8 @@ const CHANNEL: grpc.ChannelOptions = {
   'grpc.min_reconnect_backoff_ms': 50,
   'grpc.max_reconnect_backoff_ms': 500,
   'grpc.max_receive_message_length': -1,
+  // Connections to segment stores cannot use an HTTP proxy, so this one must not follow `http_proxy` either.
+  'grpc.enable_http_proxy': 0,
   // Stores in the same process do not share connections.
   'grpc.use_local_subchannel_pool': 1,
 }

@@ -9,21 +9,32 @@ import type { Wait } from './segment-calls.ts'
 
 const ENTRIES_MAX = 10_000
 
-export type Locate = (segment: string, options: Wait) => Promise<Address>
+/** The address of a segment store. */
+export interface Location extends Address {
+  /** The store that it must belong to. Undefined if the controller does not say, as Pravega's does not. */
+  readonly storeId?: string | undefined
+  /** When the controller gave this address, by the monotonic clock. */
+  readonly foundMs?: number
+}
+
+export type Locate = (segment: string, options: Wait) => Promise<Location>
 
 export class Locations {
   readonly #locate: Locate | Address
   /** Keyed by the name that `locatedBy` returns. */
-  readonly #known = new LruCache<string, Address>(ENTRIES_MAX)
+  readonly #known = new LruCache<string, Location>(ENTRIES_MAX)
   /** Lookups in flight, so that a thousand writers that start together share one per segment. */
-  readonly #asking = new Map<string, { readonly answer: Promise<Address>; readonly signal: Wait['signal'] }>()
+  readonly #asking = new Map<
+    string,
+    { readonly answer: Promise<Location>; readonly signal: Wait['signal'] }
+  >()
 
   /** With an address, one store has all segments, and there is nothing to remember. */
   constructor(locate: Locate | Address) {
     this.#locate = locate
   }
 
-  async find(segment: string, options: Wait = {}): Promise<Address> {
+  async find(segment: string, options: Wait = {}): Promise<Location> {
     const locate = this.#locate
     if (typeof locate !== 'function') return locate
     const name = locatedBy(segment)
@@ -41,7 +52,7 @@ export class Locations {
     }
   }
 
-  async #ask(locate: Locate, name: string, { signal }: Wait): Promise<Address> {
+  async #ask(locate: Locate, name: string, { signal }: Wait): Promise<Location> {
     const question = { answer: locate(name, { signal }), signal }
     this.#asking.set(name, question)
     try {

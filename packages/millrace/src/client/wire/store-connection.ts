@@ -26,6 +26,7 @@ import {
   WIRE_VERSION_OLDEST,
 } from '../../protocol/wire/commands.ts'
 import { FrameReader } from '../../protocol/wire/frame-reader.ts'
+import { encodeHello, storeIdOfHello } from '../../protocol/wire/hello.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import type { Wait } from './segment-calls.ts'
 import { TOKEN_ENDED, type Tokens } from './tokens.ts'
@@ -69,6 +70,11 @@ export class IncompatibleStoreError extends Error {
   override readonly name = 'IncompatibleStoreError'
 }
 
+/** The segment store does not belong to the expected store. Only hello was sent to it. */
+export class WrongStoreError extends Error {
+  override readonly name = 'WrongStoreError'
+}
+
 /** Receives all replies to one request. */
 export interface Listener {
   reply(message: Reply): void
@@ -82,9 +88,13 @@ export interface ConnectionOptions {
   readonly tokens?: Tokens | undefined
   /** Multiplies the extra timeout that large writes get. */
   readonly patience?: number | undefined
+  /** The store that the segment store must belong to, if known. */
+  readonly storeId?: string | undefined
+  /** Called for the first reply to a request. */
+  readonly onAnswered?: (() => void) | undefined
 }
 
-/** Rejects with `NetworkError`, `IncompatibleStoreError` or the reason of the signal. */
+/** Rejects with `NetworkError`, `IncompatibleStoreError`, `WrongStoreError` or the reason of the signal. */
 export async function connectStore(
   host: Host,
   address: Address,
@@ -136,13 +146,19 @@ interface Unanswered {
 export class StoreConnection {
   readonly address: Address
   /**
-   * Resolves when the store has said hello. Rejects if it has no version in common with this client, or if the connection breaks.
+   * Resolves when the store has said hello. Rejects if it has no version in common with this client, if it belongs to
+   * another store, or if the connection breaks.
    */
   readonly ready: Promise<void>
   readonly #host: Host
   readonly #connection: Connection
   readonly #keepAliveMs: number
   readonly #tokens: Tokens | undefined
+  readonly #storeId: string | undefined
+  /** The store id in the segment store's hello. */
+  #peerStoreId: string | undefined
+  readonly #onAnswered: (() => void) | undefined
+  #hasAnswered = false
   readonly #frames: FrameReader = new FrameReader({ beforeHello: true })
   readonly #listeners = new Map<string, Listener>()
   readonly #pendingBytes: ByteBudget = new ByteBudget({ bytesMax: PENDING_BYTES_MAX })
@@ -182,9 +198,13 @@ export class StoreConnection {
       keepAliveMs = KEEP_ALIVE_MS,
       tokens,
       patience = 1,
+      storeId,
+      onAnswered,
     }: ConnectionOptions & { readonly address: Address; readonly connection: Connection },
   ) {
     this.#tokens = tokens
+    this.#storeId = storeId
+    this.#onAnswered = onAnswered
     this.#host = host
     this.address = address
     this.#keepAliveMs = keepAliveMs
@@ -198,9 +218,12 @@ export class StoreConnection {
       data: (chunk) => this.#receive(chunk),
       closed: (error) => this.#end(error),
     })
-    connection.write(
-      encodeMessage({ kind: 'hello', highVersion: WIRE_VERSION, lowVersion: WIRE_VERSION_OLDEST }),
-    )
+    connection.write(encodeHello(storeId))
+  }
+
+  /** Whether the store has replied to any request. */
+  get hasAnswered(): boolean {
+    return this.#hasAnswered
   }
 
   get closed(): boolean {
@@ -373,6 +396,7 @@ export class StoreConnection {
     try {
       if (chunk !== undefined) this.#frames.push(chunk)
       const frame = this.#frames.next()
+      if (frame?.kind === 'hello') this.#peerStoreId = storeIdOfHello(frame)
       return frame && decodeMessage(frame)
     } catch (error) {
       if (!(error instanceof ProtocolError)) throw error
@@ -384,6 +408,10 @@ export class StoreConnection {
   }
 
   #dispatch(message: AnyMessage): void {
+    if (!this.#hasAnswered && 'requestId' in message) {
+      this.#hasAnswered = true
+      this.#onAnswered?.()
+    }
     if (message.kind === 'hello') this.#greet(message)
     else if (message.kind === 'keep-alive') this.#keepAliveReturned()
     else if (message.kind === 'auth-token-check-failed' && this.#tokens?.renewAfter(message) === true)
@@ -401,6 +429,11 @@ export class StoreConnection {
   }
 
   #greet({ lowVersion, highVersion }: Message<'hello'>): void {
+    if (this.#storeId !== undefined && this.#peerStoreId !== this.#storeId) {
+      this.#hello.reject(new WrongStoreError(`${this.#name} belongs to another store`))
+      this.close()
+      return
+    }
     if (lowVersion > WIRE_VERSION || highVersion < WIRE_VERSION_OLDEST) {
       const error = new IncompatibleStoreError(
         `${this.#name} supports wire protocol versions ${lowVersion} to ${highVersion}, but ` +

@@ -4,9 +4,11 @@
  *
  * The pool backs off between attempts, so callers can call `connect` again immediately after a failure.
  */
-import { type Address, type Host, NetworkError, showAddress } from '../../base/host.ts'
+import { type Host, NetworkError, showAddress } from '../../base/host.ts'
 import { Backoff, orAborted, throwIfAborted } from '../../base/waiting.ts'
 import type { Report } from '../diagnostics.ts'
+import type { Location } from './locations.ts'
+import type { Reachability } from './reachability.ts'
 import type { Wait } from './segment-calls.ts'
 import { type ConnectionOptions, connectStore, type StoreConnection } from './store-connection.ts'
 import type { Tokens } from './tokens.ts'
@@ -33,18 +35,23 @@ export class StorePool {
   readonly #host: Host
   readonly #report: Report | undefined
   readonly tokens: Tokens | undefined
+  readonly reachability: Reachability | undefined
   readonly #keepAliveMs: number | undefined
-  /** By address. */
+  /** By address and store id: a connection is verified for one id only. */
   readonly #stores = new Map<string, PooledStore>()
   readonly #closing: AbortController = new AbortController()
 
   /**
    * `keepAliveMs` is the keep-alive interval. A connection times out after three times that long without a response.
    */
-  constructor(host: Host, options: ConnectionOptions & { readonly report?: Report } = {}) {
+  constructor(
+    host: Host,
+    options: ConnectionOptions & { readonly report?: Report; readonly reachability?: Reachability } = {},
+  ) {
     this.#host = host
     this.tokens = options.tokens
     this.#report = options.report
+    this.reachability = options.reachability
     this.#keepAliveMs = options.keepAliveMs
   }
 
@@ -67,13 +74,14 @@ export class StorePool {
   }
 
   /**
-   * Rejects with `NetworkError` if the attempt fails, which other callers may share; with `IncompatibleStoreError`; or with the
-   * reason of the signal or of `closing`.
+   * Rejects with `NetworkError` if the attempt fails, which other callers may share; with `IncompatibleStoreError` or
+   * `WrongStoreError`; with `unavailable` from `Reachability`; or with the reason of the signal or of `closing`.
    */
-  async connect(address: Address, { signal }: Wait = {}): Promise<StoreConnection> {
+  async connect(address: Location, { signal }: Wait = {}): Promise<StoreConnection> {
     throwIfAborted([this.closing, signal])
     const store = this.#storeAt(address)
     if (store.connection?.closed === false) return store.connection
+    this.reachability?.check(address)
     store.connecting ??= this.#open(store, address).finally(() => {
       store.connecting = undefined
     })
@@ -87,33 +95,37 @@ export class StorePool {
     this.#stores.clear()
   }
 
-  async #open(store: PooledStore, address: Address): Promise<StoreConnection> {
+  async #open(store: PooledStore, address: Location): Promise<StoreConnection> {
     if (store.failed) await store.backoff.wait(this.closing)
     try {
       return await this.#attempt(store, address)
     } catch (error) {
       if (store.connection?.closed === false) return store.connection
       store.failed = true
+      if (error instanceof NetworkError && !this.closing.aborted)
+        this.reachability?.failed(address, error.code === 'closed' ? 'closed' : 'unreachable', error)
       if (error instanceof NetworkError && error.code === 'unreachable')
         void this.#attemptLonger(store, address)
       throw error
     }
   }
 
-  async #attemptLonger(store: PooledStore, address: Address): Promise<void> {
+  async #attemptLonger(store: PooledStore, address: Location): Promise<void> {
     if (store.isPatient) return
     store.isPatient = true
     await this.#attempt(store, address, PATIENT_MS).catch(() => undefined)
     store.isPatient = false
   }
 
-  async #attempt(store: PooledStore, address: Address, connectMs?: number): Promise<StoreConnection> {
+  async #attempt(store: PooledStore, address: Location, connectMs?: number): Promise<StoreConnection> {
     const connection = await connectStore(this.#host, address, {
       connectMs,
       signal: this.closing,
       keepAliveMs: this.#keepAliveMs,
       tokens: this.tokens,
       patience: store.connection?.patience,
+      storeId: address.storeId,
+      onAnswered: () => this.reachability?.answered(address),
     })
     if (store.connection?.closed === false) {
       // Another attempt was faster.
@@ -133,12 +145,14 @@ export class StorePool {
       const isStable = this.#host.clock.monotonicMs() - connectedMs > STABLE_MS
       if (isStable) store.backoff.reset()
       else store.failed = true
+      if (!isStable && !connection.hasAnswered && !this.closing.aborted)
+        this.reachability?.failed(address, 'closed', reason)
     })
     return connection
   }
 
-  #storeAt(address: Address): PooledStore {
-    const key = showAddress(address)
+  #storeAt(address: Location): PooledStore {
+    const key = `${showAddress(address)} ${address.storeId ?? ''}`
     let store = this.#stores.get(key)
     if (store === undefined) {
       store = {

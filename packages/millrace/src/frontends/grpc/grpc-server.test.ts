@@ -80,7 +80,7 @@ test('grpc: requests and responses arrive unchanged, with the addresses and meta
     { streamInfo: { scope: 'a', stream: 'b', accessOperation: 3 }, segmentId: 2n ** 40n },
     { metadata: { requestid: '7' } },
   )
-  deepStrictEqual(found, { endpoint: 'store', port: 12345 })
+  deepStrictEqual(found, { endpoint: 'store', port: 12345, storeId: '' })
   strictEqual(context.authority, `127.0.0.1:${server.address.port}`)
   deepStrictEqual(context.localAddress, server.address)
   strictEqual(context.metadata?.['requestid'], '7')

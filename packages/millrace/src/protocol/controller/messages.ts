@@ -62,6 +62,8 @@ export interface EpochInfo {
 export interface NodeUri {
   readonly endpoint: string
   readonly port: number
+  /** Millrace only: the public id of the store that a segment store must belong to (wire/hello.ts). Empty if unknown. */
+  readonly storeId?: string
 }
 
 export interface ContinuationToken {

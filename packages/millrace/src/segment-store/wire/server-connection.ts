@@ -21,6 +21,7 @@ import {
   WIRE_VERSION_OLDEST,
 } from '../../protocol/wire/commands.ts'
 import { FrameReader } from '../../protocol/wire/frame-reader.ts'
+import { encodeHello, storeIdOfHello } from '../../protocol/wire/hello.ts'
 import type { Container } from '../container/container.ts'
 import { ITEM_BYTES, OPERATION_BYTES, TRANSIENTS_MAX, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { SegmentStore } from '../segment-store.ts'
@@ -110,6 +111,7 @@ export class ServerConnection implements ClientConnection {
   #receivedMs = 0
   #isGreeted = false
   #isRust = false
+  #wantsStoreId = false
   #closed = false
   /** Set when the connection will close after its last replies. Further requests are ignored. */
   #ending = false
@@ -387,6 +389,7 @@ export class ServerConnection implements ClientConnection {
     this.#requestBytes = totalLength(frame.payload) + totalLength(frame.block ?? [])
     const append = decodeAppend(frame)
     if (append !== undefined) return append
+    if (frame.kind === 'hello') this.#wantsStoreId = storeIdOfHello(frame) !== undefined
     const refused = this.#refusedHead(frame)
     if (refused !== undefined) return refused
     const { kind } = frame
@@ -448,7 +451,7 @@ export class ServerConnection implements ClientConnection {
   #hello(message: Message<'hello'>): void {
     this.#isGreeted = true
     this.#isRust = message.highVersion === RUST_VERSION
-    this.reply({ kind: 'hello', highVersion: WIRE_VERSION, lowVersion: WIRE_VERSION_OLDEST })
+    this.reply(encodeHello(this.#wantsStoreId ? this.store.publicId : undefined))
     if (message.lowVersion <= WIRE_VERSION && message.highVersion >= WIRE_VERSION_OLDEST) return
     this.#connection.end()
   }

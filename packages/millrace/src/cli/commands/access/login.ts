@@ -45,11 +45,12 @@ async function login(terminal: Terminal, name: string | undefined, options: Logi
       Exit.usage,
       '--data needs no login: file permissions control access to a directory',
     )
-  const secret = await readSecret(terminal, {
-    question: name === undefined ? 'Token: ' : 'Password: ',
-    fromInput: options.passwordStdin,
-  })
-  const credentials: Credentials = name === undefined ? { token: secret } : { user: name, password: secret }
+  if (options.credentials !== undefined && name !== undefined)
+    throw new CommandError(
+      Exit.usage,
+      'The server address already has credentials. Remove them, or the user name',
+    )
+  const credentials = options.credentials ?? (await askFor(terminal, name, options))
   const store = await connect(server, { tls: readTls(options), credentials })
   await store.close()
   saveLogin(server, credentials)
@@ -58,4 +59,16 @@ async function login(terminal: Terminal, name: string | undefined, options: Logi
     terminal.note(
       'Warning: this connection is not encrypted, so credentials are sent in plain text. Use tls:// instead.',
     )
+}
+
+async function askFor(
+  terminal: Terminal,
+  name: string | undefined,
+  options: LoginOptions,
+): Promise<Credentials> {
+  const secret = await readSecret(terminal, {
+    question: name === undefined ? 'Token: ' : 'Password: ',
+    fromInput: options.passwordStdin,
+  })
+  return name === undefined ? { token: secret } : { user: name, password: secret }
 }

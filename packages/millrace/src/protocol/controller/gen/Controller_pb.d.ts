@@ -221,6 +221,13 @@ export declare type NodeUri = Message<"io.pravega.controller.stream.api.grpc.v1.
    * @generated from field: int32 port = 2;
    */
   port: number;
+
+  /**
+   * Millrace only: the public id of the store that the segment store must belong to. Pravega's clients ignore it.
+   *
+   * @generated from field: string storeId = 1000;
+   */
+  storeId: string;
 };
 
 /**
