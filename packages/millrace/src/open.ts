@@ -5,7 +5,7 @@ import { halfOfHeap } from './base/node/heap.ts'
 import { nodeHost } from './base/node/host.ts'
 import { nodeReport } from './client/node-diagnostics.ts'
 import type { Store } from './client/store.ts'
-import { invalidArgument, MillraceError } from './client/errors.ts'
+import { invalidArgument, MillraceError, withCallerStack } from './client/errors.ts'
 import { embed, type Embedded } from './embedded.ts'
 import { checkOptions } from './client/options.ts'
 import type { ServerOptions } from './server/server.ts'
@@ -89,7 +89,7 @@ const MEMORY_BYTES = 64 * 1024 * 1024
  * ```
  */
 export async function open(path: string, options: OpenOptions = {}): Promise<Store> {
-  const { store } = await openDirectory(path, options)
+  const { store } = await withCallerStack(openDirectory(path, options))
   return store
 }
 

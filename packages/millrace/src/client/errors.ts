@@ -316,7 +316,27 @@ export function storeClosed(cause?: unknown): MillraceError {
   return new MillraceError('closed', 'The store was closed', { cause })
 }
 
-/** Converts lower-layer errors to `MillraceError`. Anything else, such as an abort reason, is returned unchanged. */
+/**
+ * Copies a `MillraceError` to give it the current stack trace. Most errors arise in a socket's callback or a background
+ * loop, far from the application's code, and many calls can share one. An `internal` error keeps its origin, for the
+ * bug report.
+ */
+function retraced(error: unknown): unknown {
+  if (!(error instanceof MillraceError) || error.code === 'internal') return error
+  return Object.assign(new MillraceError(error.code, error.message, { cause: error.cause }), error)
+}
+
+/** For a promise that has further handlers. V8 follows only a promise with one handler to the functions that await it. */
+export function withCallerStack<T>(promise: Promise<T>): Promise<T> {
+  return promise.catch((error: unknown) => {
+    throw retraced(error)
+  })
+}
+
+/**
+ * Converts lower-layer errors to `MillraceError`. Anything else, such as an abort reason, is returned unchanged. The
+ * result has the current stack trace, so call this in the `catch` of the async function that the application awaits.
+ */
 export function asMillraceError(error: unknown, stream: string): unknown {
   if (error instanceof SegmentError) return fromSegmentError(error, stream)
   if (error instanceof ControllerError) return fromControllerError(error, stream)
@@ -327,7 +347,7 @@ export function asMillraceError(error: unknown, stream: string): unknown {
     return error.code === 'closed'
       ? storeClosed(error)
       : new MillraceError('unavailable', error.message, { stream, cause: error })
-  return error
+  return retraced(error)
 }
 
 const SEGMENT_CODES: Readonly<Record<SegmentError['code'], ErrorCode>> = {

@@ -9,6 +9,7 @@ import {
   isMillraceError,
   type MillraceError,
   storeClosed,
+  withCallerStack,
 } from '../errors.ts'
 import { type Event, type EventBatch, EventCursor, type EventForm } from './events.ts'
 import type { Closeable, StoreContext } from '../store-context.ts'
@@ -346,7 +347,7 @@ export class EventReader<T> implements Reader<T> {
       if (this.#queue === last) this.#queue = undefined
     })
     this.#queue = last
-    return result
+    return withCallerStack(result)
   }
 
   async #close(): Promise<void> {
@@ -387,6 +388,6 @@ export class GroupEventReader<T> extends EventReader<T> implements GroupReader<T
     const committed = this.withSource(async (source, ended) => {
       await source.commit?.(anyOf(ended, signal))
     })
-    return orAborted(committed, signal)
+    return withCallerStack(orAborted(committed, signal))
   }
 }

@@ -65,7 +65,7 @@ export class EventWriter<T> implements Writer<T> {
   push(value: T, options?: WriteOptions): undefined | Promise<void> {
     // Make `close` reject too, for callers that do not await each push.
     if (this.#closed !== undefined) return (this.#closed = quietly(storeClosed()))
-    if (this.#failure !== undefined) return quietly(this.#failure)
+    if (this.#failure !== undefined) return quietly(asMillraceError(this.#failure, this.#parts.stream))
     if (options !== undefined && options.key === undefined) checkOptions('push()', options, { key: true })
     this.#parts.push(value, options, this.#pushed)
     return this.#parts.sink.capacity
@@ -109,7 +109,7 @@ export class EventWriter<T> implements Writer<T> {
 }
 
 /** A rejected promise that the caller may ignore. */
-function quietly(error: Error): Promise<never> {
+function quietly(error: unknown): Promise<never> {
   const rejection = Promise.reject(error)
   rejection.catch(() => undefined)
   return rejection
