@@ -1,7 +1,12 @@
 import { deepStrictEqual, doesNotMatch, match, strictEqual } from 'node:assert/strict'
+import { once } from 'node:events'
+import { type AddressInfo, createConnection, createServer } from 'node:net'
+import { PassThrough } from 'node:stream'
 import { test } from 'node:test'
+import { deferred } from '../base/deferred.ts'
 import { showAddress } from '../base/host.ts'
 import { nodeHost } from '../base/node/host.ts'
+import { connect } from '../client/connect.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { type Server, type ServerOptions, startServer } from '../server/server.ts'
 import { CommandProcess, inDirectory, millrace } from '../testing/harness/command-line.ts'
@@ -79,3 +84,50 @@ test('server address: credentials in it log in, and no message shows them', () =
     deepStrictEqual([await reader.end(), reader.stdout], [0, 'x\n'])
   })
 })
+
+test('write: after Ctrl-C it keeps waiting for a server that is slow but connected', async () => {
+  const stalled = deferred<void>()
+  const stopping = new AbortController()
+  let port = 0
+  // Passes hello, and holds back the later replies.
+  const proxy = createServer((client) => {
+    const store = createConnection(port, '127.0.0.1').on('error', () => client.destroy())
+    client.on('error', () => store.destroy()).pipe(store)
+    store.once('data', (hello) => {
+      client.write(hello)
+      store.pause()
+      stopping.abort()
+      void stalled.promise.then(() => store.pipe(client))
+    })
+  }).listen(0, '127.0.0.1')
+  await once(proxy, 'listening')
+  const advertise = { host: '127.0.0.1', port: (proxy.address() as AddressInfo).port }
+  await withListening({ advertise }, async (address, server) => {
+    port = server.segmentStoreAddress!.port
+    const input = new PassThrough()
+    input.write('1\n2\n')
+    const { status, stderr } = await millrace(['write', 'a/b', '--server', address], {
+      input,
+      stop: stopping.signal,
+      onNote: (text) => (text.includes('Waiting for the server') ? stalled.resolve() : undefined),
+    })
+    match(stderr, /Interrupted before the end of the input\. Durable: 2 events\n$/)
+    strictEqual(status, 1)
+  }).finally(() => proxy.close())
+})
+
+test('read: with a group, it names the reader that holds the unread events', () =>
+  withListening({}, async (address) => {
+    await using store = await connect(address)
+    const numbers = store.stream<number>('a/b', { key: null, create: { scaling: { segments: 1 } } })
+    await numbers.writeAll([1, 2, 3])
+    const holder = numbers.group('g').reader({ id: 'anna' })
+    await holder[Symbol.asyncIterator]().next()
+    const read = ['read', 'a/b', '--group', 'g', '--server', address]
+    const held = await millrace(read)
+    deepStrictEqual([held.status, held.stdout], [0, ''])
+    match(held.stderr, /^The group has about 3 unread events: reader anna \(seen .+\) holds 3\. /)
+    await holder.close()
+    const free = await millrace(read)
+    deepStrictEqual([free.stdout, free.stderr], ['1\n2\n3\n', ''])
+  }))

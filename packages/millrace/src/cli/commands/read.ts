@@ -2,6 +2,8 @@
 import { isUtf8 } from 'node:buffer'
 import { Command, Option } from 'commander'
 import { withoutByteOrderMark } from '../../base/text.ts'
+import { isMillraceError } from '../../client/errors.ts'
+import type { Group } from '../../client/group/group.ts'
 import type { Event } from '../../client/read/events.ts'
 import type { Position } from '../../client/read/positions.ts'
 import type { Reader } from '../../client/read/reader.ts'
@@ -11,6 +13,7 @@ import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from '.
 import { parseName } from '../names.ts'
 import { handle } from './raw-events.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
+import { showAgo, showCount, showNumber } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
 import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
 
@@ -84,6 +87,8 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
     }
     // The stream was sealed or deleted. If it was deleted, `info` fails the command.
     if (options.follow === true && !signal.aborted) await handle(store, stream).info()
+    else if (options.group !== undefined && !signal.aborted)
+      await noteHeldEvents(terminal, groupOf(store, stream, options.group), signal)
   } catch (error) {
     if (!signal.aborted) throw error
   } finally {
@@ -101,10 +106,42 @@ function openReader(
   const until = options.follow === true ? {} : { until: 'tail' as const }
   const start = from === undefined ? {} : { from }
   if (group === undefined) return stream.read({ ...start, ...until, signal })
+  return groupOf(store, name, group, start).reader({ ...until, signal })
+}
+
+function groupOf(
+  store: Store,
+  stream: string,
+  group: string,
+  start: { from?: Position } = {},
+): Group<Uint8Array> {
   // Other commands and messages name a group together with its scope.
-  const scope = `${parseName(name).scope}/`
+  const scope = `${parseName(stream).scope}/`
   const ownName = group.startsWith(scope) ? group.slice(scope.length) : group
-  return stream.group(ownName, start).reader({ ...until, signal })
+  return handle(store, stream).group(ownName, start)
+}
+
+/** Without this note, a command that got no segment would look as if the group had read everything. */
+async function noteHeldEvents(
+  terminal: Terminal,
+  group: Group<Uint8Array>,
+  signal: AbortSignal,
+): Promise<void> {
+  const lag = await group.lag({ signal }).catch((error: unknown) => {
+    // The read has succeeded, even if the group was deleted since.
+    if (!isMillraceError(error)) throw error
+  })
+  if (lag === undefined || lag.events === 0 || lag.readers.length === 0) return
+  const holders = lag.readers.filter(({ events }) => events > 0)
+  // The events can also be in the successors of a segment that a reader has not completed.
+  const shown = (holders.length > 0 ? holders : lag.readers).map(({ id, events, lastSeen }) => {
+    const held = events > 0 ? showNumber(events) : 'earlier segments'
+    return `reader ${id} (seen ${showAgo(Date.now() - lastSeen.getTime())}) holds ${held}`
+  })
+  terminal.note(
+    `The group has about ${showCount(lag.events, 'unread event')}: ${shown.join(', ')}. ` +
+      'Use --follow to take over from a reader that has stopped',
+  )
 }
 
 const NEWLINE = 10

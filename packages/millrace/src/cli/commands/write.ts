@@ -58,6 +58,11 @@ function refuseDirectory(input: object): void {
 const FLUSH_MS = 250
 /** If a flush takes longer, the progress line says that the command waits for the server. */
 const STALLED_MS = 3000
+/**
+ * An interrupted command gives up after this many flush intervals without a connection. A slow flush is no reason: the
+ * client closes a connection by itself when the server stops answering keep-alives.
+ */
+const DISCONNECTED_TICKS_MAX = 20
 /** Ctrl-C also kills the process that feeds stdin, often mid-line. EOF can arrive this much earlier than the signal. */
 const SIGNAL_MS = 100
 
@@ -75,8 +80,9 @@ class LineWriter {
   #durable = 0
   #flushing = false
   #hasFailed = false
-  /** Aborted when the user has interrupted the command and the server does not respond. */
+  /** Aborted when the user has interrupted the command and the server is gone. */
   readonly #timedOut = new AbortController()
+  #disconnectedTicks = 0
   #hasReportedStall = false
   #flushedMs = performance.now()
 
@@ -96,7 +102,7 @@ class LineWriter {
     const writer = store.stream(this.#stream, { key, codec: codecs.bytes }).writer()
     if (this.#terminal.stdin.isTTY === true)
       this.#terminal.note('Reading events from the terminal, one per line. Press Ctrl-D to finish.')
-    const ticker = setInterval(() => this.#tick(writer), FLUSH_MS)
+    const ticker = setInterval(() => this.#tick(store, writer), FLUSH_MS)
     const failures: unknown[] = []
     const failed = (error: unknown): number => failures.push(error)
     // If a line fails, the lines before it are still written.
@@ -165,7 +171,7 @@ class LineWriter {
     return backpressure
   }
 
-  #tick(writer: Writer<Uint8Array>): void {
+  #tick(store: Store, writer: Writer<Uint8Array>): void {
     const now = performance.now()
     const waitedMs = now - this.#flushedMs
     const pushed = this.#events
@@ -185,7 +191,9 @@ class LineWriter {
       )
     }
     const isStalled = this.#flushing && waitedMs > STALLED_MS
-    if (isStalled && this.#stop.aborted)
+    const isDisconnected = this.#stop.aborted && store.stats().connections === 0
+    this.#disconnectedTicks = isDisconnected ? this.#disconnectedTicks + 1 : 0
+    if (this.#disconnectedTicks >= DISCONNECTED_TICKS_MAX)
       this.#timedOut.abort(new CommandError(Exit.unreachable, 'The server is not responding'))
     if (isStalled && !this.#hasReportedStall && !this.#terminal.watched)
       this.#terminal.note('Waiting for the server')

@@ -33,6 +33,8 @@ export interface Lag {
      * its application is reading.
      */
     readonly lastSeen: Date
+    /** Unread events in the segments that are assigned to this reader. No other reader can get them meanwhile. */
+    readonly events: number
   }[]
 }
 
@@ -43,20 +45,36 @@ export interface LagParts {
 }
 
 export async function lagOf(parts: LagParts, state: GroupState, wait: Wait): Promise<Lag> {
-  const unread = await unreadOf(parts, progressOf(state, parts.metadata.stream), wait)
+  const unread = await unreadParts(parts, progressOf(state, parts.metadata.stream), wait)
+  const eventsIn = new Map(unread.map(({ segment, events }) => [segment, events]))
   const nowMs = parts.context.host.clock.now()
   const readers = state.readers.map((reader) => ({
     id: shownReader(reader),
     lastSeen: lastSeenOf(state, reader, nowMs),
+    events: [...(state.segmentsOf(reader)?.keys() ?? [])].reduce(
+      (sum, segment) => sum + (eventsIn.get(segment) ?? 0),
+      0,
+    ),
   }))
-  return { ...unread, readers }
+  return { ...totalOf(unread, nowMs), readers }
 }
 
 export async function unreadOf(
-  { context, metadata }: LagParts,
+  parts: LagParts,
   progress: Progress,
   wait: Wait,
 ): Promise<Omit<Lag, 'readers'>> {
+  return totalOf(await unreadParts(parts, progress, wait), parts.context.host.clock.now())
+}
+
+/** What the group has not read of one segment. */
+type UnreadPart = Counted & { segment: string; bytes: number; isCorrupt: boolean }
+
+async function unreadParts(
+  { context, metadata }: LagParts,
+  progress: Progress,
+  wait: Wait,
+): Promise<readonly UnreadPart[]> {
   const { endSegments } = progress
   const isNew = endSegments.size === 0 && (await isReplaced(metadata, progress, wait))
   const positions = isNew
@@ -66,11 +84,13 @@ export async function unreadOf(
     const segment = metadata.nameOf(id)
     if (!positions.has(segment)) positions.set(segment, 0)
   }
-  const found = await mapInParallel([...positions], SEGMENTS_AT_ONCE, ([segment, offset]) => {
+  return mapInParallel([...positions], SEGMENTS_AT_ONCE, ([segment, offset]) => {
     const end = endSegments.get(segment) ?? Number.POSITIVE_INFINITY
     return unreadPart({ context, metadata }, { segment, offset, end }, wait)
   })
-  const nowMs = context.host.clock.now()
+}
+
+function totalOf(found: readonly UnreadPart[], nowMs: number): Omit<Lag, 'readers'> {
   return {
     bytes: found.reduce((sum, { bytes }) => sum + bytes, 0),
     events: found.reduce((sum, { events }) => sum + events, 0),
@@ -119,7 +139,7 @@ async function unreadPart(
   { context: { segments }, metadata }: LagParts,
   { segment, offset, end }: { segment: string; offset: number; end: number },
   wait: Wait,
-): Promise<Counted & { segment: string; bytes: number; isCorrupt: boolean }> {
+): Promise<UnreadPart> {
   // Without a state, the segment was truncated away.
   const found = offset < 0 ? undefined : await metadata.stateOf(segments, segmentIdOfName(segment), wait)
   const from = Math.max(offset, found?.startOffset ?? 0)
