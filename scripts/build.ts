@@ -83,7 +83,7 @@ async function bundle(): Promise<void> {
     external: (name) => !name.startsWith('.') && !isAbsolute(name),
     output: {
       dir: join(PACKAGE, 'dist'),
-      // As deep as `cli/run-command.ts`, which finds the manifest from there.
+      // As deep as `cli/version.ts`, which finds the manifest from there.
       chunkFileNames: 'code/[name].js',
       comments: false,
       minifyInternalExports: false,

@@ -32,7 +32,7 @@ const server = await startServer({
   // Small files. Every other server makes them sparse, as all servers do under high load.
   log: { fileBytesFirst: 1024 * 1024, fileBytesMax: 8 * 1024 * 1024, sparseFrom: Number(seed.at(-1)) % 2 },
   onEvent: (event) => {
-    if (event.kind === 'replaying') return
+    if (event.kind === 'replaying' || event.kind === 'recovered' || event.kind === 'deleted') return
     console.error(JSON.stringify(event))
     if (event.kind === 'store-failed') process.exit(1)
   },

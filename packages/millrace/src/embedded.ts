@@ -160,6 +160,7 @@ class SharedDirectory {
 
   async #start(): Promise<void> {
     const { data, join, listen } = this.#options
+    let lastCorruption: string | undefined
     const server = await startServer({
       ...this.#options,
       mustExist: this.#hasJoined,
@@ -167,6 +168,11 @@ class SharedDirectory {
       onEvent: (event) => {
         if (event.kind === 'container-shut' || event.kind === 'repaired')
           this.#report?.({ kind: 'store-damaged', repaired: event.kind === 'repaired', error: event.error })
+        // A reader that skips corruption probes the same block many times.
+        if (event.kind === 'corrupt-read' && event.error.message !== lastCorruption) {
+          lastCorruption = event.error.message
+          this.#report?.({ kind: 'store-damaged', repaired: false, error: event.error })
+        }
         if (event.kind !== 'store-failed') return
         const message = `The store in ${data} has failed and must be reopened: ${event.error.message}`
         this.gate.shut(new MillraceError('unavailable', message, { cause: event.error }))

@@ -1,8 +1,8 @@
 /** Finds the command in the arguments, runs it, and turns the outcome into an exit status. */
-import { readFileSync } from 'node:fs'
 import { Command, CommanderError, type OutputConfiguration } from 'commander'
 import { CommandError, Exit, explain } from './exit.ts'
 import type { Terminal } from './terminal.ts'
+import { version } from './version.ts'
 
 interface Entry {
   readonly summary: string
@@ -143,11 +143,4 @@ function settle(command: Command, output: OutputConfiguration): void {
 function pathOf(command: Command): string {
   const parent = command.parent
   return parent === null || parent === undefined ? '' : `${pathOf(parent)}${command.name()} `
-}
-
-function version(): string {
-  const manifest = JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8')) as {
-    version: string
-  }
-  return manifest.version
 }

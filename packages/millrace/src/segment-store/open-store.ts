@@ -4,7 +4,7 @@ import { inBackground } from './background.ts'
 import type { Host } from '../base/host.ts'
 import { lockedDisk } from './locked-disk.ts'
 import { BlockCache } from './container/block-cache.ts'
-import { Container } from './container/container.ts'
+import { Container, type CorruptRead } from './container/container.ts'
 import { markBegun, openIdentity, refuseForeignDirectory } from './identity.ts'
 import { SegmentLoads } from './load/segment-loads.ts'
 import { LogError } from './log/durable-log.ts'
@@ -29,6 +29,9 @@ export interface SegmentStoreOptions {
   /** Called once the lock is acquired. Recovery starts after it resolves. */
   readonly onHeld?: () => Promise<void>
   readonly onProgress?: FileLogOptions['onProgress']
+  readonly onRecovered?: FileLogOptions['onRecovered']
+  /** Called each time a client or compaction reads corrupt bytes. The store keeps running. */
+  readonly onCorruptRead?: (read: CorruptRead) => void
   /** Called for corruption that was repaired from a copy. */
   readonly onCorruption?: FileLogOptions['onCorruption']
   /** Called once, when the log has failed. The store then rejects all requests. */
@@ -87,6 +90,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
           defer: (callback) => host.clock.defer(callback),
           mergeCopyBytesMax: options.mergeCopyBytesMax,
           onBroken: (error) => options.onBroken?.(id, error),
+          onCorruptRead: options.onCorruptRead,
           onCheckpoint: () => store?.freeFiles(),
           onReleased: () => store?.freeFilesSoon(),
           hasSpace: (bytes) => store?.diskSpace(bytes) === 'open',
@@ -99,6 +103,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       blockBuffer: () => cache.spareBuffer(),
       recover: (id) => containerAt(containers, id, directory).recovery(),
       ...(options.onProgress === undefined ? {} : { onProgress: options.onProgress }),
+      ...(options.onRecovered === undefined ? {} : { onRecovered: options.onRecovered }),
       ...(options.onCorruption === undefined ? {} : { onCorruption: options.onCorruption }),
       onFailure: (error) => {
         // The log itself notifies only containers with pending frames.

@@ -28,6 +28,9 @@ import { ReaderWatch } from '../controller/group/reader-watch.ts'
 import { GroupReplicas } from '../controller/group/replicas.ts'
 import { startLocalServer } from '../controller/calls/local-server.ts'
 import type { ControllerClient, ControllerService } from '../protocol/controller/service.ts'
+import { watchDeletions } from '../protocol/access/deletions.ts'
+import type { CorruptRead } from '../segment-store/container/container.ts'
+import type { RecoverySummary } from '../segment-store/log/durable-log.ts'
 import { openSegmentStore, type SegmentStoreOptions } from '../segment-store/open-store.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ClockEvent } from '../segment-store/store-time.ts'
@@ -106,6 +109,12 @@ export interface ServerOptions {
 /** Events for the operator of a server. */
 export type ServerEvent =
   | { readonly kind: 'replaying'; readonly doneBytes: number; readonly totalBytes: number }
+  /** An existing store was opened. */
+  | { readonly kind: 'recovered'; readonly summary: RecoverySummary }
+  /** A scope, or something in one, was deleted. `resource` is its name in access lists, such as `prn::/scope:shop`. */
+  | { readonly kind: 'deleted'; readonly resource: string }
+  /** A read found corrupt bytes. Everything else stays available. Repeats with every such read. */
+  | ({ readonly kind: 'corrupt-read' } & CorruptRead)
   | { readonly kind: 'connection-broken'; readonly remote: string; readonly reason: Error }
   | { readonly kind: 'call-failed'; readonly rpc: string; readonly error: unknown }
   /** A container is quarantined, usually because of corruption. */
@@ -134,6 +143,10 @@ export interface Server {
   readonly autoScales: AutoScaleCounts
   /** Counts what retention has done since the start. */
   readonly retention: RetentionCounts
+  /** Counts the corruption found since the start. */
+  readonly corruption: CorruptionCounts
+  /** Whether clients of the ports must authenticate. */
+  requiresLogin(): boolean
   /** Counts what clients hold now. */
   stats(): ServerStats
   /** Delays of the event loop since the previous call, in microseconds. */
@@ -153,6 +166,11 @@ export interface AutoScaleCounts {
   readonly splits: number
   readonly merges: number
   readonly failures: number
+}
+
+export interface CorruptionCounts {
+  readonly reads: number
+  readonly repairs: number
 }
 
 export interface RetentionCounts {
@@ -177,11 +195,14 @@ async function start(options: ServerOptions): Promise<Server> {
   const { listen, data } = options
   const autoScales = { splits: 0, merges: 0, failures: 0 }
   const retention = { truncations: 0, failures: 0 }
+  const corruption = { reads: 0, repairs: 0 }
   const storeFailed = deferred<void>()
   const started = deferred<SegmentStore>()
   started.promise.catch(() => undefined)
   const onEvent = (event: ServerEvent): void => {
     if (event.kind === 'store-failed') storeFailed.resolve()
+    if (event.kind === 'corrupt-read') corruption.reads++
+    if (event.kind === 'repaired') corruption.repairs++
     if (event.kind === 'auto-scaling') count(event.event, autoScales)
     if (event.kind === 'retention') {
       if (event.event.kind === 'truncated') retention.truncations++
@@ -284,7 +305,8 @@ async function start(options: ServerOptions): Promise<Server> {
     const controller = startController({ options, host, store, segments, listeners, onEvent })
     interrupt = () => controller.interrupt()
     closing.push(() => closeController({ clock: host.clock, store, segments, controller }))
-    const service = access?.watchDeletions(controller.service) ?? controller.service
+    const watched = watchDeletions(controller.service, (resource) => onEvent({ kind: 'deleted', resource }))
+    const service = access?.watchDeletions(watched) ?? watched
     const local = await startLocalServer({ host, service, address: CONTROLLER_ADDRESS })
     closing.push(() => local.close())
     // A failed store no longer answers.
@@ -309,6 +331,8 @@ async function start(options: ServerOptions): Promise<Server> {
       delay,
       autoScales,
       retention,
+      corruption,
+      requiresLogin: () => access?.requiresLogin() ?? false,
       listeners,
       close,
     })
@@ -346,6 +370,8 @@ async function openStore(
     onHeld,
     onFailure: (error) => onEvent({ kind: 'store-failed', error }),
     onCorruption: (error) => onEvent({ kind: 'repaired', error }),
+    onCorruptRead: (read) => onEvent({ kind: 'corrupt-read', ...read }),
+    onRecovered: (summary) => onEvent({ kind: 'recovered', summary }),
     onBroken: (container, error) => onEvent({ kind: 'container-shut', container, error }),
     onClock: (event) => onEvent({ kind: 'clock', event }),
     onProgress: (progress) => onEvent({ kind: 'replaying', ...progress }),
@@ -437,6 +463,8 @@ function serverOf(parts: {
   delay: LoopDelay
   autoScales: AutoScaleCounts
   retention: RetentionCounts
+  corruption: CorruptionCounts
+  requiresLogin: () => boolean
   listeners: Listeners | undefined
   close: () => Promise<void>
 }): Server {
@@ -447,6 +475,8 @@ function serverOf(parts: {
     admission: parts.admission,
     autoScales,
     retention,
+    corruption: parts.corruption,
+    requiresLogin: parts.requiresLogin,
     controllerAddress: listeners?.controllerAddress,
     segmentStoreAddress: listeners?.segmentStoreAddress,
     get connections(): number {

@@ -67,6 +67,13 @@ interface ReadMove {
   readonly blocks: readonly Block[]
 }
 
+/** A read of stored bytes that failed because they are corrupt or lost. */
+export interface CorruptRead {
+  readonly error: LogError
+  /** Absent if compaction made the read. */
+  readonly at?: { readonly segment: string; readonly offset: number }
+}
+
 export interface ContainerOptions {
   readonly id: number
   readonly time: StoreTime
@@ -81,6 +88,7 @@ export interface ContainerOptions {
   readonly loads?: SegmentLoads
   /** Called when an internal error has stopped the container. */
   readonly onBroken?: (error: LogError) => void
+  readonly onCorruptRead?: ((read: CorruptRead) => void) | undefined
   /** Called after a checkpoint, which may have freed log files. */
   readonly onCheckpoint?: () => void
   /** Called when a deletion or truncation is durable. Compaction may then free files, or a checkpoint may shrink. */
@@ -102,6 +110,7 @@ export class Container implements FrameSource {
   readonly #inFlight: { bytes: number }
   readonly #onMemoryReleased: () => void
   readonly #onBroken: (error: LogError) => void
+  readonly #onCorruptRead: ContainerOptions['onCorruptRead']
   readonly #loads: SegmentLoads | undefined
   readonly #onCheckpoint: () => void
   readonly #onReleased: () => void
@@ -136,6 +145,7 @@ export class Container implements FrameSource {
     this.#cache = options.cache
     this.#inFlight = options.inFlight
     this.#loads = options.loads
+    this.#onCorruptRead = options.onCorruptRead
     this.#onBroken = options.onBroken ?? ((): void => undefined)
     this.#onMemoryReleased = options.onMemoryReleased ?? ((): void => undefined)
     this.#onCheckpoint = options.onCheckpoint ?? ((): void => undefined)
@@ -310,12 +320,19 @@ export class Container implements FrameSource {
     try {
       return await this.#reader.read(request)
     } catch (error) {
+      if (this.#isCorruptData(error))
+        this.#onCorruptRead?.({ error, at: { segment: request.segment.name, offset: request.offset } })
       const isTold = error instanceof LogError && error.code !== 'not-found'
       if (this.#failure?.code !== 'damaged' || isTold) throw error
       // Compaction may have moved the bytes after the last operation that was recovered.
       const message = `Container ${this.id} is quarantined and cannot locate these bytes`
       throw new LogError('damaged', message, { cause: error })
     }
+  }
+
+  /** Excludes the container's own failure, which was reported when it was quarantined. */
+  #isCorruptData(error: unknown): error is LogError {
+    return error instanceof LogError && error.code === 'damaged' && error !== this.#failure
   }
 
   /** The range of a segment that a quarantined container can still serve; empty for an unknown segment. */
@@ -603,7 +620,11 @@ export class Container implements FrameSource {
     for (const chunk of this.#extents.toMove(file, partBytes)) {
       // Each read costs a loop iteration. With sequential reads, a busy server would fill files faster than it compacts
       // them.
-      const read = await mapInParallel(chunk, MOVE_READS_CONCURRENCY, (range) => this.#readLeft(range, file))
+      const reading = mapInParallel(chunk, MOVE_READS_CONCURRENCY, (range) => this.#readLeft(range, file))
+      reading.catch((error: unknown) => {
+        if (this.#isCorruptData(error)) this.#onCorruptRead?.({ error })
+      })
+      const read = await reading
       if (this.#failure !== undefined) throw this.#failure
       yield read.filter((one) => one !== undefined)
     }

@@ -50,7 +50,7 @@ export function adoptFrames(
   }
 }
 
-/** Appends the end marker to the newest log file. */
+/** Appends a final end marker to the newest log file, so that the first startup does not report an unclean shutdown. */
 export async function addMarker(
   log: DiskDirectory,
   {
@@ -64,7 +64,7 @@ export async function addMarker(
   if (fileNumber === undefined) return
   const page = encodeMarker(
     { ...mark, fileNumber, position, durableThrough: mark.sequence - 1 },
-    { storeId, last: false },
+    { storeId, last: true },
   )
   await withFile(log.disk, `${log.directory}/${name}`, 'write', (file) => file.writeDurable([page], position))
 }

@@ -223,6 +223,17 @@ export interface RecoveredFrame {
   readonly file: FileNumber
 }
 
+/** What the log found and did at startup. */
+export interface RecoverySummary {
+  /** `clean` if the previous process closed the log. `unclean` after a crash, a kill or a failed fsync. */
+  readonly shutdown: 'clean' | 'unclean'
+  readonly checkpoints: number
+  readonly replayedFrames: number
+  /** Frames of a write that was interrupted before its fsync. None of them was acknowledged. */
+  readonly discardedFrames: number
+  readonly tookMs: number
+}
+
 /** Counts since the log was opened. */
 export interface LogStats {
   readonly syncs: number

@@ -27,6 +27,7 @@ import {
   type HeldLog,
   LogError,
   type LogStats,
+  type RecoverySummary,
 } from './durable-log.ts'
 import { FilePreparer } from './files/file-preparer.ts'
 import { freeBytesOf, sizeOf } from './files/files.ts'
@@ -74,6 +75,8 @@ export interface FileLogOptions {
   /** See `FilePreparer`. */
   readonly sparseFrom?: number
   readonly onProgress?: (progress: { doneBytes: number; totalBytes: number }) => void
+  /** Called once an existing log has been recovered. */
+  readonly onRecovered?: (summary: RecoverySummary) => void
   /** Provides buffers of `BLOCK_BYTES_MAX` to read blocks into. */
   readonly blockBuffer?: () => Buffer
   /** Called for corruption that was repaired from redundant data. */
@@ -91,6 +94,7 @@ const DEFAULTS = {
   largeFileBytes: 16 * 1024 * 1024,
   sparseFrom: 0.8,
   onProgress: (): void => undefined,
+  onRecovered: (): void => undefined,
   onCorruption: (): void => undefined,
   blockBuffer: (): Buffer => Buffer.allocUnsafeSlow(BLOCK_BYTES_MAX),
   onDiskSpace: (): void => undefined,
@@ -113,13 +117,17 @@ export async function openFileLog(options: FileLogOptions): Promise<DurableLog> 
   assert(fileBytesMax >= fileBytesFirst, 'Log files grow from the first size to the largest')
   assert(fileBytesMax % PAGE_BYTES === 0, 'The largest log file consists of whole pages')
   try {
-    const { disk, random } = options.host
+    const { clock, disk, random } = options.host
+    const beganMs = clock.monotonicMs()
     const reserve = new Reserve({ disk, directory: options.directory }, random)
-    const log = new FileLog(settings, await startLog({ ...settings, disk, reserve }))
+    const started = await startLog({ ...settings, disk, reserve })
+    const log = new FileLog(settings, started)
     await log.begin().catch(async (error: unknown) => {
       await log.close()
       throw error
     })
+    if (started.summary !== undefined)
+      settings.onRecovered({ ...started.summary, tookMs: Math.round(clock.monotonicMs() - beganMs) })
     return log
   } catch (error) {
     throw error instanceof DiskError ? asLogError(error) : error

@@ -151,6 +151,16 @@ function ofServer(server: Server): Family[] {
       server.store.containers.filter(({ failure }) => failure !== undefined).length,
       'Quarantined containers, which reject writes, usually because of corruption',
     ),
+    counter(
+      'corrupt_reads_total',
+      server.corruption.reads,
+      'Reads that failed because stored events are corrupt',
+    ),
+    counter(
+      'repairs_total',
+      server.corruption.repairs,
+      'Corrupt files that were repaired from redundant data',
+    ),
     counter('auto_splits_total', server.autoScales.splits, 'Automatic splits of streams'),
     counter('auto_merges_total', server.autoScales.merges, 'Automatic merges of streams'),
     counter(

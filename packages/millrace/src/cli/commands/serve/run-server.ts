@@ -1,11 +1,11 @@
 /** Runs a server until it is stopped, and logs its events. */
 import { once } from 'node:events'
 import { flushCompileCache } from 'node:module'
-import { resolve } from 'node:path'
 import { deferred } from '../../../base/deferred.ts'
-import { NetworkError, showAddress } from '../../../base/host.ts'
+import { NetworkError } from '../../../base/host.ts'
 import { halfOfHeap } from '../../../base/node/heap.ts'
 import { nodeHost } from '../../../base/node/host.ts'
+import { parentSegmentName, userStreamOf } from '../../../protocol/names.ts'
 import { type ServerConfig, SETTINGS } from '../../../server/config.ts'
 import type { HttpServer } from '../../../server/monitoring/http.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../../server/server.ts'
@@ -14,10 +14,10 @@ import { showVolume, VolumeWatch } from '../../../server/monitoring/volume-watch
 import { CommandError, Exit } from '../../exit.ts'
 import { releaseStartupMemory, shrinkBufferPool, tuneCompilers } from '../../v8-settings.ts'
 import { LogLimiter } from '../../../server/log-limiter.ts'
-import { showRetention } from '../policy-options.ts'
+import { announce, type Recovery } from './announce.ts'
 import { openAccess } from './serve-access.ts'
 import { ServerLog } from './server-log.ts'
-import { showBytes, showDuration } from '../../show.ts'
+import { showDuration } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 
 /** For each kind of log line that clients can trigger. */
@@ -46,6 +46,8 @@ export async function serve(
     })
   const drops = limited('warn', 'connection dropped')
   const failedCalls = limited('error', 'call failed')
+  const corruptReads = limited('error', 'found corrupt data')
+  let recovery: Recovery | undefined
   let fail: ((error: Error) => void) | undefined
   const failure = new Promise<Error>((resolveFailure) => {
     fail = resolveFailure
@@ -70,6 +72,8 @@ export async function serve(
     else if (event.kind === 'connection-broken')
       drops.add({ remote: event.remote, reason: event.reason.message })
     else if (event.kind === 'call-failed') failedCalls.add({ rpc: event.rpc, err: event.error })
+    else if (event.kind === 'corrupt-read') corruptReads.add(fieldsOfRead(event))
+    else if (event.kind === 'recovered') recovery = event.summary
     else logEvent(log, event)
     if (event.kind === 'store-failed') fail?.(event.error)
   }).catch(async (error: unknown) => {
@@ -92,12 +96,7 @@ export async function serve(
     ;[http] = await Promise.all([listening, watch.start()]).catch((error: unknown) => {
       throw nameThePort(error, config)
     })
-    await announce(terminal, config, { server, http, json })
-    if (!isPlainText) {
-      const { retention, scopeSizes } = config
-      const sizes = scopeSizes.size === 0 ? {} : { scopeSizes: Object.fromEntries(scopeSizes) }
-      log.write('info', { data: resolve(config.data), retention, ...sizes }, 'serving')
-    }
+    await announce({ terminal, log, config, server, http, recovery, json, isPlainText })
     // Node saves compiled code only at a normal exit. Saving it now speeds up the next start even after a kill.
     flushCompileCache()
     tuneCompilers()
@@ -118,6 +117,7 @@ export async function serve(
       .catch((error: unknown) => log.write('error', { err: error }, 'the store did not close cleanly'))
     drops.flush()
     failedCalls.flush()
+    corruptReads.flush()
     await log.end()
   }
 }
@@ -181,49 +181,6 @@ function nameThePort(error: unknown, config: ServerConfig): unknown {
   )
 }
 
-async function announce(
-  terminal: Terminal,
-  config: ServerConfig,
-  parts: { server: Server; http: HttpServer | undefined; json: boolean },
-): Promise<void> {
-  const { server, http } = parts
-  // `performance.now()` counts from the start of the process.
-  const readyMs = Math.round(performance.now())
-  const data = resolve(config.data)
-  // Both are defined, because `start` passes `listen`.
-  const [scheme, web] = config.tlsCert === undefined ? ['tcp', 'http'] : ['tls', 'https']
-  const controller = `${scheme}://${showAddress(server.controllerAddress!)}`
-  const segmentStore = `${scheme}://${showAddress(server.segmentStoreAddress!)}`
-  const address = http === undefined ? undefined : `${web}://${showAddress(http.address)}`
-  if (parts.json) {
-    const more = address === undefined ? {} : { http: address }
-    return terminal.json({ event: 'ready', controller, segmentStore, ...more, data, readyMs })
-  }
-  const elsewhere = controller === 'tcp://127.0.0.1:9090' ? '' : ` --server ${reachable(controller)}`
-  terminal.endProgress()
-  await terminal.line(
-    [
-      `Millrace is ready after ${readyMs} ms.`,
-      `  clients           ${controller}  (segment store ${segmentStore})`,
-      ...(address === undefined ? [] : [`  health, metrics   ${address}/readyz  ${address}/metrics`]),
-      `  data              ${data}, fsync before every acknowledgement`,
-      ...(config.retention === undefined
-        ? []
-        : [`  retention         ${showRetention(config.retention)} (default for new streams)`]),
-      ...[...config.scopeSizes].map(
-        ([scope, bytes]) => `  size limit        ${showBytes(bytes)} for scope ${scope}`,
-      ),
-      `Try: seq 1 1000 | npx millrace write demo/orders --key-field 1${elsewhere}`,
-      'Press Ctrl-C to stop.',
-    ].join('\n'),
-  )
-}
-
-/** A server may listen on all addresses, but a client must connect to one of them. */
-function reachable(controller: string): string {
-  return controller.replace('//0.0.0.0:', '//127.0.0.1:').replace('//[::]:', '//[::1]:')
-}
-
 function showReplay(terminal: Terminal, progress: { doneBytes: number; totalBytes: number }): void {
   const { doneBytes, totalBytes } = progress
   const percent = totalBytes === 0 ? 100 : Math.floor((doneBytes / totalBytes) * 100)
@@ -232,9 +189,14 @@ function showReplay(terminal: Terminal, progress: { doneBytes: number; totalByte
 
 function logEvent(
   log: ServerLog,
-  event: Exclude<ServerEvent, { kind: 'replaying' | 'audit' | 'connection-broken' | 'call-failed' }>,
+  event: Exclude<
+    ServerEvent,
+    { kind: 'replaying' | 'audit' | 'connection-broken' | 'call-failed' | 'corrupt-read' | 'recovered' }
+  >,
 ): void {
   switch (event.kind) {
+    case 'deleted':
+      return log.write('info', { resource: event.resource }, `deleted ${showDeleted(event.resource)}`)
     case 'container-shut':
       return log.write('error', { container: event.container, err: event.error }, 'container quarantined')
     case 'repaired':
@@ -248,6 +210,17 @@ function logEvent(
     case 'clock':
       return logClock(log, event.event)
   }
+}
+
+function fieldsOfRead({ at, error }: Extract<ServerEvent, { kind: 'corrupt-read' }>): object {
+  const stream = at && userStreamOf(parentSegmentName(at.segment) ?? at.segment)
+  return { ...(stream === undefined ? {} : { stream }), ...at, reason: error.message }
+}
+
+/** `stream shop/orders` for `prn::/scope:shop/stream:orders`. */
+function showDeleted(resource: string): string {
+  const [, scope, kind, name] = /scope:([^/]*)(?:\/([^:]*):(.*))?/.exec(resource) ?? []
+  return kind === undefined ? `scope ${scope}` : `${kind} ${scope}/${name}`
 }
 
 function logTls(log: ServerLog, event: TlsEvent): void {

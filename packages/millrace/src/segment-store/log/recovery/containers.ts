@@ -30,6 +30,7 @@ export interface RecoveredContainers {
   readonly containers: readonly RecoveredContainer[]
   /** Set if containers that the log has no record of may have lost frames. Applies to each of them. */
   readonly unknown: Omit<RecoveredContainer, 'container'> | undefined
+  readonly replayedFrames: number
 }
 
 interface Recovering extends RecoveredContainer {
@@ -57,6 +58,7 @@ export class RecoveringContainers {
   readonly #containers = new Map<number, Recovering>()
   /** Each gap, with those of its sequences whose containers are known. */
   readonly #gaps = new Map<Gap, Set<number>>()
+  #replayedFrames = 0
 
   /** Containers without an entry in the manifest have frames only after its `end`. */
   constructor(
@@ -97,8 +99,9 @@ export class RecoveringContainers {
     const one = this.#get(container)
     one.lastSequence = sequence
     if (sequence < one.replay.sequence || one.corruption !== undefined) return
-    if (body instanceof LogError) quarantine(one, body)
-    else attempt(one, () => one.recovery.frame(recoveredFrame(header, body)))
+    if (body instanceof LogError) return quarantine(one, body)
+    this.#replayedFrames++
+    attempt(one, () => one.recovery.frame(recoveredFrame(header, body)))
   }
 
   addGap(gap: Gap): void {
@@ -145,7 +148,11 @@ export class RecoveringContainers {
       files: [],
       state: undefined,
     }
-    return { containers, unknown: unexplained && { ...unknown, corruption: unexplained } }
+    return {
+      containers,
+      unknown: unexplained && { ...unknown, corruption: unexplained },
+      replayedFrames: this.#replayedFrames,
+    }
   }
 
   #quarantineSuspects(): LogError | undefined {

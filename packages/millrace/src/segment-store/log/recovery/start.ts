@@ -1,6 +1,6 @@
 /** Creates a log, or recovers the one that is in the directory. */
 import type { Disk } from '../../../base/host.ts'
-import type { FileNumber, LogError } from '../durable-log.ts'
+import type { FileNumber, LogError, RecoverySummary } from '../durable-log.ts'
 import { type Manifest, encodeManifest, oldestFile } from '../format/manifest.ts'
 import { NO_CONTAINER } from '../format/frame.ts'
 import { MANIFEST_NAME, checkpointNames, abandonedName, indexName } from '../format/names.ts'
@@ -36,6 +36,8 @@ export interface StartedLog {
   readonly lastContainer: number
   readonly containers: readonly RecoveredContainer[]
   readonly unknown: ReplayResult['unknown']
+  /** Undefined for a new log. */
+  readonly summary: Omit<RecoverySummary, 'tookMs'> | undefined
 }
 
 export async function startLog(options: StartOptions): Promise<StartedLog> {
@@ -105,6 +107,7 @@ async function createLog(options: StartOptions, files: readonly FoundFile[]): Pr
     lastContainer: NO_CONTAINER,
     containers: [],
     unknown: undefined,
+    summary: undefined,
   }
 }
 
@@ -114,7 +117,7 @@ async function recoverLog(
 ): Promise<StartedLog> {
   const { directory } = options
   const { manifest } = found
-  const { run, file, sequenceLast, lastContainer, files: old } = await beginEpoch(options, found)
+  const { run, file, sequenceLast, lastContainer, files: old, found: tail } = await beginEpoch(options, found)
   const { fileNumber } = file
   const added: FoundFile = { fileNumber, path: file.path, bytes: file.bytes, header: run, hasIndex: false }
   const end = { epoch: run.epoch, fileNumber, position: file.position, sequence: sequenceLast + 1 }
@@ -142,5 +145,12 @@ async function recoverLog(
     lastContainer,
     containers,
     unknown,
+    summary: {
+      shutdown: tail.at(-1)?.header.kind === 'last-mark' ? 'clean' : 'unclean',
+      checkpoints: containers.filter(({ checkpointBytes }) => checkpointBytes > 0).length,
+      replayedFrames: replayed.replayedFrames,
+      discardedFrames: tail.filter(({ header }) => header.kind === 'frame' && header.sequence > sequenceLast)
+        .length,
+    },
   }
 }

@@ -47,6 +47,8 @@ export interface NewEpoch {
   readonly lastContainer: number
   /** The older files that remain. */
   readonly files: readonly FoundFile[]
+  /** The last frames and end markers of the previous epoch, including discarded ones. */
+  readonly found: readonly { readonly header: FrameHeader }[]
 }
 
 interface Tail {
@@ -380,7 +382,7 @@ async function copyTail(
     .catch(orSmaller(() => run.reserve.fileBytes))
     // Fall back to the smallest file. Without one the store cannot open, so nothing could be deleted.
     .catch(orSmaller(() => 0))
-  return { run, file, sequenceLast: tail.durableThrough + kept, lastContainer }
+  return { run, file, sequenceLast: tail.durableThrough + kept, lastContainer, found }
 }
 
 /** Reads frames up to the first corrupt one. Throws `HiddenFrames` if an unreadable page may be the only fault. */

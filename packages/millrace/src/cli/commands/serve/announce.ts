@@ -1,0 +1,112 @@
+/** Tells the operator how a server has started: the banner on stdout, and the first lines of the log. */
+import { resolve } from 'node:path'
+import { showAddress } from '../../../base/host.ts'
+import type { ServerConfig } from '../../../server/config.ts'
+import type { HttpServer } from '../../../server/monitoring/http.ts'
+import type { Server, ServerEvent } from '../../../server/server.ts'
+import { showBytes, showCount } from '../../show.ts'
+import type { Terminal } from '../../terminal.ts'
+import { version } from '../../version.ts'
+import { showRetention } from '../policy-options.ts'
+import type { ServerLog } from './server-log.ts'
+
+export type Recovery = Extract<ServerEvent, { kind: 'recovered' }>['summary']
+
+interface Started {
+  readonly terminal: Terminal
+  readonly log: ServerLog
+  readonly config: ServerConfig
+  readonly server: Server
+  readonly http: HttpServer | undefined
+  /** Undefined for a new store. */
+  readonly recovery: Recovery | undefined
+  readonly json: boolean
+  /** The log goes to the same terminal as the banner, and need not repeat it. */
+  readonly isPlainText: boolean
+}
+
+interface Facts {
+  readonly controller: string
+  readonly segmentStore: string
+  readonly http?: string
+  readonly data: string
+  readonly readyMs: number
+  readonly version: string
+  readonly tls: 'off' | 'on' | 'mutual'
+  readonly authentication: 'off' | 'on'
+}
+
+export async function announce(started: Started): Promise<void> {
+  const { terminal, log, config, recovery } = started
+  const facts = factsOf(started)
+  terminal.endProgress()
+  await (started.json ? terminal.json({ event: 'ready', ...facts }) : terminal.line(banner(started, facts)))
+  if (started.isPlainText) return
+  if (recovery?.shutdown === 'clean') log.write('info', recovery, 'recovered after a clean shutdown')
+  if (recovery?.shutdown === 'unclean') log.write('warn', recovery, 'recovered after an unclean shutdown')
+  const { retention, scopeSizes } = config
+  const sizes = scopeSizes.size === 0 ? {} : { scopeSizes: Object.fromEntries(scopeSizes) }
+  log.write('info', { ...facts, retention, ...sizes }, 'serving')
+}
+
+function factsOf({ config, server, http }: Started): Facts {
+  const [scheme, web] = config.tlsCert === undefined ? ['tcp', 'http'] : ['tls', 'https']
+  return {
+    // Both are defined, because the server was started with `listen`.
+    controller: `${scheme}://${showAddress(server.controllerAddress!)}`,
+    segmentStore: `${scheme}://${showAddress(server.segmentStoreAddress!)}`,
+    ...(http === undefined ? {} : { http: `${web}://${showAddress(http.address)}` }),
+    data: resolve(config.data),
+    // `performance.now()` counts from the start of the process.
+    readyMs: Math.round(performance.now()),
+    version: version(),
+    tls: config.tlsCert === undefined ? 'off' : config.tlsClientCa === undefined ? 'on' : 'mutual',
+    authentication: server.requiresLogin() ? 'on' : 'off',
+  }
+}
+
+function banner({ config, recovery }: Started, facts: Facts): string {
+  const { http } = facts
+  return [
+    `Millrace is ready after ${facts.readyMs} ms.`,
+    `  clients           ${facts.controller}  (segment store ${facts.segmentStore})`,
+    ...(http === undefined ? [] : [`  health, metrics   ${http}/readyz  ${http}/metrics`]),
+    `  security          TLS ${facts.tls}, authentication ${facts.authentication}`,
+    `  data              ${facts.data}, fsync before every acknowledgement`,
+    ...(recovery === undefined ? [] : [`  recovery          ${showRecovery(recovery)}`]),
+    ...(config.retention === undefined
+      ? []
+      : [`  retention         ${showRetention(config.retention)} (default for new streams)`]),
+    ...[...config.scopeSizes].map(
+      ([scope, bytes]) => `  size limit        ${showBytes(bytes)} for scope ${scope}`,
+    ),
+    `  version           ${facts.version}`,
+    ...suggestions(facts),
+    'Press Ctrl-C to stop.',
+  ].join('\n')
+}
+
+function showRecovery({ shutdown, replayedFrames, discardedFrames, tookMs }: Recovery): string {
+  const discarded = discardedFrames === 0 ? '' : `, discarded ${discardedFrames} unacknowledged`
+  return `${shutdown} shutdown; replayed ${showCount(replayedFrames, 'frame')} in ${tookMs} ms${discarded}`
+}
+
+/**
+ * The server knows neither a password nor the file of its CA. So the command to try on a secured server goes through
+ * the data directory, which needs neither.
+ */
+function suggestions({ controller, data, tls, authentication }: Facts): string[] {
+  const write = 'Try: seq 1 1000 | npx millrace write demo/orders --key-field 1'
+  // A server may listen on all addresses, but a client must connect to one of them.
+  const server = `--server ${controller.replace('//0.0.0.0:', '//127.0.0.1:').replace('//[::]:', '//[::1]:')}`
+  if (tls === 'off' && authentication === 'off')
+    return [controller === 'tcp://127.0.0.1:9090' ? write : `${write} ${server}`]
+  const files = {
+    off: '',
+    on: ' --tls-ca CA_FILE',
+    mutual: ' --tls-ca CA_FILE --tls-cert FILE --tls-key FILE',
+  }[tls]
+  const command = authentication === 'on' ? 'login USER' : 'stream list'
+  const directory = /^[\w./-]+$/.test(data) ? data : `'${data.replaceAll("'", "'\\''")}'`
+  return [`${write} --data ${directory}`, `Over the network: npx millrace ${command} ${server}${files}`]
+}
