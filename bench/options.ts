@@ -18,6 +18,7 @@ const PARTS = [
   'P12',
   'transactions',
   'retention',
+  'watermarks',
   'start',
   'open',
   'idle',

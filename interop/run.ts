@@ -22,6 +22,7 @@ import { needPython, startPython } from './python.ts'
 import { ownServerCases, type Language, sharedCases } from './python-rust.ts'
 import { needRust, startRust } from './rust.ts'
 import { ServerProcess, withDirectory } from './server.ts'
+import { watermarkCases } from './watermarks.ts'
 
 const NOTHING_CHOSEN = 3
 /** Each case runs a few programs, and most have a server of their own. */
@@ -113,6 +114,7 @@ async function runCases(): Promise<Outcome[]> {
     ...cases,
     ...mixedCases,
     ...mixedElasticCases,
+    ...watermarkCases,
     ...languages.flatMap(ownServerCases),
   ].filter(isChosen)
   const alone = [...elasticCases(values), ...openTransactionCases(values)].filter(isChosen)

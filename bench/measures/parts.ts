@@ -16,6 +16,7 @@ import { measureSegments } from './segments.ts'
 import { measureStart } from './start.ts'
 import { measureStreams } from './streams.ts'
 import { measureTransactions } from './transactions.ts'
+import { measureWatermarks } from './watermarks.ts'
 
 /** The measurements besides the workloads. */
 const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Options) => Promise<void>>>> = {
@@ -26,6 +27,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   P12: measureRestart,
   transactions: measureTransactions,
   retention: measureRetention,
+  watermarks: measureWatermarks,
   crash: measureCrash,
   start: measureStart,
   open: measureOpening,

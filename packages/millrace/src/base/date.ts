@@ -7,3 +7,8 @@ export function dateOf(ms: number): Date {
 export function msOfDate(text: string): number {
   return Date.parse(text)
 }
+
+/** Also recognizes a `Date` from another realm, such as Jest's sandbox. */
+export function isDate(value: unknown): value is Date {
+  return value instanceof Date || Object.prototype.toString.call(value) === '[object Date]'
+}

@@ -66,6 +66,14 @@ export type Diagnostic =
       readonly readers: number
     }
   | {
+      /** A writer could not note its time, or a reader could not read watermarks. Published once until it works again. */
+      readonly kind: 'watermark-failed'
+      /** The stream, as `scope/stream`. */
+      readonly stream: string
+      /** The cause. */
+      readonly error: unknown
+    }
+  | {
       /** An embedded store found corruption in its files. */
       readonly kind: 'store-damaged'
       /** If true, nothing was lost. Otherwise the affected streams reject with `data-loss`. */

@@ -11,6 +11,7 @@ import type { SegmentCalls } from './wire/segment-calls.ts'
 import type { SlabPool } from './write/slabs.ts'
 import { StorePool } from './wire/store-pool.ts'
 import type { Tokens } from './wire/tokens.ts'
+import type { WriterTime } from './time/writer-time.ts'
 import type { SinkPool } from './write/sink-pool.ts'
 
 /** A resource to release with `close()` or `await using`. */
@@ -48,6 +49,8 @@ export interface StoreContext {
   readonly closing: AbortSignal
   /** For `stream.write` and `stream.writeAll`. */
   readonly sharedSinks: SinkPool
+  /** The times of writers, closed before the store. The key is a stream's name if its `write` calls share the time. */
+  readonly writerTimes: Map<string | symbol, WriterTime>
   /** Serializes policy updates per stream. */
   readonly updates: KeyedQueue
   /** The application's open writers, readers and transactions. They are closed with the store. */

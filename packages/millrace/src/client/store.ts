@@ -192,6 +192,7 @@ class StoreHandle implements Store {
       report,
       closing,
       sharedSinks: new SinkPool(host.random),
+      writerTimes: new Map(),
       updates: new KeyedQueue(),
       open: new Set(),
       sinks: new Set(),
@@ -243,6 +244,8 @@ class StoreHandle implements Store {
   async #close(): Promise<void> {
     const { pools, open, sinks } = this.#context
     await this.#finishWrites()
+    const { writerTimes } = this.#context
+    if (writerTimes.size > 0) await Promise.all([...writerTimes.values()].map((time) => time.close()))
     this.#closing.abort(storeClosed())
     for (const sink of sinks) sink.close()
     // A writer reports failed events from its own `close`, not from the store's.

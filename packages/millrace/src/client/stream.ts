@@ -68,6 +68,7 @@ import {
 import { transactionCalls, type TransactionStatus } from './transaction/calls.ts'
 import { type Codec, type Json, valueForm } from './values.ts'
 import { EventWriter, type Writer } from './write/writer.ts'
+import { eventTimeOf, WriterTime } from './time/writer-time.ts'
 import { checkOptions, checkWriteAll } from './options.ts'
 
 /** Options of `store.stream()`. */
@@ -86,6 +87,12 @@ export interface StreamOptions<T> {
   readonly schema?: StandardSchemaV1<unknown, T> | undefined
   /** Encodes events in a format other than JSON. */
   readonly codec?: Codec<T> | undefined
+  /**
+   * Extracts the event time from a value, for watermarks. Writers then tell the server the latest time that they have
+   * written, and `reader.timeWindow()` shows up to which time a reader has seen everything. An event with an earlier time
+   * than its writer's latest is stored too, but may be read after the watermark has passed it.
+   */
+  readonly time?: ((value: T) => Date) | undefined
   /**
    * What to do if the stream does not exist.
    * - Omitted: the first write or transaction creates it with the default policy. Reads fail with `stream-not-found`,
@@ -279,7 +286,7 @@ export class StreamHandle<T> implements Stream<T> {
     this.#context.report({ kind: 'events-missed', stream: this.name, ...gap })
 
   constructor(context: StoreContext, name: StreamName, options: StreamOptions<T>) {
-    checkOptions('stream()', options, { key: true, schema: true, codec: true, create: true })
+    checkOptions('stream()', options, { key: true, schema: true, codec: true, time: true, create: true })
     if (typeof options.key !== 'function' && options.key !== null)
       throw invalidArgument(
         'The `key` option must be a function that returns the routing key of a value, or null',
@@ -292,8 +299,9 @@ export class StreamHandle<T> implements Stream<T> {
       stream: this.name,
       values: valueForm(this.name, options),
       keyOf: options.key,
+      timeOf: options.time === undefined ? undefined : eventTimeOf(options.time, this.name),
     }
-    this.#pusher = new EventPusher(this.#form, context.keyHashes, () => context.host.random.ratio())
+    this.#pusher = this.#newPusher((ms) => this.#sharedTime().advance(ms))
     this.#create = options.create ?? {}
     this.#isAskedToCreate = typeof options.create === 'object'
   }
@@ -303,9 +311,14 @@ export class StreamHandle<T> implements Stream<T> {
       if (options.key === undefined) checkOptions('write()', options, { key: true, signal: true })
       options.signal?.throwIfAborted()
       const completion = new Completion()
-      const queued = this.#pusher.pushInOrder(this.#sharedSink(completion), value, options, completion)
-      if (queued !== undefined) await queued
-      await orAborted(completion.done(), options.signal)
+      const release = this.#holdTime(completion)
+      try {
+        const queued = this.#pusher.pushInOrder(this.#sharedSink(completion), value, options, completion)
+        if (queued !== undefined) await queued
+        await orAborted(completion.done(), options.signal)
+      } finally {
+        release?.()
+      }
     })
   }
 
@@ -315,6 +328,7 @@ export class StreamHandle<T> implements Stream<T> {
       const { signal } = options
       signal?.throwIfAborted()
       const completion = new Completion()
+      const release = this.#holdTime(completion)
       try {
         if (isCollection(values))
           await this.#pusher.pushAllInOrder(this.#sharedSink(completion), values, { signal }, completion)
@@ -328,6 +342,8 @@ export class StreamHandle<T> implements Stream<T> {
         // After other failures, more events may be stored than were acknowledged.
         const isExact = failure.retryable || completion.error === undefined
         throw isExact ? partlyWritten(failure, this.name, written) : failure
+      } finally {
+        release?.()
       }
     })
   }
@@ -349,15 +365,19 @@ export class StreamHandle<T> implements Stream<T> {
     const { bytesMax = BYTES_MAX } = options
     if (!Number.isSafeInteger(bytesMax) || bytesMax < 1)
       throw invalidArgument(`bytesMax must be a positive integer, not ${bytesMax}`)
-    const { open, sharedSinks } = this.#context
+    const { open, sharedSinks, writerTimes } = this.#context
     const source = sharedSinks.takeSource()
     const sink = this.#newSink(bytesMax, source)
+    const pusher = this.#newPusher((ms) => made.advanceTime(ms))
+    const timeKey = Symbol('writer')
     const made: EventWriter<T> = new EventWriter({
       stream: this.name,
       sink,
-      push: (value, options, completion) => this.#pusher.push(sink, value, options, completion),
+      push: (value, options, completion) => pusher.push(sink, value, options, completion),
+      newTime: (flush) => this.#newTime(timeKey, flush),
       onClosed: () => {
         open.delete(made)
+        writerTimes.delete(timeKey)
         sharedSinks.releaseSource(source)
       },
     })
@@ -536,7 +556,7 @@ export class StreamHandle<T> implements Stream<T> {
   get #transactions(): TransactionParts<T> {
     const { host, controller, controllerOnce, closing } = this.#context
     const calls = { host, controller, controllerOnce, closing, metadata: this.#metadata }
-    return { context: this.#context, form: this.#form, calls }
+    return { context: this.#context, form: this.#form, calls, sharedTime: () => this.#sharedTime() }
   }
 
   /** The controller replaces the whole, unversioned policy, so verify that no concurrent update undid the change. */
@@ -576,6 +596,30 @@ export class StreamHandle<T> implements Stream<T> {
     if ('STREAM_SEALED' in statuses && status === statuses.STREAM_SEALED) throw streamSealed(this.name)
     if ('SCOPE_NOT_FOUND' in statuses && status === statuses.SCOPE_NOT_FOUND) throw streamNotFound(this.name)
     throw new MillraceError('internal', `The controller failed to change ${this.name}`, { stream: this.name })
+  }
+
+  #newPusher(onTime: (ms: number) => void): EventPusher<T> {
+    const { keyHashes, host } = this.#context
+    return new EventPusher(this.#form, keyHashes, () => host.random.ratio(), onTime)
+  }
+
+  /** All handles of a stream count as one writer for their `write` calls and transactions. */
+  #sharedTime(): WriterTime {
+    return this.#context.writerTimes.get(this.name) ?? this.#newTime(this.name)
+  }
+
+  #newTime(key: string | symbol, flush?: () => Promise<void>): WriterTime {
+    const time = new WriterTime(this.#context, this.#metadata, flush)
+    this.#context.writerTimes.set(key, time)
+    return time
+  }
+
+  /** Delays the shared time until the returned function is called and the completion's events have settled. */
+  #holdTime(completion: Completion): (() => void) | undefined {
+    if (this.#form.timeOf === undefined) return undefined
+    this.#context.closing.throwIfAborted()
+    const release = this.#sharedTime().hold()
+    return () => void completion.stored().then(release)
   }
 
   #sharedSink(completion: Completion): EventSink {

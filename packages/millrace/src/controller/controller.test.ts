@@ -60,8 +60,6 @@ function breakable(code: SegmentErrorCode): {
 test('controller: calls that this version does not support fail with a clear message', async () => {
   const { service, failures } = openController()
   const unserved: readonly RpcName[] = [
-    'noteTimestampFromWriter',
-    'removeWriter',
     'createKeyValueTable',
     'deleteKeyValueTable',
     'getKeyValueTableConfiguration',

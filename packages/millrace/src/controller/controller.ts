@@ -52,6 +52,8 @@ import { Tombstones } from './stream/tombstones.ts'
 import { transactionCalls } from './calls/transactions.ts'
 import { TRANSACTION_LIMITS, type TransactionLimits } from './transaction/lifecycle.ts'
 import { Transactions } from './transaction/transactions.ts'
+import { watermarkCalls } from './calls/watermarks.ts'
+import { Watermarks } from './watermark/watermarks.ts'
 import { unimplementedCalls } from './calls/unimplemented.ts'
 
 interface StoreTime {
@@ -75,6 +77,8 @@ export interface ControllerOptions extends Endpoints {
   readonly volume?: Volume
   /** Returns false if no container is corrupt, which lets the controller skip its health probes. */
   readonly mayHaveCorruption?: () => boolean
+  /** Whether a table exists, without a request. If absent, watermarks resume only when a writer notes a time. */
+  readonly hasTable?: (table: string) => boolean
   /** Deletes the segments that clients created in a scope without the controller. Omit it if there can be none. */
   readonly deleteAllIn?: (scope: string) => Promise<void>
   /** If absent, scopes may have any number of streams and transactions. */
@@ -110,6 +114,8 @@ export interface ControllerStats {
   readonly transactions: number
   /** Open transactions, whose leases can expire. */
   readonly leases: number
+  /** Writers that have noted a time, and have not been forgotten. */
+  readonly watermarkWriters: number
 }
 
 export interface Controller {
@@ -146,7 +152,7 @@ export function createController(options: ControllerOptions): Controller {
   const parts = { ...options, onFailure, closing: interrupting.signal }
   const callers = new AsyncLocalStorage<Caller>()
   const queue = new KeyedQueue(() => callers.getStore())
-  const { scopes, streams, transactions, retainer } = assemble(parts, queue)
+  const { scopes, streams, transactions, watermarks, retainer } = assemble(parts, queue)
   const calls: ControllerService = {
     ...scopeCalls(scopes, streams),
     ...streamCalls(scopes, streams, {
@@ -156,6 +162,7 @@ export function createController(options: ControllerOptions): Controller {
     }),
     ...segmentQueries(scopes, streams, options),
     ...transactionCalls(scopes, transactions),
+    ...watermarkCalls(watermarks),
     ...groupCalls(scopes, host.random),
     ...unimplementedCalls,
   }
@@ -219,6 +226,7 @@ export function createController(options: ControllerOptions): Controller {
     autoScaler?.start()
     await retryWithBackoff(prepare)
     retainer?.start()
+    await track(retryWithBackoff(() => tolerateCorruption(watermarks.resume())))
   }
 
   /** Retries with exponential backoff until the work succeeds or the controller is closed. Never rejects. */
@@ -272,7 +280,12 @@ export function createController(options: ControllerOptions): Controller {
       )
       return orCancelled(answer, context)
     }),
-    stats: () => ({ calls: running.size, changes: queue.busy, ...transactions.stats() }),
+    stats: () => ({
+      calls: running.size,
+      changes: queue.busy,
+      watermarkWriters: watermarks.writers,
+      ...transactions.stats(),
+    }),
     start,
     catchUp,
     async createTransactionSegment(segment) {
@@ -283,7 +296,13 @@ export function createController(options: ControllerOptions): Controller {
     async close() {
       interrupt()
       closing.abort(interrupting.signal.reason)
-      await Promise.allSettled([...running, transactions.close(), autoScaler?.close(), retainer?.close()])
+      await Promise.allSettled([
+        ...running,
+        transactions.close(),
+        watermarks.close(),
+        autoScaler?.close(),
+        retainer?.close(),
+      ])
     },
   }
 }
@@ -347,6 +366,7 @@ function assemble(
   scopes: Scopes
   streams: Streams
   transactions: Transactions
+  watermarks: Watermarks
   retainer: Retainer | undefined
 } {
   const { host, containers, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
@@ -381,8 +401,20 @@ function assemble(
       onChange: (name, what) => retainer?.onChange(name, what),
     },
   })
+  const { hasTable } = options
+  const watermarks = new Watermarks({
+    segments,
+    clock,
+    streams,
+    memory,
+    volume,
+    findScope,
+    hasTable,
+    onFailure,
+  })
+  const noteTimes = watermarks.noteCommits.bind(watermarks)
   const transactions = new Transactions(
-    { segments, clock, time, random, queue, streams, memory, findScope, onFailure },
+    { segments, clock, time, random, queue, streams, memory, findScope, noteTimes, onFailure },
     limits,
   )
   const groupRecords = new Records(stored, { codec: GROUP_CODEC, cacheBytesMax: cacheBytesMax / 16 })
@@ -400,7 +432,7 @@ function assemble(
     (scopes) => new Groups({ streams, transactions, scopes, queue, records: groupRecords }),
   )
   const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments })
-  return { scopes, streams, transactions, retainer }
+  return { scopes, streams, transactions, watermarks, retainer }
 }
 
 function wallTime(clock: Clock): StoreTime {

@@ -433,6 +433,7 @@ function startController(parts: {
     time: store.time,
     volume: store,
     mayHaveCorruption: () => store.containers.some(({ failure }) => failure !== undefined),
+    hasTable: (table) => store.containerOf(table).find(table) !== undefined,
     deleteAllIn: (scope) => store.deleteAllIn(scope),
     memory: store.stateMemory,
     history: options.history,

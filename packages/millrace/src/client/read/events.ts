@@ -47,6 +47,8 @@ export interface EventForm<T> {
   readonly stream: string
   readonly values: ValueForm<T>
   readonly keyOf: ((value: T) => string) | null
+  /** The event time in milliseconds, if the stream has the `time` option. */
+  readonly timeOf?: ((value: T) => number) | undefined
 }
 
 /** Decodes a batch event by event. */

@@ -42,7 +42,9 @@ function bench(options: { signal?: AbortSignal; confirm?: (claim: { lost: boolea
     open: async () => source,
     options: { signal: options.signal },
     context: {
-      host: { clock },
+      host: { clock } as never,
+      controller: undefined as never,
+      segments: undefined as never,
       report: () => undefined,
       closing: new AbortController().signal,
       open: new Set(),

@@ -1,7 +1,7 @@
 /** The async iterators over events. Batches come from an `EventSource`, and each event is decoded on delivery. */
 import type { StreamCut } from './cuts.ts'
 import type { Position } from './positions.ts'
-import type { Clock, Host } from '../../base/host.ts'
+import type { Clock } from '../../base/host.ts'
 import { anyOf, nextLoopIteration, orAborted } from '../../base/waiting.ts'
 import {
   asMillraceError,
@@ -13,6 +13,9 @@ import {
 } from '../errors.ts'
 import { type Event, type EventBatch, EventCursor, type EventForm } from './events.ts'
 import type { Closeable, StoreContext } from '../store-context.ts'
+import type { Cut } from '../metadata/metadata.ts'
+import { NO_WINDOW, type TimeWindow, TimeWindows } from '../time/time-windows.ts'
+import type { TimeContext } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
 /**
@@ -25,6 +28,15 @@ export interface Reader<T> extends AsyncIterable<Event<T>>, Closeable {
    * acknowledges the previous one.
    */
   batches(): AsyncIterable<readonly Event<T>[]>
+  /**
+   * Returns the event times around the reader's position, from the watermarks of the stream. The position is after the
+   * acknowledged events. For a member of a group it is that of the whole group. The window also advances while the loop
+   * waits for events, a few seconds after the writers.
+   *
+   * Without the stream's `time` option, the reader starts to fetch watermarks at the first call. Both bounds are always
+   * undefined for a reader of `segments`.
+   */
+  timeWindow(): TimeWindow
 }
 
 /** A reader without a group, returned by `stream.read()`. */
@@ -107,6 +119,8 @@ export function skipsCorrupt({
 }
 
 export interface EventSource {
+  /** The acknowledged offset in each unfinished segment whose predecessors are finished. Undefined while unknown. */
+  readonly position?: Cut | undefined
   /** Undefined after the last batch. Rejects with the signal's reason when that aborts. */
   next(signal: AbortSignal): Promise<EventBatch | undefined>
   /** Called periodically while a batch is being delivered. Resolves once the batch's claim is known to be current. */
@@ -118,7 +132,7 @@ export interface EventSource {
 }
 
 export interface EventReaderParts<T> {
-  readonly context: Pick<StoreContext, 'report' | 'closing' | 'open'> & { readonly host: Pick<Host, 'clock'> }
+  readonly context: TimeContext & Pick<StoreContext, 'open'>
   readonly form: EventForm<T>
   readonly options: Pick<ReadOptions, 'signal' | 'onDecodeError'>
   /** Called when the application asks for the first event. */
@@ -146,6 +160,8 @@ export class EventReader<T> implements Reader<T> {
   readonly #onAbort = (): void => this.#ended.abort(this.#parts.options.signal?.reason)
   readonly #onStoreClosing = (): void => this.#ended.abort(storeClosed())
   #source: Promise<EventSource> | undefined
+  #opened: EventSource | undefined
+  #windows: TimeWindows | undefined
   #cursor: EventCursor<T> | undefined
   /** The last delivered event. It is acknowledged when the application asks for the next one. */
   #last: Event<T> | undefined
@@ -178,6 +194,17 @@ export class EventReader<T> implements Reader<T> {
   batches(): AsyncIterable<readonly Event<T>[]> {
     const next = (): Promise<Result<readonly Event<T>[]>> => this.#enqueue(() => this.#nextBatch())
     return { [Symbol.asyncIterator]: () => this.#loop(next) }
+  }
+
+  timeWindow(): TimeWindow {
+    return this.#opened === undefined ? NO_WINDOW : this.#windowsOf(this.#opened).current()
+  }
+
+  #windowsOf(source: EventSource): TimeWindows {
+    const { context, form } = this.#parts
+    const position = (): Cut | undefined => source.position
+    this.#windows ??= new TimeWindows(context, { stream: form.stream, position, signal: this.#ended.signal })
+    return this.#windows
   }
 
   /**
@@ -292,6 +319,10 @@ export class EventReader<T> implements Reader<T> {
     const { signal } = this.#ended
     this.#source ??= this.#parts.open(signal)
     const source = await this.#source
+    this.#opened = source
+    // So that the first event already has a window.
+    if (this.#parts.form.timeOf !== undefined && this.#windows === undefined)
+      await this.#windowsOf(source).ready
     // Everything delivered has been processed. This also acknowledges events skipped after the last one.
     this.#cursor?.ack()
     const batch = await source.next(signal)

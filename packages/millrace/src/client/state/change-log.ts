@@ -16,7 +16,7 @@ import { EVENT_HEADER_BYTES } from '../write/event-queue.ts'
 import { ANYWHERE, type Author, ConditionalWriter } from '../write/conditional-writer.ts'
 
 /** Java's `SegmentAttribute.RevisionStreamClientMark`. */
-const MARK = parseUuid('7df9a874-246c-c9d6-9397-cdd19ead68c5')
+export const MARK: string = parseUuid('7df9a874-246c-c9d6-9397-cdd19ead68c5')
 const READ_BYTES = 256 * 1024
 /** A larger change is read alone. */
 const CHANGE_BYTES_MAX = 4 * READ_BYTES

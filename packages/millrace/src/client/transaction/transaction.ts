@@ -30,6 +30,7 @@ import {
   type TransactionStatus,
 } from './calls.ts'
 import { TransactionWriter } from './writer.ts'
+import type { WriterTime } from '../time/writer-time.ts'
 import type { EventSink } from '../write/event-sink.ts'
 
 /**
@@ -106,6 +107,8 @@ export interface TransactionParts<T> {
   readonly context: StoreContext
   readonly calls: TransactionCallsParts
   readonly form: EventForm<T>
+  /** The time that the stream's `write` calls and transactions share. */
+  readonly sharedTime: () => WriterTime
 }
 
 export async function newTransaction<T>(
@@ -176,8 +179,13 @@ class TransactionHandle<T> implements Transaction<T> {
   #aborting: Promise<unknown> = Promise.resolve()
   /** This handle no longer pings or writes. */
   #isFinished = false
+  /** From its first event with a time, the transaction holds back the shared time. Its commit then advances that. */
+  #time: { readonly shared: WriterTime; readonly release: () => void; latestMs: number } | undefined
 
-  constructor({ context, form }: TransactionParts<T>, { calls, segments, leaseMs, isNew }: TransactionState) {
+  constructor(
+    { context, form, sharedTime }: TransactionParts<T>,
+    { calls, segments, leaseMs, isNew }: TransactionState,
+  ) {
     context.closing.throwIfAborted()
     const { host, locations, slabs, appendPool } = context
     this.id = calls.name.transaction
@@ -185,7 +193,11 @@ class TransactionHandle<T> implements Transaction<T> {
     this.#calls = calls
     // As in Pravega, events without a key all go to one segment, which keeps them in order.
     const keyless = routingKeyHash(this.id)
-    this.#pusher = new EventPusher(form, context.keyHashes, () => keyless)
+    const onTime = (ms: number): void => {
+      this.#time ??= { shared: sharedTime(), release: sharedTime().hold(), latestMs: ms }
+      this.#time.latestMs = Math.max(this.#time.latestMs, ms)
+    }
+    this.#pusher = new EventPusher(form, context.keyHashes, () => keyless, onTime)
     this.#sink = new TransactionWriter(
       { host, locations, slabs, pool: appendPool },
       {
@@ -271,6 +283,7 @@ class TransactionHandle<T> implements Transaction<T> {
       if (error instanceof ControllerError) this.#isCommitRequested = false
       throw error
     }
+    this.#time?.shared.advance(this.#time.latestMs)
     this.#finish(refusal)
   }
 
@@ -418,6 +431,8 @@ class TransactionHandle<T> implements Transaction<T> {
     this.#refusal = error
     this.#lease?.stop()
     this.#sink.close(error)
+    // A ping can report the commit before its events are readable.
+    if (this.#time !== undefined) void Promise.allSettled(this.#committing).then(this.#time.release)
     this.#context.open.delete(this.#closeable)
   }
 

@@ -99,6 +99,8 @@ export interface SegmentCalls {
   segmentState(segment: string, options?: Wait): Promise<SegmentState>
   /** At least one byte and at most so many, from an offset before the end of the segment. */
   readSegment(segment: string, part: { offset: number; bytes: number }, options?: Wait): Promise<Buffer>
+  /** Appends an event, with its header, if the segment ends at the offset. Resolves with whether it did. */
+  appendAt(segment: string, append: { event: Buffer; expectedOffset: number }): Promise<boolean>
   /** Has no effect on a sealed segment. */
   sealSegment(segment: string, options?: Wait): Promise<void>
   /** Has no effect if the segment starts at this offset or later. */

@@ -1,8 +1,11 @@
 /** Implements `SegmentCalls` over the protocol of the segment store, and retries the calls. */
 import { type Address, type Host, NetworkError } from '../../base/host.ts'
-import { Backoff } from '../../base/waiting.ts'
+import { KeyedQueue } from '../../base/queues.ts'
+import { Backoff, orAborted } from '../../base/waiting.ts'
+import { containerOf } from '../../protocol/hash.ts'
 import { attributeOfQuery } from '../../protocol/segment-index.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
+import { type Author, ConditionalWriter, newAuthor } from '../write/conditional-writer.ts'
 import { type Locate, Locations } from './locations.ts'
 import {
   type SegmentCalls,
@@ -41,7 +44,27 @@ export function createSegmentCalls(options: SegmentClientOptions): SegmentCalls 
 export function segmentCalls(parts: ConnectionParts): SegmentCalls {
   const call: Call = (segment, request, expected, options = {}) =>
     callUntilAnswered(parts, { segment, request, ...options }, expected)
-  return { ...lifecycleCalls(call), ...attributeCalls(call), ...tableCalls(call) }
+  return { ...lifecycleCalls(call), ...attributeCalls(call), ...tableCalls(call), ...appendCalls(parts) }
+}
+
+/** Concurrent appends. Each lane has one writer identity, because a segment remembers every identity for weeks. */
+const APPEND_LANES = 16
+
+function appendCalls(parts: ConnectionParts): Pick<SegmentCalls, 'appendAt'> {
+  const queue = new KeyedQueue()
+  const authors: Author[] = []
+  return {
+    appendAt(segment, append) {
+      const lane = containerOf(segment, APPEND_LANES)
+      const author = (authors[lane] ??= newAuthor(parts.host))
+      return queue.run(String(lane), async () => {
+        // The store pauses a connection that has a writer while it waits for disk space. Other calls may free some.
+        const pool = new StorePool(parts.host, { tokens: parts.pool.tokens })
+        const stored = new ConditionalWriter({ ...parts, pool }, segment, author).append(append)
+        return orAborted(stored, parts.pool.closing).finally(() => pool.close())
+      })
+    },
+  }
 }
 
 interface CallOptions extends Wait {

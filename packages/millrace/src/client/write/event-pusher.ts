@@ -26,9 +26,19 @@ export class EventPusher<T> {
   readonly #form: EventForm<T>
   readonly #hashes: KeyHashes
   readonly #keylessHash: () => number
+  readonly #onTime: (ms: number) => void
 
-  /** `keylessHash` gives an event without a key the hash that routes it. */
-  constructor(form: EventForm<T>, hashes: KeyHashes, keylessHash: () => number) {
+  /**
+   * `keylessHash` gives an event without a key the hash that routes it. `onTime` receives the time of each valid event
+   * before it is pushed, if the stream has the `time` option.
+   */
+  constructor(
+    form: EventForm<T>,
+    hashes: KeyHashes,
+    keylessHash: () => number,
+    onTime: (ms: number) => void,
+  ) {
+    this.#onTime = onTime
     this.#form = form
     this.#hashes = hashes
     this.#keylessHash = keylessHash
@@ -97,9 +107,11 @@ export class EventPusher<T> {
   }
 
   #encode(value: T, options: WriteOptions | undefined): { readonly encoded: Encoded; readonly hash: number } {
-    const { values } = this.#form
+    const { values, timeOf } = this.#form
     const checked = values.check(value)
-    return { encoded: values.encode(checked), hash: this.#hashOf(checked, options?.key) }
+    const event = { encoded: values.encode(checked), hash: this.#hashOf(checked, options?.key) }
+    if (timeOf !== undefined) this.#onTime(timeOf(checked))
+    return event
   }
 
   #hashOf(value: T, given: string | undefined): number {

@@ -1,11 +1,13 @@
 /** Writes many events without a promise for each. */
+import { dateOf } from '../../base/date.ts'
 import { orAborted } from '../../base/waiting.ts'
 import { Completion } from './completion.ts'
-import { asMillraceError, storeClosed } from '../errors.ts'
+import { asMillraceError, invalidArgument, storeClosed } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { WriteOptions } from './event-pusher.ts'
 import type { EventSink } from './event-sink.ts'
 import type { Closeable } from '../store-context.ts'
+import { checkedTime, type WriterTime } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
 /**
@@ -33,6 +35,17 @@ export interface Writer<T> extends Closeable {
    * @throws `closed` if the writer is closed.
    */
   flush(options?: Wait): Promise<void>
+  /**
+   * Promises that this writer's later events have no earlier event time, so that watermarks can advance to it. The time
+   * is sent in the background, once all events pushed so far are durable. From then on the stream's watermark waits for
+   * this writer, until it is closed or its process has been unreachable for 10 s.
+   *
+   * With the stream's `time` option every event notes its own time, and you need this only while the writer is idle.
+   *
+   * @throws `invalid-argument` if the time is not a valid `Date`, or is before the writer's current time.
+   * @throws `closed` if the writer is closed.
+   */
+  noteTime(time: Date): void
 }
 
 export interface EventWriterParts<T> {
@@ -40,6 +53,8 @@ export interface EventWriterParts<T> {
   readonly sink: EventSink
   /** Pushes a value into the sink. Throws if the value is not valid. */
   readonly push: (value: T, options: WriteOptions | undefined, completion: Completion) => void
+  /** Creates the writer's time. `flush` resolves when the events pushed so far are durable. */
+  readonly newTime: (flush: () => Promise<void>) => WriterTime
   readonly onClosed: () => void
 }
 
@@ -57,6 +72,7 @@ export class EventWriter<T> implements Writer<T> {
   /** `flush` has already reported the failure. */
   #reported = false
   #closed: Promise<void> | undefined
+  #time: WriterTime | undefined
 
   constructor(parts: EventWriterParts<T>) {
     this.#parts = parts
@@ -76,6 +92,22 @@ export class EventWriter<T> implements Writer<T> {
     await this.#flush(options)
   }
 
+  noteTime(time: Date): void {
+    if (this.#closed !== undefined) throw storeClosed()
+    const ms = checkedTime(time, 'The argument of noteTime()')
+    const latestMs = this.#time?.latestMs ?? ms
+    if (ms < latestMs)
+      throw invalidArgument(
+        `Cannot note ${time.toISOString()} for ${this.#parts.stream}: this writer has already reached ${dateOf(latestMs).toISOString()}, and its time cannot go backwards`,
+      )
+    this.advanceTime(ms)
+  }
+
+  advanceTime(ms: number): void {
+    this.#time ??= this.#parts.newTime(() => this.#durable())
+    this.#time.advance(ms)
+  }
+
   close(): Promise<void> {
     this.#closed ??= this.#close()
     return this.#closed
@@ -87,10 +119,8 @@ export class EventWriter<T> implements Writer<T> {
 
   async #flush({ signal }: Wait = {}): Promise<void> {
     signal?.throwIfAborted()
-    this.#flushed = Promise.all([this.#flushed, this.#pushed.done()]).then(() => undefined)
-    this.#pushed = new Completion(this.#onFailed)
     try {
-      await orAborted(this.#flushed, signal)
+      await orAborted(this.#durable(), signal)
     } catch (error) {
       if (this.#failure === undefined) throw error
       this.#reported = true
@@ -98,10 +128,17 @@ export class EventWriter<T> implements Writer<T> {
     }
   }
 
+  #durable(): Promise<void> {
+    this.#flushed = Promise.all([this.#flushed, this.#pushed.done()]).then(() => undefined)
+    this.#pushed = new Completion(this.#onFailed)
+    return this.#flushed
+  }
+
   async #close(): Promise<void> {
     try {
       if (!this.#reported) await this.#flush()
     } finally {
+      if (this.#time !== undefined) await this.#time.close()
       this.#parts.sink.close()
       this.#parts.onClosed()
     }

@@ -11,6 +11,7 @@ import { ControllerError, type ControllerService } from '../../protocol/controll
 import { longsOfUuid, uuidOfLongs } from '../../protocol/uuid.ts'
 import type { Scopes } from '../scopes.ts'
 import { rangeOf } from './segments.ts'
+import { checkedWriter } from './watermarks.ts'
 import type { PingAnswer, TransactionState } from '../transaction/lifecycle.ts'
 import type { TransactionName } from '../transaction/record.ts'
 import type { DecisionOutcome, Transactions } from '../transaction/transactions.ts'
@@ -24,6 +25,9 @@ type TransactionCalls = Pick<
   | 'checkTransactionState'
   | 'listCompletedTransactions'
 >
+
+/** The timestamp of a commit that notes no time. */
+const NO_TIME = -(2n ** 63n)
 
 export function transactionCalls(scopes: Scopes, transactions: Transactions): TransactionCalls {
   // One fsync can complete a thousand creations, and the list of a wide stream takes megabytes.
@@ -40,9 +44,11 @@ export function transactionCalls(scopes: Scopes, transactions: Transactions): Tr
       return { txnId: { highBits, lowBits }, activeSegments, delegationToken: '' }
     },
 
-    // The writer's name and time in the request are for watermarks, which are not supported.
     async commitTransaction(request) {
-      return { status: statusOf(await transactions.commit(nameOf(request))) }
+      const { writerId, timestamp: time } = request
+      const noted =
+        writerId === '' || time === NO_TIME ? undefined : { writer: checkedWriter(writerId), time }
+      return { status: statusOf(await transactions.commit(nameOf(request), noted)) }
     },
 
     async abortTransaction(request) {

@@ -7,20 +7,15 @@ function unimplemented(what: string): () => Promise<never> {
   }
 }
 
-const watermarks = unimplemented('Watermarks are')
 const tables = unimplemented('Key-value tables are')
 
 export const unimplementedCalls: Pick<
   ControllerService,
-  | 'noteTimestampFromWriter'
-  | 'removeWriter'
   | 'createKeyValueTable'
   | 'deleteKeyValueTable'
   | 'getKeyValueTableConfiguration'
   | 'getCurrentSegmentsKeyValueTable'
 > = {
-  noteTimestampFromWriter: watermarks,
-  removeWriter: watermarks,
   createKeyValueTable: tables,
   deleteKeyValueTable: tables,
   getKeyValueTableConfiguration: tables,

@@ -11,6 +11,13 @@ export interface TransactionRecord {
   readonly leaseMs: number
   /** Position among the commits of the stream; undefined unless committing. */
   readonly order?: number | undefined
+  /** The time to note for watermarks once the events are readable, if the commit came with one. */
+  readonly noted?: CommitTime | undefined
+}
+
+export interface CommitTime {
+  readonly writer: string
+  readonly time: bigint
 }
 
 export const TRANSACTION_CODEC: RecordCodec<TransactionRecord> = plainCodec('transaction')

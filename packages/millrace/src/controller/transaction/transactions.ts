@@ -41,6 +41,7 @@ import {
 import { stateOf, type Transaction, StreamTransactions } from './stream-transactions.ts'
 import { type StreamIncarnation, transactionId, TransactionNumbers } from './numbers.ts'
 import {
+  type CommitTime,
   parseTransactionKey,
   TRANSACTION_CODEC,
   type TransactionName,
@@ -70,6 +71,11 @@ interface Dependencies {
   readonly memory: Pick<ScopeMemory, 'add'>
   /** Also finds a scope that is being created or deleted. */
   readonly findScope: (scope: string) => Promise<ScopeTable | undefined>
+  /** Notes the times of commits whose events are readable. Never rejects. */
+  readonly noteTimes: (
+    stream: { scope: string; stream: string },
+    times: readonly CommitTime[],
+  ) => Promise<void>
   /** Reports failures of background work. */
   readonly onFailure: (failure: { rpc: RpcName; error: unknown }) => void
 }
@@ -258,8 +264,8 @@ export class Transactions {
     return 'ok'
   }
 
-  commit(name: TransactionName): Promise<DecisionOutcome> {
-    return this.#decide(name, 'commit')
+  commit(name: TransactionName, noted?: CommitTime): Promise<DecisionOutcome> {
+    return this.#decide(name, 'commit', noted)
   }
 
   abort(name: TransactionName): Promise<DecisionOutcome> {
@@ -386,7 +392,7 @@ export class Transactions {
     return stored
   }
 
-  #decide(name: TransactionName, event: 'commit' | 'abort'): Promise<DecisionOutcome> {
+  #decide(name: TransactionName, event: 'commit' | 'abort', noted?: CommitTime): Promise<DecisionOutcome> {
     return this.#withLock(name, async () => {
       for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
         const found = await this.#find(name)
@@ -399,7 +405,7 @@ export class Transactions {
           typeof found === 'object' && (next === 'committing' || next === 'aborting'),
           'Only an open transaction changes its state',
         )
-        if (await this.#record(found, next)) return 'done'
+        if (await this.#record(found, next, noted)) return 'done'
       }
       throw new ControllerError(
         'aborted',
@@ -409,10 +415,14 @@ export class Transactions {
   }
 
   /** False if another controller has changed the record. */
-  async #record(transaction: Transaction, state: 'committing' | 'aborting'): Promise<boolean> {
+  async #record(
+    transaction: Transaction,
+    state: 'committing' | 'aborting',
+    noted: CommitTime | undefined,
+  ): Promise<boolean> {
     const { stream, stored } = transaction
     assert(stored !== undefined, 'Creation comes first in the queue')
-    const order = state === 'committing' ? { order: stream.takeOrder() } : {}
+    const order = state === 'committing' ? { order: stream.takeOrder(), noted } : {}
     const key = transactionKey(nameOf(transaction))
     const now = await this.#records.put(key, { ...stored.record, state, ...order }, stored)
     if (now === undefined) {
@@ -522,6 +532,11 @@ export class Transactions {
   ): Promise<void> {
     const open = stream.openScope ?? (await this.#with.findScope(stream.scope))
     const record = open === undefined ? undefined : await this.#with.streams.peek(open, stream.name)
+    // Before the records are removed, so that the next controller repeats this after a crash.
+    const times =
+      state === 'committed' ? transactions.flatMap(({ stored }) => stored?.record.noted ?? []) : []
+    if (record !== undefined && times.length > 0)
+      await this.#with.noteTimes({ scope: stream.scope, stream: stream.name }, times)
     // Once the stream is deleted, no call can ask for the outcome.
     if (open !== undefined && record !== undefined)
       await this.#finished.add(

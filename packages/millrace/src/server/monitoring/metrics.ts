@@ -194,6 +194,7 @@ function ofServer(server: Server): Family[] {
       'Scopes, streams, groups and transactions that are being changed',
     ),
     gauge('transactions', taken.transactions, 'Unfinished transactions'),
+    gauge('watermark_writers', taken.watermarkWriters, 'Writers whose noted times count for watermarks'),
     gauge(
       'disk_full',
       server.store.isDiskFull ? 1 : 0,

@@ -97,6 +97,12 @@ export class FakeSegments {
         run('readSegment', name, () =>
           Buffer.alloc(Math.min(bytes, this.#segment(name).writeOffset - offset)),
         ),
+      appendAt: (name, { event, expectedOffset }) =>
+        run('appendAt', name, () => {
+          if (this.#segment(name).writeOffset !== expectedOffset) return false
+          this.append(name, event.length)
+          return true
+        }),
       sealSegment: (name) =>
         run('sealSegment', name, () => {
           this.#segment(name).sealed = true

@@ -11,10 +11,12 @@
 import { ByteBudget } from '../../../base/byte-budget.ts'
 import type { Host, Run } from '../../../base/host.ts'
 import { orAborted, sleep } from '../../../base/waiting.ts'
+import { segmentIdOfName } from '../../../protocol/names.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { randomUuid, showUuid } from '../../../protocol/uuid.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
 import { groupMismatch, isMillraceError, MillraceError, readerReplaced } from '../../errors.ts'
+import type { Cut } from '../../metadata/metadata.ts'
 import type { EventBatch } from '../../read/events.ts'
 import type { EventSource } from '../../read/reader.ts'
 import { SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
@@ -30,7 +32,7 @@ import { followingOf, isOutdated } from './following.ts'
 import { LEASE_MS, needsHeartbeats, WATCH_MS } from './heartbeats.ts'
 import { Assignment } from './assignment.ts'
 import { firstTimers, type IgnoredOffers, nextDueMs, NO_OFFERS, type Timers } from './member.ts'
-import { shownReader } from './reader-id.ts'
+import { isMarked, shownReader } from './reader-id.ts'
 import type { ReadingBounds } from './reading-bounds.ts'
 import type { GroupSynchronizer, Proposal } from '../state/synchronizer.ts'
 import type { WholeSegments } from './whole-segments.ts'
@@ -124,6 +126,25 @@ export class GroupSource implements EventSource {
       this.#prolongLease(group.heartbeats.heardMs(reader))
       this.#alarm.ring()
     })
+  }
+
+  /** The position of the whole group, as far as the other readers have recorded theirs. */
+  get position(): Cut {
+    const { group, identity } = this.#parts
+    const { state } = group
+    const { stream } = identity.metadata
+    const offsets = state.positions().get(stream) ?? new Map<string, number>()
+    // Java readers record their offsets only at checkpoints, but report them with their lag.
+    const ofJava = state.readers.flatMap((other) =>
+      isMarked(other) ? [] : [...state.segmentsOf(other)!.keys()],
+    )
+    if (ofJava.length > 0) {
+      const reported = state.lastReadPositions(stream)
+      for (const segment of ofJava) if (reported.has(segment)) offsets.set(segment, reported.get(segment)!)
+    }
+    for (const segment of state.segmentsOf(this.#parts.reader)?.keys() ?? [])
+      offsets.set(segment, this.#assignments.get(segment)?.position ?? offsets.get(segment)!)
+    return new Map([...offsets].map(([segment, offset]) => [segmentIdOfName(segment), offset]))
   }
 
   next(signal: AbortSignal): Promise<EventBatch | undefined> {

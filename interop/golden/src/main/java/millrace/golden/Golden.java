@@ -17,6 +17,7 @@ public final class Golden {
         write(directory.resolve("names.json"), NameVectors.make());
         write(directory.resolve("positions.json"), PositionVectors.make());
         write(directory.resolve("groups.json"), GroupVectors.make());
+        write(directory.resolve("watermarks.json"), WatermarkVectors.make());
         // Threads of Netty are still running.
         System.exit(0);
     }

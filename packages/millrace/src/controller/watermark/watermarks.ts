@@ -1,0 +1,275 @@
+/**
+ * Collects the times that writers note, and turns them into watermarks. A stream has a round every few seconds, but only
+ * while it has such writers. The rounds also forget the writers that have gone, and those of deleted streams.
+ */
+import type { Clock } from '../../base/host.ts'
+import { inParallel, mapInParallel } from '../../base/queues.ts'
+import { pause } from '../../base/waiting.ts'
+import { knownState, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
+import type { CutMap } from '../../protocol/controller/messages.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { markStreamOf, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
+import { CALL_CONCURRENCY } from '../limits.ts'
+import { currentSegments, firstNumber } from '../stream/history.ts'
+import type { StreamRecord } from '../stream/lifecycle.ts'
+import type { ScopeMemory, Volume } from '../stream/segment-budget.ts'
+import type { ScopeTable, Streams } from '../stream/streams.ts'
+import { cutCovering, decideWatermark, isInvalidPosition, positionOf } from './decide.ts'
+import { MarkLog } from './mark-log.ts'
+import {
+  type Incarnation,
+  keyOfIncarnation,
+  WRITER_TABLES,
+  type WriterRecord,
+  WriterRecords,
+} from './writer-records.ts'
+
+/** Also the time that writers which start together have for their first notes. */
+const ROUND_MS = 3000
+/** The least `timestampAggregationTimeout`. Java's default is 0, which Pravega applies only every 10 s. */
+const TIMEOUT_MS_MIN = 10_000
+/** Added to the timeout after a restart, because clients back off while the server is down. */
+const RECONNECT_MS = 30_000
+
+export type Note = Pick<WriterRecord, 'writer' | 'time' | 'position'>
+
+interface Dependencies {
+  readonly segments: SegmentCalls
+  readonly clock: Clock
+  readonly streams: Streams
+  readonly memory: ScopeMemory
+  readonly volume: Pick<Volume, 'isDiskFull'>
+  readonly findScope: (scope: string) => Promise<ScopeTable | undefined>
+  /** See `ControllerOptions`. */
+  readonly hasTable?: ((table: string) => boolean) | undefined
+  readonly onFailure: (failure: { rpc: 'noteTimestampFromWriter'; error: unknown }) => void
+}
+
+interface Writer {
+  readonly record: WriterRecord
+  /** Counted in rounds, so that a stall of the server does not time out its writers. */
+  silentMs: number
+  isStored: boolean
+}
+
+interface TimedStream extends Incarnation {
+  readonly writers: Map<string, Writer>
+  log: MarkLog | undefined
+  /** Whether a forgotten writer may have events after the last watermark. The next one then covers the tail. */
+  hasForgotten: boolean
+}
+
+export class Watermarks {
+  readonly #with: Dependencies
+  readonly #streams = new Map<string, TimedStream>()
+  readonly #running = new Set<Promise<void>>()
+  readonly #closing = new AbortController()
+  #table: Promise<WriterRecords> | undefined
+
+  constructor(dependencies: Dependencies) {
+    this.#with = dependencies
+  }
+
+  /** The number of writers with a record. */
+  get writers(): number {
+    return [...this.#streams.values()].reduce((count, { writers }) => count + writers.size, 0)
+  }
+
+  /** Continues with the writers of an earlier controller. */
+  async resume(): Promise<void> {
+    if (WRITER_TABLES.some((table) => this.#with.hasTable?.(table) ?? false)) await this.#load()
+  }
+
+  /** Resolves once the note is durable. Rejects with `not-found` if there is no such stream. */
+  async note(name: StreamName, note: Note): Promise<'noted' | 'invalid-time' | 'invalid-position'> {
+    const { streams, findScope, memory, volume } = this.#with
+    const open = await findScope(name.scope)
+    const found = await streams.describe(open, name)
+    const table = await this.#load()
+    const incarnation = { scope: name.scope, stream: name.stream, firstNumber: firstNumber(found) }
+    // Include the previous position, because a note may omit segments.
+    const question = (history: StreamRecord): CutMap | undefined => {
+      const notes = [note, this.#writerOf(incarnation, note.writer)?.record ?? note]
+      const positions = notes.flatMap((each) => each.position ?? [])
+      return positions.length < notes.length ? undefined : positionOf(cutCovering(history, positions))
+    }
+    const position = await streams.ask(open!, name.stream, { record: found, question })
+    const known = this.#writerOf(incarnation, note.writer)
+    const before = known?.record
+    if (before !== undefined && note.time < before.time) return 'invalid-time'
+    if (note.position !== undefined && isInvalidPosition(found, note.position, before?.position))
+      return 'invalid-position'
+    if (known !== undefined) known.silentMs = 0
+    const isRepeat = before?.time === note.time && !before.isRemoved && isSame(before.position, position)
+    if (isRepeat && known?.isStored === true) return 'noted'
+    const shortage = volume.isDiskFull ? 'the disk is full' : known ? undefined : memory.shortage(name.scope)
+    if (shortage !== undefined)
+      throw new ControllerError(
+        'resource-exhausted',
+        `Cannot note a time for ${name.scope}/${name.stream}: ${shortage}`,
+      )
+    await this.#store(table, { ...incarnation, ...note, position, isRemoved: false })
+    return 'noted'
+  }
+
+  /** Notes the latest time of each writer. Reports failures instead of rejecting, because the commits have happened. */
+  async noteCommits(name: StreamName, times: readonly Pick<Note, 'writer' | 'time'>[]): Promise<void> {
+    const latest = new Map<string, bigint>()
+    for (const { writer, time } of times) if (time >= (latest.get(writer) ?? time)) latest.set(writer, time)
+    await inParallel([...latest], CALL_CONCURRENCY, async ([writer, time]) => {
+      await this.note(name, { writer, time, position: undefined })
+    }).catch((error: unknown) => this.#with.onFailure({ rpc: 'noteTimestampFromWriter', error }))
+  }
+
+  /** Stops waiting for a writer. Resolves with false if the stream has no such writer. */
+  async remove(name: StreamName, writer: string): Promise<boolean> {
+    const open = await this.#with.findScope(name.scope)
+    const found = open && (await this.#with.streams.read(open, name.stream))
+    if (found === undefined) return false
+    const table = await this.#load()
+    const known = this.#writerOf({ ...name, firstNumber: firstNumber(found) }, writer)
+    if (known !== undefined) await this.#store(table, { ...known.record, isRemoved: true })
+    return known !== undefined
+  }
+
+  /** Resolves when the rounds in flight have ended. */
+  async close(): Promise<void> {
+    this.#closing.abort()
+    await Promise.all(this.#running)
+  }
+
+  #load(): Promise<WriterRecords> {
+    this.#table ??= WriterRecords.load(this.#with.segments).then(
+      ({ table, all }) => {
+        // The first round is immediate, or a store that is opened only briefly would never get a watermark.
+        for (const record of all) this.#set(table, { record, silentMs: -RECONNECT_MS, isStored: true }, 0)
+        return table
+      },
+      (error: unknown) => {
+        this.#table = undefined
+        throw error
+      },
+    )
+    return this.#table
+  }
+
+  #writerOf(incarnation: Incarnation, writer: string): Writer | undefined {
+    return this.#streams.get(keyOfIncarnation(incarnation))?.writers.get(writer)
+  }
+
+  /** A round may use the note before it is durable, because it stays true after a crash. */
+  async #store(table: WriterRecords, record: WriterRecord): Promise<void> {
+    const writer = { record, silentMs: 0, isStored: false }
+    this.#set(table, writer, ROUND_MS)
+    await table.put(record)
+    writer.isStored = true
+  }
+
+  #set(table: WriterRecords, writer: Writer, firstRoundMs: number): void {
+    const { record } = writer
+    const known = this.#streams.get(keyOfIncarnation(record))
+    const { scope, stream: name, firstNumber } = record
+    const stream = known ?? {
+      scope,
+      stream: name,
+      firstNumber,
+      writers: new Map(),
+      log: undefined,
+      hasForgotten: true,
+    }
+    this.#with.memory.add(scope, bytesOf(writer) - bytesOf(stream.writers.get(record.writer)))
+    stream.writers.set(record.writer, writer)
+    if (known !== undefined) return
+    this.#streams.set(keyOfIncarnation(stream), stream)
+    const rounds = this.#runRounds(table, stream, firstRoundMs).finally(() => this.#running.delete(rounds))
+    this.#running.add(rounds)
+  }
+
+  async #runRounds(table: WriterRecords, stream: TimedStream, firstRoundMs: number): Promise<void> {
+    const { clock, volume, onFailure } = this.#with
+    const { signal } = this.#closing
+    let isFailing = false
+    for (let delayMs = firstRoundMs; stream.writers.size > 0; delayMs = ROUND_MS) {
+      await pause(clock, delayMs, signal, { weak: true })
+      if (signal.aborted) return
+      if (volume.isDiskFull) continue
+      try {
+        await this.#forget(table, stream, await this.#round(stream))
+        isFailing = false
+      } catch (error) {
+        stream.log = undefined
+        if (!isFailing && !signal.aborted) onFailure({ rpc: 'noteTimestampFromWriter', error })
+        isFailing = true
+      }
+    }
+    this.#streams.delete(keyOfIncarnation(stream))
+  }
+
+  /** Writes a watermark if one is due. Returns the writers to forget. */
+  async #round(stream: TimedStream): Promise<readonly Writer[]> {
+    const { streams, segments, findScope } = this.#with
+    const open = await findScope(stream.scope)
+    // In this order, the mark stream cannot belong to a later incarnation, and the history has every writer's segments.
+    const marks = open && (await streams.read(open, markStreamOf(stream.stream)))
+    const writers = [...stream.writers.values()]
+    const record = open && (await streams.read(open, stream.stream))
+    if (open === undefined || marks === undefined || marks.state.kind === 'sealed') return writers
+    if (record === undefined || firstNumber(record) !== stream.firstNumber) return writers
+    const segment = segmentNameOfId(stream.scope, markStreamOf(stream.stream), currentSegments(marks)[0]!.id)
+    if (stream.log?.segment !== segment) stream.log = await MarkLog.open(segments, segment)
+    const { last } = stream.log
+    const timeoutMs = Math.max(Number(record.settings.timestampAggregationTimeout), TIMEOUT_MS_MIN)
+    const noted = writers.map((writer) => {
+      const isGone = writer.record.isRemoved || writer.silentMs >= timeoutMs
+      writer.silentMs += ROUND_MS
+      return { writer, time: writer.record.time, isGone }
+    })
+    const { bounds, forget } = decideWatermark(noted, last)
+    if (bounds !== undefined) {
+      const positions = writers.flatMap((writer) => writer.record.position ?? [])
+      if (positions.length < writers.length || (stream.hasForgotten && last !== undefined))
+        positions.push(await this.#tailOf(stream, record))
+      if (last !== undefined) positions.push(positionOf(last.cut))
+      const question = (known: StreamRecord): ReturnType<typeof cutCovering> => cutCovering(known, positions)
+      await stream.log.append({
+        ...bounds,
+        cut: await streams.ask(open, stream.stream, { record, question }),
+      })
+      stream.hasForgotten = false
+    }
+    // A repeated note may have arrived meanwhile.
+    return forget
+      .map(({ writer }) => writer)
+      .filter(({ record, silentMs }) => record.isRemoved || silentMs >= timeoutMs)
+  }
+
+  async #forget(table: WriterRecords, stream: TimedStream, writers: readonly Writer[]): Promise<void> {
+    const unchanged = writers.filter((writer) => stream.writers.get(writer.record.writer) === writer)
+    for (const writer of unchanged) {
+      stream.writers.delete(writer.record.writer)
+      stream.hasForgotten = true
+      this.#with.memory.add(stream.scope, -bytesOf(writer))
+    }
+    await table.remove(
+      unchanged.map(({ record }) => record),
+      ({ writer }) => !stream.writers.has(writer),
+    )
+  }
+
+  async #tailOf({ scope, stream }: StreamName, record: StreamRecord): Promise<CutMap> {
+    const ends = await mapInParallel(currentSegments(record), CALL_CONCURRENCY, async ({ id }) => {
+      const state = await unlessMissing(knownState(this.#with.segments, segmentNameOfId(scope, stream, id)))
+      return [id, state?.writeOffset ?? 0] as const
+    })
+    return new Map(ends)
+  }
+}
+
+function isSame(one: CutMap | undefined, other: CutMap | undefined): boolean {
+  return one?.size === other?.size && [...(one ?? [])].every(([id, offset]) => other?.get(id) === offset)
+}
+
+/** The approximate memory of a writer, including its table entry. */
+function bytesOf(writer: Writer | undefined): number {
+  return writer === undefined ? 0 : 1000 + 120 * (writer.record.position?.size ?? 0)
+}
