@@ -56,6 +56,20 @@ export type Diagnostic =
       readonly error: unknown
     }
   | {
+      /** `group.consume()` gave up on an event, and wrote it to the dead-letter stream. */
+      readonly kind: 'event-dead-lettered'
+      /** The stream of the event, as `scope/stream`. */
+      readonly stream: string
+      /** The group, as `scope/group`. */
+      readonly group: string
+      /** The `pointer` of the event in `stream`. */
+      readonly pointer: string
+      /** The dead-letter stream, as `scope/stream`. */
+      readonly deadLetter: string
+      /** What the handler threw last, or the `decode` error. */
+      readonly error: unknown
+    }
+  | {
       /** A group's segment count, published when reading starts and whenever the count changes. */
       readonly kind: 'segments-changed'
       /** The group, as `scope/group`. */

@@ -41,9 +41,10 @@ test(
         .next()
     const calls: (readonly [() => Promise<unknown>, RegExp])[] = [
       [() => logs.write(1, { keys: 'a' } as never), /Unknown option 'keys' for write\(\)/],
-      [() => logs.writeAll([1], { key: 'a' } as never), /Unknown option 'key' for writeAll\(\)/],
+      [() => logs.writeAll([1], { keys: 'a' } as never), /Unknown option 'keys' for writeAll\(\)/],
       [() => logs.writeAll(1 as never), /writeAll\(\) expects an array/],
       [async () => writer.push(1, { keys: 'a' } as never), /Unknown option 'keys' for push\(\)/],
+      [async () => writer.push(1, { key: 'a', ifTail: '' } as never), /Unknown option 'ifTail' for push/],
       [() => read({ onDecodeError: 'ignore' }), /onDecodeError must be 'throw' or 'skip', not 'ignore'/],
       [() => read({ onDamage: 'ignore' }), /onDamage must be 'throw' or 'skip', not 'ignore'/],
       [() => logs.scale('4' as never), /expects a number of segments/],

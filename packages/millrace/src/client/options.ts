@@ -1,6 +1,5 @@
 /** Rejects unknown options at run time, for JavaScript callers and for objects that TypeScript does not check. */
 import { invalidArgument } from './errors.ts'
-import type { Wait } from './wire/segment-calls.ts'
 
 /** The type of `known` requires every option of `T`, so a new option cannot be forgotten. */
 export function checkOptions<T extends object>(
@@ -17,8 +16,20 @@ export function checkOptions<T extends object>(
       )
 }
 
-export function checkWriteAll(values: Iterable<unknown>, options: Wait): void {
-  checkOptions('writeAll()', options, { signal: true })
+/**
+ * Whether a write may skip `checkOptions`, which is too slow to run for every event. A guarantee that the write cannot
+ * give must still be refused.
+ */
+export function hasPlainKey(options: { key?: unknown; ifTail?: unknown }): boolean {
+  return options.key !== undefined && options.ifTail === undefined
+}
+
+export function checkWriteAll<T extends object>(
+  values: Iterable<unknown>,
+  options: T,
+  known: { readonly [Name in keyof Required<T>]: true },
+): void {
+  checkOptions('writeAll()', options, known)
   const given: unknown = values
   if (typeof given !== 'object' || given === null || !(Symbol.iterator in given))
     throw invalidArgument(

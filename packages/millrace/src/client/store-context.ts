@@ -3,6 +3,7 @@ import type { Host } from '../base/host.ts'
 import type { KeyedQueue } from '../base/queues.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
 import type { Report } from './diagnostics.ts'
+import type { Author } from './write/conditional-writer.ts'
 import type { EventSink } from './write/event-sink.ts'
 import type { KeyHashes } from './write/key-hashes.ts'
 import type { Locations } from './wire/locations.ts'
@@ -51,6 +52,8 @@ export interface StoreContext {
   readonly sharedSinks: SinkPool
   /** The times of writers, closed before the store. The key is a stream's name if its `write` calls share the time. */
   readonly writerTimes: Map<string | symbol, WriterTime>
+  /** Writer identities for `ifTail`. They are reused, because the store keeps each one in memory for weeks. */
+  readonly idleAuthors: Author[]
   /** Serializes policy updates per stream. */
   readonly updates: KeyedQueue
   /** The application's open writers, readers and transactions. They are closed with the store. */

@@ -3,16 +3,10 @@ import type { Host } from '../base/host.ts'
 import { KeyedQueue } from '../base/queues.ts'
 import { sleep } from '../base/waiting.ts'
 import type { ControllerClient } from '../protocol/controller/service.ts'
-import {
-  parseScopedName,
-  parseSegmentName,
-  type ScopedName,
-  segmentIdOf,
-  type StreamName,
-  userNameProblem,
-} from '../protocol/names.ts'
+import { parseSegmentName, segmentIdOf } from '../protocol/names.ts'
 import type { Report } from './diagnostics.ts'
-import { invalidArgument, storeClosed } from './errors.ts'
+import { storeClosed } from './errors.ts'
+import { parseStreamName } from './metadata/stream-name.ts'
 import { checkOptions } from './options.ts'
 import { listStreams } from './metadata/listing.ts'
 import { Locations } from './wire/locations.ts'
@@ -132,8 +126,6 @@ export interface StoreParts {
 /** Short enough that readers reconnect before their peers declare them dead (`SILENT_MS` in heartbeats.ts). */
 const GROUP_KEEP_ALIVE_MS = 1000
 
-const DEFAULT_SCOPE = 'default'
-
 /** How long `close` waits for pending writes. */
 const CLOSE_MS_MAX = 5000
 const CLOSE_STEP_MS = 5
@@ -193,6 +185,7 @@ class StoreHandle implements Store {
       closing,
       sharedSinks: new SinkPool(host.random),
       writerTimes: new Map(),
+      idleAuthors: [],
       updates: new KeyedQueue(),
       open: new Set(),
       sinks: new Set(),
@@ -261,22 +254,5 @@ class StoreHandle implements Store {
     const startMs = clock.monotonicMs()
     while (this.stats().pendingBytes > 0 && clock.monotonicMs() - startMs < CLOSE_MS_MAX)
       await sleep(clock, CLOSE_STEP_MS)
-  }
-}
-
-/** Throws `invalid-argument` unless the name is valid for a user stream. */
-function parseStreamName(name: string): StreamName {
-  if (typeof name !== 'string') throw invalidArgument(`A stream name must be a string, not ${typeof name}`)
-  const { scope, name: stream } = name.includes('/') ? split(name) : { scope: DEFAULT_SCOPE, name }
-  const problem = userNameProblem('scope', scope) ?? userNameProblem('stream', stream)
-  if (problem !== undefined) throw invalidArgument(problem)
-  return { scope, stream }
-}
-
-function split(name: string): ScopedName {
-  try {
-    return parseScopedName(name)
-  } catch (error) {
-    throw invalidArgument(`Invalid stream name '${name.slice(0, 600)}': expected scope/stream`, error)
   }
 }

@@ -30,7 +30,7 @@ import {
   streamNotFound,
   streamSealed,
 } from './errors.ts'
-import { EventPusher, isCollection, type WriteOptions } from './write/event-pusher.ts'
+import { EventPusher, isCollection, type KeyOption, type WriteOptions } from './write/event-pusher.ts'
 import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
 import { checkPolicy, configOf, isInForce, type StreamPolicy } from './metadata/policy.ts'
@@ -69,7 +69,9 @@ import { transactionCalls, type TransactionStatus } from './transaction/calls.ts
 import { type Codec, type Json, valueForm } from './values.ts'
 import { EventWriter, type Writer } from './write/writer.ts'
 import { eventTimeOf, WriterTime } from './time/writer-time.ts'
-import { checkOptions, checkWriteAll } from './options.ts'
+import { checkOptions, checkWriteAll, hasPlainKey } from './options.ts'
+import { writeIfTail } from './write/if-tail.ts'
+import { codecs } from './codecs.ts'
 
 /** Options of `store.stream()`. */
 export interface StreamOptions<T> {
@@ -122,6 +124,7 @@ export interface Stream<T = Json> {
    * @throws `encode` if the value cannot be encoded.
    * @throws `event-too-large` if the encoded value exceeds 8 MiB.
    * @throws `stream-sealed` if the stream is sealed.
+   * @throws `conflict` if the condition of `ifTail` does not hold.
    * @throws `unknown-outcome` if a connection broke and the client could not find out whether the event was stored.
    * @example
    * ```ts
@@ -132,15 +135,15 @@ export interface Stream<T = Json> {
   /**
    * Appends many events, and resolves once all are durable.
    *
-   * This is not atomic; use a transaction to write all or none. After a partial write the error is not `retryable`, and
-   * its `written` field has the number of stored values if that is known.
+   * This is atomic only with `ifTail`; otherwise use a transaction to write all or none. After a
+   * partial write the error is not `retryable`, and its `written` field has the number of stored values if that is known.
    *
    * An array or `Set` is consumed during the call, as if by one `write` per value. Any other iterable is consumed
    * lazily, under backpressure: do not modify its source until the call settles, and expect later writes to interleave.
    *
    * @throws The same codes as {@link Stream.write}.
    */
-  writeAll(values: Iterable<T>, options?: Wait): Promise<void>
+  writeAll(values: Iterable<T>, options?: Wait & WriteOptions): Promise<void>
   /**
    * Creates a writer for high throughput, which avoids a promise per event.
    *
@@ -264,6 +267,7 @@ export interface Stream<T = Json> {
   delete(): Promise<void>
 }
 
+const WRITE_OPTIONS = { key: true, ifTail: true, signal: true } as const
 const BYTES_MAX = 16 * 1024 * 1024
 /** After this many attempts, a competing update of the same field wins. */
 const UPDATE_TRIES_MAX = 5
@@ -273,6 +277,10 @@ const UPDATE_TRIES_MAX = 5
  * order. If the stream is missing, the first pending write that is allowed to create it supplies the policy.
  */
 const creations = new WeakMap<EventSink, { create: false | StreamPolicy; completion: Completion }>()
+
+function isAtomic({ ifTail }: WriteOptions): boolean {
+  return ifTail !== undefined
+}
 
 export class StreamHandle<T> implements Stream<T> {
   readonly name: string
@@ -308,8 +316,9 @@ export class StreamHandle<T> implements Stream<T> {
 
   write(value: T, options: Wait & WriteOptions = {}): Promise<void> {
     return this.#call(async () => {
-      if (options.key === undefined) checkOptions('write()', options, { key: true, signal: true })
+      if (!hasPlainKey(options)) checkOptions('write()', options, WRITE_OPTIONS)
       options.signal?.throwIfAborted()
+      if (isAtomic(options)) return this.#writeAtomically([value], options)
       const completion = new Completion()
       const release = this.#holdTime(completion)
       try {
@@ -322,17 +331,18 @@ export class StreamHandle<T> implements Stream<T> {
     })
   }
 
-  writeAll(values: Iterable<T>, options: Wait = {}): Promise<void> {
+  writeAll(values: Iterable<T>, options: Wait & WriteOptions = {}): Promise<void> {
     return this.#call(async () => {
-      checkWriteAll(values, options)
-      const { signal } = options
+      checkWriteAll(values, options, WRITE_OPTIONS)
+      const { signal, key } = options
       signal?.throwIfAborted()
+      if (isAtomic(options)) return this.#writeAtomically(values, options)
       const completion = new Completion()
       const release = this.#holdTime(completion)
       try {
         if (isCollection(values))
-          await this.#pusher.pushAllInOrder(this.#sharedSink(completion), values, { signal }, completion)
-        else await this.#pushOneByOne(values, { signal }, completion)
+          await this.#pusher.pushAllInOrder(this.#sharedSink(completion), values, { signal, key }, completion)
+        else await this.#pushOneByOne(values, { signal, key }, completion)
         await orAborted(completion.done(), signal)
       } catch (error) {
         // The number of stored events is known only once all of them have settled.
@@ -348,12 +358,29 @@ export class StreamHandle<T> implements Stream<T> {
     })
   }
 
-  async #pushOneByOne(values: Iterable<T>, { signal }: Wait, completion: Completion): Promise<void> {
+  async #writeAtomically(values: Iterable<T>, options: Wait & WriteOptions): Promise<void> {
+    const { ifTail, signal } = options
+    const events = this.#pusher.encodeAll(values, options)
+    const time = this.#form.timeOf === undefined ? undefined : this.#sharedTime()
+    const release = time?.hold()
+    try {
+      await writeIfTail({ context: this.#context, metadata: this.#metadata }, events, {
+        ifTail: ifTail!,
+        signal,
+      })
+      for (const { timeMs } of events) time?.advance(timeMs!)
+    } finally {
+      release?.()
+    }
+  }
+
+  async #pushOneByOne(values: Iterable<T>, given: Wait & KeyOption, completion: Completion): Promise<void> {
+    const options = { ...given, waitsForCapacity: true }
     let sink = this.#sharedSink(completion)
     for (const value of values) {
       // The pool may have closed the sink while it was idle.
       if (sink.closed) sink = this.#sharedSink(completion)
-      const queued = this.#pusher.pushInOrder(sink, value, { signal, waitsForCapacity: true }, completion)
+      const queued = this.#pusher.pushInOrder(sink, value, options, completion)
       if (queued !== undefined) await queued
       if (completion.error !== undefined) break
     }
@@ -455,6 +482,8 @@ export class StreamHandle<T> implements Stream<T> {
       keeps,
       cutOf: (...call) => this.#cutOf(...call),
       orCreate: (call) => this.#orCreateIfAsked(call),
+      writeTo: (other, ...call) =>
+        new StreamHandle(this.#context, other, { key: null, codec: codecs.bytes }).write(...call),
     })
   }
 

@@ -8,7 +8,7 @@ import { randomUuid, showUuid } from '../../protocol/uuid.ts'
 import { asMillraceError, groupMismatch, groupNotFound, invalidArgument, isMillraceError } from '../errors.ts'
 import type { CutOptions } from '../read/cuts.ts'
 import type { Position } from '../read/positions.ts'
-import type { EventForm } from '../read/events.ts'
+import type { Event, EventForm } from '../read/events.ts'
 import {
   type EventSource,
   GroupEventReader,
@@ -28,6 +28,7 @@ import {
   takeCheckpoint,
 } from './checkpoint.ts'
 import { type Kept, startOf } from './state/configuration.ts'
+import { consume, type ConsumeOptions, type ConsumeParts } from './consume.ts'
 import { type Lag, lagOf } from './lag.ts'
 import { markedReader } from './reader/reader-id.ts'
 import { type GroupSegment, handOut, type HandoutParts } from './handout.ts'
@@ -74,9 +75,9 @@ export type GroupSegmentsOptions = Pick<GroupReadOptions, 'id' | 'until' | 'sign
  * A reader group, like a Kafka consumer group. Each segment is assigned to one reader at a time, segments are
  * rebalanced as readers come and go, and progress is saved in the store.
  *
- * `reader()`, `segments()` and `create()` create a missing group. The other methods reject with `group-not-found`. All
- * reject with `group-mismatch` if the name belongs to a group of another stream, and can fail with the general codes
- * listed on `Stream`.
+ * `reader()`, `consume()`, `segments()` and `create()` create a missing group. The other methods reject with
+ * `group-not-found`. All reject with `group-mismatch` if the name belongs to a group of another stream, and can fail
+ * with the general codes listed on `Stream`.
  */
 export interface Group<T> {
   /**
@@ -92,6 +93,19 @@ export interface Group<T> {
    * ```
    */
   reader(options?: GroupReadOptions): GroupReader<T>
+  /**
+   * Joins the group and calls `handler` for one event at a time, at least once each. If the handler throws or rejects,
+   * it is called again after a delay that doubles from 100 ms up to 30 s. After the last attempt the event is written
+   * to `deadLetter`, and then acknowledged. Resolves at `until`, or at the end of a sealed stream.
+   *
+   * @throws The handler's last error, or `decode`, if there is no `deadLetter`. The event is then redelivered.
+   * @throws The errors of {@link Group.reader}, and those of a write to `deadLetter`.
+   * @example
+   * ```ts
+   * await orders.group('billing').consume(({ value }) => bill(value), { deadLetter: 'shop/failed-orders' })
+   * ```
+   */
+  consume(handler: (event: Event<T>) => unknown, options?: ConsumeOptions): Promise<void>
   /**
    * Yields whole segments instead of events, for applications that distribute the reading themselves. The loop is a
    * member of the group and shares segments with its other readers. Segments that are not acknowledged when the loop or
@@ -148,6 +162,7 @@ export interface GroupParts<T> {
   cutOf(position: Position, options: CutOptions, purpose?: { deletes: boolean }): Promise<Cut>
   /** Runs a call. If the stream is missing and the options allow it, creates the stream and retries. */
   orCreate<R>(call: () => Promise<R>): Promise<R>
+  readonly writeTo: ConsumeParts<T>['writeTo']
 }
 
 /** How long readers wait for an interrupted reset before they finish it themselves, and how often they retry. */
@@ -175,6 +190,15 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   reader(options: GroupReadOptions = {}): GroupReader<T> {
+    return this.#reader(this.#parts.form, options)
+  }
+
+  consume(handler: (event: Event<T>) => unknown, options: ConsumeOptions = {}): Promise<void> {
+    const { identity, form, writeTo } = this.#parts
+    return consume({ identity, form, writeTo, read: (...call) => this.#reader(...call) }, handler, options)
+  }
+
+  #reader<V>(form: EventForm<V>, options: GroupReadOptions): GroupReader<V> {
     const { context } = this.#identity
     context.closing.throwIfAborted()
     checkOptions('reader()', options, {
@@ -186,7 +210,7 @@ export class GroupHandle<T> implements Group<T> {
     })
     const id = this.#checkedId(options)
     const open = (signal: AbortSignal): Promise<EventSource> => this.#open(id, options, signal)
-    return new GroupEventReader({ context, form: this.#parts.form, options, open })
+    return new GroupEventReader({ context, form, options, open })
   }
 
   segments(options: GroupSegmentsOptions = {}): AsyncIterable<GroupSegment> {

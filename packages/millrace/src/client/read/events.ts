@@ -51,6 +51,15 @@ export interface EventForm<T> {
   readonly timeOf?: ((value: T) => number) | undefined
 }
 
+export function keyOfValue<T>({ keyOf }: EventForm<T>, value: T): string | undefined {
+  try {
+    return keyOf?.(value)
+  } catch {
+    // The key function may not handle values from older producers. Deliver the event anyway.
+    return undefined
+  }
+}
+
 /** Decodes a batch event by event. */
 export class EventCursor<T> {
   readonly #form: EventForm<T>
@@ -85,12 +94,7 @@ export class EventCursor<T> {
   }
 
   keyOf(value: T): string | undefined {
-    try {
-      return this.#form.keyOf?.(value)
-    } catch {
-      // The key function may not handle values from older producers. Deliver the event anyway.
-      return undefined
-    }
+    return keyOfValue(this.#form, value)
   }
 
   pointerTo(start: number, end: number): string {

@@ -15,8 +15,8 @@ import {
   txnLacksEvents,
   txnNotFound,
 } from '../errors.ts'
-import { checkOptions, checkWriteAll } from '../options.ts'
-import { EventPusher, isCollection, type WriteOptions } from '../write/event-pusher.ts'
+import { checkOptions, checkWriteAll, hasPlainKey } from '../options.ts'
+import { EventPusher, isCollection, type KeyOption } from '../write/event-pusher.ts'
 import type { EventForm } from '../read/events.ts'
 import { LeaseKeeper } from './lease-keeper.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -53,7 +53,7 @@ export interface Transaction<T> extends AsyncDisposable {
    * @throws `invalid-value`, `encode` or `event-too-large` for a bad value. The transaction stays usable.
    * @throws `disk-full` or another storage error. The transaction can then only be aborted.
    */
-  write(value: T, options?: Wait & WriteOptions): Promise<void>
+  write(value: T, options?: Wait & KeyOption): Promise<void>
   /**
    * Adds many events, consuming `values` as `stream.writeAll()` does. If a value is invalid, the earlier ones stay in
    * the transaction: continue after them, or abort.
@@ -227,7 +227,7 @@ class TransactionHandle<T> implements Transaction<T> {
     this.#lease = new LeaseKeeper(keeping, { pingNow: !isNew })
   }
 
-  write(value: T, options: Wait & WriteOptions = {}): Promise<void> {
+  write(value: T, options: Wait & KeyOption = {}): Promise<void> {
     return this.#unlessRefused(() => this.#write(value, options), options)
   }
 
@@ -333,8 +333,8 @@ class TransactionHandle<T> implements Transaction<T> {
   }
 
   /** Async, so that an invalid value or argument also fails a `commit` called in the same tick. */
-  async #write(value: T, options: Wait & WriteOptions): Promise<void> {
-    if (options.key === undefined) checkOptions('write()', options, { key: true, signal: true })
+  async #write(value: T, options: Wait & KeyOption): Promise<void> {
+    if (!hasPlainKey(options)) checkOptions('write()', options, { key: true, signal: true })
     options.signal?.throwIfAborted()
     const completion = new Completion()
     this.#pusher.push(this.#sink, value, options, completion)
@@ -342,7 +342,7 @@ class TransactionHandle<T> implements Transaction<T> {
   }
 
   async #writeAll(values: Iterable<T>, options: Wait): Promise<void> {
-    checkWriteAll(values, options)
+    checkWriteAll(values, options, { signal: true })
     const { signal } = options
     signal?.throwIfAborted()
     const completion = new Completion()

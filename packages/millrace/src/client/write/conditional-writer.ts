@@ -8,6 +8,7 @@
 import { assert } from '../../base/assert.ts'
 import { type Host, NetworkError } from '../../base/host.ts'
 import { Backoff } from '../../base/waiting.ts'
+import { NEVER_APPENDED } from '../../protocol/wire/commands.ts'
 import { type ConnectionParts, connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { Reply, StoreConnection } from '../wire/store-connection.ts'
@@ -15,11 +16,8 @@ import type { Reply, StoreConnection } from '../wire/store-connection.ts'
 /** An expected offset that matches any segment length (pravega.md 84). */
 export const ANYWHERE = -1
 
-interface Append {
-  /** Including its header. */
-  readonly event: Buffer
-  readonly expectedOffset: number
-}
+/** One event, or several as `data`. Both include the headers. */
+type Append = { readonly expectedOffset: number } & ({ readonly event: Buffer } | { readonly data: Buffer })
 
 /**
  * A writer identity, which the store remembers for weeks. It can be shared across segments and by successive writers.
@@ -42,6 +40,7 @@ export class ConditionalWriter {
   /** The last connection on which it was set up, kept after a rejection, and its sequence number. */
   #current: { readonly connection: StoreConnection; readonly number: number } | undefined
   #busy = false
+  #isInDoubt = false
   #onLost: (() => void) | undefined
   #stopListening: (() => void) | undefined
 
@@ -54,6 +53,11 @@ export class ConditionalWriter {
   /** Identifies the connection on which this writer last wrote. Undefined once that has closed. */
   get connectionNumber(): number | undefined {
     return this.#current?.connection.closed === false ? this.#current.number : undefined
+  }
+
+  /** After `append` has rejected: whether an attempt was left without a reply, and so may be stored. */
+  get isInDoubt(): boolean {
+    return this.#isInDoubt
   }
 
   /** Called when the writer's connection breaks. While it is set, the connection holds a reference to the writer. */
@@ -70,6 +74,7 @@ export class ConditionalWriter {
   async append(append: Append): Promise<boolean> {
     assert(!this.#busy, 'A conditional append waits for the previous one')
     this.#busy = true
+    this.#isInDoubt = false
     const eventNumber = ++this.#author.lastEventNumber
     const { host, pool } = this.#parts
     const backoff = new Backoff(host)
@@ -103,12 +108,20 @@ export class ConditionalWriter {
           delegationToken: '',
         } as const
         const setup = await connection.request(request)
+        if (setup.kind === 'no-such-segment' && setup.serverStackTrace === NEVER_APPENDED)
+          this.#isInDoubt = false
         if (setup.kind !== 'append-setup') return this.#refused(setup)
         this.#setUpOn = connection
         this.#recordConnection(connection)
         if (setup.lastEventNumber >= eventNumber) return 'stored'
       }
-      const reply = await connection.request({ kind: 'conditional-append', writerId, eventNumber, ...append })
+      this.#isInDoubt = true
+      const reply = await connection.request(
+        'event' in append
+          ? { kind: 'conditional-append', writerId, eventNumber, ...append }
+          : { kind: 'conditional-block-end', writerId, eventNumber, ...append },
+      )
+      this.#isInDoubt = false
       if (reply.kind === 'data-appended') return 'stored'
       return reply.kind === 'conditional-check-failed' ? 'elsewhere' : this.#refused(reply)
     } catch (error) {

@@ -4,12 +4,13 @@ import type { Completion } from './completion.ts'
 import { invalidArgument } from '../errors.ts'
 import type { EventSink, WaitingEvent } from './event-sink.ts'
 import type { KeyHashes } from './key-hashes.ts'
+import type { StreamCut } from '../read/cuts.ts'
 import type { EventForm } from '../read/events.ts'
 import type { Encoded } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
-/** Options for writing one event. */
-export interface WriteOptions {
+/** The option that every kind of write takes. */
+export interface KeyOption {
   /**
    * The routing key. Events with the same key stay in order. It is allowed only on streams opened with `key: null`, and
    * is not stored, so readers see `event.key` as undefined.
@@ -17,7 +18,25 @@ export interface WriteOptions {
   readonly key?: string | undefined
 }
 
-interface PushOptions extends Wait, WriteOptions {
+/** Options of `stream.write()` and `stream.writeAll()`. */
+export interface WriteOptions extends KeyOption {
+  /**
+   * Writes only if the segment of the events' key still ends at this stream cut, for optimistic concurrency. Otherwise
+   * the call rejects with `conflict` and writes nothing. Events of other keys in that segment count too, and so does a
+   * scale that seals it. All events must have the same key, and are written atomically, up to 8 MiB together.
+   */
+  readonly ifTail?: StreamCut | undefined
+}
+
+/** An event that no longer depends on its value or its codec's buffer. */
+export interface EncodedEvent {
+  readonly bytes: Buffer
+  readonly key: string | undefined
+  /** The event time, if the stream has the `time` option. */
+  readonly timeMs: number | undefined
+}
+
+interface PushOptions extends Wait, KeyOption {
   /** Whether to apply backpressure even without a signal, because the call has more events to push. */
   readonly waitsForCapacity?: boolean
 }
@@ -45,7 +64,7 @@ export class EventPusher<T> {
   }
 
   /** Throws if the value or its key is not valid; then nothing was pushed. */
-  push(sink: EventSink, value: T, options: WriteOptions | undefined, completion: Completion): void {
+  push(sink: EventSink, value: T, options: KeyOption | undefined, completion: Completion): void {
     const { encoded, hash } = this.#encode(value, options)
     put(sink, encoded, hash, completion)
   }
@@ -71,11 +90,11 @@ export class EventPusher<T> {
   async pushAllInOrder(
     sink: EventSink,
     values: Iterable<T>,
-    { signal }: Wait,
+    { signal, key }: Wait & KeyOption,
     completion: Completion,
   ): Promise<void> {
     // A waiting event takes more memory than a queued one, so a call that finds capacity pushes all its events.
-    const options = { waitsForCapacity: isSignal(signal) && sink.capacity !== undefined }
+    const options = { key, waitsForCapacity: isSignal(signal) && sink.capacity !== undefined }
     const all: WaitingEvent[] = []
     try {
       for (const value of values) {
@@ -106,7 +125,19 @@ export class EventPusher<T> {
     return { hash, push }
   }
 
-  #encode(value: T, options: WriteOptions | undefined): { readonly encoded: Encoded; readonly hash: number } {
+  /** Encodes all values of an atomic write, so that an invalid one fails the call before anything is sent. */
+  encodeAll(values: Iterable<T>, { key }: KeyOption): readonly EncodedEvent[] {
+    return Array.from(values, (value) => {
+      const checked = this.#form.values.check(value)
+      return {
+        bytes: Buffer.from(this.#form.values.encode(checked)),
+        key: this.#keyOf(checked, key),
+        timeMs: this.#form.timeOf?.(checked),
+      }
+    })
+  }
+
+  #encode(value: T, options: KeyOption | undefined): { readonly encoded: Encoded; readonly hash: number } {
     const { values, timeOf } = this.#form
     const checked = values.check(value)
     const event = { encoded: values.encode(checked), hash: this.#hashOf(checked, options?.key) }
@@ -115,9 +146,13 @@ export class EventPusher<T> {
   }
 
   #hashOf(value: T, given: string | undefined): number {
+    const key = this.#keyOf(value, given)
+    return key === undefined ? this.#keylessHash() : this.#hashes.of(key)
+  }
+
+  #keyOf(value: T, given: string | undefined): string | undefined {
     const { keyOf, stream } = this.#form
-    if (keyOf === null)
-      return given === undefined ? this.#keylessHash() : this.#hashes.of(checkedKey(given, stream))
+    if (keyOf === null) return given === undefined ? undefined : checkedKey(given, stream)
     if (given !== undefined)
       throw invalidArgument(
         `Cannot pass \`key\` to a write: ${stream} has a key function. Open the stream with { key: null } instead`,
@@ -128,7 +163,7 @@ export class EventPusher<T> {
     } catch (error) {
       throw invalidArgument(`The key function of ${stream} threw: ${String(error)}`, error)
     }
-    return this.#hashes.of(checkedKey(key, stream))
+    return checkedKey(key, stream)
   }
 }
 

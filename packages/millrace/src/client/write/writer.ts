@@ -3,8 +3,8 @@ import { dateOf } from '../../base/date.ts'
 import { orAborted } from '../../base/waiting.ts'
 import { Completion } from './completion.ts'
 import { asMillraceError, invalidArgument, storeClosed } from '../errors.ts'
-import { checkOptions } from '../options.ts'
-import type { WriteOptions } from './event-pusher.ts'
+import { checkOptions, hasPlainKey } from '../options.ts'
+import type { KeyOption } from './event-pusher.ts'
 import type { EventSink } from './event-sink.ts'
 import type { Closeable } from '../store-context.ts'
 import { checkedTime, type WriterTime } from '../time/writer-time.ts'
@@ -27,7 +27,7 @@ export interface Writer<T> extends Closeable {
    * @throws `invalid-value`, `encode`, `event-too-large` or `invalid-argument`, synchronously. The event is not queued,
    *   and the writer stays usable.
    */
-  push(value: T, options?: WriteOptions): undefined | Promise<void>
+  push(value: T, options?: KeyOption): undefined | Promise<void>
   /**
    * Resolves once every event pushed so far is durable.
    *
@@ -52,7 +52,7 @@ export interface EventWriterParts<T> {
   readonly stream: string
   readonly sink: EventSink
   /** Pushes a value into the sink. Throws if the value is not valid. */
-  readonly push: (value: T, options: WriteOptions | undefined, completion: Completion) => void
+  readonly push: (value: T, options: KeyOption | undefined, completion: Completion) => void
   /** Creates the writer's time. `flush` resolves when the events pushed so far are durable. */
   readonly newTime: (flush: () => Promise<void>) => WriterTime
   readonly onClosed: () => void
@@ -78,11 +78,11 @@ export class EventWriter<T> implements Writer<T> {
     this.#parts = parts
   }
 
-  push(value: T, options?: WriteOptions): undefined | Promise<void> {
+  push(value: T, options?: KeyOption): undefined | Promise<void> {
     // Make `close` reject too, for callers that do not await each push.
     if (this.#closed !== undefined) return (this.#closed = quietly(storeClosed()))
     if (this.#failure !== undefined) return quietly(asMillraceError(this.#failure, this.#parts.stream))
-    if (options !== undefined && options.key === undefined) checkOptions('push()', options, { key: true })
+    if (options !== undefined && !hasPlainKey(options)) checkOptions('push()', options, { key: true })
     this.#parts.push(value, options, this.#pushed)
     return this.#parts.sink.capacity
   }

@@ -46,11 +46,32 @@ export function decodeAppend(frame: WireFrame): Append | undefined {
   }
   if (frame.kind === 'conditional-block-end') {
     const { message, data } = withoutData(frame, 'conditional-block-end', WRITER_BYTES + 16)
-    return { ...message, kind: 'append', eventCount: 1, data }
+    return { ...message, kind: 'append', eventCount: countEvents(data), data }
   }
   if (frame.kind !== 'conditional-append') return undefined
   const { event, ...message } = decodeAs('conditional-append', frame)
   return { ...message, kind: 'append', eventCount: 1, data: [event] }
+}
+
+/**
+ * The command has no count. It holds either whole events, or a part of one of Java's large events, which counts as one.
+ */
+function countEvents(data: readonly Buffer[]): number {
+  const length = totalLength(data)
+  let [count, next, pieceStart] = [0, 0, 0]
+  for (const piece of data) {
+    while (next < pieceStart + piece.length && next + HEADER_BYTES <= length) {
+      const isSplit = next + HEADER_BYTES > pieceStart + piece.length
+      const header = isSplit ? Buffer.concat(cut(data, next, next + HEADER_BYTES)) : piece
+      const at = isSplit ? 0 : next - pieceStart
+      const eventBytes = header.readUInt32BE(at + 4)
+      if (header.readInt32BE(at) !== 0) return 1
+      next += HEADER_BYTES + eventBytes
+      count++
+    }
+    pieceStart += piece.length
+  }
+  return next === length ? Math.max(count, 1) : 1
 }
 
 /** Fast path for nearly all appends: a block end without a block, in one buffer. Four times faster than the table. */

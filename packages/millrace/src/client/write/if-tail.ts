@@ -1,0 +1,87 @@
+/** Writes with `ifTail`: one conditional append to the segment of the events' key. */
+import { orAborted } from '../../base/waiting.ts'
+import { looksLikeStreamCut } from '../../protocol/stream-cut.ts'
+import { afterLostResponse, eventsOutcomeUnknown, invalidArgument, MillraceError } from '../errors.ts'
+import type { StreamMetadata } from '../metadata/metadata.ts'
+import { parseCut, type StreamCut } from '../read/cuts.ts'
+import type { StoreContext } from '../store-context.ts'
+import { routeOf } from '../wire/routes.ts'
+import { isSegmentError, type Wait } from '../wire/segment-calls.ts'
+import { ConditionalWriter, newAuthor } from './conditional-writer.ts'
+import type { EncodedEvent } from './event-pusher.ts'
+import { EVENT_BYTES_MAX, EVENT_HEADER_BYTES } from './event-queue.ts'
+
+interface Parts {
+  readonly context: StoreContext
+  readonly metadata: StreamMetadata
+}
+
+/** Rejects `conflict` unless the segment is still open and ends at the cut. */
+export async function writeIfTail(
+  parts: Parts,
+  events: readonly EncodedEvent[],
+  { ifTail, signal }: Wait & { readonly ifTail: StreamCut },
+): Promise<void> {
+  const { context, metadata } = parts
+  const { stream } = metadata
+  if (typeof ifTail !== 'string' || !looksLikeStreamCut(ifTail))
+    throw invalidArgument("ifTail must be a stream cut, such as the result of stream.cut('tail')")
+  const cut = parseCut(metadata.info, ifTail)
+  if (events.length === 0) return
+  const { key } = events[0]!
+  if (events.some((event) => event.key !== key))
+    throw invalidArgument(`All events of a write to ${stream} with ifTail must have the same key`)
+  if (key === undefined && cut.size > 1)
+    throw invalidArgument(`A write with ifTail needs a key, because ${stream} has several segments`)
+  const data = withHeaders(events, stream)
+  const open = await metadata.writable({ signal })
+  const { id, name } = routeOf(open, key === undefined ? 0 : context.keyHashes.of(key))!
+  // The cut lacks a segment that was created after it, and has no offset for one that a reader had not reached.
+  const expectedOffset = cut.get(id) ?? -1
+  const outcome =
+    expectedOffset < 0 ? 'sealed' : await orAborted(append(parts, name, { data, expectedOffset }), signal)
+  if (outcome === 'stored') return
+  const what = outcome === 'grown' ? 'no longer ends at the ifTail cut' : 'was sealed after the ifTail cut'
+  const problem = `Nothing was written to ${stream}: the key's segment ${what}. Read up to the current tail, and decide again`
+  throw new MillraceError('conflict', problem, { stream })
+}
+
+async function append(
+  { context, metadata }: Parts,
+  segment: string,
+  conditional: { readonly data: Buffer; readonly expectedOffset: number },
+): Promise<'stored' | 'grown' | 'sealed'> {
+  const { host, locations, appendPool: pool, idleAuthors } = context
+  const author = idleAuthors.pop() ?? newAuthor(host)
+  const writer = new ConditionalWriter({ host, locations, pool }, segment, author)
+  try {
+    return (await writer.append(conditional)) ? 'stored' : 'grown'
+  } catch (error) {
+    const isDeleted = isSegmentError(error, 'no-such-segment')
+    // A `conflict` would make the application write the events again.
+    if (writer.isInDoubt)
+      throw isDeleted
+        ? eventsOutcomeUnknown(metadata.stream, segment)
+        : afterLostResponse(error, metadata.stream)
+    if (isDeleted || isSegmentError(error, 'sealed')) return 'sealed'
+    throw error
+  } finally {
+    // An attempt that is still in flight must not be mistaken for the next call's.
+    if (!writer.isInDoubt) idleAuthors.push(author)
+  }
+}
+
+function withHeaders(events: readonly EncodedEvent[], stream: string): Buffer {
+  const length = events.reduce((sum, { bytes }) => sum + EVENT_HEADER_BYTES + bytes.length, 0)
+  if (length > EVENT_HEADER_BYTES + EVENT_BYTES_MAX) {
+    const problem = `Write with ifTail too large for ${stream}: ${length - EVENT_HEADER_BYTES} bytes, and the limit for all its events is ${EVENT_BYTES_MAX}`
+    throw new MillraceError('event-too-large', problem, { stream, bytesMax: EVENT_BYTES_MAX })
+  }
+  const data = Buffer.alloc(length)
+  let at = 0
+  for (const { bytes } of events) {
+    data.writeInt32BE(bytes.length, at + 4)
+    at += EVENT_HEADER_BYTES + bytes.copy(data, at + EVENT_HEADER_BYTES)
+  }
+  return data
+}
