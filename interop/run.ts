@@ -14,6 +14,7 @@ import { type Case, cases } from './cases.ts'
 import { endOnSignals } from './child.ts'
 import { elasticCases } from './elastic.ts'
 import { needJava, startJava } from './java.ts'
+import { keyValueTableCases } from './key-value-tables.ts'
 import { mixedElasticCases } from './mixed-elastic.ts'
 import { mixedCases } from './mixed.ts'
 import { type ClientCase, ownClientCases } from './own-client.ts'
@@ -112,6 +113,7 @@ async function runTogether(together: Case[]): Promise<Outcome[]> {
 async function runCases(): Promise<Outcome[]> {
   const together = [
     ...cases,
+    ...keyValueTableCases,
     ...mixedCases,
     ...mixedElasticCases,
     ...watermarkCases,

@@ -19,6 +19,9 @@ const PERIOD_MS = 10 * 60_000
 /** Key rotation interval. It exceeds a token's lifetime, so only the current and previous keys are needed. */
 const KEY_MS = 6 * PERIOD_MS
 
+/** Java's client renews a token 5 s before the expiry that it states, so it reuses such a token for a second. */
+const STATED_BRIEF_MS = 6000
+
 /** Revocations to track. Beyond that, all tokens of the scope with the most are revoked, or else all tokens. */
 const REVOKED_MAX = 10_000
 
@@ -31,6 +34,8 @@ interface Payload {
   readonly exp: number
   /** Duplicates Pravega's claim, which is named after the resource. */
   readonly right: Right
+  /** See `Claim`. */
+  readonly also: Right | undefined
   /** Sequence number, compared with revocations. */
   readonly seq: number
   /** Expiry by this process's monotonic clock, which is immune to clock steps. */
@@ -87,6 +92,10 @@ export class DelegationTokens implements TokenCheck {
       readonly holder: string
       readonly untilMs?: number | undefined
       readonly seq?: number
+      /** See `Claim`. */
+      readonly also?: Right | undefined
+      /** States an early expiry, for a client that renews a token only then. The token stays valid as long as any other. */
+      readonly seemsBrief?: boolean
     },
   ): string {
     if (!this.areNeeded) return ''
@@ -97,7 +106,8 @@ export class DelegationTokens implements TokenCheck {
     const periodMs = (Math.floor((nowMs + shiftMs) / PERIOD_MS) + 2) * PERIOD_MS - shiftMs
     const endsAtMs = Math.min(periodMs, nowMs + untilMs - clock.now())
     const iat = Math.floor(clock.now() / 1000)
-    const exp = iat + Math.floor((endsAtMs - nowMs) / 1000)
+    const statedMs = Math.min(endsAtMs - nowMs, options.seemsBrief === true ? STATED_BRIEF_MS : Infinity)
+    const exp = iat + Math.floor(statedMs / 1000)
     const payload: Payload = {
       sub: name,
       account,
@@ -105,6 +115,7 @@ export class DelegationTokens implements TokenCheck {
       iat,
       exp,
       right,
+      also: options.also,
       seq,
       endsAtMs,
       untilMs: options.untilMs,
@@ -149,15 +160,28 @@ export class DelegationTokens implements TokenCheck {
       sub: name,
       account,
       right,
+      also,
       seq,
       endsAtMs,
       untilMs,
     } = JSON.parse(Buffer.from(payload, 'base64url').toString()) as Payload
-    const isGood = this.#isGoodWhile({ name, resource: right.resource, seq, endsAtMs })
+    const isGood = this.#isGoodWhile({
+      name,
+      rights: also === undefined ? [right] : [right, also],
+      seq,
+      endsAtMs,
+    })
     if (!isGood()) return 'ended'
     const login =
       typeof untilMs === 'number' ? { hasLoginEnded: () => this.#host.clock.now() >= untilMs } : {}
-    return { ...right, name, ...(account === undefined ? {} : { account }), ...login, isGood }
+    return {
+      ...right,
+      ...(also === undefined ? {} : { also }),
+      name,
+      ...(account === undefined ? {} : { account }),
+      ...login,
+      isGood,
+    }
   }
 
   /**
@@ -198,11 +222,17 @@ export class DelegationTokens implements TokenCheck {
   }
 
   /** The returned check must be cheap: it runs every second for each writer and pending read. */
-  #isGoodWhile(token: { name: string; resource: string; seq: number; endsAtMs: number }): () => boolean {
+  #isGoodWhile(token: {
+    name: string
+    rights: readonly Right[]
+    seq: number
+    endsAtMs: number
+  }): () => boolean {
     let knownRevocations: number | undefined
     let isRevoked = false
     return () => {
-      if (knownRevocations !== this.#revocations) isRevoked ||= this.#isRevoked(token)
+      if (knownRevocations !== this.#revocations)
+        isRevoked ||= token.rights.some(({ resource }) => this.#isRevoked({ ...token, resource }))
       knownRevocations = this.#revocations
       return !isRevoked && this.#host.clock.monotonicMs() < token.endsAtMs
     }

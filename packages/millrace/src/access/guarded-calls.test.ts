@@ -185,6 +185,29 @@ test('authorization: no call gives a writer a token that reads', async () => {
   equal(permissionIn(await calls.getCurrentSegments(streamInfo, context)), 'write')
 })
 
+test("authorization: Java's token for a table has the caller's own rights on the table and on a stream of its name", async () => {
+  const tokens = new DelegationTokens(nodeHost(), () => true)
+  const service = serviceOf(async (rpc, request) => {
+    if (rpc === 'getDelegationToken') return { delegationToken: '' }
+    return 'kvtName' in request && request.kvtName === 'prices' ? { config: {} } : {}
+  })
+  const calls = guardCalls({ clock, service, tokens, onAudit: () => undefined })
+  const [table, stream] = ['prn::/scope:shop/key-value-table:prices', 'prn::/scope:shop/stream:prices']
+  const claimOf = async (list: string, name = 'prices'): Promise<Claim> => {
+    const request = { scope: 'shop', stream: name, accessOperation: AccessOperation.READ_WRITE }
+    const { delegationToken } = await calls.getDelegationToken(request, { identity: identity('ann', list) })
+    return tokens.check(delegationToken) as Claim
+  }
+  const rightsOf = ({ resource, permission, also }: Claim): unknown[] => [resource, permission, also]
+  deepEqual(rightsOf(await claimOf(`${table},READ`)), [table, 'read', undefined])
+  deepEqual(rightsOf(await claimOf(`${stream},READ_UPDATE`)), [stream, 'update', undefined])
+  const both = await claimOf(`${table},READ_UPDATE;${stream},READ`)
+  deepEqual(rightsOf(both), [table, 'update', { resource: stream, permission: 'read' }])
+  tokens.revokeForResource(stream)
+  equal(both.isGood(), false)
+  await rejects(claimOf('prn::/scope:shop/*,READ', 'orders'), { code: 'permission-denied' })
+})
+
 test('authorization: a revocation during a call also applies to the token that it returns', async () => {
   const tokens = new DelegationTokens(nodeHost(), () => true)
   const waiting = deferred<object>()

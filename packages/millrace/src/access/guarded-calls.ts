@@ -24,6 +24,7 @@ import {
   type RpcName,
   serviceOf,
 } from '../protocol/controller/service.ts'
+import { tableStreamOf, userNameProblem } from '../protocol/names.ts'
 import type { DelegationTokens } from './delegation-tokens.ts'
 
 export interface AuditEvent extends AuditedRequest {
@@ -65,7 +66,11 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
     if (identity === undefined && !isAudited) return call()
     const seq = tokens.nextSeq()
     const { remoteAddress } = context
-    const needed = (CALL_RIGHTS[rpc] as (request: object) => readonly Right[])(request)
+    const onTable =
+      identity !== undefined && rpc === 'getDelegationToken'
+        ? await rightOnJavaTable(service, request as StreamInfo, identity)
+        : undefined
+    const needed = onTable ? [onTable] : (CALL_RIGHTS[rpc] as (request: object) => readonly Right[])(request)
     const missing = identity && needed.find((right) => !isAllowed(identity, right))
     const audit = (outcome: AuditEvent['outcome']): void =>
       onAudit({
@@ -88,17 +93,20 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       if (isAudited) audit('status' in response && response.status !== SUCCESS ? 'failed' : 'done')
       if (identity === undefined || !('delegationToken' in response)) return response
       const holder = `${identity.name} ${remoteAddress?.host ?? ''}`
-      const asked = ('streamInfo' in request ? request.streamInfo : request) as StreamInfo
+      const asked = streamOfToken(rpc, request)
       if (isTable(asked.stream)) await requireScope(service, asked.scope)
       const right = rightInToken(rpc, asked, identity)
       return {
         ...response,
-        delegationToken: tokens.issue(right, {
+        delegationToken: tokens.issue(onTable ?? right, {
           name: identity.name,
           account: identity.account,
           holder,
           untilMs: identity.untilMs,
           seq,
+          also: onTable !== undefined && isAllowed(identity, right) ? right : undefined,
+          // Java's table client keeps a token that the store reports as ended, for example after a restart.
+          seemsBrief: onTable !== undefined,
         }),
       }
     } catch (error) {
@@ -127,6 +135,31 @@ function refusal(identity: Identity, missing: Right): ControllerError {
 async function requireScope(service: ControllerService, scope: string): Promise<void> {
   if (!(await service.checkScopeExists({ scope })).exists)
     throw new ControllerError('not-found', `Scope ${scope} does not exist. Create it before its tables`)
+}
+
+function streamOfToken(rpc: RpcName, request: object): StreamInfo {
+  if (rpc !== 'getCurrentSegmentsKeyValueTable')
+    return ('streamInfo' in request ? request.streamInfo : request) as StreamInfo
+  const { scope, kvtName } = request as KeyValueTableInfo
+  return { scope, stream: tableStreamOf(kvtName) }
+}
+
+/**
+ * Java requests a table's token as if to read and write a stream of that name, even if it only reads.
+ * Resolves with the caller's right on that table, if it has one and the table exists. Other callers learn nothing.
+ */
+async function rightOnJavaTable(
+  service: ControllerService,
+  { scope, stream: kvtName, accessOperation }: StreamInfo,
+  identity: Identity,
+): Promise<Right | undefined> {
+  if (accessOperation !== AccessOperation.READ_WRITE) return undefined
+  if (userNameProblem('key-value table', kvtName) !== undefined) return undefined
+  const resource = tableResource(scope, kvtName)
+  const permission = resource === undefined ? undefined : identity.permissionOn(resource)
+  if (resource === undefined || permission === undefined) return undefined
+  const { config } = await service.getKeyValueTableConfiguration({ scope, kvtName })
+  return config && { resource, permission }
 }
 
 /** The caller's permission on the stream, reduced to at most `read` if that is all it asked for. */

@@ -1,4 +1,4 @@
-import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type SegmentCalls, SegmentError, type SegmentErrorCode } from '../client/wire/segment-calls.ts'
 import { connectGrpcController } from '../client/wire/grpc-controller.ts'
@@ -8,7 +8,6 @@ import {
   type CallContext,
   type ControllerService,
   RPC_NAMES,
-  type RpcName,
 } from '../protocol/controller/service.ts'
 import {
   cutOf,
@@ -57,21 +56,8 @@ function breakable(code: SegmentErrorCode): {
   }
 }
 
-test('controller: calls that this version does not support fail with a clear message', async () => {
-  const { service, failures } = openController()
-  const unserved: readonly RpcName[] = [
-    'createKeyValueTable',
-    'deleteKeyValueTable',
-    'getKeyValueTableConfiguration',
-    'getCurrentSegmentsKeyValueTable',
-  ]
-  for (const rpc of unserved)
-    await rejects((service[rpc] as (request: object) => Promise<unknown>)({}), (error) => {
-      strictEqual((error as { code?: string }).code, 'unimplemented')
-      match((error as Error).message, /^[A-Z].* not supported by this version$/)
-      return true
-    })
-  deepStrictEqual(failures, [])
+test('controller: serves every call of the protocol', () => {
+  const { service } = openController()
   strictEqual(
     RPC_NAMES.every((rpc) => typeof service[rpc] === 'function'),
     true,

@@ -49,12 +49,14 @@ import type { ScopeMemory, Volume } from './stream/segment-budget.ts'
 import { type ScopeTable, Streams } from './stream/streams.ts'
 import { Subscribers } from './stream/subscribers.ts'
 import { Tombstones } from './stream/tombstones.ts'
+import { tableCalls } from './calls/tables.ts'
+import { TABLE_CODEC } from './table/record.ts'
+import { Tables } from './table/tables.ts'
 import { transactionCalls } from './calls/transactions.ts'
 import { TRANSACTION_LIMITS, type TransactionLimits } from './transaction/lifecycle.ts'
 import { Transactions } from './transaction/transactions.ts'
 import { watermarkCalls } from './calls/watermarks.ts'
 import { Watermarks } from './watermark/watermarks.ts'
-import { unimplementedCalls } from './calls/unimplemented.ts'
 
 interface StoreTime {
   now(): number
@@ -164,7 +166,7 @@ export function createController(options: ControllerOptions): Controller {
     ...transactionCalls(scopes, transactions),
     ...watermarkCalls(watermarks),
     ...groupCalls(scopes, host.random),
-    ...unimplementedCalls,
+    ...tableCalls(scopes),
   }
   const autoScaler = autoScalerOf(options, scopes, streams)
   const running = new Set<Promise<unknown>>()
@@ -337,7 +339,6 @@ const WITHOUT_METADATA: ReadonlySet<string> = new Set([
   'getURI',
   'getDelegationToken',
   'getControllerServerList',
-  ...Object.keys(unimplementedCalls),
 ])
 
 /** Codes of failures that the caller did not cause. */
@@ -381,13 +382,15 @@ function assemble(
   const findScope = (scope: string): Promise<ScopeTable | undefined> => scopes.find(scope)
   const onFailure = ({ rpc, error }: { rpc: RpcName; error: unknown }): void =>
     options.onFailure({ rpc, error: toControllerError(error) })
+  const tombstones = new Tombstones({ ...stored, clock }, { cacheBytesMax: cacheBytesMax / 16 })
+  const postponed = new PostponedWork({ ...stored, clock })
   const streams = new Streams({
     segments,
     clock,
     queue,
     records: new StreamRecords(stored, { cacheBytesMax: cacheBytesMax * (11 / 16), limits: options.history }),
-    tombstones: new Tombstones({ ...stored, clock }, { cacheBytesMax: cacheBytesMax / 16 }),
-    postponed: new PostponedWork({ ...stored, clock }),
+    tombstones,
+    postponed,
     subscribers: new Subscribers(stored, {
       cacheBytesMax: cacheBytesMax / 16,
       stale,
@@ -418,6 +421,8 @@ function assemble(
     limits,
   )
   const groupRecords = new Records(stored, { codec: GROUP_CODEC, cacheBytesMax: cacheBytesMax / 16 })
+  // Clients read a table's record only when they open the table, so a cache would save little.
+  const tableRecords = new Records(stored, { codec: TABLE_CODEC, cacheBytesMax: 0 })
   const scopes: Scopes = new Scopes(
     {
       segments,
@@ -425,6 +430,14 @@ function assemble(
       queue,
       streams,
       transactions,
+      tables: new Tables({
+        segments,
+        queue,
+        tombstones,
+        postponed,
+        records: tableRecords,
+        capacity: streams,
+      }),
       closing,
       deleteRest: options.deleteAllIn ?? (async () => undefined),
       records: new Records(stored, { codec: SCOPE_CODEC, cacheBytesMax: cacheBytesMax / 8 }),

@@ -20,6 +20,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
+  tableConfig,
 } from '../testing/harness/controller.ts'
 import { crashAt, FakeSegments, isChange } from '../testing/fakes/segments.ts'
 import {
@@ -45,6 +46,7 @@ import { HISTORIES_TABLES, splitPast, StreamRecords } from './stream/records.ts'
 import type { StreamSegment } from './stream/segment.ts'
 import { SUBSCRIBER_CODEC } from './stream/subscribers.ts'
 import { HIGHEST_TABLE, TOMBSTONES_TABLE } from './stream/tombstones.ts'
+import { TABLE_CODEC } from './table/record.ts'
 import { TRANSACTION_CODEC, TRANSACTIONS_TABLE } from './transaction/record.ts'
 
 interface Scenario {
@@ -175,7 +177,40 @@ const ORDERS = ['_MARKorders/0', 'orders/0', 'orders/1']
 const RETURNS = ['_MARKreturns/0', 'returns/0']
 const GROUP = ['_MARK_RGg/0', '_RGg/0']
 
+const prices = tableConfig('shop/prices', { partitionCount: 2 })
+
+async function givenPrices(service: ControllerService): Promise<void> {
+  await givenScope(service)
+  await service.createKeyValueTable(prices)
+}
+
 const SCENARIOS: readonly Scenario[] = [
+  {
+    name: 'createKeyValueTable',
+    given: givenScope,
+    work: (service) => service.createKeyValueTable(prices),
+    repeated: { status: 2, if: (fake) => hasEntry(fake, 't/prices') },
+    segments: [],
+    check: (fake) => ok(hasEntry(fake, 't/prices', '"partitions":[1,2]')),
+  },
+  {
+    name: 'deleteKeyValueTable',
+    given: givenPrices,
+    work: (service) => service.deleteKeyValueTable(prices),
+    repeated: { status: 2, if: (fake) => !hasEntry(fake, 't/prices') },
+    segments: [],
+    check(fake) {
+      ok(!hasEntry(fake, 't/prices'))
+      ok(fake.dump(TOMBSTONES_TABLE).get('shop/prices_kvtable')?.includes('"nextNumber":3') === true)
+    },
+  },
+  {
+    name: 'deleteScopeRecursive with a key-value table',
+    given: givenPrices,
+    work: (service) => service.deleteScopeRecursive({ scope: 'shop' }),
+    segments: [],
+    check: (fake) => ok(!hasScope(fake)),
+  },
   {
     name: 'createScope',
     given: async () => undefined,
@@ -402,6 +437,7 @@ for (const scenario of SCENARIOS) {
       for (const name of ['orders', 'returns']) await service.checkStreamExists(streamInfo(`shop/${name}`))
       const group = { scope: 'shop', readerGroup: 'g', readerGroupId: groupId, generation: 0n }
       await service.getReaderGroupConfig(group)
+      await service.getKeyValueTableConfiguration(prices)
       // Only a call that needs the scope itself continues a recursive deletion.
       if (scenario.name.startsWith('deleteScopeRecursive')) await service.createScope({ scope: 'shop' })
       for (const transaction of transactions) await ended(controller, transaction)
@@ -521,6 +557,10 @@ function checkAll(
       tables.add(subscribers)
       for (const [name, { generation }] of records(fake, subscribers, '', SUBSCRIBER_CODEC))
         subscribed.add(`${name} ${generation} ${scope}/${stream}`)
+    }
+    for (const [name, record] of records(fake, table, 't/', TABLE_CODEC)) {
+      strictEqual(record.state.kind, 'active', what)
+      for (const number of record.partitions) tables.add(`${scope}/${name}_kvtable/${number}.#epoch.0`)
     }
     for (const [group, { state: groupState, config }] of records(fake, table, 'g/', GROUP_CODEC)) {
       strictEqual(groupState.kind, 'active', what)

@@ -151,16 +151,6 @@ test('scopes: listings of a missing scope say so in their status (pravega.md 39)
   strictEqual((await service.listKeyValueTablesInScope({ scope })).status, missing)
 })
 
-test('scopes: a scope has no key-value tables yet', async () => {
-  const { service } = openController()
-  await service.createScope({ scope: 'shop' })
-  deepStrictEqual(await service.listKeyValueTablesInScope({ scope: { scope: 'shop' } }), {
-    kvtables: [],
-    continuationToken: { token: '' },
-    status: ListInScopeStatus.SUCCESS,
-  })
-})
-
 test('scopes: pages are sorted, end with an empty one, and list each stream once despite concurrent changes (pravega.md 40)', async () => {
   const { service, fake } = openController()
   fake.pageEntries = 300

@@ -1,4 +1,4 @@
-/** Creates, lists and deletes scopes. Each scope has a table for its streams and reader groups. */
+/** Creates, lists and deletes scopes. Each scope has a table for its streams, reader groups and key-value tables. */
 import { unreachable } from '../base/assert.ts'
 import type { Random } from '../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
@@ -8,9 +8,10 @@ import type { Groups, ScopeTables } from './group/groups.ts'
 import { inParallel, type KeyedQueue } from '../base/queues.ts'
 import { LISTED_NAMES_MAX } from './limits.ts'
 import { plainCodec, type RecordCodec } from './records/codec.ts'
-import type { RecordKey, Records } from './records/records.ts'
+import { pagesOf, type RecordKey, type Records } from './records/records.ts'
 import type { ScopeTable, Streams } from './stream/streams.ts'
 import type { Subscriber } from './stream/subscribers.ts'
+import type { Tables } from './table/tables.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'
 import type { Transactions } from './transaction/transactions.ts'
 import { Workflow } from './records/workflow.ts'
@@ -37,6 +38,7 @@ export const SCOPES_TABLE = '_system/_tables/scopes'
 const DELETE_CONCURRENCY = 8
 
 export class Scopes {
+  readonly tables: Tables
   readonly #segments: SegmentCalls
   readonly #random: Random
   readonly #streams: Streams
@@ -56,6 +58,7 @@ export class Scopes {
       records: Records<ScopeRecord>
       streams: Streams
       transactions: Transactions
+      tables: Tables
       /** Interrupts the deletion of scopes. */
       closing: AbortSignal
       /** Deletes the segments that remain in a scope after its streams and groups are gone. */
@@ -68,6 +71,7 @@ export class Scopes {
     this.#random = random
     this.#streams = streams
     this.#transactions = dependencies.transactions
+    this.tables = dependencies.tables
     this.#records = records
     this.#closing = dependencies.closing
     this.#deleteRest = dependencies.deleteRest
@@ -108,9 +112,17 @@ export class Scopes {
         if (record.state.kind === 'active')
           await this.#attempt(this.#segments.readTable(tableOf(key, record.id), []))
         else await this.#attempt(this.#workflow.read(keyOf(key)))
-    for await (const open of this.everyScope())
-      for (const members of [this.#streams, this.#groups])
-        await this.#attempt(members.finishAll(open, this.#closing))
+    for await (const open of this.everyScope()) {
+      await this.#attempt(this.#streams.finishAll(open, this.#closing))
+      await this.#attempt(this.#finishGroupsAndTables(open))
+    }
+  }
+
+  /** They share one scan, which every startup repeats for every scope. */
+  async #finishGroupsAndTables(open: ScopeTable): Promise<void> {
+    for await (const entries of pagesOf(this.#segments, open.table))
+      for (const members of [this.#groups, this.tables])
+        await this.#attempt(members.finishAll(open, entries, this.#closing))
   }
 
   /** A failure in one scope is left for that scope's next call and does not block the others. */
@@ -223,6 +235,7 @@ export class Scopes {
       throw error
     }
     this.#streams.forgetScope(open)
+    this.tables.forgetScope(open)
     return true
   }
 
@@ -245,6 +258,10 @@ export class Scopes {
       this.#closing.throwIfAborted()
       await this.#groups.delete(open, group, undefined)
     }
+    for await (const table of this.tables.everyName(open)) {
+      this.#closing.throwIfAborted()
+      await this.tables.delete(open, table)
+    }
   }
 
   /** Reading each entry finishes deletions that an earlier controller began. */
@@ -253,6 +270,8 @@ export class Scopes {
       if ((await this.#groups.read(open, group)) !== undefined) return false
     for await (const stream of this.#streams.everyName(open))
       if ((await this.#streams.read(open, stream)) !== undefined) return false
+    for await (const table of this.tables.everyName(open))
+      if ((await this.tables.read(open, table)) !== undefined) return false
     return true
   }
 }

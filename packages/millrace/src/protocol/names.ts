@@ -95,6 +95,11 @@ export function streamOfMarks(stream: string): string | undefined {
   return isMarkStream(stream) ? stream.slice(MARK_PREFIX.length) : undefined
 }
 
+/** The name that takes the place of a stream's in the segments of a table. */
+export function tableStreamOf(table: string): string {
+  return table + TABLE_SUFFIX
+}
+
 /** The key-value table that this stream backs, if any. The Rust and Python clients keep group state in tables. */
 export function tableOfStream(stream: string): string | undefined {
   return stream.endsWith(TABLE_SUFFIX) ? stream.slice(0, -TABLE_SUFFIX.length) : undefined

@@ -122,7 +122,8 @@ export interface SegmentCalls {
     options?: Wait,
   ): Promise<boolean>
 
-  createTable(table: string, options?: Wait): Promise<'created' | 'exists'>
+  /** With `keyLength`, every key must have so many bytes. */
+  createTable(table: string, options?: Wait & { keyLength?: number }): Promise<'created' | 'exists'>
   deleteTable(table: string, options?: Wait & { mustBeEmpty?: boolean }): Promise<'deleted' | 'missing'>
   /**
    * Changes nothing if one of the conditions does not hold (`bad-key-version`, `no-such-key`). Resolves with the new versions.

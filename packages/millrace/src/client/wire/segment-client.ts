@@ -247,8 +247,8 @@ type TableCalls = Pick<
 
 function tableCalls(call: Call): TableCalls {
   return {
-    async createTable(segment, { signal } = {}) {
-      const plain = { sortedDeprecated: false, keyLength: 0, rolloverBytes: 0 }
+    async createTable(segment, { signal, keyLength = 0 } = {}) {
+      const plain = { sortedDeprecated: false, keyLength, rolloverBytes: 0 }
       const request = { kind: 'create-table-segment', segment, delegationToken, ...plain } as const
       const reply = await call(segment, request, ['segment-created', 'segment-already-exists'], { signal })
       return reply.kind === 'segment-created' ? 'created' : 'exists'

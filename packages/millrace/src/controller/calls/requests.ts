@@ -2,16 +2,18 @@
 import type { Random } from '../../base/host.ts'
 import {
   GroupRetention,
+  type KeyValueTableConfig,
   type ReaderGroupConfiguration,
   RetentionType,
   ScaleType,
   type StreamConfig,
 } from '../../protocol/controller/messages.ts'
-import { SEGMENTS_MAX } from '../../protocol/limits.ts'
+import { FIXED_KEY_BYTES_MAX, SEGMENTS_MAX } from '../../protocol/limits.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { parseUuid, randomUuid, showUuid, UUID_ZERO } from '../../protocol/uuid.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
 import type { StreamSettings } from '../stream/lifecycle.ts'
+import type { TableSettings } from '../table/record.ts'
 
 export function settingsOf(config: StreamConfig): StreamSettings {
   const { scaleType, targetRate, scaleFactor, minNumSegments } = config.scalingPolicy
@@ -42,6 +44,23 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     timestampAggregationTimeout: config.timestampAggregationTimeout,
     rolloverSizeBytes: config.rolloverSizeBytes,
   }
+}
+
+export function tableSettingsOf(config: KeyValueTableConfig): TableSettings {
+  const { partitionCount, primaryKeyLength, secondaryKeyLength, rolloverSizeBytes } = config
+  check(
+    partitionCount >= 1 && partitionCount <= SEGMENTS_MAX,
+    `A key-value table has 1 to ${SEGMENTS_MAX} partitions, not ${partitionCount}`,
+  )
+  check(primaryKeyLength >= 1, `A primary key has at least 1 byte, not ${primaryKeyLength}`)
+  check(secondaryKeyLength >= 0, `A secondary key has at least 0 bytes, not ${secondaryKeyLength}`)
+  const keyLength = primaryKeyLength + secondaryKeyLength
+  check(
+    keyLength <= FIXED_KEY_BYTES_MAX,
+    `Primary and secondary key together have at most ${FIXED_KEY_BYTES_MAX} bytes, not ${keyLength}`,
+  )
+  check(rolloverSizeBytes >= 0n, `The rollover size is at least 0 bytes, not ${rolloverSizeBytes}`)
+  return { primaryKeyLength, secondaryKeyLength, rolloverSizeBytes }
 }
 
 /** The configuration of a new group, with a generated id if it has none. Clients send the zero UUID for "no id". */

@@ -20,7 +20,6 @@ type ScopeCalls = Pick<
   | 'listScopes'
   | 'listStreamsInScope'
   | 'listStreamsInScopeForTag'
-  | 'listKeyValueTablesInScope'
 >
 
 export function scopeCalls(scopes: Scopes, streams: Streams): ScopeCalls {
@@ -78,13 +77,6 @@ export function scopeCalls(scopes: Scopes, streams: Streams): ScopeCalls {
 
     listStreamsInScopeForTag: ({ scope, tag, continuationToken }) =>
       listStreams(scope.scope, { token: continuationToken, tag }),
-
-    async listKeyValueTablesInScope({ scope, continuationToken }) {
-      if ((await scopes.open(scope.scope)) === undefined)
-        return { kvtables: [], status: ListInScopeStatus.SCOPE_NOT_FOUND }
-      const token = continuationToken ?? { token: '' }
-      return { kvtables: [], continuationToken: token, status: ListInScopeStatus.SUCCESS }
-    },
   }
 }
 

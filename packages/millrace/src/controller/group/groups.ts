@@ -1,5 +1,6 @@
 /** Creates, updates and deletes reader groups: their records, their state streams and their subscriptions. */
 import { unreachable } from '../../base/assert.ts'
+import type { TableEntry } from '../../client/wire/segment-calls.ts'
 import {
   GroupRetention,
   type ReaderGroupConfiguration,
@@ -116,9 +117,9 @@ export class Groups {
     })
   }
 
-  /** Completes the operations in this scope that a restart interrupted. */
-  finishAll(scope: ScopeTable, signal: AbortSignal): Promise<void> {
-    return this.#workflow.finishAll(this.#records.list(scope.table, GROUP_PREFIX), {
+  /** Completes the operations that a restart interrupted, among these entries of the scope's table. */
+  async finishAll(scope: ScopeTable, entries: readonly TableEntry[], signal: AbortSignal): Promise<void> {
+    await this.#workflow.finishAll([this.#records.among(entries, GROUP_PREFIX)], {
       keyOf: (key) => keyOf(scope, key.slice(GROUP_PREFIX.length)),
       signal,
     })

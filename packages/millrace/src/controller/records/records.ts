@@ -210,15 +210,24 @@ export class Records<T> {
     prefix: string,
   ): AsyncGenerator<readonly (StoredRecord<T> & { readonly key: string })[]> {
     for await (const entries of pagesOf(this.#segments, table)) {
-      const found: (StoredRecord<T> & { readonly key: string })[] = []
-      for (const entry of entries) {
-        const key = entry.key.toString('utf8')
-        if (!key.startsWith(prefix)) continue
-        const { record } = decodeRecord(this.#codec, { key, value: entry.value })
-        found.push({ key, record, version: entry.version })
-      }
+      const found = this.among(entries, prefix)
       if (found.length > 0) yield found
     }
+  }
+
+  /** Decodes the entries whose key starts with `prefix`. */
+  among(
+    entries: readonly TableEntry[],
+    prefix: string,
+  ): readonly (StoredRecord<T> & { readonly key: string })[] {
+    const found: (StoredRecord<T> & { readonly key: string })[] = []
+    for (const entry of entries) {
+      const key = entry.key.toString('utf8')
+      if (!key.startsWith(prefix)) continue
+      const { record } = decodeRecord(this.#codec, { key, value: entry.value })
+      found.push({ key, record, version: entry.version })
+    }
+    return found
   }
 
   async #read(

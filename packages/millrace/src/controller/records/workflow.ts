@@ -31,6 +31,8 @@ export type Change<T, R> =
 
 export type RecordStore<T> = Pick<Records<T>, 'get' | 'put' | 'remove'>
 
+type Page<T> = readonly { readonly key: string; readonly record: T }[]
+
 export class Workflow<T, K extends RecordKey> {
   readonly #records: RecordStore<T>
   readonly #queue: KeyedQueue
@@ -63,7 +65,7 @@ export class Workflow<T, K extends RecordKey> {
    * and does not block the others.
    */
   async finishAll(
-    pages: AsyncIterable<readonly { readonly key: string; readonly record: T }[]>,
+    pages: AsyncIterable<Page<T>> | Iterable<Page<T>>,
     { keyOf, signal }: { readonly keyOf: (key: string) => K; readonly signal: AbortSignal },
   ): Promise<void> {
     for await (const page of pages)

@@ -46,7 +46,11 @@ export class PostponedWork {
   }
 
   /** Idempotent. */
-  async add({ scope, stream }: StreamName, settings: StreamSettings, work: SegmentWork): Promise<void> {
+  async add(
+    { scope, stream }: StreamName,
+    settings: Postponed['settings'],
+    work: SegmentWork,
+  ): Promise<void> {
     const key = keyOf({ scope, stream }, work)
     const { rolloverSizeBytes } = settings
     const atMs = this.#clock.now()

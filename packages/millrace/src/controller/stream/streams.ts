@@ -202,7 +202,7 @@ export class Streams {
   }
 
   /** A full disk accepts no new streams, so new scopes are rejected too. */
-  refuseIfFull(what: 'scope' | 'stream'): void {
+  refuseIfFull(what: 'scope' | 'stream' | 'key-value table'): void {
     if (this.#volume.isDiskFull)
       throw new ControllerError(
         'resource-exhausted',

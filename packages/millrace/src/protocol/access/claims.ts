@@ -3,6 +3,8 @@ import type { Right } from './resources.ts'
 
 /** What a token allows. */
 export interface Claim extends Right {
+  /** A second right, for a stream and a key-value table of one name. */
+  readonly also?: Right
   /** The principal that the token was issued to. */
   readonly name: string
   /** See `Identity`. */

@@ -1,6 +1,6 @@
 /** Reports deleted resources. Their tokens must be revoked, because a new resource may reuse the name. */
 import type { ControllerService } from '../controller/service.ts'
-import { groupResource, scopeResource, streamResource } from './resources.ts'
+import { groupResource, scopeResource, streamResource, tableResource } from './resources.ts'
 
 /** The success status of every delete RPC. */
 const SUCCESS = 0
@@ -26,5 +26,7 @@ export function watchDeletions(
       watch(service.deleteScopeRecursive(info, call), scopeResource(info.scope)),
     deleteReaderGroup: (info, call) =>
       watch(service.deleteReaderGroup(info, call), groupResource(info.scope, info.readerGroup)),
+    deleteKeyValueTable: (info, call) =>
+      watch(service.deleteKeyValueTable(info, call), tableResource(info.scope, info.kvtName)),
   }
 }

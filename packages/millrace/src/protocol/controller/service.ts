@@ -90,6 +90,8 @@ export const NON_IDEMPOTENT: ReadonlySet<RpcName> = new Set<RpcName>([
   'createReaderGroup',
   'updateReaderGroup',
   'deleteReaderGroup',
+  'createKeyValueTable',
+  'deleteKeyValueTable',
   'commitTransaction',
 ])
 

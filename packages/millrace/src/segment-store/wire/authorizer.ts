@@ -152,5 +152,6 @@ function firstMissing(needed: Iterable<Right>, claim: Claim | 'refused'): Right 
 }
 
 function allows(claim: Claim, { resource, permission }: Right): boolean {
-  return claim.resource === resource && includes(claim.permission, permission)
+  const held = claim.resource === resource ? claim : claim.also
+  return held?.resource === resource && includes(held.permission, permission)
 }

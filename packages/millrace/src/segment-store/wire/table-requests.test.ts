@@ -255,7 +255,7 @@ async function keysBetween(client: WireClient, from: string, to: string, count =
   return keys.map(({ key }) => key.toString())
 }
 
-test('tables: a listing from a key is in byte order, and includes both bounds', async (t) => {
+test('pravega.md 50: a listing from a key is in byte order, and includes both bounds', async (t) => {
   const client = await openTable(t)
   await put(client, ['é', '1'], ['b', '2'], ['ab', '3'], ['a', '4'], ['10', '5'])
   deepStrictEqual(await keysBetween(client, '\0', ''), ['10', 'a', 'ab', 'b', 'é'])

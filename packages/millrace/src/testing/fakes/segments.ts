@@ -90,6 +90,7 @@ export class FakeSegments {
         }),
       segmentState: (name) =>
         run('segmentState', name, (): SegmentState => {
+          if (this.tables.has(name)) return { startOffset: 0, writeOffset: 0, sealed: false }
           const { startOffset, writeOffset, sealed } = this.#segment(name)
           return { startOffset, writeOffset, sealed }
         }),
@@ -114,7 +115,9 @@ export class FakeSegments {
           segment.startOffset = Math.max(segment.startOffset, offset)
         }),
       deleteSegment: (name) =>
-        run('deleteSegment', name, () => (this.segments.delete(name) ? 'deleted' : 'missing')),
+        run('deleteSegment', name, () =>
+          this.segments.delete(name) || this.tables.delete(name) ? 'deleted' : 'missing',
+        ),
       mergeAll: ({ target, sources }) => run('mergeAll', target, () => this.#mergeAll(target, sources)),
       attribute: (name, id) => run('attribute', name, () => this.#attributes(name).get(id)),
       ask: (name, question) => run('ask', name, () => this.index(name, question)),

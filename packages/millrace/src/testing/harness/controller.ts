@@ -4,6 +4,7 @@ import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { type Controller, createController, type ControllerOptions } from '../../controller/controller.ts'
 import {
   GroupRetention,
+  type KeyValueTableConfig,
   type ReaderGroupConfiguration,
   type ScalingPolicy,
   ScaleType,
@@ -56,6 +57,12 @@ export function streamConfig(name: string, options: Partial<StreamConfig> = {}):
 export function streamInfo(name: string): { scope: string; stream: string } {
   const [scope = '', stream = ''] = name.split('/')
   return { scope, stream }
+}
+
+export function tableConfig(name: string, options: Partial<KeyValueTableConfig> = {}): KeyValueTableConfig {
+  const { scope, stream: kvtName } = streamInfo(name)
+  const keys = { primaryKeyLength: 8, secondaryKeyLength: 4 }
+  return { scope, kvtName, partitionCount: 1, ...keys, rolloverSizeBytes: 0n, ...options }
 }
 
 export function groupConfig(

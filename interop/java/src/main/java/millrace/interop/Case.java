@@ -39,11 +39,6 @@ final class Case {
         return new Case(name, body, limit, Server.MILLRACE);
     }
 
-    /** For features that Millrace does not have yet. */
-    Case pravegaOnly() {
-        return new Case(name, body, limit, Server.PRAVEGA);
-    }
-
     boolean isFor(Server server) {
         return only == null || only == server;
     }

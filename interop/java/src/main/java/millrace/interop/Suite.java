@@ -53,7 +53,7 @@ public final class Suite {
         return Stream.of(FirstEventCases.all(), AdminCases.all(), StreamCases.all(), EventCases.all(), SizeCases.all(),
                 GroupCases.all(), CheckpointCases.all(), CutCases.all(), ByteCases.all(), RevisionCases.all(),
                 TableCases.all(), ScaleCases.all(), ScaledReadingCases.all(), TransactionCases.all(), TransactionEndCases.all(),
-                UnservedCases.all(), RetentionCases.all(), WatermarkCases.all())
+                KeyValueTableCases.all(), RetentionCases.all(), WatermarkCases.all())
                 .flatMap(List::stream)
                 .filter(each -> each.isFor(server))
                 .filter(each -> patterns.isEmpty() || patterns.stream().anyMatch(pattern -> contains(each.name, pattern)))

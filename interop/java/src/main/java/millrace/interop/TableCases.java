@@ -130,6 +130,16 @@ final class TableCases {
         }
     }
 
+    /** Runs the action beside a table as the TypeScript and Rust clients create it, which must keep its entry. */
+    static void withClientTable(Fixture fixture, String name, Expect.Action action) throws Exception {
+        try (Table table = new Table(fixture, name + "_kvtable")) {
+            table.create(0);
+            table.put("a", "1", ANY);
+            action.run();
+            Expect.equal(table.value("a"), "1", "the value");
+        }
+    }
+
     private static Table table(Fixture fixture, int keyLength) throws Exception {
         Table table = fixture.closing(new Table(fixture, "table"));
         table.create(keyLength);
