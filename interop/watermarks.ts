@@ -52,6 +52,19 @@ export const watermarkCases: readonly Case[] = [
         await until.Java(3000)
       }),
   },
+  {
+    name: 'mixed watermarks: readers in both languages share a group and its watermark',
+    run: () =>
+      onOwnServer(async ({ times, until }) => {
+        await times.writeAll(Array.from({ length: 20 }, () => 1000))
+        await until.Java(1000)
+        // Java's reader has acquired every segment, so this one learns the position from the group's state alone.
+        await using member = times.group('java').reader()
+        const following = follow(member)
+        await times.writeAll(Array.from({ length: 20 }, () => 2000))
+        await Promise.race([Promise.all([until.Java(2000), untilFrom(member, 2000)]), following])
+      }),
+  },
 ]
 
 function onOwnServer(play: (scene: WatermarkScene) => Promise<void>): Promise<void> {

@@ -126,7 +126,7 @@ export interface StoreParts {
 /** Short enough that readers reconnect before their peers declare them dead (`SILENT_MS` in heartbeats.ts). */
 const GROUP_KEEP_ALIVE_MS = 1000
 
-/** How long `close` waits for pending writes. */
+/** How long `close` waits for pending writes, and then for the writers' last times. */
 const CLOSE_MS_MAX = 5000
 const CLOSE_STEP_MS = 5
 
@@ -238,7 +238,8 @@ class StoreHandle implements Store {
     const { pools, open, sinks } = this.#context
     await this.#finishWrites()
     const { writerTimes } = this.#context
-    if (writerTimes.size > 0) await Promise.all([...writerTimes.values()].map((time) => time.close()))
+    if (writerTimes.size > 0)
+      await Promise.all([...writerTimes.values()].map((time) => time.close(CLOSE_MS_MAX)))
     this.#closing.abort(storeClosed())
     for (const sink of sinks) sink.close()
     // A writer reports failed events from its own `close`, not from the store's.

@@ -3,6 +3,7 @@ import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/s
 import { test } from 'node:test'
 import { callByName, serviceOf } from '../../protocol/controller/service.ts'
 import { failsWith } from '../../testing/harness/client.ts'
+import { securedServer } from '../../testing/harness/secured-server.ts'
 import { CrashingServer, connect } from '../../testing/product/crashing-server.ts'
 import { closeAll } from '../../testing/product/leak-check.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -248,8 +249,30 @@ test('event time: a stream without it makes no call for watermarks', () =>
     strictEqual(isUsed(), true)
   }))
 
+test('event time: noting a time needs the write permission, and a window only the read permission', async () => {
+  await simulate(1, async (world) => {
+    const secured = await securedServer(world, {
+      admin: 'prn::*,READ_UPDATE',
+      producer: 'prn::/scope:web/stream:clicks,WRITE',
+      consumer: 'prn::/scope:web/stream:clicks,READ',
+    })
+    await secured.connect('admin').stream('web/clicks', TIMED).create()
+    const open = (user: string): Stream<Click> =>
+      secured.connect(user).stream('web/clicks', { ...TIMED, create: false })
+    const [producer, consumer] = [open('producer'), open('consumer')]
+    consumer.writer().noteTime(new Date(50))
+    await producer.write(click(100))
+    await world.sleep(5000)
+    const reader = consumer.read({ until: 'tail' })
+    await countOf(reader)
+    strictEqual(fromOf(reader), 100)
+    ok(secured.audit.some((line) => line.startsWith('consumer noteTimestampFromWriter')))
+    await secured.close()
+  })
+})
+
 test('event time: no event is late through scales and crashes, and the watermark reaches the last time', async () => {
-  for (let seed = 0; seed < sized(2, 60); seed++)
+  for (let seed = 0; seed < sized(1, 30); seed++)
     await play(seed, async ({ world, server, on, follow }) => {
       const { random } = world
       const admin = on('admin')

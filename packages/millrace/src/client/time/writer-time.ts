@@ -17,8 +17,8 @@ import { Completion } from '../write/completion.ts'
 const NOTE_MS = 1000
 /** How soon a note is repeated. The server stops waiting for a writer after 10 s of silence. */
 const HEARTBEAT_MS = 3000
-/** How long closing waits for an unreachable server. After that, the writer times out there. */
-const LEAVE_MS_MAX = 3000
+/** How long closing waits for an unreachable server. Detecting a dead controller connection takes up to 10 s. */
+const LEAVE_MS_MAX = 15_000
 
 /** Part of `StoreContext`. */
 export interface TimeContext {
@@ -87,10 +87,11 @@ export class WriterTime {
     }
   }
 
-  /** Notes the last time, and removes the writer. Never rejects. */
-  close(): Promise<void> {
+  /** Notes the last time, and removes the writer. After `waitMs`, leaves it to time out on the server. Never rejects. */
+  close(waitMs: number = LEAVE_MS_MAX): Promise<void> {
+    const timer = this.#context.host.clock.setTimer(waitMs, () => this.#left.abort())
     this.#closed ??= this.#close()
-    return this.#closed
+    return this.#closed.finally(() => timer.cancel())
   }
 
   #wake(): void {
@@ -167,7 +168,6 @@ export class WriterTime {
   async #close(): Promise<void> {
     const { host, controller } = this.#context
     this.#leaving.abort()
-    const timer = host.clock.setTimer(LEAVE_MS_MAX, () => this.#left.abort())
     // Writes that are already durable release their holds by then.
     await nextLoopIteration(host.clock)
     // Another process may commit an open transaction, so this writer is left to time out.
@@ -178,7 +178,6 @@ export class WriterTime {
       await controller
         .removeWriter({ writer: this.#id, stream: this.#metadata.info }, { signal: this.#signal })
         .catch(() => undefined)
-    timer.cancel()
     this.#heartbeat?.cancel()
   }
 }

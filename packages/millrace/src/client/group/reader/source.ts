@@ -140,7 +140,9 @@ export class GroupSource implements EventSource {
     )
     if (ofJava.length > 0) {
       const reported = state.lastReadPositions(stream)
-      for (const segment of ofJava) if (reported.has(segment)) offsets.set(segment, reported.get(segment)!)
+      for (const segment of ofJava)
+        if ((reported.get(segment) ?? -1) > (offsets.get(segment) ?? Number.POSITIVE_INFINITY))
+          offsets.set(segment, reported.get(segment)!)
     }
     for (const segment of state.segmentsOf(this.#parts.reader)?.keys() ?? [])
       offsets.set(segment, this.#assignments.get(segment)?.position ?? offsets.get(segment)!)
