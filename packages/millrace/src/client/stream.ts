@@ -33,7 +33,7 @@ import {
 import { EventPusher, isCollection, type KeyOption, type WriteOptions } from './write/event-pusher.ts'
 import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
-import { checkPolicy, configOf, isInForce, type StreamPolicy } from './metadata/policy.ts'
+import { checkPolicy, configOf, hasTwoLimits, isInForce, type StreamPolicy } from './metadata/policy.ts'
 import {
   type EventSource,
   type ReadOptions,
@@ -318,7 +318,7 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(async () => {
       if (!hasPlainKey(options)) checkOptions('write()', options, WRITE_OPTIONS)
       options.signal?.throwIfAborted()
-      if (isAtomic(options)) return this.#writeAtomically([value], options)
+      if (isAtomic(options)) return await this.#writeAtomically([value], options)
       const completion = new Completion()
       const release = this.#holdTime(completion)
       try {
@@ -336,7 +336,7 @@ export class StreamHandle<T> implements Stream<T> {
       checkWriteAll(values, options, WRITE_OPTIONS)
       const { signal, key } = options
       signal?.throwIfAborted()
-      if (isAtomic(options)) return this.#writeAtomically(values, options)
+      if (isAtomic(options)) return await this.#writeAtomically(values, options)
       const completion = new Completion()
       const release = this.#holdTime(completion)
       try {
@@ -603,6 +603,14 @@ export class StreamHandle<T> implements Stream<T> {
       present = await this.#presentConfig(policy)
       if (isInForce(policy, present)) return
     }
+    this.#checkTwoLimits(policy, present)
+  }
+
+  #checkTwoLimits(policy: StreamPolicy, { retentionPolicy }: StreamConfig): void {
+    const hasAge = Number(retentionPolicy?.retentionParam) === policy.retention?.ageMs
+    if (!hasTwoLimits(policy) || !hasAge || retentionPolicy?.sizeLimit !== undefined) return
+    const problem = `The server cannot limit ${this.name} by age and size together, and has set only the age limit. Upgrade it, or choose one limit`
+    throw new MillraceError('unsupported', problem, { stream: this.name })
   }
 
   /**
@@ -771,8 +779,12 @@ export class StreamHandle<T> implements Stream<T> {
       status = (await controller.createStream(config, call)).status
     }
     if (status === CreateStreamStatus.STREAM_EXISTS) return false
-    if (status === CreateStreamStatus.SUCCESS) return true
-    throw new MillraceError('internal', `The controller failed to create ${this.name}`, { stream: this.name })
+    if (status !== CreateStreamStatus.SUCCESS)
+      throw new MillraceError('internal', `The controller failed to create ${this.name}`, {
+        stream: this.name,
+      })
+    if (hasTwoLimits(policy)) this.#checkTwoLimits(policy, await this.#metadata.config())
+    return true
   }
 
   /** Converts lower-layer errors to `MillraceError`. */

@@ -71,6 +71,7 @@ test('config: sizes, ports and addresses are parsed in their usual forms', () =>
   strictEqual(read({ mergeHoldOffMs: '0s' }).mergeHoldOffMs, 0)
   strictEqual(read({ mergeColdMs: '1.5m' }).mergeColdMs, 90_000)
   deepStrictEqual(read({ retention: '7d' }).retention, { ageMs: 7 * 86_400_000 })
+  deepStrictEqual(read({ retention: '1GiB, 10m' }).retention, { ageMs: 600_000, bytes: 1024 ** 3 })
   deepStrictEqual(read({ retention: '10GiB' }).retention, { bytes: 10 * 1024 ** 3 })
   deepStrictEqual(
     read({ scopeSizes: 'logs=1GiB, shop=4KiB' }).scopeSizes,
@@ -96,6 +97,7 @@ test('config: the error for a wrong setting says where it came from and what is 
   wrong({ flags: { mergeHoldOffMs: '10' }, env: {} }, /--merge-hold-off is '10', but .* such as 90s/)
   wrong({ flags: { segmentsMax: '0' }, env: {} }, /--segments-max is '0', but .* from 1 to 10000/)
   wrong({ flags: { retention: '7' }, env: {} }, /such as 7d or 10GiB/)
+  wrong({ flags: { retention: '7d,8d' }, env: {} }, /one of each/)
   wrong({ flags: { retention: 'some' }, env: {} }, /--retention is 'some', but .* such as 7d or 10GiB/)
   for (const [scopeSizes, words] of [
     ['logs=50', /a scope and a size/],

@@ -187,7 +187,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_RETENTION',
     key: 'retention',
     argument: 'LIMIT',
-    help: 'retention of new streams without their own policy, such as 7d or 10GiB; by default keep everything',
+    help: 'retention of new streams without their own policy, such as 7d, 10GiB or 7d,10GiB; by default keep everything',
     fallback: undefined,
     parse: parseRetention,
   },
@@ -456,11 +456,17 @@ function readSizeWithUnit(text: string): number {
 }
 
 function parseRetention(text: string): Retention {
-  const ageMs = readSpan(text)
-  const bytes = readSizeWithUnit(text)
-  if (ageMs >= 1) return { ageMs }
-  if (bytes >= 1) return { bytes }
-  throw new Error('must be a duration or a size, such as 7d or 10GiB')
+  const parts = text.split(',').map((part) => part.trim())
+  const ageMs = parts.map((part) => readSpan(part)).find((ms) => ms >= 1)
+  // `10m` is also a size, but means minutes here.
+  const bytes = parts
+    .filter((part) => !(readSpan(part) >= 1))
+    .map(readSizeWithUnit)
+    .find((size) => size >= 1)
+  if (parts.length === 2 && ageMs !== undefined && bytes !== undefined) return { ageMs, bytes }
+  if (parts.length === 1 && ageMs !== undefined) return { ageMs }
+  if (parts.length === 1 && bytes !== undefined) return { bytes }
+  throw new Error('must be a duration or a size, such as 7d or 10GiB, or one of each, such as 7d,10GiB')
 }
 
 function parseScopeSizes(text: string): ReadonlyMap<string, number> {

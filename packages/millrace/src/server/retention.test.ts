@@ -1,14 +1,18 @@
-import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { showCut, type StreamCut } from '../client/read/cuts.ts'
+import { createStore } from '../client/store.ts'
 import type { Stream } from '../client/stream.ts'
 import {
   GroupRetention,
   RetentionType,
+  type StreamConfig,
   UpdateStreamStatus,
   UpdateSubscriberStatus,
 } from '../protocol/controller/messages.ts'
+import { routingKeyHash } from '../protocol/hash.ts'
 import { corruptText } from '../testing/failures/corrupt-text.ts'
+import { failsWith } from '../testing/harness/client.ts'
 import { cutOf, groupConfig, streamConfig, streamInfo } from '../testing/harness/controller.ts'
 import { embeddedStore } from '../testing/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
@@ -325,3 +329,100 @@ test('retention: does not truncate where segments would become unreachable from 
 function eventsOf(n: number, count: number): string[] {
   return Array.from({ length: count }, (_, i) => `${n}-${i}`.padEnd(1000, 'x'))
 }
+
+test('retention: with limits by age and size, each deletes what is beyond it', async () => {
+  await simulate('both', async (world) => {
+    const retention = { ageMs: 10 * MINUTE, bytes: 1000 }
+    const { store, server, close } = await embeddedStore(world.node('a').host, { retention })
+    const orders = store.stream<string>('shop/orders', { key: null })
+    const write = (count: number): Promise<void> => orders.writeAll(Array<string>(count).fill('x'.repeat(90)))
+    const after = async (minutes: number): Promise<number> => {
+      await world.sleep(minutes * MINUTE)
+      return (await kept(orders)).length
+    }
+    for (let round = 0; round < 2; round++) {
+      await write(5)
+      strictEqual(await after(1), 5)
+      await write(20)
+      strictEqual(await after(1), 10)
+      strictEqual(await after(10), 0)
+    }
+    deepStrictEqual((await orders.info()).policy.retention, retention)
+    const { retentionPolicy } = await server.controller.getStreamConfiguration(streamInfo('shop/orders'))
+    deepStrictEqual(
+      [retentionPolicy?.retentionType, retentionPolicy?.retentionParam],
+      [RetentionType.TIME, 600_000n],
+    )
+    await write(10)
+    strictEqual(await after(1), 10)
+    await orders.update({ retention: { ...retention, bytes: 300 } })
+    strictEqual(await after(1), 3)
+    await close()
+  })
+})
+
+test('retention: two limits fail with unsupported on a server that drops one', async () => {
+  await simulate('older server', async (world) => {
+    const { server, close } = await embeddedStore(world.node('a').host)
+    const calls = server.connectController()
+    const dropped = (config: StreamConfig): StreamConfig => ({
+      ...config,
+      retentionPolicy: config.retentionPolicy && { ...config.retentionPolicy, sizeLimit: undefined },
+    })
+    const controller: typeof calls = {
+      ...calls,
+      createStream: (config, call) => calls.createStream(dropped(config), call),
+      updateStream: (config, call) => calls.updateStream(dropped(config), call),
+    }
+    const store = createStore({ host: server.host, controller })
+    const orders = store.stream('shop/orders', { key: null })
+    await rejects(orders.create({ retention: { ageMs: 5, bytes: 5 } }), failsWith('unsupported'))
+    await rejects(orders.update({ retention: { ageMs: 7, bytes: 5 } }), failsWith('unsupported'))
+    await store.close()
+    await close()
+  })
+})
+
+test('retention: the head ends exactly at the cut of a subscriber, also among events of one second', async () => {
+  // Each event takes 30 bytes. The last case must not delete the newest events, although the subscriber has read them.
+  for (const { segments, read, pauseMs = 0, head = read } of [
+    { segments: 1, read: { 0: 90 } },
+    { segments: 1, read: { 0: 210 }, head: { 0: 120 } },
+    { segments: 2, read: { 0: 0, 1: 90 } },
+    { segments: 2, read: { 0: 90, 1: 30 } },
+    { segments: 2, read: { 0: 0, 1: 90 }, pauseMs: MINUTE, head: { 0: 0, 1: 0 } },
+  ] as { segments: number; read: Record<string, number>; pauseMs?: number; head?: Record<string, number> }[])
+    await simulate('exact', async (world) => {
+      const { store, server, close } = await embeddedStore(world.node('a').host)
+      const orders = store.stream<string>('shop/orders', { key: null })
+      await orders.create({ scaling: { segments }, retention: { bytes: 90, bytesMax: 1000 } })
+      const group = groupConfig('shop/billing', ['shop/orders'], { retentionType: GroupRetention.MANUAL })
+      await server.controller.createReaderGroup(group)
+      const keys = Array.from({ length: 20 }, (_, n) => `k${n}`)
+      for (const [count, isLow] of [
+        [4, true],
+        [3, false],
+      ] as const) {
+        const key = keys.find((one) => routingKeyHash(one) < 0.5 === isLow)
+        await orders.writeAll(Array<string>(count).fill('x'.repeat(20)), { key })
+        await world.sleep(pauseMs)
+      }
+      await world.sleep(MINUTE)
+      await server.controller.updateSubscriberStreamCut({
+        subscriber: 'shop/billing',
+        readerGroupId: group.readerGroupId,
+        generation: 0n,
+        streamCut: { streamInfo: streamInfo('shop/orders'), cut: cutOf(read) },
+      })
+      await world.sleep(30_000)
+      const found = await server.controller.getSegments({
+        streamInfo: streamInfo('shop/orders'),
+        timestamp: 0n,
+      })
+      deepStrictEqual(
+        new Map(found.segments.map(({ segmentId, offset }) => [segmentId.segmentId, offset])),
+        cutOf(head),
+      )
+      await close()
+    })
+})

@@ -29,7 +29,7 @@ test('policy options: only one kind of scaling is allowed', () => {
   throws(() => policy('--segments', '4', '--segments-min', '2'), /for a fixed number use --segments/)
 })
 
-test('policy options: retention is by age or by size, with an optional maximum', () => {
+test('policy options: retention is by age, by size or both, with an optional maximum', () => {
   deepStrictEqual(policy('--retain-for', '7d'), { retention: { ageMs: 604_800_000 } })
   deepStrictEqual(policy('--retain-for', '1h', '--retain-for-max', '2h'), {
     retention: { ageMs: 3_600_000, ageMsMax: 7_200_000 },
@@ -40,7 +40,10 @@ test('policy options: retention is by age or by size, with an optional maximum',
   for (const option of ['--retain-for', '--retain-bytes'])
     deepStrictEqual(policy(option, 'none'), { retention: null })
   throws(() => policy('--retain-for', '1h', '--retain-for-max', '1m'), /--retain-for-max must not be less/)
-  throws(() => policy('--retain-for', '1h', '--retain-bytes', '1k'), /cannot be used together/)
+  deepStrictEqual(policy('--retain-for', '1h', '--retain-bytes', '1k'), {
+    retention: { ageMs: 3_600_000, bytes: 1024 },
+  })
+  deepStrictEqual(policy('--retain-for', 'none', '--retain-bytes', '1k'), { retention: { bytes: 1024 } })
   throws(() => policy('--retain-for-max', '1h'), /needs --retain-for/)
   throws(() => policy('--retain-bytes-max', '1k'), /needs --retain-bytes/)
 })

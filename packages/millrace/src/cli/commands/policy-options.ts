@@ -119,19 +119,21 @@ function scalingOf(options: PolicyOptions): Scaling | undefined {
 
 function retentionOf(options: PolicyOptions): Retention | null | undefined {
   const { retainFor, retainForMax, retainBytes, retainBytesMax } = options
-  atMostOne({ '--retain-for': retainFor, '--retain-bytes': retainBytes })
   if (retainForMax !== undefined && typeof retainFor !== 'number')
     throw new CommandError(Exit.usage, '--retain-for-max needs --retain-for')
   if (retainBytesMax !== undefined && typeof retainBytes !== 'number')
     throw new CommandError(Exit.usage, '--retain-bytes-max needs --retain-bytes')
-  if (retainFor === 'none' || retainBytes === 'none') return null
-  checkMaximum('--retain-for', { min: retainFor, max: retainForMax })
-  checkMaximum('--retain-bytes', { min: retainBytes, max: retainBytesMax })
-  if (retainFor !== undefined)
-    return { ageMs: retainFor, ...(retainForMax === undefined ? {} : { ageMsMax: retainForMax }) }
-  if (retainBytes !== undefined)
-    return { bytes: retainBytes, ...(retainBytesMax === undefined ? {} : { bytesMax: retainBytesMax }) }
-  return undefined
+  const ageMs = retainFor === 'none' ? undefined : retainFor
+  const bytes = retainBytes === 'none' ? undefined : retainBytes
+  checkMaximum('--retain-for', { min: ageMs, max: retainForMax })
+  checkMaximum('--retain-bytes', { min: bytes, max: retainBytesMax })
+  const size =
+    bytes === undefined
+      ? undefined
+      : { bytes, ...(retainBytesMax !== undefined && { bytesMax: retainBytesMax }) }
+  if (ageMs !== undefined)
+    return { ageMs, ...(retainForMax !== undefined && { ageMsMax: retainForMax }), ...size }
+  return size ?? ((retainFor ?? retainBytes) === 'none' ? null : undefined)
 }
 
 function checkMaximum(
@@ -158,10 +160,8 @@ export function showScaling(scaling: Scaling | undefined): string {
 
 export function showRetention(retention: StreamPolicy['retention']): string {
   if (retention === undefined || retention === null) return 'unlimited'
-  if ('ageMs' in retention) {
-    const most = retention.ageMsMax === undefined ? '' : `, at most ${showDuration(retention.ageMsMax)}`
-    return `${showDuration(retention.ageMs)}${most}`
-  }
-  const most = retention.bytesMax === undefined ? '' : `, at most ${showBytes(retention.bytesMax)}`
-  return `${showBytes(retention.bytes)}${most}`
+  const limit = (show: (value: number) => string, min?: number, max?: number): string[] =>
+    min === undefined ? [] : [max === undefined ? show(min) : `${show(min)}, at most ${show(max)}`]
+  const { ageMs, ageMsMax, bytes, bytesMax } = retention
+  return [...limit(showDuration, ageMs, ageMsMax), ...limit(showBytes, bytes, bytesMax)].join(' or ')
 }

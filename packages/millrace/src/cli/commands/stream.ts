@@ -239,16 +239,20 @@ function showInfo(info: StreamInfo): string {
 /** The row that says when retention will next delete events. */
 function nextDeletion({ policy: { retention }, oldest, bytes }: StreamInfo, nowMs: number): string[][] {
   if (retention === undefined || retention === null || bytes === 0) return []
-  const row = (when: string): string[][] => [
-    ['deletes', `the oldest events ${when}, unless a group keeps them`],
-  ]
-  if ('bytes' in retention) {
-    const headroom = retention.bytes - bytes
-    return row(headroom > 0 ? `after ${showBytes(headroom)} more` : 'now')
-  }
-  if (oldest === undefined) return []
-  const inMs = oldest.getTime() + retention.ageMs - nowMs
-  return row(inMs < 1000 ? 'now' : `in ${showAbout(inMs)}`)
+  const headroom = retention.bytes === undefined ? undefined : retention.bytes - bytes
+  const inMs =
+    retention.ageMs === undefined || oldest === undefined
+      ? undefined
+      : oldest.getTime() + retention.ageMs - nowMs
+  if (headroom === undefined && inMs === undefined) return []
+  const isDue = (headroom ?? Infinity) <= 0 || (inMs ?? Infinity) < 1000
+  const when = isDue
+    ? ['now']
+    : [
+        ...(inMs === undefined ? [] : [`in ${showAbout(inMs)}`]),
+        ...(headroom === undefined ? [] : [`after ${showBytes(headroom)} more`]),
+      ]
+  return [['deletes', `the oldest events ${when.join(' or ')}, unless a group keeps them`]]
 }
 
 function segmentRows({ topology, head, tail }: StreamInfo): string {

@@ -11,6 +11,7 @@ test("policy: round-trips through the controller's format", () => {
     { scaling: { eventsPerSecond: 100, segmentsMin: 2 }, tags: { colour: 'red', new: '' } },
     { scaling: { bytesPerSecond: 2048, segmentsMin: 1 }, retention: { ageMs: 1000 } },
     { scaling: { segments: 1 }, retention: { ageMs: 1000, ageMsMax: 9000 } },
+    { scaling: { segments: 1 }, retention: { ageMs: 1000, ageMsMax: 9000, bytes: 5, bytesMax: 7 } },
     { scaling: { segments: 1 }, retention: { bytes: 2 ** 40, bytesMax: 2 ** 41 } },
   ]
   for (const policy of policies) deepStrictEqual(policyOf(configOf(policy, INFO)), policy)
@@ -78,11 +79,8 @@ test('policy: an impossible number is rejected with the name of its field', () =
 
 test('policy: rejects conflicting fields, and lists the valid ones', () => {
   const stream = { scope: 'a', stream: 'b' }
-  const both = { retention: { ageMs: 1, bytes: 1 } }
-  throws(
-    () => configOf(both, stream),
-    /Unknown option 'bytes' for retention by time. Valid options: ageMs, ageMsMax/,
-  )
+  const both = { retention: { ageMs: 1, bytesMax: 1 } }
+  throws(() => configOf(both, stream), /bytesMax requires bytes/)
   const two = { scaling: { segments: 2, eventsPerSecond: 5 } }
   throws(
     () => configOf(two, stream),

@@ -5,6 +5,7 @@ import {
   RetentionType,
   ScaleType,
   type ScalingPolicy,
+  type SizeLimit,
   type StreamConfig,
 } from '../../protocol/controller/messages.ts'
 import { invalidArgument } from '../errors.ts'
@@ -57,22 +58,19 @@ export type Scaling =
     }
 
 /**
- * A retention limit by age or by size. Events within the limit are never deleted automatically. Events beyond it are,
- * unless a reader group `keeps` them. All values are positive integers.
+ * A retention limit by age, by size, or both. An event is deleted once it is beyond either limit, unless a reader group
+ * `keeps` it. Other events are never deleted automatically. All values are positive integers.
  */
-export type Retention =
-  | {
-      /** How long to keep an event after it is stored, in milliseconds. */
-      readonly ageMs: number
-      /** The age at which events are deleted even if a group `keeps` them. At least `ageMs`; unlimited by default. */
-      readonly ageMsMax?: number | undefined
-    }
-  | {
-      /** How many bytes of the newest events to keep. */
-      readonly bytes: number
-      /** The size above which events are deleted even if a group `keeps` them. At least `bytes`; unlimited by default. */
-      readonly bytesMax?: number | undefined
-    }
+export type Retention = {
+  /** How long to keep an event after it is stored, in milliseconds. */
+  readonly ageMs?: number | undefined
+  /** The age at which events are deleted even if a group `keeps` them. At least `ageMs`; unlimited by default. */
+  readonly ageMsMax?: number | undefined
+  /** How many bytes of the newest events to keep. */
+  readonly bytes?: number | undefined
+  /** The size above which events are deleted even if a group `keeps` them. At least `bytes`; unlimited by default. */
+  readonly bytesMax?: number | undefined
+} & ({ readonly ageMs: number } | { readonly bytes: number })
 
 /** Throws `invalid-argument` for an unknown field. */
 export function checkPolicy(policy: StreamPolicy): void {
@@ -213,23 +211,25 @@ function scalingOf({ scaleType, targetRate, minNumSegments }: ScalingPolicy): Sc
 
 export function retentionPolicyOf(retention: Retention | null): RetentionPolicy | undefined {
   if (retention === null) return undefined
-  const given: { [Name in 'ageMs' | 'ageMsMax' | 'bytes' | 'bytesMax']?: number | undefined } = retention
-  checkOptions('retention', given, { ageMs: true, ageMsMax: true, bytes: true, bytesMax: true })
-  if (given.ageMs === undefined && given.bytes === undefined)
-    throw invalidArgument('retention requires `ageMs` or `bytes`')
-  if ('ageMs' in retention) {
-    checkOptions('retention by time', retention, { ageMs: true, ageMsMax: true })
-    return { retentionType: RetentionType.TIME, ...limitsOf('ageMs', retention.ageMs, retention.ageMsMax) }
-  }
-  checkOptions('retention by size', retention, { bytes: true, bytesMax: true })
-  return { retentionType: RetentionType.SIZE, ...limitsOf('bytes', retention.bytes, retention.bytesMax) }
+  checkOptions('retention', retention, { ageMs: true, ageMsMax: true, bytes: true, bytesMax: true })
+  const time = limitsOf('ageMs', retention.ageMs, retention.ageMsMax)
+  const sizeLimit = limitsOf('bytes', retention.bytes, retention.bytesMax)
+  if (time !== undefined)
+    return { retentionType: RetentionType.TIME, ...time, ...(sizeLimit && { sizeLimit }) }
+  if (sizeLimit !== undefined) return { retentionType: RetentionType.SIZE, ...sizeLimit }
+  throw invalidArgument('retention requires `ageMs` or `bytes`')
 }
 
-function limitsOf(
-  name: string,
-  min: number,
-  max: number | undefined,
-): Pick<RetentionPolicy, 'retentionParam' | 'retentionMax'> {
+/** Whether the policy needs `sizeLimit`, which servers that do not know it drop silently. */
+export function hasTwoLimits({ retention }: StreamPolicy): boolean {
+  return retention?.ageMs !== undefined && retention.bytes !== undefined
+}
+
+function limitsOf(name: string, min: number | undefined, max: number | undefined): SizeLimit | undefined {
+  if (min === undefined) {
+    if (max !== undefined) throw invalidArgument(`${name}Max requires ${name}`)
+    return undefined
+  }
   const retentionParam = checkedLong(name, min)
   if (max === undefined) return { retentionParam, retentionMax: NO_MAXIMUM }
   const retentionMax = checkedLong(`${name}Max`, max)
@@ -240,11 +240,20 @@ function limitsOf(
 
 function retentionOf(policy: RetentionPolicy | undefined): Retention | undefined {
   if (policy === undefined || policy.retentionType === RetentionType.UNKNOWN) return undefined
-  const limit = Number(policy.retentionParam)
-  const max = policy.retentionMax === NO_MAXIMUM ? undefined : Number(policy.retentionMax)
-  if (policy.retentionType === RetentionType.TIME)
-    return { ageMs: limit, ...(max === undefined ? {} : { ageMsMax: max }) }
-  return { bytes: limit, ...(max === undefined ? {} : { bytesMax: max }) }
+  if (policy.retentionType === RetentionType.SIZE) return sizeOf(policy)
+  const { retentionParam, retentionMax, sizeLimit } = policy
+  return {
+    ageMs: Number(retentionParam),
+    ...(retentionMax !== NO_MAXIMUM && { ageMsMax: Number(retentionMax) }),
+    ...(sizeLimit && sizeOf(sizeLimit)),
+  }
+}
+
+function sizeOf({ retentionParam, retentionMax }: SizeLimit): { bytes: number; bytesMax?: number } {
+  return {
+    bytes: Number(retentionParam),
+    ...(retentionMax !== NO_MAXIMUM && { bytesMax: Number(retentionMax) }),
+  }
 }
 
 function checkedInt(name: string, value: number): number {

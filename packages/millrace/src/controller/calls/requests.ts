@@ -97,12 +97,14 @@ function checkGroupConfig(config: ReaderGroupConfiguration): void {
 function retentionOf({ retentionPolicy }: StreamConfig): StreamSettings['retentionPolicy'] {
   if (retentionPolicy === undefined || retentionPolicy.retentionType === RetentionType.UNKNOWN)
     return undefined
-  const { retentionType, retentionParam, retentionMax } = retentionPolicy
+  const { retentionType, retentionParam, retentionMax, sizeLimit } = retentionPolicy
   check(
     Object.values(RetentionType).includes(retentionType),
     `There is no retention policy of type ${retentionType}`,
   )
-  return { retentionType, retentionParam, retentionMax }
+  if (sizeLimit === undefined) return { retentionType, retentionParam, retentionMax }
+  check(retentionType === RetentionType.TIME, 'Only a retention policy by time can also have a size limit')
+  return { retentionType, retentionParam, retentionMax, sizeLimit }
 }
 
 function parseGroupId(text: string): string {

@@ -8,6 +8,8 @@ const READ_BYTES = 64 * 1024
 
 type Indexed = Pick<SearchedStream, 'segments' | 'nameOf'>
 
+export type SegmentReads = Pick<SegmentCalls, 'readSegment'>
+
 /** The start of a batch of events at or before this offset. */
 export async function batchAt(stream: Indexed, id: bigint, offset: number): Promise<number> {
   const event = (await askIndex(stream, id, { about: 'offset', value: offset })) ?? 0
@@ -24,7 +26,7 @@ export async function batchAt(stream: Indexed, id: bigint, offset: number): Prom
  * last boundary found.
  */
 export async function eventAt(
-  stream: Indexed & { readonly segments: SegmentCalls },
+  stream: Indexed & { readonly segments: SegmentReads },
   { id, from, offset }: { readonly id: bigint; readonly from: number; readonly offset: number },
 ): Promise<number> {
   let boundary = Math.max(from, await batchAt(stream, id, offset))
@@ -44,7 +46,7 @@ export async function eventAt(
 
 /** Reads at least an event header, because the store may return a short read. */
 async function headerAndMore(
-  segments: SegmentCalls,
+  segments: SegmentReads,
   segment: string,
   offset: number,
 ): Promise<Buffer | undefined> {

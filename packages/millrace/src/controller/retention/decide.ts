@@ -65,6 +65,16 @@ export function decide({ head, min, max, read }: Positions): Decision {
 export interface NextCheck {
   readonly bytes?: number
   readonly inMs: number
+  /** With `bytes`: check after this time even if the stream has not grown. */
+  readonly latestMs?: number
+}
+
+/** A check that comes no later than either of two. */
+export function earlierCheck(one: NextCheck, other: NextCheck): NextCheck {
+  const inMs = Math.min(one.inMs, other.inMs)
+  if (one.bytes === undefined) return other.bytes === undefined ? { inMs } : { ...other, latestMs: one.inMs }
+  if (other.bytes === undefined) return { ...one, latestMs: other.inMs }
+  return { bytes: Math.min(one.bytes, other.bytes), inMs }
 }
 
 /** What is left after the decision. */

@@ -4,6 +4,7 @@ import { inParallel, mapInParallel } from '../../base/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
 import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire/segment-calls.ts'
+import { RetentionType } from '../../protocol/controller/messages.ts'
 import { isInternalName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/state-changes.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
@@ -14,6 +15,7 @@ import {
   type Frontier,
   frontierOf,
   isBefore,
+  laterOf,
   overtakenBy,
   segmentsBetween,
   tailFrontier,
@@ -25,7 +27,15 @@ import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 import { askIndex, eventAt } from './boundaries.ts'
-import { type Decision, decide, type Limits, limitsOf, type NextCheck, nextCheck } from './decide.ts'
+import {
+  type Decision,
+  decide,
+  earlierCheck,
+  type Limits,
+  limitsOf,
+  type NextCheck,
+  nextCheck,
+} from './decide.ts'
 import { cutsKeeping } from './scope-size.ts'
 import { cutKeeping, type Extent, type MeasuredStream } from './size-cut.ts'
 
@@ -67,16 +77,28 @@ export function retainableStreams(
   soonest: (inMs: number) => number,
 ): RetainableStreams {
   const { scopes, streams } = controlled
+  /** Each step takes a new snapshot, because the step before it may have moved the head. */
+  async function snapshot({
+    scope,
+    stream,
+  }: StreamName): Promise<({ retained: RetainedStream } & PolicyLimits) | undefined> {
+    const open = await scopes.open(scope)
+    const record = open === undefined ? undefined : await streams.read(open, stream)
+    if (open === undefined || !isRetained(record)) return undefined
+    return { retained: new RetainedStream(controlled, { open, stream, record }), ...limitsOfStream(record) }
+  }
   return {
-    async enforce({ scope, stream }, growth) {
-      const open = await scopes.open(scope)
-      const record = open === undefined ? undefined : await streams.read(open, stream)
-      if (open === undefined || !isRetained(record)) return undefined
-      const retained = new RetainedStream(controlled, { open, stream, record })
-      const limits = limitsOf(record.settings.retentionPolicy)
-      return limits.by === 'time'
-        ? retained.enforceTime(limits, growth, soonest)
-        : retained.enforceSize(limits)
+    async enforce(name, growth) {
+      let found = await snapshot(name)
+      const byTime = found?.time && (await found.retained.enforceTime(found.time, growth, soonest))
+      if (byTime?.truncated === true) found = await snapshot(name)
+      const bySize = found?.size && (await found.retained.enforceSize(found.size))
+      if (byTime === undefined || bySize === undefined) return byTime ?? bySize
+      return {
+        next: earlierCheck(byTime.next, bySize.next),
+        isHeld: byTime.isHeld || bySize.isHeld,
+        truncated: byTime.truncated || bySize.truncated,
+      }
     },
     async enforceScope(scope, bytes) {
       const open = await scopes.open(scope)
@@ -113,6 +135,16 @@ export function retainableStreams(
 
 type Retained = StreamRecord & {
   readonly settings: { readonly retentionPolicy: NonNullable<StreamRecord['settings']['retentionPolicy']> }
+}
+
+/** A stream can have both. Each deletes what it does not retain, whatever the other would keep. */
+type PolicyLimits = { readonly [By in Limits['by']]?: Limits }
+
+function limitsOfStream({ settings: { retentionPolicy } }: Retained): PolicyLimits {
+  const { sizeLimit } = retentionPolicy
+  const limits = limitsOf(retentionPolicy)
+  if (sizeLimit === undefined) return { [limits.by]: limits }
+  return { time: limits, size: limitsOf({ ...sizeLimit, retentionType: RetentionType.SIZE }) }
 }
 
 function isRetained(record: StreamRecord | undefined): record is Retained {
@@ -195,10 +227,47 @@ class RetainedStream {
 
   async enforceSize(limits: Limits): Promise<EnforcementResult> {
     const measured = await this.measure()
-    const { decision, truncated } = await this.#enforce(limits, (bytes) => cutKeeping(measured, bytes))
+    const isUneven = measured.extents.size > 1 && (await measured.bytesAfter(measured.head)) > limits.min
+    const read = isUneven
+      ? await this.#controlled.streams.readByAll(this.#open, this.#stream)
+      : 'no-subscribers'
+    const min = await cutKeeping(measured, limits.min)
+    // The snapshot is outdated now, so the next check enforces the maximum.
+    if (typeof read !== 'string' && (await this.#truncateAtRead(read, { measured, min, bytes: limits.min })))
+      return { next: { inMs: 0 }, isHeld: true, truncated: true }
+    const keeping = async (bytes: number): Promise<Cut> =>
+      bytes === limits.min ? min : cutKeeping(measured, bytes)
+    const { decision, truncated } = await this.#enforce(limits, keeping)
     if (decision === undefined) return { ...CHECK_AGAIN, truncated }
     const bytes = await measured.bytesAfter(cutOf(decision.position))
-    return resultBySize(limits, { ...decision, bytes, truncated })
+    const result = resultBySize(limits, { ...decision, bytes, truncated })
+    return read === 'no-subscribers' ? result : { ...result, isHeld: true }
+  }
+
+  /**
+   * The index cannot order events of different segments that arrived within a second, so `min` is only one of many
+   * cuts that retain the newest `bytes`. If the subscribers' cut is another, the head moves exactly there.
+   */
+  async #truncateAtRead(
+    read: Frontier,
+    { measured, min, bytes }: { measured: MeasuredStream; min: Cut; bytes: number },
+  ): Promise<boolean> {
+    const [position, atMin] = await this.#ask(
+      (known) => [withFinished(known, laterOf(headOf(known), read)), positionOf(known, min)] as const,
+    )
+    if (!isBefore(atMin, position) || (await measured.bytesAfter(cutOf(position))) < bytes) return false
+    // No event before the position may be clearly newer than the oldest one after it.
+    const value = Math.max(0, greatestOf([0, ...(await this.#agesAfter(position))]) - INDEX_RESOLUTION_MS)
+    const newer = await cutSince(this.#searched, { head: measured.head, since: { about: 'younger', value } })
+    if (newer === undefined || (await this.#ask((known) => isBefore(positionOf(known, newer), position))))
+      return false
+    const cut = await this.#alignToEvents(cutOf(position), [])
+    if (!(await this.#isReachable(cut, position))) return false
+    const isKept = (known: StreamRecord, byAll: ReadByAll): boolean =>
+      !haveSameRetention(known, this.#record) ||
+      typeof byAll === 'string' ||
+      isBefore(withFinished(known, laterOf(headOf(known), byAll)), positionOf(known, cut))
+    return (await this.truncateAt(cut, isKept)) === 'done'
   }
 
   /**
@@ -255,10 +324,9 @@ class RetainedStream {
     const reported = [...cut].filter(
       ([id, offset]) => offset > 0 && ![head, ...found].some((one) => one?.get(id) === offset),
     )
-    const stream = { ...this.#searched, segments: this.#controlled.segments }
     const checked = new Map(cut)
     await inParallel(reported, CALL_CONCURRENCY, async ([id, offset]) => {
-      checked.set(id, await eventAt(stream, { id, from: head.get(id) ?? 0, offset }))
+      checked.set(id, await eventAt(this.#searched, { id, from: head.get(id) ?? 0, offset }))
     })
     return checked
   }
@@ -368,6 +436,9 @@ class RetainedStream {
 }
 
 const AGAIN_MS = 8000
+
+/** Arrival times in the index are accurate to a second, so two of them can be this far apart for equal times. */
+const INDEX_RESOLUTION_MS = 2000
 
 /** For a decision that subscribers did not affect. */
 const NO_SUBSCRIBERS = { isHeld: false, keepsRead: false }

@@ -370,11 +370,11 @@ export class Retainer {
     if (result.truncated) this.#report({ kind: 'truncated', ...name })
     if (result.failure !== undefined) this.#report({ kind: 'failed', name, error: result.failure })
     watched.isHeld = result.isHeld
-    const { bytes, inMs } = result.next
+    const { bytes, inMs, latestMs = Infinity } = result.next
     if (bytes === undefined) return inMs
     if (watched.grownBytes > bytes) return Math.max(inMs, SOON_MS)
     watched.growth = { bytes, inMs }
-    return Infinity
+    return latestMs
   }
 
   /** False if the stream has been given a new policy meanwhile. */

@@ -30,6 +30,7 @@ function together(streams: readonly MeasuredStream[]): MeasuredStream {
   return {
     segments: {
       ask: (name, question, wait) => streams[0]!.segments.ask(name, question, wait),
+      readSegment: (name, part, wait) => streams[0]!.segments.readSegment(name, part, wait),
       segmentState: (name, wait) => streams[0]!.segments.segmentState(name, wait),
     },
     nameOf: (id) => streamOf(id).nameOf(ownIdOf(id)),

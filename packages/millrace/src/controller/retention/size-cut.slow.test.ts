@@ -12,6 +12,7 @@ test('size cut: a cut is found among more segments than a call can have argument
   const stream: MeasuredStream = {
     segments: {
       ask: async (_, { about, value }) => (about === 'arrival' ? 2000 : value > 2000 ? 100 : 50),
+      readSegment: async () => Buffer.alloc(0),
       segmentState: async () => ({ startOffset: 0, writeOffset: 100, sealed: false }),
     },
     nameOf: String,

@@ -4,7 +4,7 @@ import { inParallel, mapInParallel } from '../../base/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
 import { cutSince, type SearchedStream } from '../../client/read/time-cut.ts'
-import { askIndex, batchAt } from './boundaries.ts'
+import { askIndex, eventAt, type SegmentReads } from './boundaries.ts'
 
 export interface Extent {
   readonly start: number
@@ -12,6 +12,7 @@ export interface Extent {
 }
 
 export interface MeasuredStream extends SearchedStream {
+  readonly segments: SearchedStream['segments'] & SegmentReads
   readonly head: Cut
   /** The ends of the open segments. */
   readonly tail: Cut
@@ -105,12 +106,12 @@ async function advance(stream: MeasuredStream, { from, to }: Bounds, excess: num
     const length = (to.get(id) ?? stream.extents.get(id)?.end ?? offset) - offset
     return offset >= 0 && length > 0 ? [{ id, offset, length }] : []
   })
-  const part = Math.min(1, excess / shared.reduce((sum, { length }) => sum + length, 0))
+  const total = shared.reduce((sum, { length }) => sum + length, 0)
   const cut = new Map(from)
   await inParallel(shared, SEGMENTS_AT_ONCE, async ({ id, offset, length }) => {
-    const wanted = offset + Math.floor(part * length)
-    const start = wanted === stream.extents.get(id)?.end ? wanted : await batchAt(stream, id, wanted)
-    cut.set(id, Math.max(offset, start))
+    const wanted = offset + Math.min(length, Math.floor((excess * length) / total))
+    const isEnd = wanted === stream.extents.get(id)?.end
+    cut.set(id, isEnd ? wanted : await eventAt(stream, { id, from: offset, offset: wanted }))
   })
   return cut
 }

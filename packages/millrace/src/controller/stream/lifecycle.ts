@@ -200,7 +200,9 @@ export function haveSameRetention(one: StreamRecord, other: StreamRecord): boole
   return (
     a?.retentionType === b?.retentionType &&
     a?.retentionParam === b?.retentionParam &&
-    a?.retentionMax === b?.retentionMax
+    a?.retentionMax === b?.retentionMax &&
+    a?.sizeLimit?.retentionParam === b?.sizeLimit?.retentionParam &&
+    a?.sizeLimit?.retentionMax === b?.sizeLimit?.retentionMax
   )
 }
 

@@ -50,6 +50,9 @@ test('grpc messages: a stream configuration keeps the largest longs, and absent 
     rolloverSizeBytes: LONG_MAX,
   }
   deepStrictEqual(roundTrip('createStream', config), config)
+  const sizeLimit = { retentionParam: 5n, retentionMax: LONG_MAX }
+  const withBoth = { ...config, retentionPolicy: { ...config.retentionPolicy!, sizeLimit } }
+  deepStrictEqual(roundTrip('createStream', withBoth), withBoth)
   const { retentionPolicy: _, tags: __, ...plain } = config
   deepStrictEqual(roundTrip('createStream', plain), { ...plain, retentionPolicy: undefined, tags: undefined })
 })
@@ -116,7 +119,7 @@ function roundTrip(rpc: RpcName, message: object): object {
 
 /** Millrace's additions. Pravega's clients ignore fields that they do not know. */
 const OURS_FROM = 1000
-const OUR_MESSAGES: ReadonlySet<string> = new Set(['EpochInfo'])
+const OUR_MESSAGES: ReadonlySet<string> = new Set(['EpochInfo', 'SizeLimit'])
 
 /** The descriptors as lines, in the form of the golden file. */
 function describeContract(): string[] {

@@ -67,8 +67,10 @@ const OPTIONAL_FIELDS: ReadonlySet<string> = new Set([
   'tags',
   'continuationToken',
   'config',
-  'epochInfo',
 ])
+
+/** Millrace's own fields have numbers from here on. Pravega's peers never send them, so they may be missing. */
+const OWN_NUMBER_MIN = 1000
 
 type Fields = Record<string, unknown>
 
@@ -170,7 +172,11 @@ function fieldToProtobuf(field: DescField, value: unknown): unknown {
 function fromProtobuf(type: DescMessage, message: Message): object {
   const fields = message as unknown as Fields
   const plain: Fields = {}
-  for (const field of type.fields) plain[field.localName] = fieldFromProtobuf(field, fields[field.localName])
+  for (const field of type.fields) {
+    const value = fields[field.localName]
+    if (value !== undefined || field.number < OWN_NUMBER_MIN)
+      plain[field.localName] = fieldFromProtobuf(field, value)
+  }
   return plain
 }
 

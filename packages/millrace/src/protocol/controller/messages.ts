@@ -106,7 +106,11 @@ export interface RetentionPolicy {
   readonly retentionType: ValueOf<typeof RetentionType>
   readonly retentionParam: bigint
   readonly retentionMax: bigint
+  /** Only with TIME: a limit by size that also applies. Millrace's addition to Pravega's protocol. */
+  readonly sizeLimit?: SizeLimit | undefined
 }
+
+export type SizeLimit = Pick<RetentionPolicy, 'retentionParam' | 'retentionMax'>
 
 export interface Tags {
   readonly tag: readonly string[]

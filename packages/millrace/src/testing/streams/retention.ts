@@ -58,6 +58,7 @@ export async function retention(world: World): Promise<number> {
     { ageMs: 20_000, ageMsMax: 60_000 },
     { bytes: 50_000 },
     { bytes: 50_000, bytesMax: 150_000 },
+    { ageMs: 20_000, ageMsMax: 60_000, bytes: 50_000, bytesMax: 150_000 },
   ])
   await orders.create({ scaling: { segments: 1 }, retention: policy })
   const play: Play = {
@@ -197,18 +198,18 @@ async function checkKept(play: Play, { isCalm }: { isCalm: boolean }): Promise<v
     .slice(0, count)
     .flatMap((one, number) => (kept.has(number) ? [] : [{ ...one, number }]))
   const arrived = missing.filter(({ untilMs }) => untilMs < startMs)
-  if ('ageMs' in policy) {
-    const young = arrived.filter(({ fromMs }) => fromMs > world.nowMs - policy.ageMs)
-    deepStrictEqual(young, [], 'Events are deleted that are younger than the limit')
-  } else if (arrived.length > 0)
-    ok(kept.size * EVENT_BYTES * 1.1 + 5000 >= policy.bytes, `Only ${kept.size} events are kept`)
+  const { ageMs = Infinity, bytes: bytesMin = Infinity } = policy
+  const young = arrived.filter(({ fromMs }) => fromMs > world.nowMs - ageMs)
+  if (kept.size * EVENT_BYTES * 1.1 + 5000 < bytesMin)
+    deepStrictEqual(young, [], `Events are deleted that are within the limits. ${kept.size} are kept`)
   // While the clock stands still after it was set back, a segment can be divided only once in a MiB.
   if (!isCalm || play.hasJumped) return
-  if ('ageMs' in policy) {
+  if (policy.ageMs !== undefined) {
     const limitMs = play.hasSubscriber ? (policy.ageMsMax ?? Infinity) : policy.ageMs
     const old = [...kept].filter((number) => sent[number]!.untilMs + limitMs + 11_000 < startMs)
     deepStrictEqual(old, [], 'Events are kept that are older than the limit')
-  } else {
+  }
+  if (policy.bytes !== undefined) {
     const limit = play.hasSubscriber ? (policy.bytesMax ?? Infinity) : policy.bytes
     const { bytes } = await orders.info()
     ok(bytes <= limit * 1.01 + 20_000, `${bytes} bytes are kept`)

@@ -388,6 +388,13 @@ export declare type RetentionPolicy = Message<"io.pravega.controller.stream.api.
    * @generated from field: int64 retentionMax = 3;
    */
   retentionMax: bigint;
+
+  /**
+   * Ours, with TIME: a limit by size that also applies. Pravega's clients pass over it, and see the limit by time.
+   *
+   * @generated from field: io.pravega.controller.stream.api.grpc.v1.SizeLimit sizeLimit = 1001;
+   */
+  sizeLimit?: SizeLimit | undefined;
 };
 
 /**
@@ -420,6 +427,29 @@ export enum RetentionPolicy_RetentionPolicyType {
  * Describes the enum io.pravega.controller.stream.api.grpc.v1.RetentionPolicy.RetentionPolicyType.
  */
 export declare const RetentionPolicy_RetentionPolicyTypeSchema: GenEnum<RetentionPolicy_RetentionPolicyType>;
+
+/**
+ * In bytes, with the meaning that these fields have for SIZE.
+ *
+ * @generated from message io.pravega.controller.stream.api.grpc.v1.SizeLimit
+ */
+export declare type SizeLimit = Message<"io.pravega.controller.stream.api.grpc.v1.SizeLimit"> & {
+  /**
+   * @generated from field: int64 retentionParam = 1;
+   */
+  retentionParam: bigint;
+
+  /**
+   * @generated from field: int64 retentionMax = 2;
+   */
+  retentionMax: bigint;
+};
+
+/**
+ * Describes the message io.pravega.controller.stream.api.grpc.v1.SizeLimit.
+ * Use `create(SizeLimitSchema)` to create a new message.
+ */
+export declare const SizeLimitSchema: GenMessage<SizeLimit>;
 
 /**
  * @generated from message io.pravega.controller.stream.api.grpc.v1.Tags
