@@ -20,6 +20,7 @@ import { mixedCases } from './mixed.ts'
 import { type ClientCase, ownClientCases } from './own-client.ts'
 import { openTransactionCases } from './open-transactions.ts'
 import { needPython, startPython } from './python.ts'
+import { permissionCases } from './permissions.ts'
 import { ownServerCases, type Language, sharedCases } from './python-rust.ts'
 import { needRust, startRust } from './rust.ts'
 import { ServerProcess, withDirectory } from './server.ts'
@@ -114,6 +115,7 @@ async function runCases(): Promise<Outcome[]> {
   const together = [
     ...cases,
     ...keyValueTableCases,
+    ...permissionCases,
     ...mixedCases,
     ...mixedElasticCases,
     ...watermarkCases,

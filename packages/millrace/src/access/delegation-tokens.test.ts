@@ -182,3 +182,11 @@ test('delegation tokens: mass deletion in one scope revokes no tokens of another
     equal(typeof tokens.check(token), 'object')
   }
 })
+
+test('delegation tokens: the payload is also plain base64, which Java requires, whatever the name', () => {
+  const tokens = new DelegationTokens(nodeHost(), () => true)
+  const name = 'oidc:José ???>>>~~~ 𝄞ÿÿÿ'
+  const token = tokens.issue(ORDERS, { name, holder: name })
+  equal(/[-_]/.test(token.split('.')[1]!), false)
+  equal((tokens.check(token) as { name: string }).name, name)
+})

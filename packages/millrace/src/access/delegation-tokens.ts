@@ -250,6 +250,8 @@ function sign({ secret }: Key, text: string): string {
   return createHmac('sha512', secret).update(text).digest('base64url')
 }
 
+/** Java decodes the payload as plain base64, so this escapes the characters that could encode to `-` or `_`. */
 function encode(part: object): string {
-  return Buffer.from(JSON.stringify(part)).toString('base64url')
+  const escape = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
+  return Buffer.from(JSON.stringify(part).replace(/[>?~-\uffff]/g, escape)).toString('base64url')
 }

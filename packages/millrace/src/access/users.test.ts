@@ -1,7 +1,7 @@
 import { deepEqual, equal, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { accountOf } from '../protocol/access/identity.ts'
-import { identityOfToken, parseUsers } from './users.ts'
+import { identityOfOidcUser, identityOfToken, parseUsers } from './users.ts'
 
 const HASH = `$scrypt$ln=1,r=1,p=1$${'s'.repeat(22)}$${'h'.repeat(43)}`
 
@@ -45,4 +45,11 @@ test('users file: a token counts against the fair share of its owner', () => {
   const { byName, tokens } = parseUsers(`eve:${HASH}\neve/app:$token$${'h'.repeat(43)}:prn::*,READ`, 'users')
   const [token] = tokens.values()
   equal(accountOf(identityOfToken(token!, byName.get('eve')!)), 'eve')
+})
+
+test('users: the read and write permissions of OIDC groups add up, but not to update', () => {
+  const users = parseUsers('@readers:$group:prn::*,READ\n@writers:$group:prn::*=WRITE\n', 'users')
+  const permissionOf = (...groups: readonly string[]): unknown =>
+    identityOfOidcUser({ name: 'ann', subject: '1', groups, untilMs: 0 }, users).permissionOn('prn::/')
+  deepEqual([permissionOf('writers'), permissionOf('writers', 'readers')], ['write', 'read-write'])
 })

@@ -1,6 +1,12 @@
-/** `--data` for commands that must resolve the same data directory as `millrace serve`. */
+/** `--data` and `--users` for commands that must resolve the same paths as `millrace serve`. */
 import { type Command, Option } from 'commander'
 import { readConfig, SETTINGS } from '../server/config.ts'
+
+export function usersOption(): Option {
+  return new Option('--users <file>', 'users file (default: users in the data directory)').env(
+    SETTINGS.users.env,
+  )
+}
 
 export function addDataOption(command: Command, help: string): Command {
   const { env, fallback } = SETTINGS.data

@@ -17,6 +17,8 @@ import { heldTwice, readEither, rewrite, writeTwice } from './log/files/two-copi
 export const IDENTITY_NAME = 'store'
 /** An empty marker file: remote access needs authentication. Stores from versions without users lack it. */
 export const LOCKED_NAME = 'locked'
+/** The users file, unless the server is configured with another. */
+export const USERS_NAME = 'users'
 /** An empty marker file: the store has had a log, so a missing log means data loss and not a new store. */
 export const BEGUN_NAME = 'begun'
 const MAGIC = 'MILLRACE'

@@ -66,6 +66,93 @@ test('access control: enforces access lists, and names the missing permission', 
   })
 })
 
+test('access control: a writer appends and commits through a scale, and can do nothing else', async () => {
+  await simulate('writer', async (world) => {
+    const locked = await securedServer(world, {
+      admin: FULL,
+      till: 'prn::/scope:shop,WRITE;prn::/scope:shop/*,WRITE',
+    })
+    const [admin, store] = [ordersOf(locked.connect('admin')), locked.connect('till')]
+    await admin.create({ scaling: { segments: 1 } })
+    const till = ordersOf(store)
+    await till.write(1)
+    const [transaction, aborted] = [await till.transaction(), await till.transaction()]
+    await transaction.write(2)
+    await aborted.write(0)
+    await aborted.abort()
+    await admin.scale(3)
+    await till.writeAll([3, 4])
+    await transaction.commit()
+    deepStrictEqual(await till.transactionStatus(transaction.id), 'committed')
+    deepStrictEqual(await till.cut('tail'), await admin.cut('tail'))
+    deepStrictEqual(await till.info(), await admin.info())
+    deepStrictEqual(
+      locked.audit.filter((line) => line.endsWith('refused')),
+      [],
+    )
+
+    await rejects(valuesOf(till), { ...refused, message: /user "till" needs `read` on shop\/orders/ })
+    await rejects(till.group('team').create(), refused)
+    for (const change of [
+      () => till.update({ retention: { bytes: 1 } }),
+      () => till.scale(1),
+      () => till.truncate('tail'),
+      () => till.seal(),
+      () => till.delete(),
+      () => store.stream('shop/carts', { key: null }).write(1),
+    ])
+      await rejects(change(), { ...refused, message: /needs `update`/ })
+    deepStrictEqual(await valuesOf(admin), [1, 2, 3, 4])
+    await locked.close()
+  })
+})
+
+test("access control: a group's reader resets and recreates it, but cannot delete it", async () => {
+  await simulate('group', async (world) => {
+    const locked = await securedServer(world, { admin: FULL, reader: READER })
+    const admin = ordersOf(locked.connect('admin'))
+    await admin.write(1)
+    const group = ordersOf(locked.connect('reader')).group('team')
+    const seen: number[] = []
+    for (const next of [
+      () => rejects(group.delete(), refused),
+      () => group.reset('head'),
+      () => admin.group('team').delete(),
+      () => group.checkpoint(),
+    ]) {
+      for await (const { value } of group.reader({ until: 'tail' })) seen.push(value)
+      await next()
+    }
+    deepStrictEqual(seen, [1, 1, 1])
+    await locked.close()
+  })
+})
+
+test('access control: clients that already have credentials keep working when it is turned on', async () => {
+  await simulate('rollout', async (world) => {
+    const locked = await securedServer(world, {})
+    const [orders, anonymous] = [ordersOf(locked.connect('shop')), ordersOf(locked.connect(undefined))]
+    await anonymous.write(1)
+    await orders.write(2)
+    const reader = orders.group('team').reader()[Symbol.asyncIterator]()
+    const transaction = await orders.transaction()
+    await transaction.write(3)
+    const seen = [await reader.next(), await reader.next()]
+    const writing = orders.write(4)
+    locked.grant('shop', SHOP)
+    await writing
+    await orders.write(5)
+    await transaction.commit()
+    while (seen.length < 5) seen.push(await reader.next())
+    deepStrictEqual(
+      new Set(seen.map((next) => (next.done === true ? 0 : next.value.value))),
+      new Set([1, 2, 3, 4, 5]),
+    )
+    await rejects(anonymous.write(6), refused)
+    await locked.close()
+  })
+})
+
 test('access control: a denied write does not close a connection with other writes in flight', async () => {
   await simulate('refusals', async (world) => {
     const notes = 'prn::/scope:shop/stream:notes,READ_UPDATE'

@@ -20,6 +20,8 @@ import type { SegmentServer } from '../segment-store/wire/segment-server.ts'
 import type { Listeners } from './listeners.ts'
 
 export interface LoginSource {
+  /** Absolute path of the users file, for backups. Absent if it can only be in the data directory. */
+  readonly file?: string
   /** Polled every second. `open` is called once it returns true. If absent, `open` is called at startup. */
   readonly isWanted?: (() => boolean) | undefined
   open(options: {
@@ -42,6 +44,19 @@ export interface AccessControlOptions {
 
 /** Interval of the checks for expired tokens and for a newly created users file. */
 const CHECK_MS = 1000
+
+/**
+ * The token of a client that has credentials while authentication is off. Once it is on, no key matches, so the client
+ * is told to fetch a new token. Java never replaces an empty token, or one without an expiry, here the year 2100.
+ */
+const PROVISIONAL_TOKEN = ['{"alg":"none"}', '{"exp":4102444800}', 'provisional']
+  .map((part) => Buffer.from(part).toString('base64url'))
+  .join('.')
+
+function withProvisionalToken(response: object): object {
+  const isEmpty = 'delegationToken' in response && response.delegationToken === ''
+  return isEmpty ? { ...response, delegationToken: PROVISIONAL_TOKEN } : response
+}
 
 interface Loaded {
   readonly logins: OpenLogins
@@ -110,9 +125,14 @@ export class AccessControl {
   /** Wraps the service with authorization, for clients of the network ports. */
   guard(service: ControllerService): ControllerService {
     let guarded: ControllerService | undefined
-    return serviceOf((rpc, request, context) =>
-      callByName((guarded ??= this.#loaded?.guard(service)) ?? service, { rpc, request, context }),
-    )
+    return serviceOf((rpc, request, context) => {
+      const called = callByName((guarded ??= this.#loaded?.guard(service)) ?? service, {
+        rpc,
+        request,
+        context,
+      })
+      return context.hasCredentials === true ? called.then(withProvisionalToken) : called
+    })
   }
 
   /** Wraps the service so that deleting a resource revokes its delegation tokens. */

@@ -46,6 +46,7 @@ export async function backUp(options: BackupOptions): Promise<CopiedStore> {
       return await copyStore({
         ...options,
         held,
+        users: options.users ?? elsewhere.users,
         onProgress,
         onRead: noteProgress,
         signal: anyOf(signal, lost),

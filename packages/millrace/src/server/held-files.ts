@@ -15,15 +15,17 @@ import { socketFiles } from './socket-files.ts'
 
 const LINE_END = Buffer.from('\n')
 
+/** `users` is the absolute path of the server's users file, if it may be outside the directory. */
 export async function shareFiles(
   { network }: Pick<Host, 'network'>,
   data: string,
   store: Promise<SegmentStore>,
+  users?: string,
 ): Promise<Pick<Listener, 'close'>> {
   const connections = new Set<Connection>()
   const onConnection = (connection: Connection): void => {
     connections.add(connection)
-    hold(connection, store, () => connections.delete(connection))
+    hold(connection, { opening: store, users }, () => connections.delete(connection))
   }
   // Some file systems do not support Unix sockets.
   const listener = await network.listen(socketFiles(data).backup, onConnection).catch(() => undefined)
@@ -40,7 +42,11 @@ const PROGRESS = Buffer.from(' ')
 const PROGRESS_MS = 10_000
 const STILL_MS_MAX = 120_000
 
-function hold(connection: Connection, opening: Promise<SegmentStore>, onClosed: () => void): void {
+function hold(
+  connection: Connection,
+  { opening, users }: { opening: Promise<SegmentStore>; users: string | undefined },
+  onClosed: () => void,
+): void {
   let isMoving = true
   let isClosed = false
   let timer: Timer | undefined
@@ -65,7 +71,7 @@ function hold(connection: Connection, opening: Promise<SegmentStore>, onClosed: 
   const fail = (error: unknown): void =>
     connection.destroy(error instanceof Error ? error : new Error(String(error)))
   // `JSON.stringify` omits the `release` function.
-  holding.then(send, fail)
+  holding.then((held) => send({ ...held, users }), fail)
   connection.start({
     data(chunk) {
       isMoving = true
@@ -83,6 +89,8 @@ function hold(connection: Connection, opening: Promise<SegmentStore>, onClosed: 
 
 export interface RemoteHold {
   readonly held: HeldFiles
+  /** The owner's users file, if it may be outside the directory. */
+  readonly users: string | undefined
   /** Aborted when the owner no longer holds the files. */
   readonly lost: AbortSignal
   /** Call while reading the files, to send keep-alives. */
@@ -123,7 +131,8 @@ export async function requestHold(
   // The owner may be suspended and never respond.
   const answer = orAborted(list.promise, signal)
   answer.catch(() => connection.destroy())
-  const held = JSON.parse(await answer) as Pick<HeldFiles, 'atMs' | 'storeId' | 'files'>
+  const { users, ...held } = JSON.parse(await answer) as Pick<HeldFiles, 'atMs' | 'storeId' | 'files'> &
+    Pick<RemoteHold, 'users'>
   const release = (): Promise<void> => {
     if (!isAsked) connection.write(LINE_END)
     isAsked = true
@@ -136,5 +145,5 @@ export async function requestHold(
     connection.write(PROGRESS)
   }
   // Earlier versions do not send `missing` and `shutThrough`.
-  return { held: { missing: [], shutThrough: 0, ...held, release }, lost: lost.signal, noteProgress }
+  return { held: { missing: [], shutThrough: 0, ...held, release }, users, lost: lost.signal, noteProgress }
 }

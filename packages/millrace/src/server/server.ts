@@ -272,7 +272,7 @@ async function start(options: ServerOptions): Promise<Server> {
       identify: access?.identifyNeighbour,
       onFailure,
     }).catch(() => undefined)
-    const files = await shareFiles(host, data, started.promise)
+    const files = await shareFiles(host, data, started.promise, listen?.logins?.file)
     closing.push(() => files.close())
     if (options.handOver === undefined) return
     // Listens before the log is replayed, so that a second process learns who holds the directory.

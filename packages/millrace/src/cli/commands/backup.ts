@@ -1,7 +1,8 @@
 /** `millrace backup` and `millrace restore`. */
+import { existsSync } from 'node:fs'
 import { Command } from 'commander'
 import { nodeHost } from '../../base/node/host.ts'
-import { addDataOption } from '../data-option.ts'
+import { addDataOption, usersOption } from '../data-option.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { checkStore, warnIfUnresponsive } from '../session.ts'
 import { showBytes } from '../show.ts'
@@ -17,13 +18,15 @@ const BACKUP_HELP = `
 Takes a consistent snapshot of the store, even while it is in use. A directory holds one backup. The next backup to it
 is incremental, and replaces the previous one when complete. Use separate directories to keep several backups.
 
+The backup includes the users file. If a stopped server keeps that file outside its data directory, pass --users.
+
 Examples:
   millrace backup /mnt/backup/monday
   millrace backup /mnt/backup/orders --data ./data`
 
 const RESTORE_HELP = `
 Creates a new store from the last complete backup in a directory. The restored store has a new identity, so clients
-treat it as a different store from the original.
+treat it as a different store from the original. It has the users, tokens and permissions of that backup.
 
 Example:
   millrace restore /mnt/backup/monday --data ./restored`
@@ -34,22 +37,33 @@ export function backupCommand(terminal: Terminal): Command {
     'data directory',
   )
     .argument('<directory>', 'backup directory')
+    .addOption(usersOption())
     .addHelpText('after', BACKUP_HELP)
-    .action(async (to: string, options: Options) => {
-      const { data: from } = options
+    .action(async (to: string, options: Options & { readonly users?: string }) => {
+      const { data: from, users } = options
       checkStore(from)
+      if (users !== undefined && !existsSync(users))
+        throw new CommandError(Exit.notFound, `Users file ${users} not found. Nothing was backed up.`)
       const { backUp } = await import('../../server/backup.ts')
       const onCorruption = (error: Error): void => terminal.note(`Warning: ${error.message}`)
       const whileAsking = <T>(answer: Promise<T>): Promise<T> =>
         warnIfUnresponsive(from, answer, (text) => terminal.note(text))
       const copied = await copying(terminal, (shown) =>
         restartIfSuspended(shown.signal, (signal) =>
-          backUp({ host: nodeHost(), from, to, onCorruption, whileAsking, ...shown, signal }),
+          backUp({ host: nodeHost(), from, to, users, onCorruption, whileAsking, ...shown, signal }),
         ),
       )
       const { bytes, copiedBytes } = copied
       const text = `Backed up ${from} to ${to}: ${showBytes(bytes)}, ${showBytes(copiedBytes)} copied`
-      await terminal.result(options, { backup: to, ...copied }, text)
+      const access =
+        copied.users === undefined
+          ? 'No users are included, because the store has no users file. If its server uses one elsewhere, pass --users.'
+          : `The users in ${copied.users} are included.`
+      await terminal.result(
+        options,
+        { backup: to, ...copied, users: copied.users ?? null },
+        `${text}\n${access}`,
+      )
     })
 }
 
@@ -66,14 +80,18 @@ export function restoreCommand(terminal: Terminal): Command {
       const { restoreStore } = await import('../../server/backup.ts')
       const warn = (error: Error): void => terminal.note(`Warning: ${error.message}`)
       const onCorruption = options.damaged === true ? warn : undefined
-      const { atMs, bytes } = await copying(terminal, (shown) =>
+      const { atMs, bytes, users } = await copying(terminal, (shown) =>
         restoreStore({ host: nodeHost(), from, to, onCorruption, ...shown }),
       )
       const at = new Date(atMs).toISOString()
+      const access =
+        users === undefined
+          ? `The backup has no users, so a server on localhost requires no authentication. To change that: millrace user add NAME --data ${to}`
+          : `Authentication is on, with the users in ${users}. Any that were removed since the backup are back.`
       await terminal.result(
         options,
-        { data: to, at, bytes },
-        `Restored ${to} as of ${at}: ${showBytes(bytes)}`,
+        { data: to, at, bytes, users: users ?? null },
+        `Restored ${to} as of ${at}: ${showBytes(bytes)}\n${access}`,
       )
     })
 }

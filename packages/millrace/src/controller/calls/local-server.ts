@@ -60,7 +60,15 @@ function serveConnection(
     let reply: LocalFrame
     try {
       const identity = await identify?.(authorization, remoteAddress, peer, abort.signal)
-      const context = { localAddress, remoteAddress, identity, metadata, signal: abort.signal }
+      const hasCredentials = (authorization ?? peer) !== undefined
+      const context = {
+        localAddress,
+        remoteAddress,
+        identity,
+        hasCredentials,
+        metadata,
+        signal: abort.signal,
+      }
       const response = await callByName(service, { rpc, request, context })
       reply = { id: frame.id, response }
     } catch (error) {

@@ -237,7 +237,8 @@ export class GrpcCall {
     for (const [name, value] of Object.entries(this.#headers))
       if (typeof value === 'string' && !name.startsWith(':') && name !== AUTHORIZATION) metadata[name] = value
     const authority = this.#headers[':authority'] ?? this.#headers.host
-    const context = { authority, localAddress, remoteAddress, identity, metadata, signal }
+    const hasCredentials = (this.#headers[AUTHORIZATION] ?? peer) !== undefined
+    const context = { authority, localAddress, remoteAddress, identity, hasCredentials, metadata, signal }
     options.admit?.(rpc, context)
     if (identity !== undefined || options.requiresLogin?.() !== true)
       this.#connection.onAuthenticated(identity)

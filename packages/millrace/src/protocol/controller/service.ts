@@ -143,6 +143,8 @@ export interface CallContext {
   readonly remoteAddress?: Address | undefined
   /** Absent if the caller is unauthenticated, or access control is off. */
   readonly identity?: Identity | undefined
+  /** Whether the caller sent credentials or a client certificate. They are not checked while access control is off. */
+  readonly hasCredentials?: boolean | undefined
   readonly metadata?: Readonly<Record<string, string>> | undefined
   /** Cancels the wait, but does not undo what the call has started. */
   readonly signal?: AbortSignal | undefined

@@ -17,10 +17,7 @@ export const FILES_NAME = 'files'
 const BYTES_MAX = 1024 * 1024 * 1024
 const CRC_BYTES = 4
 
-/**
- * Backup storage is not trusted. A forged manifest must not make a restore create arbitrary files, such as `users` or a
- * path outside the store.
- */
+/** A forged manifest must not make a restore create arbitrary files, such as a path outside the store. */
 const NAME = /^(?:store|log\/\w[\w.-]*)$/
 /** Only names like these are ever removed from the directory of copies, which may be a symlink to another directory. */
 export const COPY: RegExp = /^(?:store|anchor|checkpoint-\d+-\d+(?:\.copy)?|log-\d+(?:\.index)?)\.\d+$/
@@ -49,6 +46,8 @@ export interface BackupManifest {
   readonly files: readonly CopiedFile[]
   /** Checkpoints that the log's manifest names, but of which the backup has no intact copy. */
   readonly lost?: readonly string[]
+  /** The text of the users file, if the store has one. Not in `files`, where earlier versions would reject its name. */
+  readonly users?: string | undefined
 }
 
 export function writeBackupManifest(disk: Disk, directory: string, manifest: BackupManifest): Promise<void> {

@@ -13,6 +13,7 @@ import {
   LOCK_NAME,
   VOLUME_NAME,
 } from '../../base/host.ts'
+import { USERS_NAME } from '../identity.ts'
 import { type HeldFile, type HeldFiles, LogError } from '../log/durable-log.ts'
 import { isCorruptSince, isWhole } from '../log/checkpoints/checkpoint-file.ts'
 import { noBytesIfUnreadable } from '../log/files/disk-failure.ts'
@@ -42,6 +43,8 @@ export interface CopyStoreOptions {
   readonly to: string
   /** From `SegmentStore.holdFiles`. They are always released. */
   readonly held: HeldFiles
+  /** Path of the users file. Default: the one in `from`. A store without this file has no users. */
+  readonly users?: string | undefined
   /** Abort if the hold on the files may have been lost. */
   readonly signal?: AbortSignal | undefined
   readonly onProgress?: ((progress: CopyProgress) => void) | undefined
@@ -56,6 +59,8 @@ export interface CopiedStore {
   readonly bytes: number
   /** Bytes that this run copied. */
   readonly copiedBytes: number
+  /** Path of the users file that the backup includes. Undefined if there is none. */
+  readonly users: string | undefined
 }
 
 /** Files are compared with their copies in pieces of this length. */
@@ -135,9 +140,10 @@ class Backup {
   }
 
   async run(): Promise<CopiedStore> {
-    const { to, held } = this.#options
+    const { from, to, held, users: usersPath = `${from}/${USERS_NAME}` } = this.#options
     const { atMs, storeId } = held
     const { number } = this.#last
+    const users = (await readWholeFile(this.#disk, usersPath, Number.POSITIVE_INFINITY))?.toString()
     // Claim the directory, or the next backup would take an interrupted first one's files for foreign ones.
     if (number === 0) await writeBackupManifest(this.#disk, to, this.#last)
     await this.#disk.makeDirectory(this.#directory)
@@ -162,9 +168,11 @@ class Backup {
       storeId,
       files,
       ...(lost.length > 0 ? { lost } : {}),
+      users,
     })
     await this.#removeOthers(files)
-    return { files: files.length, bytes: files.reduce((total, { bytes }) => total + bytes, 0), copiedBytes }
+    const bytes = files.reduce((total, file) => total + file.bytes, 0)
+    return { files: files.length, bytes, copiedBytes, users: users === undefined ? undefined : usersPath }
   }
 
   /**

@@ -10,6 +10,7 @@ import {
   LOCKED_NAME,
   markBegun,
   readIdentity,
+  USERS_NAME,
   writeIdentity,
 } from '../identity.ts'
 import { addIndex, addMarker, adoptCheckpoints, adoptFrames, type Owners } from '../log/adoption.ts'
@@ -38,6 +39,8 @@ export interface RestoredStore {
   /** Time of the backup, in milliseconds since 1970. The store has everything acknowledged before then. */
   readonly atMs: number
   readonly bytes: number
+  /** Path of the restored users file. Undefined if the backup has none. */
+  readonly users: string | undefined
 }
 
 const LOG_NAME = 'log'
@@ -95,7 +98,7 @@ function corrupt(from: string, reason: string, wayOut = 'repeat this one'): LogE
 
 async function restore(
   options: RestoreStoreOptions,
-  { storeId, atMs, files }: BackupManifest,
+  { storeId, atMs, files, users }: BackupManifest,
 ): Promise<RestoredStore> {
   const { host, from, to, signal, onProgress } = options
   const { disk, clock, random } = host
@@ -113,15 +116,27 @@ async function restore(
     for (const file of copied) await copyFile({ ...options, disk, copier, owners, indexes, made }, file)
     await disk.syncDirectory(log.directory)
     await adoptCheckpoints(log, owners)
-    made.push(...[BEGUN_NAME, LOCKED_NAME, IDENTITY_NAME].map((name) => `${to}/${name}`))
+    made.push(...[USERS_NAME, BEGUN_NAME, LOCKED_NAME, IDENTITY_NAME].map((name) => `${to}/${name}`))
+    const usersPath = users === undefined ? undefined : await restoreUsers(disk, to, users)
     await markBegun({ disk, directory: to })
     await writeIdentity({ disk, directory: to }, { storeId: owners.after, containers })
-    return { atMs, bytes: totalBytes }
+    return { atMs, bytes: totalBytes, users: usersPath }
   } catch (error) {
     // Free the space, and leave the directory usable for a retry.
     for (const path of made.toReversed()) await removeIfThere(disk, path).catch(() => undefined)
     throw error
   }
+}
+
+/** Durable before the identity file is written, so that no power cut leaves a store without its users. */
+async function restoreUsers(disk: Disk, directory: string, text: string): Promise<string> {
+  const path = `${directory}/${USERS_NAME}`
+  await withFile(disk, path, 'create', async (file) => {
+    await file.write([Buffer.from(text)], 0)
+    await file.sync()
+  })
+  await disk.syncDirectory(directory)
+  return path
 }
 
 interface Target extends Pick<RestoreStoreOptions, 'from' | 'to' | 'onCorruption'> {

@@ -46,7 +46,7 @@ export async function securedServer(
         return known.size > 0
       },
       async identify(header): Promise<Identity | undefined> {
-        if (header === undefined) return undefined
+        if (header === undefined || known.size === 0) return undefined
         const [name = '', password] = Buffer.from(header.replace('Basic ', ''), 'base64')
           .toString()
           .split(':')

@@ -8,7 +8,15 @@ import { showAccessList } from '../../../protocol/access/access-list.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import type { Terminal } from '../../terminal.ts'
 import { parseExpiry } from '../../units.ts'
-import { addUsersVerb, changeUsers, entryOf, pathOf, readUsers, type UsersOptions } from './users-file.ts'
+import {
+  addUsersVerb,
+  changeUsers,
+  entryOf,
+  pathOf,
+  readUsers,
+  userNotFound,
+  type UsersOptions,
+} from './users-file.ts'
 import { rightsOf, showEntries } from './user.ts'
 
 const HELP = `
@@ -64,8 +72,7 @@ async function add(
   const secret = newToken(nodeRandom)
   const key = { digest: digestOfToken(secret)!, untilMs: options.until }
   await changeUsers(options, (users, file) => {
-    if (!users.byName.has(owner))
-      throw new CommandError(Exit.notFound, `User ${owner} not found in ${pathOf(options)}`)
+    if (!users.byName.has(owner)) throw userNotFound(owner, options)
     if (entryOf(users, name) !== undefined)
       throw new CommandError(Exit.failed, `Token ${name} already exists. Remove it, or choose another name`)
     return withEntry(file, { name, key, access })

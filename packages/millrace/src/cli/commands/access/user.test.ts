@@ -1,6 +1,8 @@
 import { deepEqual, equal, match, ok } from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { readFile, stat, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { openLogins } from '../../../access/logins.ts'
@@ -42,7 +44,7 @@ async function whoIs(file: string, header: string, resource = 'prn::/'): Promise
 test(
   'user: adds a user with a password from stdin, grants permissions, and removes the user',
   inFolder(async (run, file) => {
-    match((await run('user list')).stderr, /users does not exist, so authentication is off/)
+    match((await run('user list')).stderr, /users does not exist\. Pass the server's data directory/)
     const added = await run('user add alice --password-stdin', { input: 'a:b c\n' })
     deepEqual([added.status, added.stdout], [0, 'Added alice\n'])
     match(
@@ -249,3 +251,43 @@ test('user: edits the users file that a server with the same configuration reads
       match(await readFile(file, 'utf8'), /^alice:/m)
     }
   }))
+
+test(
+  'user: a command for the wrong directory says so, and creates nothing',
+  inFolder(async (run, file) => {
+    for (const command of ['user grant alice read shop', 'token add alice/till'])
+      match((await run(command)).stderr, /alice not found in .*, which does not exist\. Pass .* --data/)
+    equal(existsSync(dirname(file)), false)
+  }),
+)
+
+test('user: does not take the default directory for the server in MILLRACE_SERVER', () =>
+  inDirectory(async (cwd) => {
+    const env = { PATH: process.env['PATH'], MILLRACE_SERVER: 'tcp://127.0.0.1:1' }
+    const command = join(import.meta.dirname, '../../../../bin/millrace.js')
+    const { status, stderr } = spawnSync(process.execPath, [command, 'user', 'list'], { cwd, env })
+    equal(status, 2)
+    match(String(stderr), /not through MILLRACE_SERVER/)
+  }))
+
+test(
+  'user: a token has the write permission only if its user has it too',
+  inFolder(async (run, file) => {
+    await run('user add alice --certificate')
+    await run('user grant alice write shop')
+    const bearer = async (token: string): Promise<string> =>
+      `Bearer ${(await run(`token add ${token}`)).stdout.trim()}`
+    const [till, report] = [
+      await bearer('alice/till write shop/orders'),
+      await bearer('alice/report read shop'),
+    ]
+    const orders = 'prn::/scope:shop/stream:orders'
+    equal(await whoIs(file, till, orders), 'alice/till write')
+    equal(await whoIs(file, report, orders), 'alice/report describe')
+    equal((await run('user grant alice read shop')).stdout, 'Permissions of alice: write shop, read shop\n')
+    equal(await whoIs(file, till, orders), 'alice/till write')
+    equal(await whoIs(file, report, orders), 'alice/report read')
+    // The previous version would refuse to start on `,WRITE`.
+    match(await readFile(file, 'utf8'), /^alice\/till:.*stream:orders=WRITE;/m)
+  }),
+)

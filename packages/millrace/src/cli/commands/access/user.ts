@@ -11,10 +11,20 @@ import { readSecret } from '../../secrets.ts'
 import { hasStore } from '../../session.ts'
 import { showCount, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
-import { addUsersVerb, changeUsers, entryOf, pathOf, readUsers, type UsersOptions } from './users-file.ts'
+import {
+  addUsersVerb,
+  changeUsers,
+  entryOf,
+  pathOf,
+  readUsers,
+  userNotFound,
+  type UsersOptions,
+} from './users-file.ts'
 
 const HELP = `
 A server requires authentication as soon as it has a user. Changes take effect within seconds, without a restart.
+To keep running clients connected, prepare the users in another file with --users, give the clients their credentials,
+and then move that file to "users" in the data directory.
 
 Examples:
   millrace user add alice
@@ -105,7 +115,9 @@ async function add(terminal: Terminal, name: string, options: PasswordOptions): 
 }
 
 function noteAuthEnabled(terminal: Terminal, options: UsersOptions): void {
-  terminal.note(`Servers that use ${pathOf(options)} now require authentication.`)
+  terminal.note(
+    `Servers that use ${pathOf(options)} now require authentication, and refuse clients without it.`,
+  )
   if (options.users === undefined && !hasStore(options.data))
     terminal.note(
       `Warning: there is no store in ${options.data} yet. If your store is elsewhere, it is still unprotected: pass its directory with --data.`,
@@ -117,12 +129,12 @@ function userExists(name: string): CommandError {
 }
 
 async function replacePassword(terminal: Terminal, name: string, options: PasswordOptions): Promise<void> {
-  if ((await readUsers(options))?.byName.has(name) !== true) throw noUser(name, options)
+  if ((await readUsers(options))?.byName.has(name) !== true) throw userNotFound(name, options)
   const { text, made } = await newPassword(terminal, options)
   const password = parsePasswordHash(text)!
   await changeUsers(options, (users, file) => {
     const user = users.byName.get(name)
-    if (user === undefined) throw noUser(name, options)
+    if (user === undefined) throw userNotFound(name, options)
     return withEntry(file, { ...user, password })
   })
   await printPassword(terminal, options, { user: name, made, done: `Changed the password of ${name}` })
@@ -161,7 +173,9 @@ async function list(terminal: Terminal, options: UsersOptions): Promise<void> {
   const users = await readUsers(options)
   if (users === undefined)
     return terminal.note(
-      `${pathOf(options)} does not exist, so authentication is off and every client has full access.`,
+      options.users === undefined && hasStore(options.data)
+        ? `${pathOf(options)} does not exist, so authentication is off for this store, unless its server has --users or --oidc-issuer.`
+        : `${pathOf(options)} does not exist. Pass the server's data directory as --data, or its users file as --users.`,
     )
   const entries = [...users.byName.values(), ...users.groups.values()]
   if (options.json === true)
@@ -188,7 +202,7 @@ async function remove(terminal: Terminal, name: string, options: UsersOptions): 
   let tokens = 0
   let left = 0
   await changeUsers(options, (users, file) => {
-    if (!users.byName.has(name) && !users.groups.has(name)) throw noUser(name, options)
+    if (!users.byName.has(name) && !users.groups.has(name)) throw userNotFound(name, options)
     left = users.byName.size + users.groups.size - 1
     const owned = [...users.tokens.values()].filter((token) => ownerOf(token.name) === name)
     tokens = owned.length
@@ -202,10 +216,6 @@ async function remove(terminal: Terminal, name: string, options: UsersOptions): 
     )
 }
 
-function noUser(name: string, options: UsersOptions): CommandError {
-  return new CommandError(Exit.notFound, `User ${name} not found in ${pathOf(options)}`)
-}
-
 /** Updates the access list of a user, token or group, and prints the resulting permissions. */
 async function change(
   terminal: Terminal,
@@ -216,7 +226,7 @@ async function change(
   const isFirst = mayBeNew && (await readUsers(options)) === undefined
   await changeUsers(options, (users, file) => {
     const entry = entryOf(users, name) ?? (mayBeNew ? { name, access } : undefined)
-    if (entry === undefined) throw noUser(name, options)
+    if (entry === undefined) throw userNotFound(name, options)
     access = changed(entry.access)
     return withEntry(file, { ...entry, access })
   })

@@ -1,4 +1,5 @@
 /** Reads and atomically updates the users file, even while a server uses it. */
+import { existsSync } from 'node:fs'
 import {
   constants,
   type FileHandle,
@@ -13,15 +14,15 @@ import {
 import { dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { textOfFile } from '../../../base/text.ts'
-import { Command, Option } from 'commander'
+import { Command } from 'commander'
 import { nodeHost } from '../../../base/node/host.ts'
 import { connectLocalController } from '../../../client/wire/local-controller.ts'
 import { AUTHORIZATION } from '../../../protocol/controller/service.ts'
 import { socketFiles } from '../../../server/socket-files.ts'
-import { type Entry, parseUsers, type Users } from '../../../access/users.ts'
-import { SETTINGS } from '../../../server/config.ts'
-import { addDataOption } from '../../data-option.ts'
+import { type Entry, NO_USERS, parseUsers, type Users } from '../../../access/users.ts'
+import { addDataOption, usersOption } from '../../data-option.ts'
 import { CommandError, codeOf, Exit } from '../../exit.ts'
+import { hasStore } from '../../session.ts'
 
 export interface UsersOptions {
   readonly data: string
@@ -40,12 +41,27 @@ export function addUsersVerb(
   for (const argument of args) verb.argument(argument)
   noun.addCommand(verb)
   return addDataOption(verb, 'data directory of the store')
-    .addOption(
-      new Option('--users <file>', 'users file (default: users in the data directory)').env(
-        SETTINGS.users.env,
-      ),
-    )
+    .addOption(usersOption())
     .option('--json', 'print JSON')
+    .hook('preAction', refuseIfMeantForServer)
+}
+
+/** Most commands go to `MILLRACE_SERVER`. These cannot, and would report on a directory that the user never chose. */
+function refuseIfMeantForServer(verb: Command): void {
+  const server = process.env['MILLRACE_SERVER'] ?? ''
+  const options = verb.opts<UsersOptions>()
+  if (server === '' || verb.getOptionValueSource('data') !== 'default' || options.users !== undefined) return
+  if (hasStore(options.data) || existsSync(pathOf(options))) return
+  throw new CommandError(
+    Exit.usage,
+    "Users are managed in the server's files, not through MILLRACE_SERVER. Run this on the server's host, with its data directory as --data.",
+  )
+}
+
+export function userNotFound(name: string, options: UsersOptions): CommandError {
+  const path = pathOf(options)
+  const hint = existsSync(path) ? '' : ", which does not exist. Pass the server's data directory as --data"
+  return new CommandError(Exit.notFound, `User ${name} not found in ${path}${hint}`)
 }
 
 export function pathOf({ data, users }: UsersOptions): string {
@@ -59,7 +75,7 @@ export async function readUsers(options: UsersOptions): Promise<Users | undefine
   return text === undefined ? undefined : parseUsers(text, path)
 }
 
-/** `change` returns the new text of the file. If it throws, nothing is changed. */
+/** `change` returns the new text of the file, and may be called twice. If it throws, nothing is changed. */
 export async function changeUsers(
   options: UsersOptions,
   change: (users: Users, text: string) => string,
@@ -67,6 +83,8 @@ export async function changeUsers(
   const given = pathOf(options)
   // If the path is a symlink, replace its target.
   const path = await realpath(given).catch(() => given)
+  // A change that fails must not leave a new directory behind.
+  if (!existsSync(dirname(path))) change(NO_USERS, '')
   const unfinished = `${path}.new`
   const file = await attempt(path, async () => {
     await mkdir(dirname(path), { recursive: true, mode: 0o700 })

@@ -1,5 +1,5 @@
 import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
-import { chmod, readFile, rm, writeFile } from 'node:fs/promises'
+import { chmod, readFile, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
@@ -10,6 +10,7 @@ import {
   type Outcome,
   serveProcess,
 } from '../../../testing/harness/command-line.ts'
+import { userLine } from '../../../testing/harness/users.ts'
 import { slowTest } from '../../../testing/size.ts'
 
 const OUTSIDE = ['--host', '0.0.0.0']
@@ -171,3 +172,38 @@ slowTest('serve: a store from before access control stays open with a warning un
     strictEqual((await millrace(['read', 'demo/x', '--data', data])).stdout, '1\n')
   }),
 )
+
+test('backup: includes the users, wherever the server keeps them, and the restored store requires a login', () =>
+  inDirectory(async (directory) => {
+    const [data = '', users = '', backup = '', restored = ''] = ['data', 'people', 'backup', 'restored'].map(
+      (name) => join(directory, name),
+    )
+    const run = async (...args: readonly string[]): Promise<string> => (await millrace(args)).stdout
+    await writeFile(users, userLine('ann', 'secret'))
+    await using original = (await serveProcess(data, ['--users', users])).server
+    match(await run('backup', backup, '--data', data), /The users in .*people are included/)
+    strictEqual(await original.end('SIGTERM'), 0)
+    match(
+      await run('restore', backup, '--data', restored),
+      /Authentication is on, with the users in .*restored.users/,
+    )
+    strictEqual(await readFile(join(restored, 'users'), 'utf8'), await readFile(users, 'utf8'))
+    for (const path of [join(restored, 'users'), join(backup, 'manifest')])
+      strictEqual((await stat(path)).mode & 0o077, 0, path)
+    const { server, ready } = await serveProcess(restored)
+    await using _ = server
+    match((await millrace(['stream', 'list', ...reach(ready.controller)])).stderr, /Authentication required/)
+    match(
+      await run('backup', join(directory, 'second'), '--data', restored),
+      /The users in .*users are included/,
+    )
+
+    // A stopped server cannot tell where its users are.
+    match(await run('backup', backup, '--data', data, '--users', users), /The users in .*people are included/)
+    strictEqual((await millrace(['backup', backup, '--data', data, '--users', `${users}.old`])).status, 4)
+    match(await run('backup', backup, '--data', data), /No users are included.* pass --users/)
+    match(
+      await run('restore', backup, '--data', join(directory, 'open')),
+      /has no users, so a server on localhost requires no/,
+    )
+  }))

@@ -73,7 +73,7 @@ export async function openAccess(options: {
   const isWanted = (): boolean =>
     config.oidcIssuer !== undefined || config.auditLog !== undefined || mayHaveUsers(file)
   return {
-    logins: { isWanted, open, onFailure },
+    logins: { file, isWanted, open, onFailure },
     record: (event) => audit?.add(event),
     close: async () => audit?.close(),
   }

@@ -13,6 +13,7 @@ import io.pravega.client.stream.EventStreamWriter;
 import io.pravega.client.stream.EventWriterConfig;
 import io.pravega.client.stream.ReaderConfig;
 import io.pravega.client.stream.ReaderGroupConfig;
+import io.pravega.client.stream.Serializer;
 import io.pravega.client.stream.Stream;
 import io.pravega.client.stream.StreamCut;
 import io.pravega.client.stream.Transaction;
@@ -44,6 +45,9 @@ import java.util.concurrent.TimeUnit;
  * find SCOPE STREAM ID                            opens a transaction that another program began -> status STATUS
  * add ID WRITER KEYS COUNT FROM                   writes COUNT events under each of KEYS keys, starting with sequence FROM
  * status ID                                       -> status STATUS
+ * length SCOPE STREAM                             -> length BYTES
+ * truncate, update, seal, delete SCOPE STREAM     changes a stream
+ * reset, ungroup SCOPE GROUP                      resets or deletes a reader group
  * commit ID, abort ID                             ends a transaction
  * </pre>
  * The events are those of {@link Numbered}.
@@ -88,6 +92,25 @@ public final class Peer {
             case "batch":
                 batch(words);
                 return;
+            case "length":
+            case "truncate":
+            case "update":
+            case "seal":
+            case "delete":
+                try (StreamManager streams = StreamManager.create(config)) {
+                    manage(streams, words[0], words[1], words[2]);
+                }
+                return;
+            case "reset":
+                try (ReaderGroupManager groups = ReaderGroupManager.withScope(words[1], config)) {
+                    groups.getReaderGroup(words[2]).resetReaderGroup();
+                }
+                return;
+            case "ungroup":
+                try (ReaderGroupManager groups = ReaderGroupManager.withScope(words[1], config)) {
+                    groups.deleteReaderGroup(words[2]);
+                }
+                return;
             case "begin":
                 Transaction<byte[]> begun = transactions(words[1], words[2]).beginTxn();
                 transactions.put(begun.getTxnId(), begun);
@@ -106,6 +129,26 @@ public final class Peer {
                 return;
             default:
                 throw new IllegalArgumentException("no such command: " + words[0]);
+        }
+    }
+
+    private static void manage(StreamManager streams, String action, String scope, String stream) throws Exception {
+        switch (action) {
+            case "length":
+                StreamCut tail = streams.fetchStreamInfo(scope, stream).get().getTailStreamCut();
+                Commands.say("length " + tail.asImpl().getPositions().values().stream().mapToLong(Long::longValue).sum());
+                return;
+            case "truncate":
+                streams.truncateStream(scope, stream, streams.fetchStreamInfo(scope, stream).get().getTailStreamCut());
+                return;
+            case "update":
+                streams.updateStream(scope, stream, Fixture.segments(1));
+                return;
+            case "seal":
+                streams.sealStream(scope, stream);
+                return;
+            default:
+                streams.deleteStream(scope, stream);
         }
     }
 
@@ -140,7 +183,8 @@ public final class Peer {
         int bytes = Integer.parseInt(words[6]);
         long ns = words.length > 7 ? TimeUnit.MILLISECONDS.toNanos(Long.parseLong(words[7])) : 0;
         try (EventStreamClientFactory events = EventStreamClientFactory.withScope(words[1], config);
-                EventStreamWriter<byte[]> writer = events.createEventWriter(words[2], Fixture.BYTES, EventWriterConfig.builder().build())) {
+                EventStreamWriter<byte[]> writer = events.createEventWriter(words[2], Fixture.BYTES,
+                        EventWriterConfig.builder().enableLargeEvents(bytes > Serializer.MAX_EVENT_SIZE).build())) {
             List<CompletableFuture<Void>> acks = new ArrayList<>();
             long start = System.nanoTime();
             for (int i = 0; i < count; i++) {

@@ -1,0 +1,146 @@
+/** Java's client with only the permissions that its work needs. */
+import assert from 'node:assert/strict'
+import { renameSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { connect, type Stream } from '../packages/millrace/src/index.ts'
+import { userLine } from '../packages/millrace/src/testing/harness/users.ts'
+import type { Case } from './cases.ts'
+import { type NumberedEvent, type SizedEvent, sizedStream } from './numbered.ts'
+import { JavaPeer } from './peer.ts'
+import { ServerProcess, withDirectory } from './server.ts'
+
+export const permissionCases: readonly Case[] = [
+  {
+    name: 'permissions: with write, Java appends, commits and sends large events through a scale, and nothing else',
+    run: () => withShop(writesOnly),
+  },
+  {
+    name: 'permissions: with read, Java creates, reads and resets a group, but cannot delete it',
+    run: () => withShop(readsOnly),
+  },
+  {
+    name: 'permissions: Java clients with credentials keep working when authentication is turned on',
+    run: () => withShop(survivesTurningOn),
+  },
+]
+
+/** Each password equals the user's name. */
+const USERS = {
+  admin: 'prn::*,READ_UPDATE',
+  till: 'prn::/scope:shop/stream:orders,WRITE',
+  clerk: 'prn::/scope:shop/stream:orders,READ;prn::/scope:shop/reader-group:team,READ',
+}
+const DENIED = /PERMISSION_DENIED|needs `/
+const LARGE_BYTES = 9 * 1024 * 1024
+
+interface Shop {
+  /** `shop/orders`, as the administrator. */
+  readonly orders: Stream<SizedEvent>
+  java(user: keyof typeof USERS): JavaPeer
+  /** Resolves when the server requires authentication. */
+  lock(): Promise<void>
+}
+
+function withShop(scenario: (shop: Shop) => Promise<void>): Promise<void> {
+  return withDirectory(async (data) => {
+    const server = new ServerProcess({ data })
+    const peers: JavaPeer[] = []
+    try {
+      const uri = await server.ready
+      await using admin = await connect(uri, { credentials: { user: 'admin', password: 'admin' } })
+      await using anonymous = await connect(uri)
+      const orders = sizedStream(admin, 'shop/orders')
+      await orders.create({ scaling: { segments: 1 } })
+      await scenario({
+        orders,
+        java(user) {
+          const token = Buffer.from(`${user}:${user}`).toString('base64')
+          const login = `-Dpravega.client.auth.method=Basic -Dpravega.client.auth.token=${token}`
+          peers.push(new JavaPeer(uri, { env: { JAVA_TOOL_OPTIONS: login } }))
+          return peers.at(-1)!
+        },
+        async lock() {
+          const lines = Object.entries(USERS).map(([name, access]) => userLine(name, name, access))
+          writeFileSync(join(data, 'users.next'), lines.join(''))
+          renameSync(join(data, 'users.next'), join(data, 'users'))
+          const untilRefused = async (): Promise<void> => {
+            for (let tries = 0; tries < 600; tries++, await sleep(100))
+              await sizedStream(anonymous, 'shop/orders').info()
+          }
+          await assert.rejects(untilRefused(), { code: 'unauthorized' })
+        },
+      })
+    } finally {
+      for (const peer of peers) await peer.kill()
+      await server.child.kill()
+    }
+  })
+}
+
+async function writesOnly(shop: Shop): Promise<void> {
+  const { orders } = shop
+  await shop.lock()
+  const till = shop.java('till')
+  const begin = async (): Promise<string> => (await till.ask('begin', 'shop', 'orders')).split(' ')[1]!
+  const [committed, aborted] = [await begin(), await begin()]
+  await till.command('add', committed, 1, 10, 5, 0)
+  await till.command('add', aborted, 0, 10, 5, 0)
+  await till.command('abort', aborted)
+  const writing = till.events('write', 'shop', 'orders', 2, 10, 1000, 100, 3000)
+  await Promise.race([firstEventOf(orders), writing])
+  await orders.scale(3)
+  const acked = [...(await writing), ...(await till.events('write', 'shop', 'orders', 3, 2, 2, LARGE_BYTES))]
+  const length = Number((await till.ask('length', 'shop', 'orders')).split(' ')[1])
+  assert.ok(length > 2 * LARGE_BYTES, `the open segments have ${length} bytes`)
+  await till.command('commit', committed)
+  while ((await till.ask('status', committed)) !== 'status COMMITTED') await sleep(50)
+
+  await assert.rejects(till.command('batch', 'shop', 'orders'), DENIED)
+  await assert.rejects(till.command('group', 'shop', 'team', 'orders'), DENIED)
+  await assert.rejects(till.command('stream', 'shop', 'carts', 1), DENIED)
+  for (const change of ['truncate', 'update', 'seal', 'delete'])
+    await assert.rejects(till.command(change, 'shop', 'orders'), DENIED, change)
+
+  const stored: NumberedEvent[] = []
+  for await (const { value } of orders.read({ until: 'tail' })) stored.push(value)
+  assert.equal(acked.length, 1002)
+  assert.deepEqual(namesOf(stored.filter(({ writer }) => writer !== 1)), namesOf(acked))
+  assert.equal(stored.length, acked.length + 50)
+}
+
+async function readsOnly(shop: Shop): Promise<void> {
+  await shop.lock()
+  const [till, clerk] = [shop.java('till'), shop.java('clerk')]
+  const acked = await till.events('write', 'shop', 'orders', 1, 10, 100, 100)
+  await clerk.command('group', 'shop', 'team', 'orders')
+  await assert.rejects(clerk.command('ungroup', 'shop', 'team'), DENIED)
+  assert.deepEqual(namesOf(await clerk.events('read', 'shop', 'team', 'first', 100)), namesOf(acked))
+  await clerk.command('reset', 'shop', 'team')
+  await shop.orders.group('team').delete()
+  await clerk.command('group', 'shop', 'team', 'orders')
+  assert.deepEqual(namesOf(await clerk.events('read', 'shop', 'team', 'second', 100)), namesOf(acked))
+}
+
+async function survivesTurningOn(shop: Shop): Promise<void> {
+  const [till, clerk] = [shop.java('till'), shop.java('clerk')]
+  await clerk.command('group', 'shop', 'team', 'orders')
+  const reading = clerk.events('read', 'shop', 'team', 'reader', 1000)
+  const writing = till.events('write', 'shop', 'orders', 1, 10, 1000, 100, 10_000)
+  const locking = firstEventOf(shop.orders).then(async () => {
+    await shop.lock()
+    return shop.orders.cut('tail')
+  })
+  const [read, acked, lockedAt] = await Promise.all([reading, writing, locking])
+  assert.notEqual(lockedAt, await shop.orders.cut('tail'), 'Java was still writing')
+  assert.equal(acked.length, 1000)
+  assert.deepEqual(namesOf(read), namesOf(acked))
+}
+
+async function firstEventOf(stream: Stream<SizedEvent>): Promise<void> {
+  for await (const _ of stream.read()) return
+}
+
+function namesOf(events: readonly NumberedEvent[]): readonly string[] {
+  return events.map(({ writer, key, sequence }) => `${writer} ${key} ${sequence}`).toSorted()
+}
