@@ -1,6 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Address, Host } from '../../base/host.ts'
+import { type Address, type Host, TlsError } from '../../base/host.ts'
+import { encodeHello } from '../../protocol/wire/hello.ts'
 import { type Server, startServer } from '../../server/server.ts'
 import { FakeStore } from '../../testing/fakes/store.ts'
 import { failsWith } from '../../testing/harness/client.ts'
@@ -98,6 +99,42 @@ test('addresses: no call reaches the segment store of another store', async () =
     await numbers.write(5)
     deepStrictEqual([await valuesOf(local), await valuesOf(mapped)], [[1], [5]])
     await closeAll(local.store, mapped.store, ...servers)
+  })
+})
+
+test('addresses: a segment store adds its id to hello only for a client that sent one', async () => {
+  await simulate(1, async (world) => {
+    const server = await serve(world, 'server')
+    for (const [sent, expected] of [
+      [undefined, undefined],
+      ['other', server.store.publicId],
+    ]) {
+      const connection = await world.node('client').host.network.connect({ host: 'server', port: STORE_PORT })
+      const chunks: Buffer[] = []
+      connection.start({ data: (chunk) => void chunks.push(Buffer.from(chunk)), closed: () => undefined })
+      connection.write(encodeHello(sent))
+      await world.sleep(100)
+      deepStrictEqual(Buffer.concat(chunks), encodeHello(expected))
+      connection.destroy()
+    }
+    await server.close()
+  })
+})
+
+test('addresses: a TLS failure at the segment store points to the advertised address', async () => {
+  await simulate(1, async (world) => {
+    const server = await serve(world, 'server')
+    const { host } = world.node('client')
+    const connect = (): Promise<never> => Promise.reject(new TlsError('no-tls', 'No TLS'))
+    const store = createStore({
+      host: { ...host, network: { listen: host.network.listen, connect } },
+      controller: connectLocalController(host, { host: 'server', port: 9090 }),
+    })
+    await rejects(
+      store.stream('shop/numbers', { key: null }).write(1),
+      failsWith('untrusted', /^No TLS.*--advertise/),
+    )
+    await closeAll(store, server)
   })
 })
 
