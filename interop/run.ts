@@ -16,6 +16,7 @@ import { elasticCases } from './elastic.ts'
 import { needJava, startJava } from './java.ts'
 import { keyValueTableCases } from './key-value-tables.ts'
 import { mixedElasticCases } from './mixed-elastic.ts'
+import { mixedStateCases } from './mixed-state.ts'
 import { mixedCases } from './mixed.ts'
 import { type ClientCase, ownClientCases } from './own-client.ts'
 import { openTransactionCases } from './open-transactions.ts'
@@ -119,6 +120,7 @@ async function runCases(): Promise<Outcome[]> {
     ...mixedCases,
     ...mixedElasticCases,
     ...watermarkCases,
+    ...mixedStateCases,
     ...languages.flatMap(ownServerCases),
   ].filter(isChosen)
   const alone = [...elasticCases(values), ...openTransactionCases(values)].filter(isChosen)

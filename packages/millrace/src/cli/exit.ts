@@ -38,6 +38,7 @@ const CLIENT_EXITS: Readonly<Record<ErrorCode, number>> = {
   'txn-committed': Exit.failed,
   'txn-not-found': Exit.notFound,
   'txn-limit': Exit.failed,
+  'table-not-found': Exit.notFound,
   'group-not-found': Exit.notFound,
   'group-mismatch': Exit.failed,
   'reader-replaced': Exit.failed,

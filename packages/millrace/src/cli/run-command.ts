@@ -36,6 +36,10 @@ const COMMANDS: Readonly<Record<string, Entry>> = {
     summary: 'create, list, describe and delete reader groups',
     load: async () => (await import('./commands/group.ts')).groupCommand,
   },
+  table: {
+    summary: 'read, write, list and drop key-value tables',
+    load: async () => (await import('./commands/table.ts')).tableCommand,
+  },
   user: {
     summary: 'manage users and their permissions',
     load: async () => (await import('./commands/access/user.ts')).userCommand,

@@ -23,6 +23,7 @@ import {
   storeClosed,
   streamNotFound,
   streamSealed,
+  tableNotFound,
   txnAborted,
   txnCommitted,
   txnLimit,
@@ -67,6 +68,7 @@ const EXAMPLES: Readonly<Record<ErrorCode, unknown>> = {
     S,
     new ControllerError('failed-precondition', 'Stream shop/orders has 9 transactions'),
   ),
+  'table-not-found': tableNotFound('shop/stock'),
   'group-not-found': groupNotFound('shop/billing'),
   'group-mismatch': groupMismatch('shop/billing', S, ['shop/returns', 'shop/refunds']),
   'reader-replaced': readerReplaced('shop/billing', 'anna'),
@@ -113,6 +115,7 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
     `Transaction ${T.transaction} of shop/orders does not exist, or ended more than 24 hours ago`,
   ],
   'txn-limit': [true, 'Stream shop/orders has 9 transactions'],
+  'table-not-found': [false, 'Table shop/stock was dropped during the iteration'],
   'group-not-found': [false, 'Reader group shop/billing does not exist'],
   'group-mismatch': [false, 'Reader group shop/billing reads shop/returns, shop/refunds, not shop/orders'],
   'reader-replaced': [

@@ -22,6 +22,7 @@ const RETRYABLE = {
   'txn-committed': false,
   'txn-not-found': false,
   'txn-limit': true,
+  'table-not-found': false,
   'group-not-found': false,
   'group-mismatch': false,
   'reader-replaced': false,
@@ -93,7 +94,7 @@ export class MillraceError extends Error {
    */
   readonly retryable: boolean
   // `declare` creates no fields, so a printed error shows only the details that it has.
-  /** The stream involved, as `scope/stream`. */
+  /** The stream or table involved, as `scope/stream`. */
   declare readonly stream?: string
   /** The reader group involved, as `scope/group`. */
   declare readonly group?: string
@@ -271,6 +272,12 @@ export function afterLostResponse(error: unknown, stream: string): unknown {
 export function resetPending(group: string, cause: unknown): MillraceError {
   const problem = `The reset of reader group ${group} is recorded, but the disk is full. It takes effect once there is free space`
   return new MillraceError('unknown-outcome', problem, { group, cause })
+}
+
+export function tableNotFound(table: string): MillraceError {
+  return new MillraceError('table-not-found', `Table ${table} was dropped during the iteration`, {
+    stream: table,
+  })
 }
 
 export function groupNotFound(group: string, cause?: unknown): MillraceError {

@@ -54,10 +54,12 @@ export interface StoreContext {
   readonly writerTimes: Map<string | symbol, WriterTime>
   /** Writer identities for `ifTail`. They are reused, because the store keeps each one in memory for weeks. */
   readonly idleAuthors: Author[]
-  /** Serializes policy updates per stream. */
+  /** Serializes policy updates per stream, and table writes per key. */
   readonly updates: KeyedQueue
   /** The application's open writers, readers and transactions. They are closed with the store. */
   readonly open: Set<Closeable>
+  /** The running iterations of `table.watch`, which this store's own writes wake. */
+  readonly tableWatchers: Set<{ readonly segment: string; readonly wake: () => void }>
   /** All open sinks. They are closed with the store. */
   readonly sinks: Set<EventSink>
 }

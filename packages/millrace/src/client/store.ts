@@ -21,6 +21,7 @@ import { type Closeable, openPool, type StoreContext } from './store-context.ts'
 import { type State, StateHandle, type StateOptions } from './state/state.ts'
 import type { StorePool } from './wire/store-pool.ts'
 import { type Stream, StreamHandle, type StreamOptions } from './stream.ts'
+import { type Table, TableHandle, type TableOptions } from './table/table.ts'
 import type { StreamInfo } from './metadata/info.ts'
 import type { FormOf, Json } from './values.ts'
 import { SinkPool } from './write/sink-pool.ts'
@@ -51,6 +52,19 @@ export interface Store extends Closeable {
    * @throws `unauthorized` without permission to list or describe them.
    */
   streams(options?: ListOptions): AsyncIterable<StreamInfo>
+  /**
+   * Returns a handle to a key-value table. This does no I/O: the first write creates the table. Values are stored as
+   * JSON unless there is a `codec`.
+   *
+   * @param name `scope/table`, with the same rules as for {@link Store.stream}. A stream may have the same name.
+   * @throws `invalid-argument` for an invalid name or option.
+   * @example
+   * ```ts
+   * const stock = store.table<number>('shop/stock')
+   * await stock.put('tea', 12)
+   * ```
+   */
+  table<V = Json>(name: string, options?: TableOptions<V>): Table<V>
   /**
    * Returns a handle to a state that several processes share. This does no I/O.
    *
@@ -188,6 +202,7 @@ class StoreHandle implements Store {
       idleAuthors: [],
       updates: new KeyedQueue(),
       open: new Set(),
+      tableWatchers: new Set(),
       sinks: new Set(),
     }
   }
@@ -202,6 +217,12 @@ class StoreHandle implements Store {
     checkOptions('streams()', options, { scope: true, tag: true, signal: true })
     const { scope, tag, signal } = options
     return listStreams(this.#context, { scope, tag, signal })
+  }
+
+  table<V = Json>(name: string, options: TableOptions<V> = {}): Table<V> {
+    this.#closing.signal.throwIfAborted()
+    const { scope, stream } = parseStreamName(name, 'key-value table')
+    return new TableHandle(this.#context, { scope, name: stream }, options)
   }
 
   state<S, C>(name: string, options: StateOptions<S, C>): State<S, C> {

@@ -83,6 +83,8 @@ export interface ControllerOptions extends Endpoints {
   readonly hasTable?: (table: string) => boolean
   /** Deletes the segments that clients created in a scope without the controller. Omit it if there can be none. */
   readonly deleteAllIn?: (scope: string) => Promise<void>
+  /** Lists the tables of `store.table()`, which clients create without the controller. Omit it if there can be none. */
+  readonly tablesIn?: (scope: string) => readonly string[]
   /** If absent, scopes may have any number of streams and transactions. */
   readonly memory?: ScopeMemory
   /** Default: Pravega's limits. */
@@ -439,6 +441,7 @@ function assemble(
         capacity: streams,
       }),
       closing,
+      clientTablesIn: options.tablesIn ?? (() => []),
       deleteRest: options.deleteAllIn ?? (async () => undefined),
       records: new Records(stored, { codec: SCOPE_CODEC, cacheBytesMax: cacheBytesMax / 8 }),
     },

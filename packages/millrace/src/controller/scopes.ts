@@ -39,6 +39,8 @@ const DELETE_CONCURRENCY = 8
 
 export class Scopes {
   readonly tables: Tables
+  /** The tables of `store.table()` in a scope, in no order. They have no records. */
+  readonly clientTablesIn: (scope: string) => readonly string[]
   readonly #segments: SegmentCalls
   readonly #random: Random
   readonly #streams: Streams
@@ -59,6 +61,7 @@ export class Scopes {
       streams: Streams
       transactions: Transactions
       tables: Tables
+      clientTablesIn: (scope: string) => readonly string[]
       /** Interrupts the deletion of scopes. */
       closing: AbortSignal
       /** Deletes the segments that remain in a scope after its streams and groups are gone. */
@@ -72,6 +75,7 @@ export class Scopes {
     this.#streams = streams
     this.#transactions = dependencies.transactions
     this.tables = dependencies.tables
+    this.clientTablesIn = dependencies.clientTablesIn
     this.#records = records
     this.#closing = dependencies.closing
     this.#deleteRest = dependencies.deleteRest
@@ -214,6 +218,9 @@ export class Scopes {
         }
         return { ...record, state: { kind: 'active' } }
       case 'deleting':
+        // A client has created a table since the check. `creating` restores the scope's own table if that is gone.
+        if (!state.withAll && this.clientTablesIn(scope).length > 0)
+          return { ...record, state: { kind: 'creating' } }
         // Clients can create streams until the table is deleted, so deletion repeats until the table is empty.
         while (!(await this.#deleteTable(open))) {
           if (!state.withAll) return { ...record, state: { kind: 'active' } }
@@ -272,7 +279,7 @@ export class Scopes {
       if ((await this.#streams.read(open, stream)) !== undefined) return false
     for await (const table of this.tables.everyName(open))
       if ((await this.tables.read(open, table)) !== undefined) return false
-    return true
+    return this.clientTablesIn(open.scope).length === 0
   }
 }
 

@@ -16,3 +16,6 @@ export const SCALE_RATE: string = coreAttribute(3)
 export const ROLLOVER_BYTES: string = coreAttribute(4)
 /** The length in bytes of every key of a table. Not set if keys may have any length. */
 export const KEY_LENGTH: string = coreAttribute(12)
+
+/** Millrace's own: a random number that marks a table of `store.table()`, and tells it from others of the same name. */
+export const TABLE_ID = 'millrace-tableid'

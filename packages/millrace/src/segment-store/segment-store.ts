@@ -5,6 +5,8 @@
 import type { Host, Lock, Timer } from '../base/host.ts'
 import { pause } from '../base/waiting.ts'
 import { containerOf } from '../protocol/hash.ts'
+import { tableOfStream } from '../protocol/names.ts'
+import { TABLE_ID } from '../protocol/segment-attributes.ts'
 import type { BlockCache } from './container/block-cache.ts'
 import { Compaction } from './container/compaction.ts'
 import type { Container } from './container/container.ts'
@@ -253,6 +255,16 @@ export class SegmentStore {
         this.freeFiles()
       },
       { weak: true },
+    )
+  }
+
+  /** The names of the tables that `store.table()` has created in a scope, in no order. */
+  tablesIn(scope: string): string[] {
+    return this.containers.flatMap((container) =>
+      container
+        .segmentsIn(scope)
+        .filter((name) => container.find(name)?.attributes.has(TABLE_ID))
+        .flatMap((name) => tableOfStream(name.split('/')[1]!) ?? []),
     )
   }
 

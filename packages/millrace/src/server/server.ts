@@ -434,6 +434,7 @@ function startController(parts: {
     volume: store,
     mayHaveCorruption: () => store.containers.some(({ failure }) => failure !== undefined),
     hasTable: (table) => store.containerOf(table).find(table) !== undefined,
+    tablesIn: (scope) => store.tablesIn(scope),
     deleteAllIn: (scope) => store.deleteAllIn(scope),
     memory: store.stateMemory,
     history: options.history,

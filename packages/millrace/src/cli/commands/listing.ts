@@ -1,6 +1,6 @@
 /** Lists names page by page, so that a list of any length needs only the memory of one page. */
 import { ListInScopeStatus, type StreamsInScopeResponse } from '../../protocol/controller/messages.ts'
-import type { ControllerService } from '../../protocol/controller/service.ts'
+import { CLIENT_TABLES, type ControllerService } from '../../protocol/controller/service.ts'
 import { CommandError, Exit } from '../exit.ts'
 
 const FIRST = { token: '' }
@@ -45,4 +45,22 @@ export async function* scopesOf(
 ): AsyncGenerator<string> {
   if (scope !== undefined) yield scope
   else for await (const scopes of scopeNames(controller)) yield* scopes
+}
+
+/** The tables of `store.table()`, or else Java's key-value tables. */
+export async function* tableNames(
+  controller: ControllerService,
+  scope: string,
+  kind: 'own' | 'java' = 'own',
+): AsyncGenerator<readonly string[]> {
+  const call = kind === 'own' ? { metadata: { [CLIENT_TABLES]: 'true' } } : undefined
+  for (let continuationToken = FIRST; ; ) {
+    const page = await controller.listKeyValueTablesInScope({ scope: { scope }, continuationToken }, call)
+    if (page.status === ListInScopeStatus.SCOPE_NOT_FOUND)
+      throw new CommandError(Exit.notFound, `There is no scope ${scope}`)
+    if (page.kvtables.length === 0) return
+    yield page.kvtables.map(({ kvtName }) => kvtName)
+    if (page.continuationToken === undefined) return
+    continuationToken = page.continuationToken
+  }
 }

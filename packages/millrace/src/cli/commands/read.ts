@@ -1,7 +1,5 @@
 /** `millrace read`: prints the events of a stream, one per line. */
-import { isUtf8 } from 'node:buffer'
 import { Command, Option } from 'commander'
-import { withoutByteOrderMark } from '../../base/text.ts'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Group } from '../../client/group/group.ts'
 import type { Event } from '../../client/read/events.ts'
@@ -11,7 +9,7 @@ import type { Store } from '../../client/store.ts'
 import { withClientNotes } from '../client-notes.ts'
 import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
 import { parseName } from '../names.ts'
-import { handle } from './raw-events.ts'
+import { contentOf, handle } from './raw-events.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
 import { showAgo, showCount, showNumber } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
@@ -171,17 +169,4 @@ function jsonOf(selector: KeySelector | undefined): (events: readonly Event<Uint
     }
     return text
   }
-}
-
-function contentOf(bytes: Buffer): string {
-  if (!isUtf8(bytes)) return `"base64":"${bytes.toString('base64')}"`
-  const text = bytes.toString()
-  try {
-    JSON.parse(withoutByteOrderMark(text))
-  } catch {
-    return `"text":${JSON.stringify(text)}`
-  }
-  // Emit the original text, so that large numbers keep their digits. JSON has raw line breaks only between tokens.
-  // `trim` also removes a byte order mark.
-  return `"value":${text.trim().replaceAll(/[\r\n]+/g, ' ')}`
 }

@@ -4,7 +4,7 @@ import { CreateScopeStatus, DeleteScopeStatus } from '../../protocol/controller/
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { groupOfStream, isInternalName } from '../../protocol/names.ts'
 import { CommandError, Exit } from '../exit.ts'
-import { scopeNames, streamNames } from './listing.ts'
+import { scopeNames, streamNames, tableNames } from './listing.ts'
 import { checkNewName } from '../names.ts'
 import { withController } from '../session.ts'
 import { showCount } from '../show.ts'
@@ -23,11 +23,11 @@ export function scopeCommand(terminal: Terminal): Command {
   addVerb(command, 'list', [], 'list all scopes')
     .option('--all', 'include internal scopes')
     .action((options: Options) => list(terminal, options))
-  addVerb(command, 'describe', ['<scope>'], 'count the streams and groups of a scope').action(
+  addVerb(command, 'describe', ['<scope>'], 'count the streams, groups and tables of a scope').action(
     (scope: string, options: Options) => describe(terminal, scope, options),
   )
   addVerb(command, 'delete', ['<scope>'], 'delete a scope')
-    .option('--recursive', 'also delete all its streams and groups')
+    .option('--recursive', 'also delete all its streams, groups and tables')
     .option('--yes', 'skip the confirmation prompt')
     .action((scope: string, options: Options) => remove(terminal, scope, options))
   return command
@@ -57,21 +57,25 @@ async function list(terminal: Terminal, options: Options): Promise<void> {
 
 async function describe(terminal: Terminal, scope: string, options: Options): Promise<void> {
   const counts = await withController(options, (controller) => countIn(controller, scope))
-  const text = `${scope}: ${showCount(counts.streams, 'stream')}, ${showCount(counts.groups, 'group')}`
+  const tables = counts.tables === 0 ? '' : `, ${showCount(counts.tables, 'table')}`
+  const text = `${scope}: ${showCount(counts.streams, 'stream')}, ${showCount(counts.groups, 'group')}${tables}`
   await terminal.result(options, { scope, ...counts }, text)
 }
 
 async function countIn(
   controller: ControllerService,
   scope: string,
-): Promise<{ streams: number; groups: number }> {
+): Promise<{ streams: number; groups: number; tables: number }> {
   let streams = 0
   let groups = 0
   for await (const names of streamNames(controller, { scope }))
     for (const name of names)
       if (groupOfStream(name) !== undefined) groups++
       else if (!isInternalName(name)) streams++
-  return { streams, groups }
+  let tables = 0
+  for (const kind of ['own', 'java'] as const)
+    for await (const names of tableNames(controller, scope, kind)) tables += names.length
+  return { streams, groups, tables }
 }
 
 async function remove(terminal: Terminal, scope: string, options: Options): Promise<void> {
@@ -79,7 +83,7 @@ async function remove(terminal: Terminal, scope: string, options: Options): Prom
   await withController(options, async (controller) => {
     const { exists } = await controller.checkScopeExists({ scope })
     if (!exists) throw noScope(scope)
-    const what = recursive ? ' with all its streams, groups and events' : ''
+    const what = recursive ? ' with all its streams, groups, tables and events' : ''
     await terminal.confirm(`Delete the scope ${scope}${what}?`, yes)
     const { status } = await (recursive
       ? controller.deleteScopeRecursive({ scope })
@@ -88,7 +92,7 @@ async function remove(terminal: Terminal, scope: string, options: Options): Prom
     if (status === DeleteScopeStatus.SCOPE_NOT_EMPTY)
       throw new CommandError(
         Exit.failed,
-        `The scope ${scope} contains streams or groups: delete them first, or add --recursive`,
+        `The scope ${scope} contains streams, groups or tables: delete them first, or add --recursive`,
       )
     if (status !== DeleteScopeStatus.SUCCESS)
       throw new CommandError(Exit.failed, `The server could not delete the scope ${scope}`)

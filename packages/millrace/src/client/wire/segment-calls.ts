@@ -122,8 +122,11 @@ export interface SegmentCalls {
     options?: Wait,
   ): Promise<boolean>
 
-  /** With `keyLength`, every key must have so many bytes. */
-  createTable(table: string, options?: Wait & { keyLength?: number }): Promise<'created' | 'exists'>
+  /** With `keyLength`, every key must have so many bytes. `sorted` makes it a table of `store.table()`. */
+  createTable(
+    table: string,
+    options?: Wait & { keyLength?: number; sorted?: boolean },
+  ): Promise<'created' | 'exists'>
   deleteTable(table: string, options?: Wait & { mustBeEmpty?: boolean }): Promise<'deleted' | 'missing'>
   /**
    * Changes nothing if one of the conditions does not hold (`bad-key-version`, `no-such-key`). Resolves with the new versions.
@@ -140,10 +143,13 @@ export interface SegmentCalls {
     keys: readonly Buffer[],
     options?: Wait,
   ): Promise<readonly (TableEntry | undefined)[]>
-  /** In no particular order. An entry that changes between two pages may be listed twice. */
+  /**
+   * In no particular order. An entry that changes between two pages may be listed twice. With `fromKey`, a Millrace
+   * server lists the keys from there to `toKey` in order, both inclusive, and uses no continuation token.
+   */
   listTable(
     table: string,
-    page: { count: number; continuationToken?: Buffer | undefined },
+    page: { count: number; continuationToken?: Buffer | undefined; fromKey?: Buffer; toKey?: Buffer },
     options?: Wait,
   ): Promise<TablePage>
 }

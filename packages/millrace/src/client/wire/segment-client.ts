@@ -247,8 +247,8 @@ type TableCalls = Pick<
 
 function tableCalls(call: Call): TableCalls {
   return {
-    async createTable(segment, { signal, keyLength = 0 } = {}) {
-      const plain = { sortedDeprecated: false, keyLength, rolloverBytes: 0 }
+    async createTable(segment, { signal, keyLength = 0, sorted = false } = {}) {
+      const plain = { sortedDeprecated: sorted, keyLength, rolloverBytes: 0 }
       const request = { kind: 'create-table-segment', segment, delegationToken, ...plain } as const
       const reply = await call(segment, request, ['segment-created', 'segment-already-exists'], { signal })
       return reply.kind === 'segment-created' ? 'created' : 'exists'
@@ -301,13 +301,17 @@ function tableCalls(call: Call): TableCalls {
       )
     },
 
-    async listTable(segment, { count, continuationToken = EMPTY }, { signal } = {}) {
+    async listTable(
+      segment,
+      { count, continuationToken = EMPTY, fromKey = EMPTY, toKey = EMPTY },
+      { signal } = {},
+    ) {
       const request = {
         kind: 'read-table-entries',
         segment,
         delegationToken,
         suggestedCount: count,
-        args: { continuationToken, fromKey: EMPTY, toKey: EMPTY },
+        args: { continuationToken, fromKey, toKey },
       } as const
       const { entries, continuationToken: next } = await call(segment, request, ['table-entries-read'], {
         signal,

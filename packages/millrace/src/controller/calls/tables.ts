@@ -7,7 +7,7 @@ import {
   type KeyValueTableInfo,
   ListInScopeStatus,
 } from '../../protocol/controller/messages.ts'
-import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
+import { CLIENT_TABLES, ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { scopedName, SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
 import { NoTableError } from '../records/records.ts'
 import type { Scopes } from '../scopes.ts'
@@ -22,6 +22,8 @@ type TableCalls = Pick<
   | 'getCurrentSegmentsKeyValueTable'
   | 'listKeyValueTablesInScope'
 >
+
+const CLIENT_TABLES_PER_PAGE = 1000
 
 export function tableCalls(scopes: Scopes): TableCalls {
   const { tables } = scopes
@@ -77,11 +79,18 @@ export function tableCalls(scopes: Scopes): TableCalls {
       return { segmentRanges, delegationToken: '' }
     },
 
-    async listKeyValueTablesInScope({ scope: { scope }, continuationToken }) {
+    async listKeyValueTablesInScope({ scope: { scope }, continuationToken }, call) {
       const open = await scopes.open(scope)
       if (open === undefined) return { kvtables: [], status: ListInScopeStatus.SCOPE_NOT_FOUND }
       const after = continuationToken?.token ?? ''
-      const names = await tables.list(open, after)
+      const names =
+        call?.metadata?.[CLIENT_TABLES] === undefined
+          ? await tables.list(open, after)
+          : scopes
+              .clientTablesIn(scope)
+              .filter((name) => name > after)
+              .toSorted()
+              .slice(0, CLIENT_TABLES_PER_PAGE)
       return {
         kvtables: names.map((kvtName) => ({ scope, kvtName })),
         continuationToken: { token: names.at(-1) ?? after },

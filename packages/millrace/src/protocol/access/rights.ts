@@ -258,6 +258,7 @@ export function* rightsOfRequest(message: RequestWithToken): Generator<Right, vo
 export function changesStream(message: RequestWithToken): boolean {
   const use = useOf(message)
   if (['describe', 'read', 'write', 'write-large', 'annotate'].includes(use)) return false
+  if (message.kind === 'delete-table-segment') return true
   // The target of a merge only gains events. Its sources are deleted.
   const changed = segmentsOf(message).slice('target' in message ? 1 : 0)
   const endsGroup = (segment: string): boolean => use === 'change' && groupOfSegment(segment) !== undefined

@@ -1,15 +1,16 @@
 /** Answers requests about tables. */
 import { FIXED_KEY_BYTES_MAX, TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
-import { KEY_LENGTH } from '../../protocol/segment-attributes.ts'
+import { KEY_LENGTH, TABLE_ID } from '../../protocol/segment-attributes.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
 import { keyLengthOf } from '../state/segment.ts'
 import { entryBytes } from '../state/table.ts'
 import { ITEMS_MAX, TABLE_KEY_BYTES_MAX, TABLE_REPLY_BYTES_MAX } from '../limits.ts'
-import type { TablePut } from '../state/operation.ts'
+import type { AttributeValue, TablePut } from '../state/operation.ts'
 import type { StoredEntry, Table } from '../state/table.ts'
 import { errorMessage, refusalReply, tooManyItems } from './replies.ts'
 import { change, create } from './segment-requests.ts'
+import { withMaskedVersions } from './table-versions.ts'
 import type { ClientConnection } from './client-connection.ts'
 
 const EMPTY = Buffer.alloc(0)
@@ -22,6 +23,17 @@ const REPLY_ENTRY_BYTES = 28
 
 /** Executes a request. Returns the reply, which has to wait for `whenDurable`; undefined for other messages. */
 export function answerTableRequest(
+  connection: ClientConnection,
+  container: Container,
+  message: AnyMessage,
+): AnyMessage | undefined {
+  const id = 'segment' in message ? container.find(message.segment)?.attributes.get(TABLE_ID) : undefined
+  if (id === undefined) return execute(connection, container, message)
+  const reply = execute(connection, container, withMaskedVersions(message, id))
+  return reply && withMaskedVersions(reply, id)
+}
+
+function execute(
   connection: ClientConnection,
   container: Container,
   message: AnyMessage,
@@ -62,7 +74,12 @@ function createTable(
       segment,
       `The key length is ${keyLength} bytes, but the limit is ${FIXED_KEY_BYTES_MAX}`,
     )
-  const attributes = keyLength > 0 ? [{ id: KEY_LENGTH, value: keyLength }] : []
+  const attributes: AttributeValue[] = keyLength > 0 ? [{ id: KEY_LENGTH, value: keyLength }] : []
+  // Pravega's clients no longer set this flag. Ours does, for a sorted table with keys of any length.
+  if (keyLength === 0 && message.sortedDeprecated) {
+    const bits = connection.store.host.random.bytes(8).readBigUInt64BE()
+    attributes.push({ id: TABLE_ID, value: (bits >> 2n) | (1n << 62n) })
+  }
   return create(connection, container, { requestId, segment, type: 'table', attributes })
 }
 

@@ -33,6 +33,8 @@ const HANDLES: ReadonlySet<string | symbol> = new Set([
   'reader',
   'batches',
   'watch',
+  'table',
+  'entries',
   'state',
   'changes',
   'transaction',

@@ -114,6 +114,7 @@ export class SimServer {
     return {
       stream: (name, options) => store.stream(name, options),
       streams: (options) => store.streams(options),
+      table: (name, options) => store.table(name, options),
       state: (name, options) => store.state(name, options),
       stats: () => store.stats(),
       close: () => store.close(),

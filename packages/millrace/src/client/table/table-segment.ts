@@ -1,0 +1,212 @@
+/** The table segment behind a `Table`: finds, creates and reads it, and writes to it at most once per call. */
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { scopedName, type ScopedName, segmentNameOfId, tableStreamOf } from '../../protocol/names.ts'
+import { TABLE_ID } from '../../protocol/segment-attributes.ts'
+import type { Long } from '../../protocol/wire/commands.ts'
+import { invalidArgument, MillraceError, tableNotFound } from '../errors.ts'
+import type { StoreContext } from '../store-context.ts'
+import {
+  isSegmentError,
+  type TableCondition,
+  type TableEntry,
+  unlessMissing,
+  type Wait,
+} from '../wire/segment-calls.ts'
+
+/** Each stored value begins with a random id and a colon. After a lost reply, the id tells a writer that the value is its own. */
+export const WRITE_ID_BYTES = 12
+
+const PAGE_ENTRIES = 1000
+const ZERO = Buffer.of(0)
+
+export interface Write {
+  readonly key: Buffer
+  /** Undefined deletes the entry. */
+  readonly value: Buffer | undefined
+  readonly condition: TableCondition
+  /** Set if the caller has no condition of its own, and only needs the key to end up with this value. */
+  readonly isUnconditional?: boolean
+}
+
+/** Both bounds are inclusive. */
+export interface KeyBounds {
+  readonly fromKey: Buffer
+  readonly toKey: Buffer
+}
+
+export class TableSegment {
+  /** `scope/table` */
+  readonly table: string
+  readonly name: string
+  readonly #context: StoreContext
+  readonly #scoped: ScopedName
+  /** Whether the segment has been seen, and is of the right kind. */
+  #isKnown = false
+
+  constructor(context: StoreContext, scoped: ScopedName) {
+    this.#context = context
+    this.#scoped = scoped
+    this.table = scopedName(scoped.scope, scoped.name)
+    this.name = segmentNameOfId(scoped.scope, tableStreamOf(scoped.name), 0n)
+  }
+
+  /** Differs for each table that ever had this name. Undefined if there is none now. */
+  async id(wait: Wait): Promise<Long | undefined> {
+    const { segments, controller } = this.#context
+    const id = await this.#unlessMissing(
+      segments.attribute(this.name, TABLE_ID, wait).then((one) => one ?? 'other'),
+    )
+    if (id === 'other') throw this.#taken("a table or reader group of one of Pravega's clients")
+    if (id !== undefined) {
+      this.#isKnown = true
+      return id
+    }
+    const { scope, name: kvtName } = this.#scoped
+    const { config } = await controller.getKeyValueTableConfiguration({ scope, kvtName }, wait)
+    if (config !== undefined)
+      throw this.#taken("one of Java's KeyValueTables, which have keys of a fixed length")
+    return undefined
+  }
+
+  /** Grows with every change. */
+  async length(wait: Wait): Promise<number | undefined> {
+    return (await this.#unlessMissing(this.#context.segments.segmentState(this.name, wait)))?.writeOffset
+  }
+
+  async read(keys: readonly Buffer[], wait: Wait): Promise<readonly (TableEntry | undefined)[]> {
+    const exists = this.#isKnown || (await this.id(wait)) !== undefined
+    const entries =
+      exists && (await this.#unlessMissing(this.#context.segments.readTable(this.name, keys, wait)))
+    return entries || keys.map(() => undefined)
+  }
+
+  /** Lists entries in key order. Rejects `table-not-found` unless every page is from the table with this id. */
+  async *list(id: Long, bounds: KeyBounds, wait: Wait): AsyncGenerator<TableEntry> {
+    for (let { fromKey } = bounds; Buffer.compare(fromKey, bounds.toKey) <= 0; ) {
+      const asked = { ...bounds, fromKey, count: PAGE_ENTRIES }
+      const page = await this.#unlessMissing(this.#context.segments.listTable(this.name, asked, wait))
+      if (page === undefined || (await this.id(wait)) !== id) throw tableNotFound(this.table)
+      const last = page.entries.at(-1)
+      if (last === undefined) return
+      yield* page.entries
+      fromKey = Buffer.concat([last.key, ZERO])
+    }
+  }
+
+  /**
+   * Resolves with the new version, or with `conflict` if the condition does not hold. Only a write that needs no
+   * existing entry creates the table.
+   */
+  async write(write: Write, wait: Wait): Promise<Long | 'deleted' | 'conflict'> {
+    const { value, condition } = write
+    const id = this.#context.host.random.bytes(8).toString('base64url')
+    const stored = { ...write, value: value && Buffer.concat([Buffer.from(`${id}:`), value]) }
+    for (;;) {
+      if (!this.#isKnown && (await this.id(wait)) === undefined) {
+        if (typeof condition !== 'string') return 'conflict'
+        if (value === undefined) return 'deleted'
+        await this.#create(wait)
+        continue
+      }
+      const length =
+        condition === 'absent' && write.isUnconditional !== true ? await this.length(wait) : undefined
+      try {
+        const outcome = await this.#unlessMissing(this.#send(stored, wait))
+        if (outcome !== undefined) return outcome
+      } catch (error) {
+        if (!isSegmentError(error, 'unknown-outcome')) throw error
+        return this.#resolve(stored, length, wait).catch((cause: unknown) => {
+          throw wait.signal?.aborted === true || this.#context.closing.aborted
+            ? cause
+            : this.#unknown(write, cause)
+        })
+      }
+    }
+  }
+
+  /** Resolves with whether the table existed. */
+  async drop(wait: Wait): Promise<boolean> {
+    if ((await this.id(wait)) === undefined) return false
+    await this.#unlessMissing(this.#context.segments.deleteTable(this.name, wait))
+    return true
+  }
+
+  async #send({ key, value, condition }: Write, wait: Wait): Promise<Long | 'deleted' | 'conflict'> {
+    const { segments } = this.#context
+    try {
+      if (value !== undefined)
+        return (await segments.updateTable(this.name, [{ key, value, condition }], wait))[0]!
+      await segments.removeFromTable(this.name, [{ key, condition }], wait)
+      return 'deleted'
+    } catch (error) {
+      if (isSegmentError(error, 'bad-key-version') || isSegmentError(error, 'no-such-key')) return 'conflict'
+      throw error
+    }
+  }
+
+  /**
+   * Finishes a write whose reply was lost, or rejects if its outcome cannot be known. The lost request may still
+   * arrive, so a conflict proves nothing from here on. `length` is the table's length before that request.
+   */
+  async #resolve(write: Write, length: number | undefined, wait: Wait): Promise<Long | 'deleted'> {
+    const { key, value, condition, isUnconditional = false } = write
+    for (;;) {
+      const [entry] = await this.read([key], wait)
+      if (entry !== undefined && value?.equals(entry.value) === true) return entry.version
+      if (entry === undefined && value === undefined && isUnconditional) return 'deleted'
+      // A version never returns, but absence does: another client may have deleted the entry that this write stored.
+      const isUnchanged =
+        condition === 'absent'
+          ? entry === undefined && (isUnconditional || length === (await this.length(wait)))
+          : entry?.version === condition
+      if (!isUnchanged) throw new Error('the table has changed since')
+      const outcome = await this.#send(write, wait).catch((error: unknown) => {
+        if (isSegmentError(error, 'unknown-outcome')) return 'conflict' as const
+        throw error
+      })
+      if (outcome !== 'conflict') return outcome
+    }
+  }
+
+  async #create(wait: Wait): Promise<void> {
+    const { segments, controller } = this.#context
+    const { scope } = this.#scoped
+    // Permission to create a table does not imply permission to create its scope.
+    const ensureScope = async (): Promise<void> => {
+      if (!(await controller.checkScopeExists({ scope }, wait)).exists)
+        await controller.createScope({ scope }, wait)
+    }
+    await ensureScope()
+    // Only Millrace answers this query for a segment that does not exist.
+    if ((await unlessMissing(segments.ask(this.name, { about: 'clock', value: 0 }, wait))) === undefined)
+      throw new MillraceError(
+        'unsupported',
+        `Cannot create table ${this.table}: store.table() needs a Millrace server`,
+      )
+    await segments.createTable(this.name, { ...wait, sorted: true })
+    // The scope may have been deleted while it was still empty.
+    await ensureScope()
+  }
+
+  async #unlessMissing<T>(call: Promise<T>): Promise<T | undefined> {
+    try {
+      return await call
+    } catch (error) {
+      // The controller issues no token for a table in a missing scope.
+      const hasNoScope = error instanceof ControllerError && error.code === 'not-found'
+      if (!hasNoScope && !isSegmentError(error, 'no-such-segment')) throw error
+      this.#isKnown = false
+      return undefined
+    }
+  }
+
+  #taken(by: string): MillraceError {
+    return invalidArgument(`Cannot use ${this.table} as a table: it is ${by}. Choose another name`)
+  }
+
+  #unknown({ key }: Write, cause: unknown): MillraceError {
+    const why = cause instanceof Error ? cause.message : String(cause)
+    const problem = `The write to key '${key.toString()}' of table ${this.table} may or may not have been applied: its reply was lost, and ${why}`
+    return new MillraceError('unknown-outcome', problem, { stream: this.table, cause })
+  }
+}

@@ -1,0 +1,344 @@
+/** The `Table` handle that `store.table` returns. It does no I/O until it is used. */
+import { anyOf, Backoff, orAborted, type Pauses } from '../../base/waiting.ts'
+import { TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
+import type { ScopedName } from '../../protocol/names.ts'
+import type { Long } from '../../protocol/wire/commands.ts'
+import { asMillraceError, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
+import { checkOptions } from '../options.ts'
+import type { StandardSchemaV1 } from '../schema.ts'
+import type { StoreContext } from '../store-context.ts'
+import { type Codec, type Json, type ValueForm, valueForm } from '../values.ts'
+import { isSegmentError, type TableCondition, type TableEntry, type Wait } from '../wire/segment-calls.ts'
+import { type KeyBounds, TableSegment, WRITE_ID_BYTES } from './table-segment.ts'
+import { watchTable } from './watch.ts'
+
+/** Options of `store.table()`. */
+export interface TableOptions<V> {
+  /** A synchronous Standard Schema that validates values on write and on read, as for a stream. */
+  readonly schema?: StandardSchemaV1<unknown, V> | undefined
+  /** Encodes values in a format other than JSON. */
+  readonly codec?: Codec<V> | undefined
+}
+
+/** A key of a {@link Table}, with its value. */
+export interface Entry<V> {
+  readonly key: string
+  readonly value: V
+  /** Opaque text for `ifVersion`. It changes with every write, and never matches in a recreated table. */
+  readonly version: string
+}
+
+/** Selects keys for {@link Table.entries}. A key must meet all the options that are given. */
+export interface EntriesOptions extends Wait {
+  /** Lists only keys that begin with this text. */
+  readonly prefix?: string | undefined
+  /** The first key, inclusive. */
+  readonly from?: string | undefined
+  /** The key at which to stop, exclusive. */
+  readonly to?: string | undefined
+}
+
+/**
+ * A durable key-value table. Keys are text of 1 to 1,024 bytes, ordered by their UTF-8 bytes. The first write creates
+ * the table and its scope; until then it reads as empty. The server keeps all entries in memory.
+ *
+ * Calls have no timeout. Besides the codes listed on each method, they can reject with `invalid-argument`,
+ * `unauthorized`, `data-loss`, `unavailable` and `closed`. Reads can reject with `decode`. Writes can reject with
+ * `disk-full`, `memory-full`, and with `unknown-outcome` if a reply was lost and the table does not show what happened.
+ */
+export interface Table<V = Json> {
+  /** The full name, `scope/table`. */
+  readonly name: string
+  /** Resolves with the entry, or with undefined if the key has none. */
+  get(key: string, options?: Wait): Promise<Entry<V> | undefined>
+  /** Reads up to 10,000 keys atomically, in the order given. Their entries must fit in 15 MiB. */
+  getAll(keys: readonly string[], options?: Wait): Promise<readonly (Entry<V> | undefined)[]>
+  /**
+   * Stores a value, and resolves with its version once it is durable (fsynced).
+   *
+   * @param options With `ifVersion`, the entry must have this version. With `null`, the key must have no entry.
+   * @throws `conflict` if `ifVersion` does not hold. Nothing was stored.
+   * @throws `invalid-value` or `encode` if the schema rejects the value, or it cannot be encoded.
+   * @throws `event-too-large` if the encoded value exceeds 1,040,372 bytes.
+   */
+  put(key: string, value: V, options?: Wait & { ifVersion?: string | null | undefined }): Promise<string>
+  /**
+   * Deletes an entry, and resolves with whether it existed. A user who may not read always gets `true`.
+   *
+   * @throws `conflict` if `ifVersion` is given and the entry has another version or does not exist.
+   */
+  delete(key: string, options?: Wait & { ifVersion?: string | undefined }): Promise<boolean>
+  /**
+   * Atomically replaces a value with the result of `change`, and resolves with that result. Undefined stands for no
+   * entry. If another client writes the key first, `change` is called again, so it must have no side effects.
+   *
+   * @throws The same codes as {@link Table.put}, except `conflict`.
+   * @example
+   * ```ts
+   * await stock.update('tea', (count = 0) => count + 1)
+   * ```
+   */
+  update(key: string, change: (value: V | undefined) => V | undefined, options?: Wait): Promise<V | undefined>
+  /**
+   * Lists entries in key order. This is not a snapshot: each key appears at most once, and concurrent writes may show.
+   *
+   * @throws `table-not-found` if the table is dropped during the iteration.
+   */
+  entries(options?: EntriesOptions): AsyncIterable<Entry<V>>
+  /**
+   * Yields every entry, then every key whose entry changes. `entry` is undefined after a deletion. It polls once a
+   * second for the writes of other stores, and skips intermediate values.
+   *
+   * @throws `table-not-found` if the table is dropped during the iteration.
+   */
+  watch(
+    options?: Wait & { prefix?: string | undefined },
+  ): AsyncIterable<{ key: string; entry: Entry<V> | undefined }>
+  /** Permanently deletes the table with all its entries, and resolves with whether it existed. */
+  drop(options?: Wait): Promise<boolean>
+}
+
+const KEY_BYTES_MAX = 1024
+const KEYS_MAX = 10_000
+const VALUE_BYTES_MAX: number = TABLE_VALUE_BYTES_MAX - WRITE_ID_BYTES
+const AFTER_CONFLICT: Pauses = { delayMsMin: 1, delayMsMax: 100, growth: 2 }
+/** A version that no entry has. */
+const NO_VERSION = -2
+/** No UTF-8 text contains this byte. */
+const ABOVE_ALL = Buffer.of(0xff)
+
+export class TableHandle<V> implements Table<V> {
+  readonly name: string
+  readonly #context: StoreContext
+  readonly #segment: TableSegment
+  readonly #form: ValueForm<V>
+  /** Set once a read was refused, because the user may still have permission to write. */
+  #isWriteOnly = false
+
+  constructor(context: StoreContext, name: ScopedName, options: TableOptions<V>) {
+    checkOptions('table()', options, { schema: true, codec: true })
+    this.#context = context
+    this.#segment = new TableSegment(context, name)
+    this.name = this.#segment.table
+    this.#form = valueForm(this.name, options)
+  }
+
+  async get(key: string, options: Wait = {}): Promise<Entry<V> | undefined> {
+    checkOptions('get()', options, { signal: true })
+    return (await this.getAll([key], options))[0]
+  }
+
+  async getAll(keys: readonly string[], options: Wait = {}): Promise<readonly (Entry<V> | undefined)[]> {
+    checkOptions('getAll()', options, { signal: true })
+    if (!Array.isArray(keys) || keys.length > KEYS_MAX)
+      throw invalidArgument(`getAll() takes an array of at most ${KEYS_MAX} keys`)
+    const encoded = keys.map((key) => keyOf(key))
+    const entries = await this.#segment.read(encoded, options).catch(this.#rethrow)
+    return entries.map((entry) => entry && this.#entryOf(entry))
+  }
+
+  async put(
+    key: string,
+    value: V,
+    options: Wait & { ifVersion?: string | null | undefined } = {},
+  ): Promise<string> {
+    checkOptions('put()', options, { ifVersion: true, signal: true })
+    const encoded = this.#encode(this.#form.check(value))
+    return String(await this.#set(key, encoded, options))
+  }
+
+  async delete(key: string, options: Wait & { ifVersion?: string | undefined } = {}): Promise<boolean> {
+    checkOptions('delete()', options, { ifVersion: true, signal: true })
+    if (options.ifVersion === null)
+      throw invalidArgument('The ifVersion of delete() must be a version, not null')
+    return (await this.#set(key, undefined, options)) === 'deleted'
+  }
+
+  async update(
+    key: string,
+    change: (value: V | undefined) => V | undefined,
+    options: Wait = {},
+  ): Promise<V | undefined> {
+    checkOptions('update()', options, { signal: true })
+    const { result } = await this.#untilWritten(key, options, async (bytes) => {
+      const [entry] = await this.#segment.read([bytes], options)
+      const given = change(entry && this.#entryOf(entry).value)
+      const next = given === undefined ? undefined : this.#form.check(given)
+      if (entry === undefined && next === undefined) return { result: next }
+      const value = next === undefined ? undefined : this.#encode(next)
+      const outcome = await this.#segment.write(
+        { key: bytes, value, condition: entry?.version ?? 'absent' },
+        options,
+      )
+      return outcome === 'conflict' ? outcome : { result: next }
+    })
+    return result
+  }
+
+  async *entries(options: EntriesOptions = {}): AsyncGenerator<Entry<V>, void> {
+    checkOptions('entries()', options, { prefix: true, from: true, to: true, signal: true })
+    const { signal } = options
+    const bounds = boundsOf(options)
+    try {
+      const id = await this.#segment.id({ signal })
+      if (id === undefined) return
+      for await (const entry of this.#segment.list(id, bounds, { signal })) {
+        signal?.throwIfAborted()
+        if (entry.key.toString() !== options.to) yield this.#entryOf(entry)
+      }
+    } catch (error) {
+      this.#rethrow(error)
+    }
+  }
+
+  async *watch(
+    options: Wait & { prefix?: string | undefined } = {},
+  ): AsyncGenerator<{ key: string; entry: Entry<V> | undefined }, void> {
+    checkOptions('watch()', options, { prefix: true, signal: true })
+    const signal = anyOf(this.#context.closing, options.signal)
+    try {
+      for await (const { key, entry } of watchTable(
+        this.#context,
+        this.#segment,
+        boundsOf(options),
+        signal,
+      )) {
+        signal.throwIfAborted()
+        yield { key, entry: entry && this.#entryOf(entry) }
+      }
+    } catch (error) {
+      this.#rethrow(error)
+    }
+  }
+
+  async drop(options: Wait = {}): Promise<boolean> {
+    checkOptions('drop()', options, { signal: true })
+    const existed = await this.#segment.drop(options).catch(this.#rethrow)
+    this.#wakeWatchers()
+    return existed
+  }
+
+  #set(
+    key: string,
+    value: Buffer | undefined,
+    { ifVersion, signal }: Wait & { ifVersion?: string | null | undefined },
+  ): Promise<Long | 'deleted' | 'absent'> {
+    const wait = { signal }
+    return this.#untilWritten(key, wait, async (bytes) => {
+      if (ifVersion === undefined) {
+        const condition = await this.#present(bytes, wait)
+        if (condition === 'absent' && value === undefined) return condition
+        return this.#segment.write({ key: bytes, value, condition, isUnconditional: true }, wait)
+      }
+      const outcome = await this.#segment.write(
+        { key: bytes, value, condition: conditionOf(ifVersion) },
+        wait,
+      )
+      if (outcome !== 'conflict') return outcome
+      const problem = ifVersion === null ? 'already has an entry' : `does not have version ${ifVersion}`
+      throw new MillraceError('conflict', `Key '${key}' of table ${this.name} ${problem}`, {
+        stream: this.name,
+      })
+    })
+  }
+
+  /**
+   * The condition for a write that has none of its own. Without one, a request that is delayed on a broken connection
+   * could overwrite later writes.
+   */
+  async #present(key: Buffer, wait: Wait): Promise<TableCondition> {
+    if (this.#isWriteOnly) return 'any'
+    try {
+      return (await this.#segment.read([key], wait))[0]?.version ?? 'absent'
+    } catch (error) {
+      if (!isSegmentError(error, 'unauthorized')) throw error
+      this.#isWriteOnly = true
+      return 'any'
+    }
+  }
+
+  /** Repeats an attempt after each conflict. This store's writes to one key take turns, so they keep their order. */
+  #untilWritten<R>(
+    key: string,
+    { signal }: Wait,
+    attempt: (key: Buffer) => Promise<R | 'conflict'>,
+  ): Promise<R> {
+    const bytes = keyOf(key)
+    const { host, updates, closing } = this.#context
+    const written = updates.run(`${this.#segment.name}/${key}`, async () => {
+      const backoff = new Backoff(host, AFTER_CONFLICT)
+      for (;;) {
+        signal?.throwIfAborted()
+        const result = await attempt(bytes)
+        if (result !== 'conflict') return result
+        await backoff.wait(closing, signal)
+      }
+    })
+    return orAborted(
+      written.finally(() => this.#wakeWatchers()),
+      signal,
+    ).catch(this.#rethrow)
+  }
+
+  #wakeWatchers(): void {
+    for (const { segment, wake } of this.#context.tableWatchers) if (segment === this.#segment.name) wake()
+  }
+
+  /** Copies the bytes, because a codec may reuse its buffer. */
+  #encode(value: V): Buffer {
+    try {
+      const bytes = Buffer.from(this.#form.encode(value))
+      if (bytes.length <= VALUE_BYTES_MAX) return bytes
+    } catch (error) {
+      if (!isMillraceError(error) || error.code !== 'event-too-large') throw error
+    }
+    const problem = `Value too large for table ${this.name}: the limit is ${VALUE_BYTES_MAX} bytes`
+    throw new MillraceError('event-too-large', problem, { stream: this.name, bytesMax: VALUE_BYTES_MAX })
+  }
+
+  #entryOf({ key: bytes, value, version }: TableEntry): Entry<V> {
+    const key = bytes.toString()
+    try {
+      return { key, value: this.#form.decode(value, WRITE_ID_BYTES, value.length), version: String(version) }
+    } catch (cause) {
+      const problem = `Cannot decode key '${key}' of table ${this.name}: ${cause instanceof Error ? cause.message : String(cause)}`
+      const issues = isMillraceError(cause) ? cause.issues : undefined
+      throw new MillraceError('decode', problem, { stream: this.name, issues, cause })
+    }
+  }
+
+  readonly #rethrow = (error: unknown): never => {
+    // The server names the limit that a request exceeds.
+    throw isSegmentError(error, 'invalid')
+      ? invalidArgument(error.message, error)
+      : asMillraceError(error, this.name)
+  }
+}
+
+function keyOf(key: unknown, what = 'key', bytesMin = 1): Buffer {
+  if (typeof key !== 'string' || !key.isWellFormed())
+    throw invalidArgument(`A table ${what} must be a string without unpaired surrogates`)
+  const bytes = Buffer.from(key)
+  if (bytes.length >= bytesMin && bytes.length <= KEY_BYTES_MAX) return bytes
+  throw invalidArgument(
+    `A table ${what} must have ${bytesMin} to ${KEY_BYTES_MAX} bytes of UTF-8, not ${bytes.length}`,
+  )
+}
+
+function conditionOf(version: string | null): TableCondition {
+  if (version === null) return 'absent'
+  if (typeof version !== 'string') throw invalidArgument(`ifVersion must be a string, not ${typeof version}`)
+  if (!/^\d{1,19}$/.test(version) || BigInt(version) >= 2n ** 63n) return NO_VERSION
+  return Number.isSafeInteger(Number(version)) ? Number(version) : BigInt(version)
+}
+
+function boundsOf({ prefix = '', from = '', to }: EntriesOptions): KeyBounds {
+  const start = keyOf(prefix, 'prefix', 0)
+  // The server lists in key order only from a non-empty key.
+  const lower = [Buffer.of(0), start, keyOf(from, 'bound', 0)]
+  const upper = [Buffer.concat([start, ABOVE_ALL]), to === undefined ? ABOVE_ALL : keyOf(to, 'bound', 0)]
+  return {
+    fromKey: lower.reduce((one, other) => (one.compare(other) > 0 ? one : other)),
+    toKey: upper.reduce((one, other) => (one.compare(other) < 0 ? one : other)),
+  }
+}
