@@ -60,8 +60,8 @@ test('open: reports a deleted log immediately, and does not open as an empty sto
     await untilLogIsPrepared(data)
     await rm(join(data, 'log'), { recursive: true })
     await setTimeout(CHECK_INTERVAL_PASSED_MS)
-    // On a slow machine, the background growth of the reserve notices it first.
-    const message = /log was deleted or moved|log\/reserve: ENOENT/
+    // On a slow machine, the preparation of the next file notices it first.
+    const message = /log was deleted or moved|log\/[\w.-]+: ENOENT/
     await rejects(orders.write(2), { code: 'unavailable', message })
     await store.close().catch(() => undefined)
     await rejects(open(data), { code: 'data-loss', message: /log is missing or empty/ })
