@@ -52,7 +52,9 @@ test('serve: logs its settings, deletions, an unclean shutdown and corrupt data,
     ok(Number(recovered!['replayedFrames']) > 0 && Number.isInteger(recovered!['tookMs']))
     const corrupt = logged(server, /^found corrupt data/)
     strictEqual(corrupt.length, 11)
-    deepStrictEqual([corrupt[0]!['stream'], corrupt[0]!['offset']], ['shop/orders', 0])
+    // Compaction may find it first, and knows no stream.
+    const ofRead = corrupt.find((line) => 'stream' in line)
+    deepStrictEqual([ofRead?.['stream'], ofRead?.['offset']], ['shop/orders', 0])
     match(String(corrupt[0]!['reason']), /log-0000000001 at \d+ is corrupt/)
     match(String(corrupt[10]!['msg']), /more suppressed/)
   }))
