@@ -20,6 +20,12 @@
       <artifactId>pravega-client</artifactId>
       <version>${pravega.version}</version>
     </dependency>
+    <!-- For the JSON of a shared state. The client has the same version at run time only. -->
+    <dependency>
+      <groupId>com.google.code.gson</groupId>
+      <artifactId>gson</artifactId>
+      <version>2.9.0</version>
+    </dependency>
     <!-- Silences the client, whose warnings about a killed server are expected here. -->
     <dependency>
       <groupId>org.slf4j</groupId>
