@@ -20,8 +20,8 @@ export function checkOptions<T extends object>(
  * Whether a write may skip `checkOptions`, which is too slow to run for every event. A guarantee that the write cannot
  * give must still be refused.
  */
-export function hasPlainKey(options: { key?: unknown; ifTail?: unknown }): boolean {
-  return options.key !== undefined && options.ifTail === undefined
+export function hasPlainKey(options: { key?: unknown; ifTail?: unknown; idempotencyKey?: unknown }): boolean {
+  return options.key !== undefined && options.ifTail === undefined && options.idempotencyKey === undefined
 }
 
 export function checkWriteAll<T extends object>(

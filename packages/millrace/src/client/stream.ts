@@ -70,6 +70,7 @@ import { type Codec, type Json, valueForm } from './values.ts'
 import { EventWriter, type Writer } from './write/writer.ts'
 import { eventTimeOf, WriterTime } from './time/writer-time.ts'
 import { checkOptions, checkWriteAll, hasPlainKey } from './options.ts'
+import { writeOnce } from './transaction/idempotent-write.ts'
 import { writeIfTail } from './write/if-tail.ts'
 import { codecs } from './codecs.ts'
 
@@ -124,7 +125,8 @@ export interface Stream<T = Json> {
    * @throws `encode` if the value cannot be encoded.
    * @throws `event-too-large` if the encoded value exceeds 8 MiB.
    * @throws `stream-sealed` if the stream is sealed.
-   * @throws `conflict` if the condition of `ifTail` does not hold.
+   * @throws `conflict` if the condition of `ifTail` does not hold, or `idempotencyKey` was used for other events.
+   * @throws `unsupported` for `idempotencyKey` on a Pravega server.
    * @throws `unknown-outcome` if a connection broke and the client could not find out whether the event was stored.
    * @example
    * ```ts
@@ -135,8 +137,8 @@ export interface Stream<T = Json> {
   /**
    * Appends many events, and resolves once all are durable.
    *
-   * This is atomic only with `ifTail`; otherwise use a transaction to write all or none. After a
-   * partial write the error is not `retryable`, and its `written` field has the number of stored values if that is known.
+   * This is atomic only with `idempotencyKey` or `ifTail`, which consume all values during the call. After a partial
+   * write the error is not `retryable`, and its `written` field has the number of stored values if that is known.
    *
    * An array or `Set` is consumed during the call, as if by one `write` per value. Any other iterable is consumed
    * lazily, under backpressure: do not modify its source until the call settles, and expect later writes to interleave.
@@ -267,7 +269,7 @@ export interface Stream<T = Json> {
   delete(): Promise<void>
 }
 
-const WRITE_OPTIONS = { key: true, ifTail: true, signal: true } as const
+const WRITE_OPTIONS = { key: true, idempotencyKey: true, ifTail: true, signal: true } as const
 const BYTES_MAX = 16 * 1024 * 1024
 /** After this many attempts, a competing update of the same field wins. */
 const UPDATE_TRIES_MAX = 5
@@ -278,8 +280,8 @@ const UPDATE_TRIES_MAX = 5
  */
 const creations = new WeakMap<EventSink, { create: false | StreamPolicy; completion: Completion }>()
 
-function isAtomic({ ifTail }: WriteOptions): boolean {
-  return ifTail !== undefined
+function isAtomic({ idempotencyKey, ifTail }: WriteOptions): boolean {
+  return idempotencyKey !== undefined || ifTail !== undefined
 }
 
 export class StreamHandle<T> implements Stream<T> {
@@ -359,15 +361,21 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   async #writeAtomically(values: Iterable<T>, options: Wait & WriteOptions): Promise<void> {
-    const { ifTail, signal } = options
+    const { idempotencyKey, ifTail, signal } = options
+    if (idempotencyKey !== undefined && ifTail !== undefined)
+      throw invalidArgument(
+        'A write cannot combine idempotencyKey with ifTail. Repeating a write with the same ifTail never stores it twice',
+      )
     const events = this.#pusher.encodeAll(values, options)
     const time = this.#form.timeOf === undefined ? undefined : this.#sharedTime()
     const release = time?.hold()
     try {
-      await writeIfTail({ context: this.#context, metadata: this.#metadata }, events, {
-        ifTail: ifTail!,
-        signal,
-      })
+      if (idempotencyKey !== undefined) {
+        const write = (): Promise<void> => writeOnce(this.#transactions, events, { idempotencyKey, signal })
+        // The abort of an unfinished transaction may wait for the server, and continues in the background.
+        await orAborted(this.#orCreate(write, { signal }), signal)
+      } else if (ifTail !== undefined)
+        await writeIfTail({ context: this.#context, metadata: this.#metadata }, events, { ifTail, signal })
       for (const { timeMs } of events) time?.advance(timeMs!)
     } finally {
       release?.()

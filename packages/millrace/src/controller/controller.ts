@@ -79,7 +79,7 @@ export interface ControllerOptions extends Endpoints {
   readonly volume?: Volume
   /** Returns false if no container is corrupt, which lets the controller skip its health probes. */
   readonly mayHaveCorruption?: () => boolean
-  /** Whether a table exists, without a request. If absent, watermarks resume only when a writer notes a time. */
+  /** Whether a table exists, without a request. If absent, watermarks and the expiry of keys resume only with use. */
   readonly hasTable?: (table: string) => boolean
   /** Deletes the segments that clients created in a scope without the controller. Omit it if there can be none. */
   readonly deleteAllIn?: (scope: string) => Promise<void>
@@ -419,7 +419,7 @@ function assemble(
   })
   const noteTimes = watermarks.noteCommits.bind(watermarks)
   const transactions = new Transactions(
-    { segments, clock, time, random, queue, streams, memory, findScope, noteTimes, onFailure },
+    { segments, clock, time, random, queue, streams, memory, findScope, hasTable, noteTimes, onFailure },
     limits,
   )
   const groupRecords = new Records(stored, { codec: GROUP_CODEC, cacheBytesMax: cacheBytesMax / 16 })

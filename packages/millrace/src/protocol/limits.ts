@@ -9,3 +9,6 @@ export const SEGMENTS_MAX = 10_000
 export const TABLE_VALUE_BYTES_MAX: number = 1024 * 1024 - 8192
 /** Pravega's limit for a table whose keys have a fixed length. Primary and secondary key count together. */
 export const FIXED_KEY_BYTES_MAX = 256
+
+/** In UTF-8. An event's pointer fits, whatever the name of its stream. */
+export const IDEMPOTENCY_KEY_BYTES_MAX = 1024

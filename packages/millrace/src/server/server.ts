@@ -104,6 +104,8 @@ export interface ServerOptions {
   readonly log?: SegmentStoreOptions['log']
   readonly mergeCopyBytesMax?: number | undefined
   readonly history?: ControllerOptions['history']
+  /** For tests. */
+  readonly transactions?: ControllerOptions['transactions']
 }
 
 /** Events for the operator of a server. */
@@ -438,6 +440,7 @@ function startController(parts: {
     deleteAllIn: (scope) => store.deleteAllIn(scope),
     memory: store.stateMemory,
     history: options.history,
+    transactions: options.transactions ?? {},
     autoScaling: {
       loads: store.loads,
       settings: options.autoScaling,

@@ -5,6 +5,8 @@
 import type { Host } from '../../base/host.ts'
 import { Backoff, UNTIL_DONE } from '../../base/waiting.ts'
 import {
+  type CreateTxnResponse,
+  type Idempotency,
   type PingTxnStatus,
   type StreamInfo,
   type TxnId,
@@ -78,15 +80,26 @@ const TRIES_MAX = 6
 
 type EndCall = 'commitTransaction' | 'abortTransaction'
 
+export interface Begun extends Pick<CreateTxnResponse, 'keyState'> {
+  readonly calls: TransactionCalls
+  readonly segments: readonly Segment[]
+}
+
 /** Rejects `stream-not-found`, `stream-sealed` and `txn-limit`. */
 export async function beginTransaction(
   parts: TransactionCallsParts,
   leaseMs: number,
   { signal }: Wait,
-): Promise<{ readonly calls: TransactionCalls; readonly segments: readonly Segment[] }> {
+  idempotency?: Idempotency,
+): Promise<Begun> {
   const { controller, metadata } = parts
-  const request = { streamInfo: metadata.info, lease: BigInt(leaseMs), scaleGracePeriod: 0n }
-  const { txnId, activeSegments } = await metadata
+  const request = {
+    streamInfo: metadata.info,
+    lease: BigInt(leaseMs),
+    scaleGracePeriod: 0n,
+    ...(idempotency && { idempotency }),
+  }
+  const { txnId, activeSegments, keyState } = await metadata
     .unlessSealed(() => controller.createTransaction(request, { signal }), { signal })
     .catch((error: unknown) => {
       const isLimit = error instanceof ControllerError && error.code === 'failed-precondition'
@@ -96,6 +109,7 @@ export async function beginTransaction(
   return {
     calls: new TransactionCalls(parts, uuid),
     segments: activeSegments.map((range) => metadata.segment(range)),
+    keyState,
   }
 }
 

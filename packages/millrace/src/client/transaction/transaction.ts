@@ -96,7 +96,7 @@ export interface TransactionOptions extends Wait {
   readonly leaseMs?: number | undefined
 }
 
-const LEASE_MS = 60_000
+export const LEASE_MS = 60_000
 /** Detecting a dead controller connection takes up to 10 s, so a shorter lease could expire first. */
 const LEASE_MS_MIN = 20_000
 const BYTES_MAX = 16 * 1024 * 1024
@@ -157,7 +157,7 @@ interface TransactionState {
 /** Codes that mean that the transaction has ended. */
 const ENDED: readonly ErrorCode[] = ['txn-aborted', 'txn-committed', 'txn-not-found']
 
-class TransactionHandle<T> implements Transaction<T> {
+export class TransactionHandle<T> implements Transaction<T> {
   readonly id: string
   readonly #context: StoreContext
   readonly #calls: TransactionCalls

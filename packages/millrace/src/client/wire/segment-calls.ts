@@ -144,8 +144,9 @@ export interface SegmentCalls {
     options?: Wait,
   ): Promise<readonly (TableEntry | undefined)[]>
   /**
-   * In no particular order. An entry that changes between two pages may be listed twice. With `fromKey`, a Millrace
-   * server lists the keys from there to `toKey` in order, both inclusive, and uses no continuation token.
+   * Millrace lists in the order of versions, and Pravega in none. An entry that changes between two pages may be listed
+   * twice. With `fromKey`, a Millrace server lists the keys from there to `toKey` in order, both inclusive, and uses no
+   * continuation token.
    */
   listTable(
     table: string,

@@ -21,9 +21,16 @@ export interface KeyOption {
 /** Options of `stream.write()` and `stream.writeAll()`. */
 export interface WriteOptions extends KeyOption {
   /**
+   * Makes the call safe to repeat: if the stream has already stored these events under this key, the call succeeds and
+   * stores nothing. Other events under the same key reject with `conflict`. A stream remembers a key of 1 to 1,024 bytes
+   * for 24 hours, or until it has 100,000 newer ones. The write is atomic, and costs as much as a transaction.
+   */
+  readonly idempotencyKey?: string | undefined
+  /**
    * Writes only if the segment of the events' key still ends at this stream cut, for optimistic concurrency. Otherwise
    * the call rejects with `conflict` and writes nothing. Events of other keys in that segment count too, and so does a
-   * scale that seals it. All events must have the same key, and are written atomically, up to 8 MiB together.
+   * scale that seals it. All events must have the same key, and are written atomically, up to 8 MiB together. It
+   * cannot be combined with `idempotencyKey`.
    */
   readonly ifTail?: StreamCut | undefined
 }

@@ -3,12 +3,13 @@ import type { Random } from '../../base/host.ts'
 import {
   GroupRetention,
   type KeyValueTableConfig,
+  type Idempotency,
   type ReaderGroupConfiguration,
   RetentionType,
   ScaleType,
   type StreamConfig,
 } from '../../protocol/controller/messages.ts'
-import { FIXED_KEY_BYTES_MAX, SEGMENTS_MAX } from '../../protocol/limits.ts'
+import { FIXED_KEY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, SEGMENTS_MAX } from '../../protocol/limits.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { parseUuid, randomUuid, showUuid, UUID_ZERO } from '../../protocol/uuid.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
@@ -61,6 +62,16 @@ export function tableSettingsOf(config: KeyValueTableConfig): TableSettings {
   )
   check(rolloverSizeBytes >= 0n, `The rollover size is at least 0 bytes, not ${rolloverSizeBytes}`)
   return { primaryKeyLength, secondaryKeyLength, rolloverSizeBytes }
+}
+
+export function checkedIdempotency({ key, digest }: Idempotency): Idempotency {
+  const bytes = Buffer.byteLength(key)
+  check(
+    bytes >= 1 && bytes <= IDEMPOTENCY_KEY_BYTES_MAX,
+    `An idempotency key has 1 to ${IDEMPOTENCY_KEY_BYTES_MAX} bytes, not ${bytes}`,
+  )
+  check(/^[0-9a-f]{1,64}$/.test(digest), 'The digest of an idempotency key has 1 to 64 hexadecimal digits')
+  return { key, digest }
 }
 
 /** The configuration of a new group, with a generated id if it has none. Clients send the zero UUID for "no id". */

@@ -10,6 +10,7 @@ import {
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { longsOfUuid, uuidOfLongs } from '../../protocol/uuid.ts'
 import type { Scopes } from '../scopes.ts'
+import { checkedIdempotency } from './requests.ts'
 import { rangeOf } from './segments.ts'
 import { checkedWriter } from './watermarks.ts'
 import type { PingAnswer, TransactionState } from '../transaction/lifecycle.ts'
@@ -33,15 +34,27 @@ export function transactionCalls(scopes: Scopes, transactions: Transactions): Tr
   // One fsync can complete a thousand creations, and the list of a wide stream takes megabytes.
   const shared = new WeakMap<object, readonly SegmentRange[]>()
   return {
-    async createTransaction({ streamInfo, lease }) {
+    async createTransaction({ streamInfo, lease, idempotency: asked }) {
+      const idempotency = asked && checkedIdempotency(asked)
       const { scope, stream } = streamInfo
       const open = await scopes.open(scope)
       if (open === undefined) throw new ControllerError('not-found', `There is no stream ${scope}/${stream}`)
-      const { id, segments } = await transactions.create(open, stream, Number(lease))
+      const keyState = idempotency && (await transactions.findKey(open, stream, idempotency))
+      if (keyState !== undefined)
+        return { txnId: { highBits: 0n, lowBits: 0n }, activeSegments: [], delegationToken: '', keyState }
+      const { id, segments } = await transactions.create(open, stream, {
+        leaseMs: Number(lease),
+        ...(idempotency && { idempotency }),
+      })
       const { high: highBits, low: lowBits } = longsOfUuid(id)
       const activeSegments = shared.get(segments) ?? segments.map((segment) => rangeOf(streamInfo, segment))
       shared.set(segments, activeSegments)
-      return { txnId: { highBits, lowBits }, activeSegments, delegationToken: '' }
+      return {
+        txnId: { highBits, lowBits },
+        activeSegments,
+        delegationToken: '',
+        ...(idempotency && { keyState: 'unused' }),
+      }
     },
 
     async commitTransaction(request) {

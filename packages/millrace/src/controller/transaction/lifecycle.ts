@@ -44,18 +44,21 @@ export interface TransactionLimits {
   readonly leaseMsMax: number
   /** Time from creation after which a transaction is aborted, even if it is pinged. */
   readonly executionMsMax: number
-  /** How long the outcome of a transaction is remembered. */
+  /** How long the outcome of a transaction is remembered, and its idempotency key. */
   readonly keptMs: number
+  /** Idempotency keys per stream. Beyond this, the oldest are forgotten early. */
+  readonly keysMax: number
   /** Limit on unfinished transactions per stream. Each takes about 500 bytes of memory. */
   readonly unfinishedMax: number
 }
 
-/** Pravega's defaults, except `unfinishedMax`: Pravega has no such limit. */
+/** Pravega's defaults, except `unfinishedMax` and `keysMax`: Pravega has no such limits. */
 export const TRANSACTION_LIMITS: TransactionLimits = {
   leaseMsMin: 10_000,
   leaseMsMax: 600_000,
   executionMsMax: 24 * 3_600_000,
   keptMs: 24 * 3_600_000,
+  keysMax: 100_000,
   unfinishedMax: 100_000,
 }
 

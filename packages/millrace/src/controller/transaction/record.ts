@@ -1,4 +1,5 @@
 /** Records of unfinished transactions. They have their own table, which the controller loads at startup. */
+import type { Idempotency } from '../../protocol/controller/messages.ts'
 import { uuidHex, uuidOfHex } from '../../protocol/uuid.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import type { RecordKey } from '../records/records.ts'
@@ -9,6 +10,7 @@ export interface TransactionRecord {
   readonly createdAtMs: number
   /** The longest lease that was requested. A restart grants it again. */
   readonly leaseMs: number
+  readonly idempotency?: Idempotency | undefined
   /** Position among the commits of the stream; undefined unless committing. */
   readonly order?: number | undefined
   /** The time to note for watermarks once the events are readable, if the commit came with one. */

@@ -1,6 +1,7 @@
 /** The unfinished transactions of one stream, in memory. */
 import type { Clock } from '../../base/host.ts'
 import { pause } from '../../base/waiting.ts'
+import type { Idempotency } from '../../protocol/controller/messages.ts'
 import { epochOfTransaction } from '../../protocol/names.ts'
 import type { Scheduled } from './deadlines.ts'
 import { STATE_WAIT_MS_MAX, TRANSACTION_BATCH_MAX } from '../limits.ts'
@@ -43,6 +44,8 @@ export class StreamTransactions {
   /** Cached; undefined until it is first needed. */
   openScope: ScopeTable | undefined
   readonly unfinished: Map<string, Transaction> = new Map()
+  /** Unfinished transactions by idempotency key, once their records are stored. */
+  readonly #byKey = new Map<string, Set<Transaction>>()
   readonly #committing = new Set<Transaction>()
   /** Commits blocked by a corrupt container. They are retried separately so that later commits need not wait. */
   readonly #blocked = new Set<Transaction>()
@@ -93,6 +96,10 @@ export class StreamTransactions {
     return this.#aborting.size > 0
   }
 
+  withKey(key: string): readonly Transaction[] {
+    return [...(this.#byKey.get(key) ?? [])]
+  }
+
   /** Allocates the next position in the commit order. */
   takeOrder(): number {
     return ++this.#orderLast
@@ -103,6 +110,9 @@ export class StreamTransactions {
     const { state, order = 0 } = transaction.stored?.record ?? { state: 'open' }
     if (!this.unfinished.has(transaction.id)) this.#countMemory(TRANSACTION_BYTES)
     this.unfinished.set(transaction.id, transaction)
+    const key = idempotencyOf(transaction)?.key
+    if (key !== undefined)
+      this.#byKey.set(key, (this.#byKey.get(key) ?? new Set<Transaction>()).add(transaction))
     this.#orderLast = Math.max(this.#orderLast, order)
     if (state === 'committing') this.#committing.add(transaction)
     if (state === 'aborting') this.#aborting.add(transaction)
@@ -112,10 +122,14 @@ export class StreamTransactions {
   forget(): void {
     this.#countMemory(-TRANSACTION_BYTES * this.unfinished.size)
     this.unfinished.clear()
+    this.#byKey.clear()
   }
 
   remove(transaction: Transaction): void {
     if (this.unfinished.delete(transaction.id)) this.#countMemory(-TRANSACTION_BYTES)
+    const key = idempotencyOf(transaction)?.key ?? ''
+    const same = this.#byKey.get(key)
+    if (same?.delete(transaction) === true && same.size === 0) this.#byKey.delete(key)
     this.#committing.delete(transaction)
     this.#blocked.delete(transaction)
     this.#aborting.delete(transaction)
@@ -198,6 +212,10 @@ export class StreamTransactions {
 
 export function stateOf({ stored, ended }: Transaction): TransactionState {
   return ended ?? stored?.record.state ?? 'open'
+}
+
+export function idempotencyOf({ stored }: Transaction): Idempotency | undefined {
+  return stored?.record.idempotency
 }
 
 function byOrder(a: Transaction, b: Transaction): number {

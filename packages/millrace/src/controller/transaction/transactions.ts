@@ -5,10 +5,14 @@
  * store. Lease deadlines are not persisted: after a restart each open transaction gets its full lease again. A commit
  * or abort decision is durable before it is acknowledged. It is executed afterwards (settler.ts), if necessary by the
  * next controller.
+ *
+ * An idempotency key is taken by the commit decision, not when the transaction begins, so a client that dies holds
+ * nothing. The key is in the transaction's record, and moves to idempotency-keys.ts before that record is removed.
  */
 import { assert } from '../../base/assert.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
+import type { Idempotency, UsedKey } from '../../protocol/controller/messages.ts'
 import { ControllerError, type RpcName } from '../../protocol/controller/service.ts'
 import {
   epochOfTransaction,
@@ -20,7 +24,8 @@ import {
 } from '../../protocol/names.ts'
 import { Deadlines } from './deadlines.ts'
 import { type FinishedTransaction, FinishedTransactions, type Time } from './finished.ts'
-import { type KeyedQueue, inParallel } from '../../base/queues.ts'
+import { IdempotencyKeys } from './idempotency-keys.ts'
+import { type KeyedQueue, inParallel, mapInParallel } from '../../base/queues.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../limits.ts'
 import { Records, type StoredRecord, untilKnown } from '../records/records.ts'
 import { matchesIncarnation, type StreamEnd, type StreamRecord } from '../stream/lifecycle.ts'
@@ -38,7 +43,7 @@ import {
   type TransactionLimits,
   type TransactionState,
 } from './lifecycle.ts'
-import { stateOf, type Transaction, StreamTransactions } from './stream-transactions.ts'
+import { idempotencyOf, stateOf, type Transaction, StreamTransactions } from './stream-transactions.ts'
 import { type StreamIncarnation, transactionId, TransactionNumbers } from './numbers.ts'
 import {
   type CommitTime,
@@ -58,6 +63,8 @@ export interface NewTransaction {
   readonly segments: readonly StreamSegment[]
 }
 
+type Terms = Pick<TransactionRecord, 'leaseMs' | 'idempotency'>
+
 /** `done` also for a repeated request; `unknown` if the transaction never existed or is forgotten. */
 export type DecisionOutcome = 'done' | 'unknown' | { readonly refused: TransactionState }
 
@@ -76,6 +83,8 @@ interface Dependencies {
     stream: { scope: string; stream: string },
     times: readonly CommitTime[],
   ) => Promise<void>
+  /** See `ControllerOptions`. */
+  readonly hasTable?: ((table: string) => boolean) | undefined
   /** Reports failures of background work. */
   readonly onFailure: (failure: { rpc: RpcName; error: unknown }) => void
 }
@@ -94,6 +103,7 @@ export class Transactions {
   readonly #records: Records<TransactionRecord>
   readonly #numbers: TransactionNumbers
   readonly #finished: FinishedTransactions
+  readonly #keys: IdempotencyKeys
   readonly #settler: TransactionSettler
   readonly #deadlines: Deadlines<Transaction>
   /** No lease expires before this time. */
@@ -113,6 +123,7 @@ export class Transactions {
     this.#records = new Records({ segments, random }, { codec: TRANSACTION_CODEC, cacheBytesMax: 0 })
     this.#numbers = new TransactionNumbers({ segments, random })
     this.#finished = new FinishedTransactions({ segments, time }, { keptMs: limits.keptMs })
+    this.#keys = new IdempotencyKeys(dependencies, limits)
     this.#deadlines = new Deadlines(clock, (due) => void this.#expire(due))
     this.#settler = new TransactionSettler({
       ...dependencies,
@@ -164,11 +175,34 @@ export class Transactions {
     for (const stream of streams) this.#settler.wake(stream)
     // Failures are harmless, because the next sweep and the next call on the stream repeat the work.
     this.#finished.sweep().catch(() => undefined)
+    this.#keys.resume()
     inParallel(streams, CALL_CONCURRENCY, (stream) => this.#settleStream(stream)).catch(() => undefined)
   }
 
-  async create(scope: ScopeTable, streamName: string, leaseMs: number): Promise<NewTransaction> {
-    const problem = leaseProblem(leaseMs, this.#limits)
+  /** Undefined if no transaction with this key was committed. Waits briefly for one that is committing. */
+  async findKey(
+    scope: ScopeTable,
+    stream: string,
+    { key, digest }: Idempotency,
+  ): Promise<UsedKey | undefined> {
+    const name = { scope: scope.scope, stream }
+    const record = await this.#with.streams.describe(scope, name)
+    // Memory first: a key that leaves it is in the table by then.
+    const unfinished = this.#byStream.get(scopedName(name.scope, stream))?.withKey(key) ?? []
+    const holder = unfinished.find((one) => ['committing', 'committed'].includes(stateOf(one)))
+    const found =
+      holder === undefined
+        ? await this.#keys.digestOf(incarnationOf(scope, stream, record), key)
+        : idempotencyOf(holder)?.digest
+    if (found === undefined) return undefined
+    if (found !== digest) return 'conflict'
+    return holder === undefined || (await this.state(nameOf(holder))) === 'committed'
+      ? 'committed'
+      : 'committing'
+  }
+
+  async create(scope: ScopeTable, streamName: string, terms: Terms): Promise<NewTransaction> {
+    const problem = leaseProblem(terms.leaseMs, this.#limits)
     if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
     // A mark stream is deleted together with its stream, and nothing would end its transactions first.
     if (isMarkStream(streamName))
@@ -179,11 +213,11 @@ export class Transactions {
     const key = { scope: scope.scope, table: TRANSACTIONS_TABLE, key: streamName }
     return this.#with.streams.reserveWhile(key, (reserve) => {
       reserve(1)
-      return this.#begin(scope, streamName, leaseMs)
+      return this.#begin(scope, streamName, terms)
     })
   }
 
-  async #begin(scope: ScopeTable, streamName: string, leaseMs: number): Promise<NewTransaction> {
+  async #begin(scope: ScopeTable, streamName: string, terms: Terms): Promise<NewTransaction> {
     const name = { scope: scope.scope, stream: streamName }
     const number = await this.#numbers.next()
     // Wait for a seal or delete in progress, whose outcome decides whether the stream accepts transactions.
@@ -203,12 +237,13 @@ export class Transactions {
     await this.#withLock(nameOf(transaction), async () => {
       try {
         const createdAtMs = this.#with.time.now()
-        transaction.stored = await this.#putNew(nameOf(transaction), { state: 'open', createdAtMs, leaseMs })
+        transaction.stored = await this.#putNew(nameOf(transaction), { state: 'open', createdAtMs, ...terms })
       } catch (error) {
         this.#drop(transaction)
         throw error
       }
-      this.#grant(transaction, leaseMs)
+      transaction.stream.put(transaction)
+      this.#grant(transaction, terms.leaseMs)
     })
     return { id: transaction.id, segments: currentSegments(record) }
   }
@@ -342,7 +377,7 @@ export class Transactions {
     }
   }
 
-  /** Drops the listed outcomes of a stream if `remove` deletes it. The stream must have no unfinished transactions. */
+  /** Drops a stream's listed outcomes and keys if `remove` deletes it. It must have no unfinished transactions. */
   async deleteStream(
     scope: ScopeTable,
     stream: string,
@@ -350,9 +385,10 @@ export class Transactions {
   ): Promise<StreamOutcome> {
     const record = await this.#with.streams.peek(scope, stream)
     const outcome = await remove()
-    // Whatever remains after a failure is deleted with its slice.
+    // Whatever remains after a failure expires.
     if (outcome === 'done' && record !== undefined)
-      await this.#finished.forget(incarnationOf(scope, stream, record)).catch(() => undefined)
+      for (const kept of [this.#finished, this.#keys])
+        await kept.forget(incarnationOf(scope, stream, record)).catch(() => undefined)
     return outcome
   }
 
@@ -361,6 +397,7 @@ export class Transactions {
     this.#isClosed = true
     this.#deadlines.clear()
     await this.#settler.close()
+    await this.#keys.close()
   }
 
   #requireCanBegin(name: { scope: string; stream: string }, record: StreamRecord): void {
@@ -392,7 +429,40 @@ export class Transactions {
     return stored
   }
 
-  #decide(name: TransactionName, event: 'commit' | 'abort', noted?: CommitTime): Promise<DecisionOutcome> {
+  /** Decisions on transactions with the same idempotency key are serialized, and only the first commit is accepted. */
+  async #decide(
+    name: TransactionName,
+    event: 'commit' | 'abort',
+    noted?: CommitTime,
+  ): Promise<DecisionOutcome> {
+    const found = await this.#find(name)
+    const key = typeof found === 'object' ? idempotencyOf(found)?.key : undefined
+    if (typeof found !== 'object' || key === undefined) return this.#apply(name, event, noted)
+    return this.#with.queue.run(`key\0${scopedName(name.scope, name.stream)}\0${key}`, async () => {
+      const isLate = event === 'commit' && stateOf(found) === 'open' && !(await this.#clearKey(found, key))
+      if (isLate) await this.#apply(name, 'abort')
+      return this.#apply(name, event, noted)
+    })
+  }
+
+  /**
+   * Aborts the other transactions with this key, and resolves with false if one was committed. Their state in memory is
+   * not enough, because a commit that failed may still have been recorded.
+   */
+  async #clearKey(transaction: Transaction, key: string): Promise<boolean> {
+    const { stream, id } = transaction
+    const others = stream.withKey(key).filter((other) => other.id !== id)
+    const outcomes = await mapInParallel(others, CALL_CONCURRENCY, (other) =>
+      this.#apply(nameOf(other), 'abort'),
+    )
+    if (outcomes.some((outcome) => typeof outcome === 'object')) return false
+    const open = stream.openScope ?? (await this.#with.findScope(stream.scope))
+    const record = open && (await this.#with.streams.peek(open, stream.name))
+    if (open === undefined || record === undefined) return false
+    return (await this.#keys.digestOf(incarnationOf(open, stream.name, record), key)) === undefined
+  }
+
+  #apply(name: TransactionName, event: 'commit' | 'abort', noted?: CommitTime): Promise<DecisionOutcome> {
     return this.#withLock(name, async () => {
       for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
         const found = await this.#find(name)
@@ -537,6 +607,9 @@ export class Transactions {
       state === 'committed' ? transactions.flatMap(({ stored }) => stored?.record.noted ?? []) : []
     if (record !== undefined && times.length > 0)
       await this.#with.noteTimes({ scope: stream.scope, stream: stream.name }, times)
+    const used = state === 'committed' ? transactions.flatMap((one) => idempotencyOf(one) ?? []) : []
+    if (open !== undefined && record !== undefined && used.length > 0)
+      await this.#keys.add(incarnationOf(open, stream.name, record), used)
     // Once the stream is deleted, no call can ask for the outcome.
     if (open !== undefined && record !== undefined)
       await this.#finished.add(

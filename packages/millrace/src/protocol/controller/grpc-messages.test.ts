@@ -86,6 +86,12 @@ test('pravega.md 65: segment ids and transaction ids use all 64 bits', () => {
   deepStrictEqual(roundTrip('truncateStream', cut), cut)
 })
 
+test('grpc messages: a transaction has an idempotency key only if one was sent', () => {
+  const plain: messages.CreateTxnRequest = { streamInfo, lease: 1n, scaleGracePeriod: 0n }
+  for (const request of [plain, { ...plain, idempotency: { key: 'ü', digest: '0f' } }])
+    deepStrictEqual(roundTrip('createTransaction', request), request)
+})
+
 test('grpc messages: a missing message reads as an empty one', () => {
   const method = methodOf('getURI')
   deepStrictEqual(method.decodeRequest(Buffer.alloc(0)), {
@@ -119,7 +125,7 @@ function roundTrip(rpc: RpcName, message: object): object {
 
 /** Millrace's additions. Pravega's clients ignore fields that they do not know. */
 const OURS_FROM = 1000
-const OUR_MESSAGES: ReadonlySet<string> = new Set(['EpochInfo', 'SizeLimit'])
+const OUR_MESSAGES: ReadonlySet<string> = new Set(['EpochInfo', 'SizeLimit', 'Idempotency'])
 
 /** The descriptors as lines, in the form of the golden file. */
 function describeContract(): string[] {

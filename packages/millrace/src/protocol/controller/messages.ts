@@ -251,12 +251,25 @@ export interface CreateTxnRequest {
   readonly streamInfo: StreamInfo
   readonly lease: bigint
   readonly scaleGracePeriod: bigint
+  /** Of all transactions of the stream with this key, at most one commits. Millrace's addition to Pravega's protocol. */
+  readonly idempotency?: Idempotency | undefined
 }
+
+export interface Idempotency {
+  readonly key: string
+  /** Identifies the events, so that a key that is reused for others can be refused. */
+  readonly digest: string
+}
+
+/** What a transaction with the same key and digest has reached, or `conflict` if the key came with another digest. */
+export type UsedKey = 'committing' | 'committed' | 'conflict'
 
 export interface CreateTxnResponse {
   readonly txnId: TxnId
   readonly activeSegments: readonly SegmentRange[]
   readonly delegationToken: string
+  /** For a request with `idempotency`. Only `unused` comes with a transaction. Missing or empty from other servers. */
+  readonly keyState?: 'unused' | UsedKey | '' | undefined
 }
 
 export interface TxnRequest {

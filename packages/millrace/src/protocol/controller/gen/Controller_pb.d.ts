@@ -1094,6 +1094,13 @@ export declare type CreateTxnRequest = Message<"io.pravega.controller.stream.api
    * @deprecated
    */
   scaleGracePeriod: bigint;
+
+  /**
+   * Ours: of all transactions of the stream with this key, at most one commits.
+   *
+   * @generated from field: io.pravega.controller.stream.api.grpc.v1.Idempotency idempotency = 1001;
+   */
+  idempotency?: Idempotency | undefined;
 };
 
 /**
@@ -1101,6 +1108,29 @@ export declare type CreateTxnRequest = Message<"io.pravega.controller.stream.api
  * Use `create(CreateTxnRequestSchema)` to create a new message.
  */
 export declare const CreateTxnRequestSchema: GenMessage<CreateTxnRequest>;
+
+/**
+ * @generated from message io.pravega.controller.stream.api.grpc.v1.Idempotency
+ */
+export declare type Idempotency = Message<"io.pravega.controller.stream.api.grpc.v1.Idempotency"> & {
+  /**
+   * @generated from field: string key = 1;
+   */
+  key: string;
+
+  /**
+   * Identifies the events, so that a key that is reused for others can be refused.
+   *
+   * @generated from field: string digest = 2;
+   */
+  digest: string;
+};
+
+/**
+ * Describes the message io.pravega.controller.stream.api.grpc.v1.Idempotency.
+ * Use `create(IdempotencySchema)` to create a new message.
+ */
+export declare const IdempotencySchema: GenMessage<Idempotency>;
 
 /**
  * @generated from message io.pravega.controller.stream.api.grpc.v1.CreateTxnResponse
@@ -1120,6 +1150,13 @@ export declare type CreateTxnResponse = Message<"io.pravega.controller.stream.ap
    * @generated from field: string delegationToken = 3;
    */
   delegationToken: string;
+
+  /**
+   * Ours, for a request with a key: unused, committing, committed, conflict. Only unused comes with a transaction.
+   *
+   * @generated from field: string keyState = 1001;
+   */
+  keyState: string;
 };
 
 /**

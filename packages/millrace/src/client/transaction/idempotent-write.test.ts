@@ -1,0 +1,158 @@
+import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
+import { test } from 'node:test'
+import { failsWith, order, withClient } from '../../testing/harness/client.ts'
+import { securedServer } from '../../testing/harness/secured-server.ts'
+import { aroundCalls, connect, CrashingServer } from '../../testing/product/crashing-server.ts'
+import { closeAndCheckLeaks } from '../../testing/product/leak-check.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import { sized } from '../../testing/size.ts'
+import { testStore } from '../../testing/test-store/test-store.ts'
+import type { Store } from '../store.ts'
+import type { Stream } from '../stream.ts'
+
+const paymentsOf = (store: Store): Stream<number> => store.stream<number>('shop/payments', { key: String })
+
+async function sorted(stream: Stream<number>): Promise<number[]> {
+  const values: number[] = []
+  for await (const { value } of stream.read({ until: 'tail' })) values.push(value)
+  return values.toSorted((a, b) => a - b)
+}
+
+test('idempotencyKey: a repeat stores nothing, also at the same time or after a scale, a crash or a seal', async () => {
+  await using store = await testStore()
+  const payments = paymentsOf(store)
+  const pay = async (): Promise<void> => {
+    await payments.writeAll([1, 2], { idempotencyKey: 'ü/1' })
+    deepStrictEqual(await sorted(payments), [1, 2])
+  }
+  await Promise.all([pay(), pay(), pay()])
+  for (const change of [() => payments.scale(3), () => store.crash(), () => payments.seal()]) {
+    await change()
+    await pay()
+    await rejects(payments.writeAll([2, 1], { idempotencyKey: 'ü/1' }), failsWith('conflict', /'ü\/1'/))
+  }
+  await payments.delete()
+  await payments.write(3, { idempotencyKey: 'ü/1' })
+  deepStrictEqual(await sorted(payments), [3])
+})
+
+test('idempotencyKey: one of several calls with other content wins, and the routing key is content', async () => {
+  await using store = await testStore()
+  const log = store.stream<number>('shop/log', { key: null })
+  const calls = ['a', 'b', undefined].map((key) => log.write(1, { key, idempotencyKey: 'k' }))
+  const refusals = (await Promise.allSettled(calls)).filter((result) => result.status === 'rejected')
+  deepStrictEqual(
+    refusals.map(({ reason }) => failsWith('conflict')(reason)),
+    [true, true],
+  )
+  deepStrictEqual(await sorted(log), [1])
+})
+
+test('idempotencyKey: bad input writes nothing, and leaves the key unused', async () => {
+  await using store = await testStore()
+  const log = store.stream<number>('shop/log', { key: null, create: {} })
+  const ifTail = await log.cut('tail')
+  await using transaction = await log.transaction()
+  for (const [call, message] of [
+    [() => log.write(1, { idempotencyKey: '' }), /1 to 1024 bytes, not 0/],
+    [() => log.write(1, { idempotencyKey: 'ü'.repeat(513) }), /1 to 1024 bytes, not 1026/],
+    [() => log.write(1, { idempotencyKey: '\ud800' }), /valid Unicode/],
+    [() => log.write(1, { idempotencyKey: 7 as never }), /must be a string/],
+    [() => log.write(1, { idempotencyKey: 'k', ifTail }), /cannot combine/],
+    [() => transaction.write(1, { key: 'a', idempotencyKey: 'k' } as never), /Unknown option/],
+  ] as const)
+    await rejects(call, failsWith('invalid-argument', message))
+  await rejects(log.writeAll([1, undefined as never], { idempotencyKey: 'k' }), failsWith('encode'))
+  await log.write(2, { idempotencyKey: 'k' })
+  deepStrictEqual(await sorted(log), [2])
+})
+
+test(
+  'idempotencyKey: a server that ignores the key gets no events',
+  withClient(async ({ orders, stored }) => {
+    await rejects(orders.write(order(1), { idempotencyKey: 'k' }), failsWith('unsupported'))
+    deepStrictEqual(stored('ada'), [])
+  }),
+)
+
+test('idempotencyKey: the write permission is enough for it, and for ifTail', async () => {
+  await simulate(1, async (world) => {
+    const server = await securedServer(world, {
+      admin: 'prn::*,READ_UPDATE',
+      producer: 'prn::/scope:shop/stream:payments,WRITE',
+    })
+    const [all, payments] = [paymentsOf(server.connect('admin')), paymentsOf(server.connect('producer'))]
+    await all.create()
+    for (let n = 0; n < 2; n++) await payments.write(1, { idempotencyKey: 'k' })
+    await payments.writeAll([2, 2], { ifTail: await payments.cut('tail') })
+    deepStrictEqual(await sorted(all), [1, 2, 2])
+    await rejects(sorted(payments), failsWith('unauthorized'))
+    await server.close()
+  })
+})
+
+test('idempotencyKey: a client that is killed at any call neither blocks nor duplicates the repeat', async () => {
+  await simulate(1, async (world) => {
+    const server = new CrashingServer(world)
+    await server.start()
+    const store = connect(world.node('survivor').host)
+    const payments = paymentsOf(store)
+    await payments.create()
+    let step = 0
+    for (let isKilled = true; isKilled; step++) {
+      const node = world.node(`victim-${step}`)
+      const idempotencyKey = `k${step}`
+      isKilled = await new Promise<boolean>((resolve, reject) => {
+        let left = step
+        const kill = (): Promise<never> | undefined =>
+          left-- === 0 ? new Promise(() => resolve(true)) : undefined
+        const victim = connect(node.host, aroundCalls({ before: kill, after: kill }))
+        paymentsOf(victim)
+          .write(step, { idempotencyKey })
+          .then(() => resolve(false), reject)
+      })
+      node.crash()
+      const startMs = world.nowMs
+      await payments.write(step, { idempotencyKey })
+      ok(world.nowMs - startMs < 5000, 'The repeat waited for a lease')
+    }
+    ok(step > 6)
+    deepStrictEqual(await sorted(payments), [...Array(step).keys()])
+    await closeAndCheckLeaks(world, [store])
+    await server.stopAndCheckLeaks()
+  })
+})
+
+test('idempotencyKey: racing clients store each write once, through lost replies, crashes and scales', async () => {
+  const KEYS = 10
+  for (let seed = 1; seed <= sized(2, 200); seed++)
+    await simulate(seed, async (world) => {
+      const { random } = world
+      const server = new CrashingServer(world)
+      await server.start()
+      const stores = [0, 1, 2].map((n) => connect(world.node(`client-${n}`).host))
+      const first = paymentsOf(stores[0]!)
+      await first.create({ scaling: { segments: 1 } })
+      world.network.conditions.breakChance = 0.02
+      const state = { isDone: false }
+      const work = Promise.all(
+        stores.map(async (store) => {
+          for (let n = 0; n < KEYS; n++) {
+            await world.sleep(random.exponential(20))
+            await paymentsOf(store).writeAll([2 * n, 2 * n + 1], { idempotencyKey: `k${n}` })
+          }
+        }),
+      ).finally(() => (state.isDone = true))
+      const disturb = async (): Promise<void> => {
+        for (let round = 0; round < 8 && !state.isDone; round++) {
+          await world.sleep(random.integer(100))
+          await (random.chance(0.5) ? server.crash() : first.scale(1 + (round % 3)))
+        }
+      }
+      await Promise.all([work, disturb()])
+      world.network.conditions.breakChance = 0
+      deepStrictEqual(await sorted(first), [...Array(2 * KEYS).keys()])
+      await closeAndCheckLeaks(world, stores)
+      await server.stopAndCheckLeaks()
+    })
+})

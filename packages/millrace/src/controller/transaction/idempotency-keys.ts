@@ -1,0 +1,191 @@
+/**
+ * The idempotency keys of committed transactions, in one table per stream. A table lists its entries in the order in
+ * which they were written, so the keys to expire are always on its first page, and no state is kept in memory.
+ *
+ * Each write expires the keys of its stream. An index lists the tables, so that a timer also reaches idle streams.
+ */
+import type { Clock, Timer } from '../../base/host.ts'
+import { KeyedQueue } from '../../base/queues.ts'
+import {
+  type SegmentCalls,
+  type TableEntry,
+  type TableUpdate,
+  unlessMissing,
+} from '../../client/wire/segment-calls.ts'
+import type { Idempotency } from '../../protocol/controller/messages.ts'
+import { TRANSACTION_BATCH_MAX } from '../limits.ts'
+import { decodeRecord, encodeRecord, plainCodec, type RecordCodec } from '../records/codec.ts'
+import { unlessCorrupt } from '../records/fallback-tables.ts'
+import { pagesOf, untilKnown } from '../records/records.ts'
+import type { Time } from './finished.ts'
+import type { TransactionLimits } from './lifecycle.ts'
+import type { StreamIncarnation } from './numbers.ts'
+
+interface StoredKey {
+  readonly digest: string
+  readonly atMs: number
+  /** How many keys the table had received before this one. */
+  readonly number: number
+}
+
+const KEY_CODEC: RecordCodec<StoredKey> = plainCodec('idempotency key')
+const COUNT_CODEC: RecordCodec<number> = plainCodec('idempotency key count')
+
+const INDEX = '_system/_tables/idempotency-key-tables'
+/** The entry with the number of the next key. It is rewritten with every key, and so is listed after all of them. */
+const COUNT = Buffer.from('count')
+const SWEEP_MS = 3_600_000
+/** One more than a batch of commits can push out, so that one page also shows where to stop. */
+const PAGE_KEYS = TRANSACTION_BATCH_MAX + 1
+
+interface Dependencies {
+  readonly segments: SegmentCalls
+  readonly clock: Clock
+  readonly time: Time
+  /** See `ControllerOptions`. */
+  readonly hasTable?: ((table: string) => boolean) | undefined
+}
+
+export class IdempotencyKeys {
+  readonly #with: Dependencies
+  readonly #limits: TransactionLimits
+  /** Serializes the changes of each table. Not the controller's queue, whose callers can cancel their turn. */
+  readonly #changes = new KeyedQueue()
+  #timer: Timer | undefined
+  #sweeping: Promise<void> = Promise.resolve()
+  #isClosed = false
+
+  constructor(dependencies: Dependencies, limits: TransactionLimits) {
+    this.#with = dependencies
+    this.#limits = limits
+  }
+
+  /** Expires the keys that an earlier controller left, in the background. */
+  resume(): void {
+    if (this.#with.hasTable?.(INDEX) === true) this.#sweepNow()
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true
+    this.#timer?.cancel()
+    await this.#sweeping
+  }
+
+  /** Undefined if the key is unknown or has expired. */
+  async digestOf(stream: StreamIncarnation, key: string): Promise<string | undefined> {
+    const [entry] =
+      (await unlessMissing(this.#with.segments.readTable(tableOf(stream), [entryKey(key)]))) ?? []
+    return this.#unlessOld(entry)?.digest
+  }
+
+  /** Idempotent. A corrupt table is skipped, so that it cannot block the stream. Its lookups fail anyway. */
+  async add(stream: StreamIncarnation, keys: readonly Idempotency[]): Promise<void> {
+    const table = tableOf(stream)
+    const add = async (): Promise<void> => {
+      await this.#put(table, keys)
+      await this.#expire(table)
+    }
+    this.#sweepLater()
+    await this.#changes.run(table, () => unlessCorrupt(untilKnown(add)))
+  }
+
+  /** Deletes the keys of a deleted stream. If this fails or is never called, they expire. */
+  async forget(stream: StreamIncarnation): Promise<void> {
+    const table = tableOf(stream)
+    if (this.#with.hasTable?.(table) === true) await this.#changes.run(table, () => this.#delete(table))
+  }
+
+  async #put(table: string, keys: readonly Idempotency[]): Promise<void> {
+    const { segments, time } = this.#with
+    const read = segments.readTable(table, [COUNT, ...keys.map(({ key }) => entryKey(key))])
+    const [count, ...present] = (await unlessMissing(read)) ?? []
+    if (count === undefined) await this.#create(table)
+    let number = count === undefined ? 0 : decode(COUNT_CODEC, count)
+    const atMs = time.now()
+    const updates = keys
+      .filter((_, index) => this.#unlessOld(present[index]) === undefined)
+      .map(({ key, digest }) => update(KEY_CODEC, entryKey(key), { digest, atMs, number: number++ }))
+    await segments.updateTable(table, [...updates, update(COUNT_CODEC, COUNT, number)])
+  }
+
+  /** Indexes the table first, so that a crash cannot leak it. */
+  async #create(table: string): Promise<void> {
+    const { segments } = this.#with
+    const entry = { key: Buffer.from(table), value: Buffer.from('{}'), condition: 'any' } as const
+    await unlessCorrupt(segments.createTable(INDEX).then(() => segments.updateTable(INDEX, [entry])))
+    await segments.createTable(table)
+  }
+
+  async #delete(table: string): Promise<void> {
+    const { segments } = this.#with
+    await segments.deleteTable(table)
+    await segments.removeFromTable(INDEX, [{ key: Buffer.from(table), condition: 'any' }])
+  }
+
+  /** Removes the oldest keys while they are beyond a limit. Resolves with whether any key is left. */
+  async #expire(table: string): Promise<boolean> {
+    const { segments } = this.#with
+    const [count] = (await unlessMissing(segments.readTable(table, [COUNT]))) ?? []
+    if (count === undefined) return false
+    const firstKept = decode(COUNT_CODEC, count) - this.#limits.keysMax
+    while (!this.#isClosed) {
+      const { entries } = await segments.listTable(table, { count: PAGE_KEYS })
+      const keys = entries.filter(({ key }) => !key.equals(COUNT))
+      if (keys.length === 0) return false
+      const kept = keys.findIndex((entry) => (this.#unlessOld(entry)?.number ?? -Infinity) >= firstKept)
+      const expired = keys
+        .slice(0, kept < 0 ? undefined : kept)
+        .map(({ key }) => ({ key, condition: 'any' }) as const)
+      if (expired.length > 0) await segments.removeFromTable(table, expired)
+      if (kept >= 0) break
+    }
+    return true
+  }
+
+  #unlessOld(entry: TableEntry | undefined): StoredKey | undefined {
+    const stored = entry && decode(KEY_CODEC, entry)
+    return stored !== undefined && this.#with.time.ageOf(stored.atMs) <= this.#limits.keptMs
+      ? stored
+      : undefined
+  }
+
+  #sweepLater(): void {
+    if (this.#isClosed) return
+    this.#timer ??= this.#with.clock.setTimer(SWEEP_MS, () => this.#sweepNow(), { weak: true })
+  }
+
+  #sweepNow(): void {
+    this.#timer?.cancel()
+    this.#timer = undefined
+    this.#sweeping = this.#sweeping.then(() => this.#sweep()).catch(() => this.#sweepLater())
+  }
+
+  async #sweep(): Promise<void> {
+    for await (const page of pagesOf(this.#with.segments, INDEX))
+      for (const { key } of page) {
+        if (this.#isClosed) return
+        const table = key.toString()
+        const sweep = async (): Promise<void> =>
+          (await this.#expire(table)) ? this.#sweepLater() : this.#delete(table)
+        // One table that fails must not keep the keys of the others.
+        await this.#changes.run(table, sweep).catch(() => this.#sweepLater())
+      }
+  }
+}
+
+/** Below the scope's table, so that its memory is charged to the scope. */
+function tableOf({ table, stream, firstNumber }: StreamIncarnation): string {
+  return `${table}/s/${stream}/${firstNumber}/idempotency-keys`
+}
+
+function entryKey(key: string): Buffer {
+  return Buffer.from(`k/${key}`)
+}
+
+function update<T>(codec: RecordCodec<T>, key: Buffer, record: T): TableUpdate {
+  return { key, value: encodeRecord(codec, { key: key.toString(), record, writeId: '' }), condition: 'any' }
+}
+
+function decode<T>(codec: RecordCodec<T>, { key, value }: TableEntry): T {
+  return decodeRecord(codec, { key: key.toString(), value }).record
+}
