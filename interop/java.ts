@@ -36,8 +36,8 @@ export async function buildJava(project: string): Promise<void> {
   utimesSync(built, begunAt, begunAt)
 }
 
-/** Builds the programs. Exits with status 2 if Java or Maven is missing. */
-export async function needJava(): Promise<void> {
+/** Builds the programs, or another Maven project. Exits with status 2 if Java or Maven is missing. */
+export async function needJava(project: string = PROJECT): Promise<void> {
   const missing = missingPrograms()
   if (missing.length > 0) {
     console.error(
@@ -45,7 +45,7 @@ export async function needJava(): Promise<void> {
     )
     process.exit(2)
   }
-  await buildJava(PROJECT)
+  await buildJava(project)
 }
 
 interface JavaOptions extends Pick<ChildOptions, 'env' | 'onLine' | 'onErrorLine'> {

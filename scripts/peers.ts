@@ -6,13 +6,15 @@ import { endOnSignals } from '../interop/child.ts'
 import { needJava } from '../interop/java.ts'
 import { needPython } from '../interop/python.ts'
 import { needRust } from '../interop/rust.ts'
+import { needSchemaRegistry } from '../interop/schema-registry/registry.ts'
 
-export type PeerName = 'pravega-java' | 'pravega-python' | 'pravega-rust'
+export type PeerName = 'pravega-java' | 'pravega-python' | 'pravega-rust' | 'schema-registry'
 
 const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Promise<void> }>> = {
   'pravega-java': { needs: 'JDK 11 or newer, Maven', install: needJava },
   'pravega-python': { needs: 'Python 3.7 to 3.11', install: needPython },
   'pravega-rust': { needs: 'Rust 1.88 or newer', install: needRust },
+  'schema-registry': { needs: 'JDK 11 or newer, Maven', install: needSchemaRegistry },
 }
 
 const names = process.argv.slice(2)

@@ -60,6 +60,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['pravega-java', 'pravega-rust'],
     steps: [[INTEROP, '--client', 'rust']],
   },
+  'schema-registry': {
+    about: "Pravega's schema registry server, which stores its schemas in Millrace",
+    peers: ['schema-registry'],
+    steps: [['interop/schema-registry/run.ts']],
+  },
   package: {
     about: 'the packed npm package on every supported version of Node',
     peers: [],

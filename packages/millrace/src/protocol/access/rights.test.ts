@@ -87,7 +87,11 @@ test('rights: users can create tables only under table names', () => {
   deepEqual(toCreate('shop/prices_kvtable/0.#epoch.0'), [
     { resource: 'prn::/scope:shop/key-value-table:prices', permission: 'update' },
   ])
+  deepEqual(toCreate('_schemaregistry/groups/0'), [
+    { resource: 'prn::/scope:_schemaregistry/stream:groups', permission: 'update' },
+  ])
   for (const name of [
+    'groups/0',
     'orders/0.#epoch.0',
     'orders/junk',
     'prices_kvtable/junk',

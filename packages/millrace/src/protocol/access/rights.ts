@@ -277,11 +277,24 @@ export function segmentsOf(message: AnyMessage): readonly string[] {
 const SEGMENT =
   /^([^/]+)\/([^/]+)\/[^/#]+(?:#epoch\.\d+)?(?:#transaction\.[0-9a-f]{32})?(?:#transient\.[0-9a-f]{32}\.[0-9a-f]{32})?$/
 
+/**
+ * Pravega's schema registry creates these with a token for the stream that their name suggests. Its other tables have
+ * names that are invalid for a stream, so it gets an administrator's token for them.
+ */
+const REGISTRY_TABLES: ReadonlySet<string> = new Set([
+  '_schemaregistry/groups/0',
+  '_schemaregistry/schemas/0',
+])
+
 function rightOnSegment(segment: string, use: Exclude<Use, 'create'>): Right {
   const [, scope, name] = SEGMENT.exec(segment) ?? []
   if (scope === undefined || name === undefined) return ADMINISTRATION
   // Under any other name, a table would outlive its stream or take the name of a future segment.
-  if (use === 'create-table' && !(isTable(name) && segment === segmentNameOfId(scope, name, 0n)))
+  if (
+    use === 'create-table' &&
+    !(isTable(name) && segment === segmentNameOfId(scope, name, 0n)) &&
+    !REGISTRY_TABLES.has(segment)
+  )
     return ADMINISTRATION
   return right(
     use === 'describe' || use === 'read' ? use : permissionToChange(name, use),
