@@ -127,7 +127,24 @@ const WORKLOAD_BARS: readonly Bar[] = [
   },
   commitBar('java', 'Java client'),
   commitBar('ts', 'our client'),
+  tableBar('puts'),
+  tableBar('gets'),
 ]
+
+function tableBar(workload: 'puts' | 'gets'): Bar {
+  return {
+    part: 'tables',
+    name: `Java client, rate of ${workload} to Pravega's`,
+    unit: '',
+    bar: 2,
+    better: 'more',
+    value: (pair) =>
+      ratio(
+        pair.run(workload, 'millrace', 'java')?.eventsPerSecond,
+        pair.run(workload, 'pravega', 'java')?.eventsPerSecond,
+      ),
+  }
+}
 
 function tlsBar(client: ClientName, name: string, bar: number): Bar {
   return {

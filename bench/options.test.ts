@@ -5,7 +5,7 @@ import { readArguments, readRunSpec, type RunSpec, toArguments, WORKLOADS } from
 
 test('by default all parts are measured, three times, for 15 seconds each', () => {
   const options = readOptions([])
-  equal(options.parts.length, 20)
+  equal(options.parts.length, 21)
   deepEqual(options.targets, ['millrace', 'tls', 'locked', 'guessed', 'pravega', 'kafka', 'sink'])
   deepEqual([options.pairs, options.warmupMs, options.measureMs], [3, 5000, 10_000])
 })
@@ -58,7 +58,7 @@ test('the page of results is written without a measurement', () => {
 })
 
 test('the specification of a run survives its way through arguments', () => {
-  for (const { ts, java } of Object.values(WORKLOADS))
+  for (const { ts, java } of Object.values(WORKLOADS).filter((clients) => clients.ts !== undefined))
     for (const workload of [ts, java ?? ts]) {
       const where = { checkout: '/millrace', uri: 'tcp://127.0.0.1:9090', scope: 'bench', stream: 's' }
       const spec: RunSpec = { ...workload, ...where, warmupMs: 5000, measureMs: 10_000 }

@@ -16,6 +16,7 @@ const PARTS = [
   'P10',
   'P11',
   'P12',
+  'tables',
   'transactions',
   'retention',
   'watermarks',

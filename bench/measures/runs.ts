@@ -134,7 +134,7 @@ async function runKafka(
 ): Promise<void> {
   for (const workload of names.filter((name) => AT_FULL_SPEED.includes(name))) {
     // The load does not depend on the client, so it is also that of workloads that Pravega's client does not run.
-    const parameters = WORKLOADS[workload].ts
+    const parameters = WORKLOADS[workload].ts!
     const run = { workload, parameters, client: 'java', target: 'kafka', ...options } as const
     for (const synced of [true, false])
       await results.attempt(`${workload} kafka ${synced ? 'synced' : 'with its defaults'}`, () =>
@@ -198,8 +198,11 @@ async function runOnce(server: Target, run: Run): Promise<RunRecord> {
   } = (await child.event('result', END_MS_MAX)) as unknown as ClientResult & { event: string; atMs: number }
   await child.finish(END_MS_MAX)
   if (run.profile) showProfiles(profileName)
+  const isTable = parameters.load === 'puts' || parameters.load === 'gets'
   const readBack =
-    OURS.includes(run.target) && parameters.readers === 0 ? await check(spec, acknowledged) : undefined
+    OURS.includes(run.target) && parameters.readers === 0 && !isTable
+      ? await check(spec, acknowledged)
+      : undefined
   const problem = result.problem ?? readBack?.problem
   return {
     record: 'run',
