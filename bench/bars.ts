@@ -249,6 +249,8 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'start', name: 'ready on an empty directory, from sources', bar: 600 },
   { part: 'open', name: 'open() to the first value read, from sources', bar: 60 },
   { part: 'open', name: 'open() to the first value read, packed', bar: 60 },
+  { part: 'verify', name: 'time of verify to that of cat, from the disk', bar: 2 },
+  { part: 'verify', name: 'time of verify to that of cat, from the page cache', bar: 2 },
   { part: 'P12', name: 'ready with a log of 1 GiB', bar: 5000 },
   { part: 'crash', name: 'kill -9 under load until acks flow again', bar: 2000 },
   { part: 'memory', name: 'resident above --memory, P4 with 50 stalled readers', bar: 190 },

@@ -22,6 +22,7 @@ const PARTS = [
   'watermarks',
   'start',
   'open',
+  'verify',
   'idle',
   'memory',
   'crash',

@@ -16,6 +16,7 @@ import { measureSegments } from './segments.ts'
 import { measureStart } from './start.ts'
 import { measureStreams } from './streams.ts'
 import { measureTransactions } from './transactions.ts'
+import { measureVerify } from './verify.ts'
 import { measureWatermarks } from './watermarks.ts'
 
 /** The measurements besides the workloads. */
@@ -31,6 +32,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   crash: measureCrash,
   start: measureStart,
   open: measureOpening,
+  verify: measureVerify,
   idle: measureIdle,
   memory: measureMemory,
 }

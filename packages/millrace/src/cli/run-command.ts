@@ -64,6 +64,14 @@ const COMMANDS: Readonly<Record<string, Entry>> = {
     summary: 'create a store from a backup',
     load: async () => (await import('./commands/backup.ts')).restoreCommand,
   },
+  verify: {
+    summary: 'check a store or a backup for corruption',
+    load: async () => (await import('./commands/inspection/verify.ts')).verifyCommand,
+  },
+  inspect: {
+    summary: 'print the log files, checkpoints, segments and tables of a store or a backup',
+    load: async () => (await import('./commands/inspection/inspect.ts')).inspectCommand,
+  },
   upgrade: {
     summary: 'show or upgrade the on-disk format of a store',
     load: async () => (await import('./commands/upgrade.ts')).upgradeCommand,

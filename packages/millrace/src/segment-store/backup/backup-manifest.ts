@@ -60,12 +60,17 @@ export function writeBackupManifest(disk: Disk, directory: string, manifest: Bac
 }
 
 /** Undefined if there is none. Rejects with `LogError`: `damaged` or `unknown-version`. */
-export async function readBackupManifest(disk: Disk, directory: string): Promise<BackupManifest | undefined> {
+export async function readBackupManifest(
+  disk: Disk,
+  directory: string,
+  onRepair?: (corruption: LogError) => void,
+): Promise<BackupManifest | undefined> {
   const path = `${directory}/${BACKUP_MANIFEST_NAME}`
   if ((await sizeOf(disk, path)) === undefined) return undefined
   const manifest = await readEither({ disk, directory }, BACKUP_MANIFEST_NAME, {
     bytesMax: BYTES_MAX,
     decode,
+    onRepair,
   })
   if (manifest !== undefined) return manifest
   const version = readPreface(await readStart(disk, path, PREFACE_BYTES), 'backup')

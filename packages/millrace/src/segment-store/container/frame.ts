@@ -128,7 +128,7 @@ export class FrameBuilder implements Effects {
 }
 
 /** The operations of a frame with their numbers. Throws `FormatError`. */
-function* readFrame(metadata: Buffer): Generator<readonly [number: number, operation: Operation]> {
+export function* readFrame(metadata: Buffer): Generator<readonly [number: number, operation: Operation]> {
   const reader = new BinaryReader(metadata)
   const version = reader.byte()
   if (version !== VERSION) throw new FormatError(`Unknown frame version ${version}`)

@@ -50,23 +50,33 @@ export function adoptFrames(
   }
 }
 
-/** Appends a final end marker to the newest log file, so that the first startup does not report an unclean shutdown. */
-export async function addMarker(
-  log: DiskDirectory,
-  {
-    name,
-    bytes: position,
-    mark,
-  }: { readonly name: string; readonly bytes: number; readonly mark: EndMarker },
+/** The newest log file of a copied log. */
+interface NewestFile {
+  /** With or without its directory. */
+  readonly name: string
+  readonly bytes: number
+  readonly mark: EndMarker
+}
+
+/** The page that ends a copied log. It is final, so that the first startup does not report an unclean shutdown. */
+export function finalMarker(
+  { name, bytes: position, mark }: NewestFile,
   storeId: Buffer,
-): Promise<void> {
-  const [fileNumber] = parseNames([name]).fileNumbers
-  if (fileNumber === undefined) return
-  const page = encodeMarker(
+): Buffer | undefined {
+  const [fileNumber] = parseNames([name.slice(name.lastIndexOf('/') + 1)]).fileNumbers
+  if (fileNumber === undefined) return undefined
+  return encodeMarker(
     { ...mark, fileNumber, position, durableThrough: mark.sequence - 1 },
     { storeId, last: true },
   )
-  await withFile(log.disk, `${log.directory}/${name}`, 'write', (file) => file.writeDurable([page], position))
+}
+
+export async function addMarker(log: DiskDirectory, newest: NewestFile, storeId: Buffer): Promise<void> {
+  const page = finalMarker(newest, storeId)
+  if (page === undefined) return
+  await withFile(log.disk, `${log.directory}/${newest.name}`, 'write', (file) =>
+    file.writeDurable([page], newest.bytes),
+  )
 }
 
 /**

@@ -46,7 +46,7 @@ export async function serve(
     })
   const drops = limited('warn', 'connection dropped')
   const failedCalls = limited('error', 'call failed')
-  const corruptReads = limited('error', 'found corrupt data')
+  const corruptReads = limited('error', 'found corrupt data; run `millrace verify` to list all of it')
   let recovery: Recovery | undefined
   let fail: ((error: Error) => void) | undefined
   const failure = new Promise<Error>((resolveFailure) => {

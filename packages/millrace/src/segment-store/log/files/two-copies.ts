@@ -51,7 +51,7 @@ export async function readEither<T>(
     if (value === undefined) continue
     const whole = twice(copy)
     if (onRepair === undefined || whole.equals(bytes)) return value
-    const message = `${path} was corrupt; repairing it from its second copy`
+    const message = `${path} is corrupt, but one of the two copies in it is intact`
     if (whole.length === bytes.length) onRepair(new LogError('damaged', message, { path }))
     await rewrite(target, name, copy)
     return value

@@ -233,6 +233,15 @@ export class StoredIndex {
     return undefined
   }
 
+  /** Where the extent's next block after this offset begins; undefined if there is none. */
+  nextOffset(key: BlockKey): number | undefined {
+    const start =
+      firstIndexWhere(this.bytes / STORED_ENTRY_BYTES, (index) => this.#isAfter(index, key)) *
+      STORED_ENTRY_BYTES
+    if (start === this.bytes || this.#entries.readUInt32BE(start) !== key.container) return undefined
+    return this.#number(start + 4) === key.extent ? this.#number(start + 12) : undefined
+  }
+
   #isAfter(index: number, key: BlockKey): boolean {
     const start = index * STORED_ENTRY_BYTES
     const container = this.#entries.readUInt32BE(start)

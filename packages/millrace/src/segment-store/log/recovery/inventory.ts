@@ -114,7 +114,7 @@ async function inspect(
   })
 }
 
-async function readManifest(options: InventoryOptions): Promise<Manifest> {
+export async function readManifest(options: InventoryOptions): Promise<Manifest> {
   const path = `${options.directory}/${MANIFEST_NAME}`
   const manifest = await readEither(options, MANIFEST_NAME, {
     bytesMax: MANIFEST_BYTES_MAX,

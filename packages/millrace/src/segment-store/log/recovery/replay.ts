@@ -42,6 +42,22 @@ export async function replay(options: ReplayOptions): Promise<ReplayResult> {
   return new Replay(options).run()
 }
 
+/** The first sequence of any later epoch. From there on, frames of `epoch` are invalid. */
+export function sequenceAfter(
+  { files, manifest, end }: Pick<ReplayOptions, 'files' | 'manifest' | 'end'>,
+  epoch: number,
+): number {
+  // `readLog` creates no file for the epoch of `end`.
+  let first = end.epoch > epoch ? end.sequence : Number.POSITIVE_INFINITY
+  for (const { header } of files)
+    if (header !== undefined && header.epoch > epoch) first = Math.min(first, header.epochStart)
+  // A quarantined container's older files are kept, but all files of the epoch of its quarantine may be gone.
+  for (const { quarantinedAt } of manifest.entries)
+    if (quarantinedAt !== undefined && quarantinedAt.epoch > epoch)
+      first = Math.min(first, quarantinedAt.sequence)
+  return first
+}
+
 /** A file that is being read. */
 interface Reading {
   readonly file: FoundFile
@@ -90,7 +106,7 @@ class Replay {
    * sequence, and replay must start there.
    */
   #withoutCut(point: LogPoint): LogPoint {
-    return { ...point, sequence: Math.min(point.sequence, this.#sequenceAfter(point.epoch)) }
+    return { ...point, sequence: Math.min(point.sequence, sequenceAfter(this.#options, point.epoch)) }
   }
 
   /**
@@ -99,21 +115,9 @@ class Replay {
    * records which. So that file must be kept too.
    */
   #keptUpTo(quarantinedAt: LogPoint): LogPoint {
-    return this.#sequenceAfter(quarantinedAt.epoch) < quarantinedAt.sequence
+    return sequenceAfter(this.#options, quarantinedAt.epoch) < quarantinedAt.sequence
       ? this.#options.end
       : quarantinedAt
-  }
-
-  /** The first sequence of any later epoch. From there on, frames of `epoch` are invalid. */
-  #sequenceAfter(epoch: number): number {
-    let first = Number.POSITIVE_INFINITY
-    for (const { header } of this.#options.files)
-      if (header !== undefined && header.epoch > epoch) first = Math.min(first, header.epochStart)
-    // A quarantined container's older files are kept, but all files of the epoch of its quarantine may be gone.
-    for (const { quarantinedAt } of this.#options.manifest.entries)
-      if (quarantinedAt !== undefined && quarantinedAt.epoch > epoch)
-        first = Math.min(first, quarantinedAt.sequence)
-    return first
   }
 
   async #readFiles(): Promise<void> {
@@ -166,14 +170,14 @@ class Replay {
     { start, filledTo }: { start: number; filledTo: number },
   ): Promise<{ frames: number; reached: number }> {
     const { file, scanner, index } = reading
-    const sequenceAfter = this.#sequenceAfter(file.header!.epoch)
+    const invalidFrom = sequenceAfter(this.#options, file.header!.epoch)
     const indexes = index === undefined ? [] : [index]
     let frames = 0
     let reached = start
     for (;;) {
       const { position } = scanner
       const header = position === file.unusedFrom ? undefined : await scanner.next()
-      if (header === undefined || lastSequence(header) >= sequenceAfter) break
+      if (header === undefined || lastSequence(header) >= invalidFrom) break
       if (scanner.hasSkipped) {
         // The skipped pages may have held a frame.
         index?.addCorruption(holeAt(file, position))

@@ -1,6 +1,6 @@
 /** Creates a log, or recovers the one that is in the directory. */
 import type { Disk } from '../../../base/host.ts'
-import type { FileNumber, LogError, RecoverySummary } from '../durable-log.ts'
+import { type FileNumber, LogError, type RecoverySummary } from '../durable-log.ts'
 import { type Manifest, encodeManifest, oldestFile } from '../format/manifest.ts'
 import { NO_CONTAINER } from '../format/frame.ts'
 import { MANIFEST_NAME, checkpointNames, abandonedName, indexName } from '../format/names.ts'
@@ -8,10 +8,10 @@ import { createLogFile, FIRST_FRAME_POSITION, LogFile, type LogRun } from '../fi
 import { removeIfThere } from '../files/files.ts'
 import type { Reserve } from '../files/reserve.ts'
 import { writeTwice } from '../files/two-copies.ts'
-import type { RecoveredContainer } from './containers.ts'
-import { type FoundFile, type Inventory, takeInventory } from './inventory.ts'
+import type { RecoveredContainer, RecoveredContainers } from './containers.ts'
+import { type FoundFile, type Inventory, type InventoryOptions, takeInventory } from './inventory.ts'
 import { replay, type ReplayOptions, type ReplayResult } from './replay.ts'
-import { beginEpoch } from './tail.ts'
+import { beginEpoch, findEnd } from './tail.ts'
 
 export interface StartOptions extends Pick<ReplayOptions, 'recover' | 'onProgress'> {
   readonly disk: Disk
@@ -59,6 +59,21 @@ export async function startLog(options: StartOptions): Promise<StartedLog> {
   await started.file.orClose(reserve.restore(largest))
   reserve.keepForStart()
   return started
+}
+
+export type ReadLog = RecoveredContainers & Pick<ReplayOptions, 'manifest' | 'files' | 'end'>
+
+/**
+ * Rebuilds the containers as `startLog` would, but begins no epoch. Its only writes repair a corrupt manifest or
+ * checkpoint from the copy.
+ */
+export async function readLog(options: InventoryOptions & Pick<ReplayOptions, 'recover'>): Promise<ReadLog> {
+  const inventory = await takeInventory(options)
+  const manifest = withoutAbandoned(inventory)
+  const { directory: path } = options
+  if (manifest === undefined) throw new LogError('damaged', `${path} is missing or empty`, { path })
+  const log = { manifest, files: inventory.files, end: await findEnd(options, { ...inventory, manifest }) }
+  return { ...(await replay({ ...options, ...log, onProgress: () => undefined })), ...log }
 }
 
 /** If the operator has abandoned the newest file, the log ends at the last frame that exists. */

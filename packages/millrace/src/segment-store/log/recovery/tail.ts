@@ -14,7 +14,7 @@ import type { Disk, File } from '../../../base/host.ts'
 import { tolerantRead } from '../../tolerant-read.ts'
 import { isFull } from '../files/disk-failure.ts'
 import { LogError } from '../durable-log.ts'
-import type { Manifest } from '../format/manifest.ts'
+import type { LogPoint, Manifest } from '../format/manifest.ts'
 import { blockCrc } from '../format/block-crc.ts'
 import { FrameScanner } from './frame-scanner.ts'
 import {
@@ -94,10 +94,46 @@ interface TailOptions extends Omit<LogRun, 'epoch' | 'epochStart'> {
   readonly fileBytesFirst: number
 }
 
+type ScanOptions = Pick<TailOptions, 'disk' | 'directory' | 'storeId' | 'fileBytesFirst'>
+
+/** Where `beginEpoch` would end the log if it left the frames in place. Writes nothing. */
+export async function findEnd(
+  options: Omit<ScanOptions, 'fileBytesFirst'>,
+  log: FoundLog,
+): Promise<LogPoint> {
+  const { lastEpoch, found, tail } = await findTail({ ...options, fileBytesFirst: 0 }, log)
+  for (let rest = tail; ; ) {
+    try {
+      let last = rest.durableThrough
+      for await (const { header } of intactFrames(options, rest)) last = header.sequence
+      return { ...nextEpoch(log, lastEpoch), position: FIRST_FRAME_POSITION, sequence: last + 1 }
+    } catch (error) {
+      rest = tailAfterHidden(error, found, log)
+    }
+  }
+}
+
+function nextEpoch(
+  { files, manifest: { end } }: FoundLog,
+  lastEpoch: number,
+): { epoch: number; fileNumber: number } {
+  return {
+    epoch: Math.max(lastEpoch, end.epoch) + 1,
+    fileNumber: Math.max(end.fileNumber, files.at(-1)?.fileNumber ?? 0) + 1,
+  }
+}
+
+/** The tail after the frames that `error` reports as unreadable. Throws any other error. */
+function tailAfterHidden(error: unknown, found: readonly TailFrame[], log: FoundLog): Tail {
+  // One unreadable page is a bad sector. Several may be a transient fault, so refuse to decide.
+  if (!(error instanceof HiddenFrames) || (error.pages > 1 && !isAbandoned(log))) throw error
+  return tailAfter(error.through, found, error.through)
+}
+
 /** Rewrites the tail of the log to a new file, and removes the files that this makes obsolete. */
 export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<NewEpoch> {
   const { disk, reserve } = options
-  const { files, manifest } = log
+  const { files } = log
   const { lastEpoch, found, tail, lastFile, unused } = await findTail(options, log)
   const left = new Set(files)
   const remove = async (file: FoundFile): Promise<void> => {
@@ -110,8 +146,7 @@ export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<N
   await reserve.restore()
   if (reserve.isShort && (await trimLastFile(disk, { found, tail }).catch(unlessImpossible)))
     await reserve.restore()
-  const epoch = Math.max(lastEpoch, manifest.end.epoch) + 1
-  const fileNumber = Math.max(manifest.end.fileNumber, files.at(-1)?.fileNumber ?? 0) + 1
+  const { epoch, fileNumber } = nextEpoch(log, lastEpoch)
   const copy = (frames: Tail): Promise<Omit<NewEpoch, 'files'>> =>
     copyTail(options, { tail: frames, found, epoch, fileNumber })
   if (lastFile !== undefined) {
@@ -132,11 +167,9 @@ export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<N
         rest = tailAfter(through, found, through)
         continue
       }
-      // One unreadable page is a bad sector. Several may be a transient fault, so refuse to decide.
-      if (!(error instanceof HiddenFrames) || (error.pages > 1 && !isAbandoned(log))) throw error
+      rest = tailAfterHidden(error, found, log)
       // Leave these frames and the earlier ones in place, because a later recovery may be able to read them.
       await syncFiles(disk, found)
-      rest = tailAfter(error.through, found, error.through)
     }
   }
 }
@@ -214,7 +247,7 @@ function unlessImpossible(error: unknown): undefined {
 }
 
 /** Scans the files of the last epoch, newest first, until it finds the frames that follow `durableThrough`. */
-async function findTail(options: TailOptions, log: FoundLog): Promise<FoundTail> {
+async function findTail(options: ScanOptions, log: FoundLog): Promise<FoundTail> {
   const { files, manifest } = log
   const last = files.findLast((file) => file.header !== undefined)?.header
   const epoch = last?.epoch ?? manifest.end.epoch
@@ -251,7 +284,7 @@ async function findTail(options: TailOptions, log: FoundLog): Promise<FoundTail>
  * container was quarantined after the file's first frame, since only files up to that point are kept for it.
  */
 function sparseLastFile(
-  { fileBytesFirst }: TailOptions,
+  { fileBytesFirst }: ScanOptions,
   {
     manifest,
     found,
@@ -304,7 +337,7 @@ function tailAfter(sequenceBefore: number, found: readonly TailFrame[], durableT
 
 /** Also returns where the next frame would begin, and how many pages from there on are unreadable. */
 function readHeaders(
-  { disk, storeId }: TailOptions,
+  { disk, storeId }: ScanOptions,
   file: FoundFile,
 ): Promise<{ frames: TailFrame[]; end: number; hiddenPages: number }> {
   return withFile(disk, file.path, 'read', async (opened) => {

@@ -1,0 +1,105 @@
+import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { readdir, readFile, stat, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { open } from '../../../open.ts'
+import { inDirectory, millrace } from '../../../testing/harness/command-line.ts'
+
+const SEGMENT = 'shop/orders/0.#epoch.0'
+
+async function json(...args: string[]): Promise<Record<string, unknown>[]> {
+  const { stdout } = await millrace([...args, '--json'])
+  return stdout
+    .split('\n')
+    .flatMap((line) => (line === '' ? [] : [JSON.parse(line) as Record<string, unknown>]))
+}
+
+async function modificationTimes(directory: string): Promise<unknown[]> {
+  const names = ['.', ...(await readdir(directory, { recursive: true }))]
+  return Promise.all(names.map(async (name) => [name, (await stat(join(directory, name))).mtimeMs]))
+}
+
+async function withOrders(data: string): Promise<Awaited<ReturnType<typeof open>>> {
+  const store = await open(data)
+  const orders = store.stream<string>('shop/orders', { key: null })
+  for (const value of ['first', 'precious', 'last']) await orders.write(value)
+  return store
+}
+
+test('verify: names the corrupt stream of a running store, a stopped store and a backup', () =>
+  inDirectory(async (directory) => {
+    const [data, backup] = [join(directory, 'data'), join(directory, 'backup')]
+    await using store = await withOrders(data)
+    const healthy = await millrace(['verify', '--data', data], { watched: true })
+    strictEqual(healthy.status, 0)
+    match(healthy.stdout, /^Verified the running store in .* files, no corruption\n$/)
+    match(healthy.stderr, /of .* verified/)
+
+    const path = join(data, 'log/log-0000000001')
+    const bytes = await readFile(path)
+    bytes.write('P', bytes.indexOf('precious'))
+    await writeFile(path, bytes, { flag: 'r+' })
+    const lost = [{ stream: 'shop/orders', segment: SEGMENT, from: 15, to: 33, events: 1 }]
+    const outcome = async (where: string): Promise<unknown[]> => {
+      const [result] = await json('verify', where)
+      return ['kind', 'ok', 'dataLost', 'lost'].map((key) => result![key])
+    }
+    deepStrictEqual(await outcome(data), ['running', false, true, lost])
+    await millrace(['backup', backup, '--data', data])
+    await store.close()
+
+    const before = await modificationTimes(directory)
+    deepStrictEqual(await outcome(data), ['stopped', false, true, lost])
+    deepStrictEqual(await outcome(backup), ['backup', false, true, lost])
+    const { status, stdout } = await millrace(['verify', backup])
+    strictEqual(status, 1)
+    match(stdout, /files\/log-0000000001\.1 at \d+ is corrupt: frame \d+ of container \d+ fails its checksum/)
+    match(stdout, /shop\/orders +shop\/orders\/0\.#epoch\.0 +15 to 33 +about 1\n/)
+    const frames = await millrace(['inspect', 'frames', '1', '--data', data])
+    deepStrictEqual([frames.status, frames.stdout.match(/intact=false/g)?.length], [1, 1])
+    deepStrictEqual(await modificationTimes(directory), before)
+
+    await writeFile(join(data, 'log/anchor'), 'nonsense')
+    match((await millrace(['verify', data])).stdout, /anchor is corrupt.*\nThe store in .* cannot be opened/)
+    match((await millrace(['inspect', 'files', '--data', data])).stdout, /^log-0000000001 /m)
+    for (const path of [directory, join(directory, 'nothing')])
+      strictEqual((await millrace(['verify', path])).status, 4)
+  }))
+
+test('inspect: prints files, frames, checkpoints, a segment and a table', () =>
+  inDirectory(async (data) => {
+    await (await withOrders(data)).close()
+    const inspect = (...args: string[]): ReturnType<typeof json> => json('inspect', ...args, '--data', data)
+    const [file] = await inspect('files')
+    deepStrictEqual([file!['file'], file!['liveBytes']], ['log-0000000001', 47])
+    const frames = await inspect('frames', 'log-0000000001')
+    const operations = frames.flatMap((frame) => frame['operations'] as Record<string, unknown>[])
+    deepStrictEqual(
+      operations.filter(({ kind }) => kind === 'append').map(({ offset }) => offset),
+      [0, 15, 33],
+    )
+    strictEqual(frames.at(-1)!['kind'], 'final-marker')
+    const [segment] = await inspect('segment', SEGMENT)
+    deepStrictEqual(
+      [segment!['events'], segment!['ranges']],
+      [3, [{ from: 0, to: 47, file: 'log-0000000001' }]],
+    )
+    ok((await inspect('checkpoints')).some(({ container }) => container === segment!['container']))
+    const raw = await millrace(['inspect', 'segment', SEGMENT, '--raw', '--data', data])
+    strictEqual(raw.stdout.replaceAll(/\0{7}./gs, ' '), ' "first" "precious" "last"')
+
+    const entries = []
+    for (const { segment: name, type } of await inspect('segments'))
+      if (type === 'table') entries.push(...(await inspect('table', String(name))))
+    ok(entries.some(({ key }) => key === 'shop'))
+    match(
+      (await millrace(['inspect', 'segments', 'shop/orders/', '--data', data])).stdout,
+      /^SEGMENT +TYPE.*\nshop\/orders\/0.* stream .*\n$/,
+    )
+    for (const [args, status] of [
+      [['segment', 'none'], 4],
+      [['frames', 'none'], 4],
+      [['table', SEGMENT], 2],
+    ] as const)
+      strictEqual((await millrace(['inspect', ...args, '--data', data])).status, status)
+  }))

@@ -1,0 +1,157 @@
+/** The records that `millrace inspect` prints. docs/cli.md describes their fields. */
+import { showUuid } from '../../protocol/uuid.ts'
+import { readFrame } from '../container/frame.ts'
+import { BlockReader } from '../log/block-reader.ts'
+import { BLOCK_BYTES_MAX, LogError } from '../log/durable-log.ts'
+import { withFile } from '../log/files/files.ts'
+import { LogFile } from '../log/files/log-file.ts'
+import { bodyBytes, HEADER_BYTES, readBody } from '../log/format/frame.ts'
+import { checkpointNames, logName, parseNames } from '../log/format/names.ts'
+import { FrameScanner } from '../log/recovery/frame-scanner.ts'
+import { isIntact } from '../log/recovery/tail.ts'
+import { eventsIn } from '../state/attributes.ts'
+import { locate } from '../state/merged-runs.ts'
+import {
+  type Contents,
+  framesIn,
+  locationsOf,
+  logOf,
+  readAll,
+  readContents,
+  type StoredSegment,
+} from './contents.ts'
+import type { Snapshot } from './snapshot.ts'
+
+export type Row = Readonly<Record<string, unknown>>
+
+/** Also works on a store that refuses to open. `liveBytes` is then absent. */
+export async function describeFiles(snapshot: Snapshot): Promise<Row[]> {
+  const { disk, directory, storeId, onCorruption } = logOf(snapshot)
+  const contents = await readContents(snapshot).catch((error: unknown) => {
+    if (!(error instanceof LogError) || error.code !== 'damaged') throw error
+    onCorruption(error)
+    return undefined
+  })
+  const { fileNumbers, indexes } = parseNames(await disk.list(directory))
+  const rows: Row[] = []
+  for (const fileNumber of fileNumbers)
+    await withFile(disk, `${directory}/${logName(fileNumber)}`, 'read', async (file) => {
+      const bytes = await file.size()
+      const first = await new FrameScanner({ file, storeId, fileNumber, bytes }).next()
+      const liveBytes =
+        contents &&
+        [...contents.containers.values()].reduce((sum, { extents }) => sum + extents.liveBytes(fileNumber), 0)
+      const indexed = indexes.has(fileNumber)
+      rows.push({
+        file: logName(fileNumber),
+        bytes,
+        liveBytes,
+        epoch: first?.epoch,
+        firstSequence: first?.sequence,
+        indexed,
+      })
+    })
+  return rows
+}
+
+/** Undefined if there is no such file. Needs no recovery, and includes frames that recovery would discard. */
+export async function describeFrames(
+  snapshot: Snapshot,
+  fileNumber: number,
+): Promise<Iterable<Row & { operations: Row[] }> | undefined> {
+  const path = `${logOf(snapshot).directory}/${logName(fileNumber)}`
+  if (!snapshot.files.has(path)) return undefined
+  const file = await readAll(snapshot, path)
+  return (function* () {
+    for (const { header, bytes } of framesIn(file, { storeId: snapshot.storeId, fileNumber })) {
+      const { position, kind, epoch, sequence, durableThrough, container, blockCount: blocks } = header
+      const body = readBody(header, bytes.subarray(HEADER_BYTES, HEADER_BYTES + bodyBytes(header)))
+      const frame = { container, bytes: bytes.length, blocks, intact: isIntact(header, bytes) }
+      const operations = kind === 'frame' && body !== undefined ? [...readFrame(body.metadata)] : []
+      yield {
+        position,
+        kind: KINDS[kind],
+        epoch,
+        sequence,
+        durableThrough,
+        ...(kind === 'frame' ? frame : {}),
+        operations: operations.map(([number, operation]) => ({ number, ...operation })),
+      }
+    }
+  })()
+}
+
+const KINDS = { frame: 'frame', mark: 'end-marker', 'last-mark': 'final-marker' } as const
+
+export function describeCheckpoints({ log, containers }: Contents): Row[] {
+  return log.containers
+    .toSorted((a, b) => a.container - b.container)
+    .map(({ container, checkpoint: number, checkpointBytes, hasCopy, replay, corruption }) => ({
+      container,
+      checkpoint: number === 0 ? undefined : checkpointNames({ container, number })[0],
+      bytes: checkpointBytes,
+      hasCopy,
+      replayFile: logName(replay.fileNumber),
+      replaySequence: replay.sequence,
+      segments: containers.get(container)!.state.size,
+      quarantined: corruption?.message,
+    }))
+}
+
+export function summarizeSegment({ container, segment }: StoredSegment): Row {
+  const { name, type, id, startOffset, length, sealed, table } = segment
+  return { segment: name, type, container, id, startOffset, length: table?.length ?? length, sealed }
+}
+
+export function describeSegment(stored: StoredSegment): Row {
+  const { attributes, writers, table, lastModifiedMs } = stored.segment
+  return {
+    ...summarizeSegment(stored),
+    ...(table === undefined ? { events: eventsIn(attributes) } : { entries: table.size }),
+    lastModifiedMs,
+    attributes: [...attributes].map(([id, value]) => ({ attribute: showUuid(id), value })),
+    writers: [...new Map([...writers.earlier, ...writers.recent])].map(([id, eventNumber]) => ({
+      writer: showUuid(id),
+      eventNumber,
+    })),
+    ranges: [...locationsOf(stored)].map(({ from, to, file }) => ({
+      from,
+      to,
+      file: file === undefined ? undefined : logName(file),
+    })),
+  }
+}
+
+/** Yields the bytes of a segment from its start offset on. Throws `LogError` `damaged` at the first corrupt block. */
+export async function* readSegment(
+  snapshot: Snapshot,
+  { log }: Contents,
+  stored: StoredSegment,
+): AsyncGenerator<Buffer> {
+  const { container, segment } = stored
+  const { directory } = logOf(snapshot)
+  const blockBuffer = (): Buffer => Buffer.allocUnsafeSlow(BLOCK_BYTES_MAX)
+  const reader = new BlockReader({ ...logOf(snapshot), blockBuffer, onFailure: () => undefined })
+  const files = new Map(
+    log.files.map((file) => [file.fileNumber, new LogFile({ ...file, directory, isSparse: true })]),
+  )
+  try {
+    for (const { from, to, file: fileNumber = 0 } of locationsOf(stored)) {
+      const file = files.get(fileNumber)
+      if (file === undefined)
+        throw new LogError(
+          'damaged',
+          `The bytes of ${segment.name} at ${from} are lost: their log file is missing`,
+        )
+      for (let at = from; at < to; ) {
+        const { extent, offset } = locate(segment, at)
+        const block = await reader.read(file, { container, extent, offset })
+        const bytes = block.bytes.subarray(offset - block.offset).subarray(0, to - at)
+        yield bytes
+        at += bytes.length
+      }
+    }
+  } finally {
+    await reader.close(new LogError('closed', 'The snapshot is closed'))
+  }
+}
