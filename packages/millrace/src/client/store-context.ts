@@ -60,21 +60,17 @@ export interface StoreContext {
   readonly open: Set<Closeable>
   /** The running iterations of `table.watch`, which this store's own writes wake. */
   readonly tableWatchers: Set<{ readonly segment: string; readonly wake: () => void }>
+  /** See `StoreParts`. */
+  readonly keepAliveMs?: number | undefined
   /** All open sinks. They are closed with the store. */
   readonly sinks: Set<EventSink>
 }
 
 /** Creates a pool that closes with the store at the latest. */
 export function openPool(
-  {
-    host,
-    report,
-    pools,
-    tokens,
-    reachability,
-  }: Pick<StoreContext, 'host' | 'report' | 'pools' | 'tokens' | 'reachability'>,
-  { keepAliveMs }: { keepAliveMs?: number } = {},
+  context: Pick<StoreContext, 'host' | 'report' | 'pools' | 'tokens' | 'reachability' | 'keepAliveMs'>,
 ): StorePool {
+  const { host, report, pools, tokens, reachability, keepAliveMs } = context
   const pool = new StorePool(host, { report, keepAliveMs, tokens, reachability })
   pools.add(pool)
   pool.closing.addEventListener('abort', () => pools.delete(pool))

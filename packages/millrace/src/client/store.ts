@@ -133,6 +133,8 @@ export interface StoreParts {
   readonly hasCredentials?: boolean | undefined
   readonly report?: Report | undefined
   readonly engineStats?: (() => EngineStats | undefined) | undefined
+  /** Replaces the keep-alive interval of all connections. */
+  readonly keepAliveMs?: number | undefined
   /** Called last when the store closes. */
   readonly onClose?: (() => Promise<void>) | undefined
 }
@@ -156,7 +158,7 @@ class StoreHandle implements Store {
   #closed: Promise<void> | undefined
 
   constructor(parts: StoreParts) {
-    const { host, report = () => undefined } = parts
+    const { host, keepAliveMs, report = () => undefined } = parts
     const closing = this.#closing.signal
     const controller = retryingController({ host, controller: parts.controller, closing })
     const tokens = parts.hasCredentials === true ? new Tokens(host.clock, controller) : undefined
@@ -177,7 +179,8 @@ class StoreHandle implements Store {
     this.#parts = parts
     const pools = new Set<StorePool>()
     const reachability = new Reachability(host.clock, report)
-    const callPool = openPool({ host, report, pools, tokens, reachability })
+    const poolParts = { host, report, pools, tokens, reachability, keepAliveMs }
+    const callPool = openPool(poolParts)
     this.#context = {
       host,
       controller,
@@ -186,11 +189,9 @@ class StoreHandle implements Store {
       locations,
       pools,
       callPool,
-      groupPool: openPool(
-        { host, report, pools, tokens, reachability },
-        { keepAliveMs: GROUP_KEEP_ALIVE_MS },
-      ),
-      appendPool: openPool({ host, report, pools, tokens, reachability }),
+      groupPool: openPool({ ...poolParts, keepAliveMs: keepAliveMs ?? GROUP_KEEP_ALIVE_MS }),
+      appendPool: openPool(poolParts),
+      keepAliveMs,
       reachability,
       tokens,
       slabs: new SlabPool(),

@@ -134,6 +134,10 @@ test('names: users may choose names of letters, digits, dots and dashes', () => 
     userNameProblem('reader group', 'a'.repeat(251)),
     'The name of a reader group has 251 characters, at most 250 are allowed',
   )
+  strictEqual(
+    userNameProblem('stream', 'new_order_events'),
+    "Invalid stream name 'new_order_events': use only letters, digits, '.' and '-', as in 'new-order-events'",
+  )
   for (const name of ['', '_RGx', 'a/b', 'a b', 'é', 'a\n'])
     strictEqual(
       userNameProblem('stream', name),

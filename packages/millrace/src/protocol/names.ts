@@ -56,9 +56,10 @@ function nameProblem(name: {
 }): string | undefined {
   if (name.name.length > name.lengthMax)
     return `The name of a ${name.thing} has ${name.name.length} characters, at most ${name.lengthMax} are allowed`
-  if (!/^[A-Za-z0-9.-]+$/.test(name.characters))
-    return `Invalid ${name.thing} name '${name.name}': use only letters, digits, '.' and '-'`
-  return undefined
+  if (/^[A-Za-z0-9.-]+$/.test(name.characters)) return undefined
+  const problem = `Invalid ${name.thing} name '${name.name}': use only letters, digits, '.' and '-'`
+  const isSnakeCase = /^[A-Za-z0-9.-][\w.-]*$/.test(name.name)
+  return isSnakeCase ? `${problem}, as in '${name.name.replaceAll('_', '-')}'` : problem
 }
 
 /** Whether the name is reserved for internal use. User-facing listings omit such names. */

@@ -102,6 +102,7 @@ export interface ServerOptions {
   readonly watchesReaders?: boolean | undefined
   /** For tests. */
   readonly log?: SegmentStoreOptions['log']
+  readonly keepAliveMs?: number | undefined
   readonly mergeCopyBytesMax?: number | undefined
   readonly history?: ControllerOptions['history']
   /** For tests. */
@@ -302,7 +303,7 @@ async function start(options: ServerOptions): Promise<Server> {
     })
     closing.push(() => segmentServer.close())
     closing.push(async () => readers.close())
-    const segments = createSegmentCalls({ host, locate: STORE_ADDRESS })
+    const segments = createSegmentCalls({ host, locate: STORE_ADDRESS, keepAliveMs: options.keepAliveMs })
     closing.push(() => segments.close())
     const controller = startController({ options, host, store, segments, listeners, onEvent })
     interrupt = () => controller.interrupt()

@@ -313,6 +313,14 @@ test(
 )
 
 test(
+  'cli: stream describe rounds the key ranges',
+  withServer(async (run) => {
+    await run(['stream', 'create', 'shop/sevenths', '--segments', '7'])
+    match((await run(['stream', 'describe', 'shop/sevenths'])).stdout, / 0\.142857 +0\.285714 /)
+  }),
+)
+
+test(
   'cli: stream describe shows the event count, the oldest event and the next deletion',
   withServer(async (run) => {
     await run(['stream', 'create', 'shop/clicks', '--retain-for', '7d'])

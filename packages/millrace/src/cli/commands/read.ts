@@ -8,6 +8,7 @@ import type { Reader } from '../../client/read/reader.ts'
 import type { Store } from '../../client/store.ts'
 import { withClientNotes } from '../client-notes.ts'
 import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
+import { lastEvents } from './last-events.ts'
 import { parseName } from '../names.ts'
 import { contentOf, handle } from './raw-events.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
@@ -28,10 +29,12 @@ Examples:
   millrace read demo/orders
   millrace read demo/orders --follow --from tail
   millrace read demo/orders --from 10m
+  millrace read demo/orders --last 10 --follow
   millrace read shop/orders --group billing --max 100 --json`
 
 interface ReadOptions extends ServerOption, KeyOptions {
   readonly from?: Position
+  readonly last?: number
   readonly follow?: boolean
   readonly group?: string
   readonly max?: number
@@ -46,6 +49,11 @@ export function readCommand(terminal: Terminal): Command {
       '--from <position>',
       `start position: ${POSITIONS} (default: head); ignored for an existing group`,
       parsePosition,
+    )
+    .addOption(
+      new Option('--last <n>', 'start with the n newest events')
+        .argParser(parsePositiveInteger)
+        .conflicts(['from', 'group']),
     )
     .option('-f, --follow', 'keep waiting for new events')
     .option('--group <name>', 'read as a member of this reader group')
@@ -66,14 +74,29 @@ export function readCommand(terminal: Terminal): Command {
 
 type Options = ReadOptions & { readonly selector: KeySelector | undefined }
 
+/** `--last` prints this many events at a time, so that large ones fit into a string. */
+const LAST_BATCH_EVENTS = 8
+
 async function readEvents(terminal: Terminal, store: Store, stream: string, options: Options): Promise<void> {
   const { max = Number.POSITIVE_INFINITY } = options
   const signal = AbortSignal.any([terminal.stopSignal(), terminal.outputClosed])
   const show = options.json === true ? jsonOf(options.selector) : linesOf
-  const reader = openReader(store, stream, { ...options, signal })
+  let reader: Reader<Uint8Array> | undefined
+  async function* batches(): AsyncIterable<readonly Event<Uint8Array>[]> {
+    let start = {}
+    if (options.last !== undefined) {
+      const { events, end } = await lastEvents(handle(store, stream), options.last, { signal })
+      for (let at = 0; at < events.length && !signal.aborted; at += LAST_BATCH_EVENTS)
+        yield events.slice(at, at + LAST_BATCH_EVENTS)
+      if (options.follow !== true) return
+      start = { from: end }
+    }
+    reader = openReader(store, stream, { ...options, ...start, signal })
+    yield* reader.batches()
+  }
   let left = max
   try {
-    for await (const batch of reader.batches()) {
+    for await (const batch of batches()) {
       const events = batch.length > left ? batch.slice(0, left) : batch
       await terminal.write(show(events))
       if (terminal.outputClosed.aborted) break
@@ -90,7 +113,7 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
   } catch (error) {
     if (!signal.aborted) throw error
   } finally {
-    await reader.close()
+    await reader?.close()
   }
 }
 

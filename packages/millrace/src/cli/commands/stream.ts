@@ -261,9 +261,14 @@ function segmentRows({ topology, head, tail }: StreamInfo): string {
   const ends = offsetsOf(tail)
   const rows = topology.segments.map(({ id, range }) => {
     const bytes = (ends.get(id) ?? 0) - (starts.get(id) ?? 0)
-    return [id, `${range.low}`, `${range.high}`, showNumber(Math.max(bytes, 0))]
+    return [id, showKeyBound(range.low), showKeyBound(range.high), showNumber(Math.max(bytes, 0))]
   })
   return showTable([['SEGMENT', 'KEYS FROM', 'TO', 'BYTES'], ...rows], { indent: '  ', right: [3] })
+}
+
+/** Six digits tell a thousand segments apart. `--json` has the exact bounds. */
+function showKeyBound(bound: number): string {
+  return String(Number(bound.toFixed(6)))
 }
 
 function offsetsOf(cut: string): ReadonlyMap<string, number> {

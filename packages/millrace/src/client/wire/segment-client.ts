@@ -30,13 +30,14 @@ export interface SegmentClientOptions {
   readonly host: Host
   /** The only store, or what finds the store of a segment. If that rejects, the call rejects with the same error. */
   readonly locate: Locate | Address
+  readonly keepAliveMs?: number | undefined
 }
 
 /** Connects when the first call is made. */
 export function createSegmentCalls(options: SegmentClientOptions): SegmentCalls & { close(): Promise<void> } {
-  const { host } = options
+  const { host, keepAliveMs } = options
   const locations = new Locations(options.locate)
-  const pool = new StorePool(host)
+  const pool = new StorePool(host, { keepAliveMs })
   return { ...segmentCalls({ host, locations, pool }), close: async () => pool.close() }
 }
 

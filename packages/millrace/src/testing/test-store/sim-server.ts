@@ -67,6 +67,7 @@ const FILES = { fileBytesFirst: 64 * 1024, fileBytesMax: 4 * 1024 * 1024 }
 export class SimServer {
   readonly #node: SimNode
   readonly #world: World
+  readonly #keepAliveMs: number | undefined
   readonly #gate: Gate = new Gate()
   #server: Server | undefined
   /** Serializes restarts. */
@@ -75,7 +76,8 @@ export class SimServer {
   #failed = false
   #healDisk: () => void = () => undefined
 
-  constructor(world: World) {
+  constructor(world: World, { keepAliveMs }: { keepAliveMs?: number } = {}) {
+    this.#keepAliveMs = keepAliveMs
     this.#world = world
     this.#node = world.node(SERVER)
   }
@@ -93,6 +95,7 @@ export class SimServer {
       containers: CONTAINERS,
       listen: { controller: CONTROLLER, segmentStore: SEGMENT_STORE, transport: 'local' },
       log: FILES,
+      keepAliveMs: this.#keepAliveMs,
       onEvent: (event) => {
         if (event.kind === 'store-failed') this.#fail(event.error)
       },
@@ -108,6 +111,7 @@ export class SimServer {
       host,
       controller: this.#gate.controller(connectLocalController(host, CONTROLLER)),
       report,
+      keepAliveMs: this.#keepAliveMs,
       engineStats: () => this.#engineStats(),
       onClose,
     })

@@ -5,6 +5,7 @@ import { promisify } from 'node:util'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { TestStore } from './sim-server.ts'
+import { SimClock } from '../sim/sim-clock.ts'
 import { crashTest } from './crash-test.ts'
 import { testStore } from './test-store.ts'
 
@@ -227,6 +228,17 @@ test('testStore: retention deletes old events as time advances', async () => {
   const values: number[] = []
   for await (const { value } of orders.read({ until: 'tail' })) values.push(value)
   deepStrictEqual(values, [4])
+})
+
+test('testStore: advancing an idle store by days sets few timers', async (t) => {
+  await using store = await testStore()
+  const orders = store.stream<number>('shop/orders', { key: null })
+  await orders.write(1)
+  for await (const event of orders.group('billing').reader({ until: 'tail' })) event.ack()
+  const timers = t.mock.method(SimClock.prototype, 'setTimer')
+  await store.clock.advance(8 * 86_400_000)
+  ok(timers.mock.callCount() < 10_000, `${timers.mock.callCount()} timers`)
+  await orders.write(2)
 })
 
 test('testStore: rejects unknown options', async () => {

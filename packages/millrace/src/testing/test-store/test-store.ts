@@ -6,6 +6,9 @@ import { LiveTime } from '../sim/live-time.ts'
 import { World } from '../sim/world.ts'
 import { SERVER, SimServer, type TestStore } from './sim-server.ts'
 
+/** No connection of a test store fails silently, and keep-alives would be nearly all the work of a long `advance`. */
+const KEEP_ALIVE_MS = 24 * 3_600_000
+
 /** Options of {@link testStore}. */
 export interface TestStoreOptions {
   /** Seeds all randomness in the store. The same seed and the same calls give the same results. Default: 1. */
@@ -36,7 +39,7 @@ export async function testStore(options: TestStoreOptions = {}): Promise<TestSto
   world.network.conditions.latencyMs = 0
   world.network.conditions.rechunkChance = 0
   world.node(SERVER).disk.delays = { readMs: 0, writeMs: 0, syncMs: 0 }
-  const server = new SimServer(world)
+  const server = new SimServer(world, { keepAliveMs: KEEP_ALIVE_MS })
   const store = server.connect(world.node('client').host, {
     advance: (ms) => time.advance(ms),
     report: nodeReport,
