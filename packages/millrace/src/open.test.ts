@@ -20,6 +20,9 @@ async function freePort(): Promise<number> {
   return port
 }
 
+test('open: :memory: is refused, and the error points to testStore', () =>
+  rejects(open(':memory:'), { code: 'invalid-argument', message: /testStore\(\)/ }))
+
 test('open: listening on a public address requires users or insecure', () =>
   inDirectory(async (data) => {
     const [controllerPort, segmentStorePort] = [await freePort(), await freePort()]

@@ -3,6 +3,7 @@ import { join as joined, resolve } from 'node:path'
 import type { ServerTls } from './base/host.ts'
 import { halfOfHeap } from './base/node/heap.ts'
 import { nodeHost } from './base/node/host.ts'
+import { servingProblem } from './base/node/runtime.ts'
 import { nodeReport } from './client/node-diagnostics.ts'
 import type { Store } from './client/store.ts'
 import { invalidArgument, MillraceError, withCallerStack } from './client/errors.ts'
@@ -78,7 +79,7 @@ const MEMORY_BYTES = 64 * 1024 * 1024
  * @param path The data directory, absolute or relative to the working directory.
  * @throws `locked` if another process owns the directory and cannot be joined.
  * @throws `data-loss` if the store is too corrupt to open.
- * @throws `unsupported` if a newer version wrote the store, or Node is older than 22.15.
+ * @throws `unsupported` if a newer version wrote the store, Node is older than 22.15, or `listen` is used on Bun or Deno.
  * @throws `disk-full` or `unavailable` if the directory or a port cannot be used.
  * @throws `invalid-argument` for an invalid path or option.
  * @example
@@ -98,6 +99,10 @@ export async function openDirectory(path: string, options: OpenOptions = {}): Pr
   checkNode()
   // An empty path is most likely an unset variable.
   if (typeof path !== 'string' || path === '') throw invalidArgument('open() expects the path of a directory')
+  if (path === ':memory:')
+    throw invalidArgument(
+      "open(':memory:') is not supported. For an in-memory store, use testStore() from 'millrace/testing'",
+    )
   if (/^[a-z]+:\/\//i.test(path))
     throw invalidArgument(
       `'${path.replace(/\/\/.*@/s, '//')}' is a URL, not a directory. To reach a server, use connect()`,
@@ -130,6 +135,8 @@ export async function openDirectory(path: string, options: OpenOptions = {}): Pr
 
 async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable<ServerOptions['listen']>> {
   checkOptions('listen', listen, LISTEN_OPTIONS)
+  const problem = servingProblem()
+  if (problem !== undefined) throw new MillraceError('unsupported', problem)
   const { host = '127.0.0.1', tls, insecure = false } = listen
   const users = joined(data, 'users')
   if (tls !== undefined) await checkTls(tls())

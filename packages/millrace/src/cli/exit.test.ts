@@ -24,6 +24,9 @@ test('exit status: is mapped from each kind of error', () => {
   strictEqual(explain(new DiskError('locked', '/d', 'why')).exit, Exit.failed)
   strictEqual(explain(new NetworkError('in-use', 'why')).exit, Exit.failed)
   strictEqual(explain(new LogError('damaged', 'why')).exit, Exit.failed)
+  strictEqual(explain(Object.assign(new Error('EROFS'), { syscall: 'mkdir' })).exit, Exit.failed)
+  const cause = new DiskError('read-only', '/d', 'why')
+  strictEqual(explain(new MillraceError('unavailable', 'why', { cause })).exit, Exit.failed)
 })
 
 test('exit status: an expected error prints only its message', () => {

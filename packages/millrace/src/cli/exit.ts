@@ -91,6 +91,8 @@ function exitOf(error: unknown): number {
   if (error instanceof CommandError) return error.exit
   if (error instanceof NetworkError || error instanceof DiskError) return Exit.failed
   if (!(error instanceof Error)) return Exit.bug
+  // The operating system refused something, such as a file on a read-only mount. Node's message names it.
+  if ('syscall' in error) return Exit.failed
   switch (error.name) {
     case 'ConfigError':
       return Exit.usage
@@ -99,12 +101,18 @@ function exitOf(error: unknown): number {
     case 'TlsError':
       return Exit.failed
     case 'MillraceError':
+      // With `--data`, `unavailable` can be about the directory, and there is no server that is unreachable.
+      if (codeOf(error) === 'unavailable' && isOfStorage(error.cause)) return Exit.failed
       return CLIENT_EXITS[codeOf(error) as ErrorCode] ?? Exit.bug
     case 'ControllerError':
       return CONTROLLER_EXITS[codeOf(error) as ControllerErrorCode] ?? Exit.bug
     default:
       return Exit.bug
   }
+}
+
+function isOfStorage(cause: unknown): boolean {
+  return cause instanceof DiskError || (cause instanceof Error && cause.name === 'LogError')
 }
 
 export function codeOf(error: unknown): unknown {

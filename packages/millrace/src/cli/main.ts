@@ -4,7 +4,7 @@ import { Writable } from 'node:stream'
 import { Exit, explain } from './exit.ts'
 import { tuneCollector } from './v8-settings.ts'
 import { runCommand } from './run-command.ts'
-import { stopSignal } from './signals.ts'
+import { handleSignals } from './signals.ts'
 import { Terminal } from './terminal.ts'
 
 /** Resolves with the exit status. Never rejects. */
@@ -19,7 +19,7 @@ export async function main(args: readonly string[]): Promise<number> {
       stdout: fstatSync(process.stdout.fd).isFile() ? fileOutput(process.stdout.fd) : process.stdout,
       stderr: process.stderr,
     },
-    stopSignal,
+    handleSignals({ isServer: args[0] === 'serve' }),
   )
   process.once('uncaughtException', (error) => {
     terminal.note(explain(error).message)

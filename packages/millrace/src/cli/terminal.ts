@@ -47,7 +47,7 @@ export class Terminal {
     return this.#streams.stdin
   }
 
-  /** Aborted on SIGINT or SIGTERM. Call this only in commands that then shut down by themselves. */
+  /** Aborted on SIGINT, SIGTERM and the like. Call this only in commands that then shut down by themselves. */
   stopSignal(): AbortSignal {
     return this.#stopSignal()
   }

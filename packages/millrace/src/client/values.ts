@@ -152,7 +152,7 @@ function codecForm<T>(stream: string, codec: Codec<T>): ValueForm<T> {
       } catch (error) {
         throw encodeFailed(stream, reasonOf(error), error)
       }
-      if (!(bytes instanceof Uint8Array)) throw encodeFailed(stream, 'the codec did not return a Uint8Array')
+      if (!isBytes(bytes)) throw encodeFailed(stream, 'the codec did not return a Uint8Array')
       checkLength(stream, bytes.length)
       return bytes
     },
@@ -166,6 +166,11 @@ function codecForm<T>(stream: string, codec: Codec<T>): ValueForm<T> {
       )
     },
   }
+}
+
+/** Under some test runners, a `Buffer` comes from another realm, and so is not `instanceof Uint8Array`. */
+function isBytes(value: unknown): value is Uint8Array {
+  return ArrayBuffer.isView(value) && (value as Uint8Array)[Symbol.toStringTag] === 'Uint8Array'
 }
 
 function checkLength(stream: string, bytes: number): void {

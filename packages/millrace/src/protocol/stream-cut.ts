@@ -119,7 +119,8 @@ function decompress(text: string): string {
 }
 
 function codeOf(error: unknown): unknown {
-  return error instanceof Error && 'code' in error ? error.code : undefined
+  // Not `instanceof Error`: under Jest, Node's errors come from another realm.
+  return (error as { code?: unknown } | undefined)?.code
 }
 
 function wholeNumbers(list: string | undefined): number[] {

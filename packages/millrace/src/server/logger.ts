@@ -15,6 +15,7 @@ export interface Logger {
 export function createLogger(level: LogLevel): Logger {
   return pino(
     { level, base: null, timestamp: pino.stdTimeFunctions.isoTime },
-    pino.destination({ dest: 2, sync: true }),
+    // A full or closed log must not stop the server. Unwritten lines are retried with the next one.
+    pino.destination({ dest: 2, sync: true }).on('error', () => undefined),
   )
 }

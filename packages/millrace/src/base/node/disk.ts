@@ -319,7 +319,8 @@ function attempt<T>(
 ): Promise<T> {
   return new Promise<T>((resolveAttempt, reject) => {
     start((error, value) => {
-      if (error === null) resolveAttempt(value as T)
+      // Deno passes undefined.
+      if (error === null || error === undefined) resolveAttempt(value as T)
       else reject(diskError(path, action, error))
     })
   })

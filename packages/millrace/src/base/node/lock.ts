@@ -21,6 +21,7 @@
  */
 import { spawnSync } from 'node:child_process'
 import {
+  accessSync,
   closeSync,
   constants,
   existsSync,
@@ -80,7 +81,7 @@ function tryLock(directory: string, holder: string): Lock | undefined {
   const database = lockDatabase(directory)
   if (database === undefined) return undefined
   const path = join(directory, LOCK_NAME)
-  const refusal = refusalOfRoot(directory, path)
+  const refusal = refusalOfReadOnly(directory) ?? refusalOfRoot(directory, path)
   if (refusal !== undefined) {
     database.close()
     throw refusal
@@ -115,6 +116,20 @@ function tryLock(directory: string, holder: string): Lock | undefined {
       if (holderFile !== undefined) closeSync(holderFile)
       database.close()
     },
+  }
+}
+
+/** SQLite silently opens the lock for reading only, so the first write would be the first to fail. */
+function refusalOfReadOnly(directory: string): DiskError | undefined {
+  try {
+    accessSync(directory, constants.W_OK)
+    return undefined
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'EROFS') return undefined
+    const message =
+      `${directory} is on a read-only file system. Opening a store writes to it, even for reading: ` +
+      'copy the directory, or mount it read-write'
+    return new DiskError('read-only', directory, message, { cause: error })
   }
 }
 
@@ -210,8 +225,12 @@ function lockDatabase(directory: string): Sqlite.DatabaseSync | undefined {
     return database
   } catch (error) {
     database?.close()
-    const result = error instanceof Error && 'errcode' in error ? Number(error.errcode) & 0xff : undefined
-    if (result === BUSY) return undefined
+    // Not `instanceof Error`: under Jest, Node's errors come from another realm. Deno has only the message.
+    const { errcode = 0, message } = error as { errcode?: number; message?: string }
+    const result = errcode & 0xff
+    if (result === BUSY || message === 'database is locked') return undefined
+    const refusal = refusalOfReadOnly(directory)
+    if (refusal !== undefined) throw refusal
     if (result === CANNOT_OPEN && !existsSync(directory))
       throw new DiskError('not-found', directory, `Cannot lock ${directory}: no such directory`)
     if (result === CANNOT_OPEN || result === READ_ONLY)
@@ -240,7 +259,7 @@ function loadSqlite(): typeof Sqlite {
   process.emitWarning = () => undefined
   try {
     const sqlite = process.getBuiltinModule('node:sqlite') as typeof Sqlite | undefined
-    if (sqlite === undefined) throw new Error('this build of Node has no node:sqlite')
+    if (sqlite === undefined) throw new Error('this runtime has no node:sqlite. Use Node 22.15 or newer')
     return sqlite
   } finally {
     process.emitWarning = emitWarning

@@ -1,6 +1,8 @@
 /** `millrace serve`: the options of the server. */
 import { Command, InvalidArgumentError, Option } from 'commander'
+import { servingProblem } from '../../../base/node/runtime.ts'
 import { readConfig, type ServerConfig, SETTINGS } from '../../../server/config.ts'
+import { CommandError, Exit } from '../../exit.ts'
 import type { Terminal } from '../../terminal.ts'
 import { keepYoungGenerationSmall } from '../../v8-settings.ts'
 
@@ -43,6 +45,8 @@ export function serveCommand(terminal: Terminal): Command {
     command.addOption(option)
   }
   return command.action(async (options: Record<string, string | boolean | undefined>) => {
+    const problem = servingProblem()
+    if (problem !== undefined) throw new CommandError(Exit.failed, problem)
     const flags = Object.fromEntries([...names].map(([key, name]) => [key, options[name]?.toString()]))
     const config = readConfig({ flags, env: process.env, file: options['config'] as string | undefined })
     // The server is loaded only now, so that --help is fast.
