@@ -384,7 +384,7 @@ test('bookkeeper: a journal survives killed bookies, with a spare, without one, 
   )
 })
 
-test('bookkeeper: a fence needs no dead bookie, even if both quorums are equal', async () => {
+test('bookkeeper: a fence works with a dead bookie, even if both quorums are equal', async () => {
   for (const write of [3, 2]) {
     const clusterId = newId()
     await runner({ clusterId, quorum: { write, ack: 2 } })(async ({ join }) => {

@@ -7,12 +7,13 @@ import type { Address, StartTls } from './contract.ts'
 import { encode, type Fields, Message } from './protobuf.ts'
 import type { ZooKeeper } from './zookeeper.ts'
 
+const VERSION = 3
 /** The operation of a request, and the field that holds its arguments. */
 const READ = { operation: 1, field: 100 }
 const ADD = { operation: 2, field: 101 }
 const START_TLS = { operation: 9, field: 106 }
 /** Makes a read fence the ledger, and lets an add pass a fence. */
-const RECOVERY: Fields = [[100, 1]]
+const RECOVERY: Fields = { 100: 1 }
 /** The key of a ledger with an empty password. A password protects nothing: the metadata shows it. */
 const MASTER_KEY = createHash('sha1').update('ledger').digest()
 /** No ledger has this id. */
@@ -73,16 +74,7 @@ function decodeEntry(body: Buffer | undefined, ledger: number, id: number): Entr
 }
 
 function header(operation: number, id: number): Fields {
-  return [
-    [
-      1,
-      encode([
-        [1, 3],
-        [2, operation],
-        [3, id],
-      ]),
-    ],
-  ]
+  return { 1: encode({ 1: VERSION, 2: operation, 3: id }) }
 }
 
 interface Answer {
@@ -103,7 +95,7 @@ function parse(frame: Buffer): { id: number; answer: Answer; refusal: string | u
 }
 
 function startTls(): StartTls {
-  const request = encode([...header(START_TLS.operation, 0), [START_TLS.field, '']])
+  const request = encode({ ...header(START_TLS.operation, 0), [START_TLS.field]: '' })
   return {
     request: Buffer.concat([int32(request.length), request]),
     isAccepted(received) {
@@ -133,10 +125,7 @@ export class Bookie {
   ): Promise<'added' | 'fenced'> {
     const id = ++this.#requests
     const length = body.reduce((sum, piece) => sum + piece.length, 0)
-    const add = encode([[1, ledger], [2, entry], [3, MASTER_KEY], ...(isRecovery ? RECOVERY : [])], {
-      id: 4,
-      length,
-    })
+    const add = encode({ 1: ledger, 2: entry, 3: MASTER_KEY, ...(isRecovery && RECOVERY) }, { id: 4, length })
     const start = encode(header(ADD.operation, id), { id: ADD.field, length: add.length + length })
     const { status } = await this.channel.request(id, 'add', [start, add, ...body])
     if (status === DONE) return 'added'
@@ -149,23 +138,20 @@ export class Bookie {
     entry: number,
     { fences = false }: { fences?: boolean } = {},
   ): Promise<Entry | 'absent' | 'corrupt'> {
-    const fence: Fields = fences ? [[3, MASTER_KEY], ...RECOVERY] : []
-    const { status, body } = await this.#read(fences ? 'fence' : 'read', [[1, ledger], [2, entry], ...fence])
+    const fields = { 1: ledger, 2: entry, ...(fences && { 3: MASTER_KEY, ...RECOVERY }) }
+    const { status, body } = await this.#read(fences ? 'fence' : 'read', fields)
     return status === NO_LEDGER || status === NO_ENTRY ? 'absent' : decodeEntry(body, ledger, entry)
   }
 
   /** The kernel accepts connections even for a bookie that hangs. */
   async probe(): Promise<void> {
-    await this.#read('connect', [
-      [1, PROBE_LEDGER],
-      [2, 0],
-    ])
+    await this.#read('connect', { 1: PROBE_LEDGER, 2: 0 })
   }
 
   #read(operation: string, fields: Fields): Promise<Answer> {
     const id = ++this.#requests
     return this.channel.request(id, operation, [
-      encode([...header(READ.operation, id), [READ.field, encode(fields)]]),
+      encode({ ...header(READ.operation, id), [READ.field]: encode(fields) }),
     ])
   }
 }

@@ -69,21 +69,7 @@ test('bookkeeper: opening gives up within 10 s on a server that is absent, silen
 test('bookkeeper: changed metadata keeps unknown fields exactly', () => {
   // Field 12 with an int64 that a double cannot hold, and field 13 with a fixed64.
   const unknown = Buffer.from('60fdffffffffffffff7f690102030405060708', 'hex')
-  const before = new Message(
-    Buffer.concat([
-      encode([
-        [4, -1],
-        [5, 1],
-      ]),
-      unknown,
-    ]),
-  )
+  const before = new Message(Buffer.concat([encode({ 4: -1, 5: 1 }), unknown]))
   strictEqual(before.number(4), -1)
-  deepStrictEqual(
-    before.with([
-      [4, 300],
-      [5, 3],
-    ]),
-    Buffer.concat([unknown, Buffer.from('20ac022803', 'hex')]),
-  )
+  deepStrictEqual(before.with({ 4: 300, 5: 3 }), Buffer.concat([unknown, Buffer.from('20ac022803', 'hex')]))
 })

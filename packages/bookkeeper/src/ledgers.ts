@@ -60,20 +60,20 @@ export class Ledger {
   }
 
   creation(): Change {
-    return { create: this.path, data: this.#encode([]) }
+    return { create: this.path, data: this.#encode({}) }
   }
 
   startOfRecovery(): Change {
-    return { set: this.path, data: this.#encode([[FIELD.state, IN_RECOVERY]]), version: this.version }
+    return { set: this.path, data: this.#encode({ [FIELD.state]: IN_RECOVERY }), version: this.version }
   }
 
   /** Closing does not fence. */
   closure(last: { readonly id: number; readonly length: number } | undefined): Change {
-    const data = this.#encode([
-      [FIELD.length, last?.length ?? 0],
-      [FIELD.lastEntry, last?.id ?? -1],
-      [FIELD.state, CLOSED],
-    ])
+    const data = this.#encode({
+      [FIELD.length]: last?.length ?? 0,
+      [FIELD.lastEntry]: last?.id ?? -1,
+      [FIELD.state]: CLOSED,
+    })
     return { set: this.path, data, version: this.version }
   }
 
@@ -123,28 +123,19 @@ export class Ledgers {
 
   /** The metadata of a ledger that is not stored yet. `labels` tell an operator whose it is. */
   draft(id: number, ensemble: readonly string[], labels: Readonly<Record<string, string>>): Ledger {
-    const metadata = encode([
-      [FIELD.writeQuorum, ensemble.length],
-      [FIELD.ensembleSize, ensemble.length],
-      [FIELD.length, 0],
-      [FIELD.lastEntry, -1],
-      [FIELD.state, OPEN],
-      [FIELD.fragments, encode([...ensemble.map((bookie) => [1, bookie] as const), [2, 0]])],
-      [FIELD.digest, CRC32],
-      [FIELD.password, ''],
-      [FIELD.ackQuorum, this.#context.quorum.ack],
-      [FIELD.createdMs, Math.floor(this.#context.host.clock.now())],
-      ...Object.entries(labels).map(
-        ([key, value]) =>
-          [
-            FIELD.custom,
-            encode([
-              [1, key],
-              [2, value],
-            ]),
-          ] as const,
-      ),
-    ])
+    const metadata = encode({
+      [FIELD.writeQuorum]: ensemble.length,
+      [FIELD.ensembleSize]: ensemble.length,
+      [FIELD.length]: 0,
+      [FIELD.lastEntry]: -1,
+      [FIELD.state]: OPEN,
+      [FIELD.fragments]: encode({ 1: [...ensemble], 2: 0 }),
+      [FIELD.digest]: CRC32,
+      [FIELD.password]: '',
+      [FIELD.ackQuorum]: this.#context.quorum.ack,
+      [FIELD.createdMs]: Math.floor(this.#context.host.clock.now()),
+      [FIELD.custom]: Object.entries(labels).map(([key, value]) => encode({ 1: key, 2: value })),
+    })
     return new Ledger(id, this.pathOf(id), 0, new Message(metadata))
   }
 

@@ -1,6 +1,8 @@
 /** The part of Protocol Buffers that BookKeeper needs: varints, and fields with a length. */
 
-export type Fields = readonly (readonly [id: number, value: number | string | Buffer])[]
+type Value = number | string | Buffer
+/** Values by field number. An array is a repeated field. */
+export type Fields = Readonly<Record<number, Value | Value[]>>
 
 export function varint(value: number): Buffer {
   const bytes: number[] = []
@@ -18,12 +20,14 @@ function pushVarint(bytes: number[], value: number): void {
 /** `open` ends the message with the start of a field whose bytes the caller sends separately, to avoid a copy. */
 export function encode(fields: Fields, open?: { readonly id: number; readonly length: number }): Buffer {
   const bytes: number[] = []
-  for (const [id, value] of fields) {
+  const push = (id: number, value: Value): void => {
     const content = typeof value === 'string' ? Buffer.from(value) : value
     pushVarint(bytes, id * 8 + (typeof content === 'number' ? 0 : 2))
     pushVarint(bytes, typeof content === 'number' ? content : content.length)
     if (typeof content !== 'number') for (const byte of content) bytes.push(byte)
   }
+  for (const [id, values] of Object.entries(fields))
+    for (const value of Array.isArray(values) ? values : [values]) push(Number(id), value)
   if (open !== undefined) {
     pushVarint(bytes, open.id * 8 + 2)
     pushVarint(bytes, open.length)
@@ -64,7 +68,7 @@ export class Message {
 
   /** Encodes the message with some fields replaced. All others stay as they are, including unknown ones. */
   with(changes: Fields): Buffer {
-    const kept = this.#fields.filter((field) => !changes.some(([id]) => id === field.id))
+    const kept = this.#fields.filter(({ id }) => !(id in changes))
     return Buffer.concat([...kept.map(({ from, to }) => this.#bytes.subarray(from, to)), encode(changes)])
   }
 

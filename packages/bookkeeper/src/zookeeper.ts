@@ -215,8 +215,10 @@ export class ZooKeeper {
       const { outcome, body } = await channel.request(CONNECT_ID, 'connect', [request])
       this.#context.throwIfStopped()
       this.#session = outcome === 'done' ? body.subarray(8, 8 + NO_SESSION.length) : NO_SESSION
-      if (outcome !== 'done') throw new Unavailable(`The session with ZooKeeper at ${server} has expired`)
-      return (this.#channel = channel)
+      if (outcome === 'done') return (this.#channel = channel)
+      const error = new Unavailable(`The session with ZooKeeper at ${server} has expired; a new one begins`)
+      this.#context.report({ dependency: 'zookeeper', operation: 'connect', ms: 0, error })
+      throw error
     } catch (error) {
       channel.close()
       throw error
