@@ -99,7 +99,7 @@ const PARTS: Readonly<Record<string, Part>> = {
   bookkeeper: {
     about: 'the acceptance suites, error messages and failures against ZooKeeper and real bookies',
     peers: ['pravega-server'],
-    steps: [['interop/bookkeeper/backend.ts']],
+    steps: [['interop/bookkeeper/backend.ts'], ['interop/bookkeeper/convert.ts']],
   },
   openapi: {
     about: 'schemathesis against the OpenAPI document, and HTTP clients across a kill -9',

@@ -76,6 +76,10 @@ const COMMANDS: Readonly<Record<string, Entry>> = {
     summary: 'test storage for use as an archive',
     load: async () => (await import('./commands/inspection/archive.ts')).archiveCommand,
   },
+  cluster: {
+    summary: 'show the state of a cluster, or convert a store into one',
+    load: async () => (await import('./commands/cluster/cluster.ts')).clusterCommand,
+  },
   upgrade: {
     summary: 'show or upgrade the on-disk format of a store',
     load: async () => (await import('./commands/upgrade.ts')).upgradeCommand,

@@ -1,5 +1,5 @@
 /** Connects to a server, or opens the store in a directory, for the duration of a command. */
-import { readFileSync, statSync } from 'node:fs'
+import { existsSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Command, Option } from 'commander'
 import type { ClientTls } from '../base/host.ts'
@@ -115,8 +115,17 @@ export function hasStore(data: string): boolean {
   }
 }
 
-/** Throws if the directory has no store. */
-export function checkStore(data: string): void {
+/** Rejects if the directory is a node's, or its store has moved to a cluster. */
+export async function refuseIfOfCluster(data: string): Promise<void> {
+  if (!['moved', 'scratch'].some((name) => existsSync(join(data, name)))) return
+  const { checkNotOfCluster } = await import('../server/cluster-directory.ts')
+  const { nodeHost } = await import('../base/node/host.ts')
+  await checkNotOfCluster(nodeHost().disk, data)
+}
+
+/** Rejects if the directory has no store. */
+export async function checkStore(data: string): Promise<void> {
+  await refuseIfOfCluster(data)
   if (hasStore(data)) return
   throw new CommandError(
     Exit.notFound,
@@ -128,7 +137,7 @@ async function withDirectory<T>(
   { data, note }: ServerOption & { readonly data: string },
   run: (directory: Embedded) => Promise<T>,
 ): Promise<T> {
-  checkStore(data)
+  await checkStore(data)
   const { openDirectory } = await import('../open.ts')
   const opening = openDirectory(data)
   // Release the directory before suspending, or every process that uses it would be blocked.

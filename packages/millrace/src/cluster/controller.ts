@@ -138,7 +138,7 @@ export class ClusterController {
     connection.onClosed(() => signal.removeEventListener('abort', onEnded))
   }
 
-  readonly calls: Omit<PeerCalls, 'heartbeat' | 'dialBack'> = {
+  readonly calls: Omit<PeerCalls, 'heartbeat' | 'dialBack' | 'health'> = {
     controller: async ({ rpc, request, metadata, caller }, { signal }) => {
       const active = await this.#ready(signal)
       if (active === undefined) return { isElsewhere: true }

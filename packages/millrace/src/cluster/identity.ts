@@ -2,14 +2,21 @@
 import { inParallel } from '../base/queues.ts'
 import type { Certificate, Host } from '../base/host.ts'
 import type { Objects } from '../segment-store/archive/objects.ts'
-import { markArchive, PROBE_ROUNDS, STORE_NAME } from '../segment-store/archive/ownership.ts'
+import {
+  CLUSTER_IDENTITY_NAME,
+  markArchive,
+  PROBE_ROUNDS,
+  STORE_NAME,
+} from '../segment-store/archive/ownership.ts'
 import { checkConditionalWrites } from '../segment-store/archive/probe.ts'
 import { CONTAINERS_DEFAULT } from '../segment-store/limits.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
 import { ClusterError } from './options.ts'
 import { NOBODY, type Roster } from './roster.ts'
 
-export const IDENTITY_NAME = 'cluster/identity'
+export const IDENTITY_NAME: string = CLUSTER_IDENTITY_NAME
+/** An empty object: the cluster has had authentication. A node's own disk cannot be trusted to remember that. */
+const LOCKED_NAME = 'cluster/locked'
 /** The name in the certificates of the peer port. */
 export const PEER_NAME = 'peer.millrace'
 const SAVES_MAX = 16
@@ -88,8 +95,25 @@ export async function createIdentity(
   return created
 }
 
+export async function lockCluster(objects: Objects): Promise<void> {
+  await objects.create(LOCKED_NAME, [])
+}
+
+/** A single node without authentication would open the cluster to everybody. */
+export async function refuseIfLocked(objects: Objects): Promise<void> {
+  if ((await objects.read(LOCKED_NAME)) !== undefined)
+    throw new ClusterError(
+      `The cluster requires authentication, but this node has none. Give it the users file of the cluster with --users. To turn authentication off, delete the object ${LOCKED_NAME} in ${objects.store.url}`,
+    )
+}
+
 /** What precedes the first roster. */
-export function noRoster({ store, format, firstVersion, containers }: ClusterIdentity): Roster {
+export function noRoster({
+  store,
+  format,
+  firstVersion,
+  containers,
+}: Omit<ClusterIdentity, 'peers'>): Roster {
   const owners = Array.from({ length: containers }, () => ({ member: NOBODY, term: 0 }))
   return { version: firstVersion - 1, store, format, lastMember: 0, members: [], owners, ended: [] }
 }

@@ -13,6 +13,7 @@ import {
 import { VERSION } from '../base/version.ts'
 import { orAborted, pause, sleep } from '../base/waiting.ts'
 import { serveLocalCalls } from '../controller/calls/local-server.ts'
+import type { ClusterStatus } from '../protocol/cluster-status.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { LogError } from '../segment-store/log/durable-log.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
@@ -27,6 +28,7 @@ import { type PeerConnection, PeerPort, type Purpose } from './peer-port.ts'
 import { type Peer, Peers } from './peers.ts'
 import { activated, admitted, draining, evicted, type Member, type Roster } from './roster.ts'
 import { Routes, within } from './routes.ts'
+import { statusOf, Vitals } from './status.ts'
 
 /** A bookie may forget a fence after a minute, so a node gives up well before. */
 const SILENT_MS_MAX = 30_000
@@ -79,6 +81,7 @@ export class ClusterNode {
   readonly #opened: OpenedNode
   readonly #host: Host
   readonly #port: PeerPort
+  readonly #vitals: Vitals
   readonly #calls = {} as PeerCalls
   readonly #stateBytesMax: number
   #started:
@@ -94,10 +97,15 @@ export class ClusterNode {
   #draining: Promise<void> | undefined
 
   static async open(options: NodeOptions): Promise<ClusterNode> {
-    return new ClusterNode(options, await openNode(options))
+    const vitals = new Vitals(options.host.clock)
+    const onEvent: NodeOptions['onEvent'] = (event) => {
+      vitals.note(event)
+      options.onEvent(event)
+    }
+    return new ClusterNode(options, await openNode({ ...options, onEvent }), vitals)
   }
 
-  private constructor(options: NodeOptions, opened: OpenedNode) {
+  private constructor(options: NodeOptions, opened: OpenedNode, vitals: Vitals) {
     const { host } = options
     const { rosters, backend, identity, log, store } = opened
     const closing = opened.closing.signal
@@ -110,6 +118,7 @@ export class ClusterNode {
     }
     this.#options = { ...options, onEvent }
     this.#opened = opened
+    this.#vitals = vitals
     this.#host = host
     this.store = store
     this.#stateBytesMax = store.stateMemory.bytesMax
@@ -175,6 +184,21 @@ export class ClusterNode {
         aheadMs,
         problem: peer?.problem?.message,
       }
+    })
+  }
+
+  /** Asks all members. */
+  status(): Promise<ClusterStatus> {
+    const { identity, objects } = this.#opened
+    return statusOf({
+      clock: this.#host.clock,
+      seenBy: this.self?.name ?? this.#options.cluster.name ?? 'this node',
+      backend: identity.backend,
+      archive: objects.store.url,
+      roster: this.roster,
+      members: this.members(),
+      isMember: this.self !== undefined,
+      ask: (id, signal) => this.peers.call(id, 'health', {}, { signal }),
     })
   }
 
@@ -428,6 +452,7 @@ export class ClusterNode {
       if ((log.progress?.silentMs ?? 0) > SILENT_MS_MAX)
         this.#stopServing(new Error(`Its journal has not been written for ${SILENT_MS_MAX / 1000} s`))
       this.#compareUsers()
+      this.#vitals.sample(log.stats.frameBytes)
       if (!isReading) {
         isReading = true
         const onError = (error: unknown): void =>
@@ -461,7 +486,9 @@ export class ClusterNode {
     else services.takeFrontend(connection)
   }
 
-  readonly #ownCalls: Pick<PeerCalls, 'heartbeat' | 'dialBack'> = {
+  readonly #ownCalls: Pick<PeerCalls, 'heartbeat' | 'dialBack' | 'health'> = {
+    health: async () => this.#vitals.health(this.store, this.peers.all, this.dependencies()),
+
     heartbeat: async ({ version, roster }) => {
       this.#opened.rosters.learn(roster)
       return { ...this.#state(), roster: this.roster.version > version ? this.roster : undefined }

@@ -6,7 +6,13 @@ import type { ObjectStore } from '../base/object-store.ts'
 import { Archive, type NodeClaim } from '../segment-store/archive/archive.ts'
 import { Objects, type OperationCounts } from '../segment-store/archive/objects.ts'
 import { markArchive, untilPresent } from '../segment-store/archive/ownership.ts'
-import { ARCHIVE_VERSION, IDENTITY_NAME, VERSION } from '../segment-store/identity.ts'
+import {
+  ARCHIVE_VERSION,
+  IDENTITY_NAME,
+  MOVED_NAME,
+  SCRATCH_NAME,
+  VERSION,
+} from '../segment-store/identity.ts'
 import { LogError } from '../segment-store/log/durable-log.ts'
 import { type SegmentStoreOptions, sharedByContainers } from '../segment-store/open-store.ts'
 import { SegmentStore } from '../segment-store/segment-store.ts'
@@ -19,7 +25,14 @@ import { bucketBackend } from '../segment-store/shared-log/bucket.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
 import { SharedLog } from '../segment-store/shared-log/shared-log.ts'
 import { absentContainer, type NewContainer } from './containers.ts'
-import { type ClusterIdentity, found, noRoster, readIdentity } from './identity.ts'
+import {
+  type ClusterIdentity,
+  found,
+  lockCluster,
+  noRoster,
+  readIdentity,
+  refuseIfLocked,
+} from './identity.ts'
 import { ClusterError, type ClusterEvent, type ClusterOptions } from './options.ts'
 import type { Roster } from './roster.ts'
 import { Rosters } from './rosters.ts'
@@ -32,6 +45,8 @@ const RECOVERED_MS = 10_000
 
 export interface NodeOptions extends SegmentStoreOptions {
   readonly cluster: ClusterOptions
+  /** Called after `onHeld`. */
+  readonly hasAuthentication: () => boolean
   readonly onEvent: (event: ClusterEvent) => void
 }
 
@@ -66,7 +81,12 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
   if (options.archive?.takeOver === true)
     throw new ClusterError('--take-over does not apply to a cluster. Remove it')
   await host.disk.makeDirectory(directory)
-  if ((await host.disk.list(directory)).includes(IDENTITY_NAME))
+  const names = await host.disk.list(directory)
+  if (names.includes(MOVED_NAME))
+    throw new ClusterError(
+      `${directory} holds the store from before the conversion. Give the node an empty directory`,
+    )
+  if (names.includes(IDENTITY_NAME))
     throw new ClusterError(
       `${directory} holds the store of a single server, but a node uses its directory only as scratch space. Run \`millrace cluster convert --data ${directory}\`, or choose an empty directory`,
     )
@@ -77,7 +97,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
   let backend: ClusterBackend<Roster> | undefined
   try {
     await options.onHeld?.()
-    const scratch = await emptyScratch(host, `${directory}/scratch`, localBytesMax)
+    const scratch = await emptyScratch(host, `${directory}/${SCRATCH_NAME}`, localBytesMax)
     bucket = await host.objectStores.open(url)
     const objects = new Objects({
       host,
@@ -89,23 +109,22 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     // The operator is waiting for the first requests.
     const first = new Objects({ host, store: bucket, closing: closing.signal, failsFast: true })
     const known = await readIdentity(first)
-    const kind = cluster.backend === 'archive' ? 'archive' : 'bookkeeper'
+    const kind = kindOf(cluster)
     if (known !== undefined) checkIdentity(known, options, kind)
-    backend =
-      kind === 'archive'
-        ? bucketBackend({
-            host,
-            objects,
-            intervalMs: cluster.intervalMs ?? (url.startsWith('s3:') ? 100 : 5),
-          })
-        : await openBookKeeper(host, cluster, { closing: closing.signal, onRequest: requests.count })
+    backend = await openBackend(host, cluster, {
+      objects,
+      closing: closing.signal,
+      onRequest: requests.count,
+    })
     let roster = await backend.membership.read()
     const wanted = { backend: kind, format: formatMax, containers: options.containers } as const
     const identity =
       known ?? (roster === undefined ? await found(host, first, wanted) : await readIdentity(first))
     const checkpoints = new Checkpoints(objects, formatMax)
     if (roster === undefined) {
-      const isUsed = ((await checkpoints.list()).get(0)?.at(-1)?.term ?? 0) > 0
+      // A conversion creates the first roster itself.
+      const isUsed =
+        (identity?.firstVersion ?? 1) > 1 || ((await checkpoints.list()).get(0)?.at(-1)?.term ?? 0) > 0
       roster = await backend.membership.read()
       if (isUsed && roster === undefined)
         throw new ClusterError(
@@ -117,6 +136,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
         `The cluster at ${cluster.backend} has another archive than ${bucket.url}. Give all its nodes the same --archive. For a second cluster on one BookKeeper, add ?cluster=NAME to --cluster`,
       )
     checkIdentity(identity, options, kind)
+    await (options.hasAuthentication() ? lockCluster(first) : refuseIfLocked(first))
     if (roster === undefined) await markArchive(first, identity.store)
     const rosters = new Rosters(backend.membership, roster ?? noRoster(identity))
 
@@ -231,11 +251,21 @@ async function emptyScratch(
   }
 }
 
-async function openBookKeeper(
+export function kindOf({ backend }: Pick<ClusterOptions, 'backend'>): ClusterIdentity['backend'] {
+  return backend === 'archive' ? 'archive' : 'bookkeeper'
+}
+
+export async function openBackend(
   host: Host,
-  { backend, quorum = { write: 3, ack: 2 }, tls }: ClusterOptions,
-  parts: Pick<BookKeeperOptions, 'closing' | 'onRequest'>,
+  { backend, quorum = { write: 3, ack: 2 }, tls, intervalMs }: Omit<ClusterOptions, 'peer'>,
+  { objects, ...parts }: { objects: Objects } & Pick<BookKeeperOptions, 'closing' | 'onRequest'>,
 ): Promise<ClusterBackend<Roster>> {
+  if (backend === 'archive')
+    return bucketBackend({
+      host,
+      objects,
+      intervalMs: intervalMs ?? (objects.store.url.startsWith('s3:') ? 100 : 5),
+    })
   const [, url, root, name = ''] =
     /^(zks?:\/\/[^/?]+(\/[^?]*?)?)\/?(?:\?cluster=([\w.-]+))?$/.exec(backend) ?? []
   if (url === undefined)

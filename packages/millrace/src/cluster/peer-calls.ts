@@ -1,5 +1,6 @@
 /** The calls between nodes. Two releases run side by side, so a field may be added but never changed. */
 import type { TokenFeed } from '../access/delegation-tokens.ts'
+import type { NodeHealth } from '../protocol/cluster-status.ts'
 import type { CallContext, RpcName } from '../protocol/controller/service.ts'
 import type { SegmentGrowth, SegmentLoad } from '../protocol/segment-load.ts'
 import type { Position } from '../segment-store/shared-log/backend.ts'
@@ -14,6 +15,8 @@ export interface PeerCalls {
   }): Promise<NodeState & { roster?: Roster | undefined }>
   /** A node that wants to join asks whether its peer port can be reached, and for the store time. */
   dialBack(request: Destination): Promise<{ problem?: string; time?: { record: string; lastMs: number } }>
+  /** For `millrace cluster status`. */
+  health(request: object): Promise<NodeHealth>
   /** Without `caller`, the call has all rights. */
   controller(
     request: { rpc: RpcName; request: object; metadata: CallContext['metadata']; caller?: Caller },

@@ -10,7 +10,7 @@ import { crc32 } from 'node:zlib'
 import { type Disk, DiskError, type Host, LOCK_NAME } from '../base/host.ts'
 import { CONTAINERS_DEFAULT } from './limits.ts'
 import { type HeldFile, LogError } from './log/durable-log.ts'
-import { type DiskDirectory, readStart } from './log/files/files.ts'
+import { type DiskDirectory, readStart, readWholeFile } from './log/files/files.ts'
 import { parseNames } from './log/format/names.ts'
 import { heldTwice, readEither, rewrite, writeTwice } from './log/files/two-copies.ts'
 
@@ -23,6 +23,10 @@ export const USERS_NAME = 'users'
 export const BEGUN_NAME = 'begun'
 /** Present if the store has an archive. */
 export const ARCHIVE_NAME = 'archive'
+/** JSON that names the cluster into which the store was converted. */
+export const MOVED_NAME = 'moved'
+/** The subdirectory in which a node of a cluster keeps its cache. */
+export const SCRATCH_NAME = 'scratch'
 const MAGIC = 'MILLRACE'
 /**
  * Raise this for any change that earlier versions cannot read: to files, operations, checkpoints or controller records.
@@ -81,6 +85,7 @@ export async function openIdentity(host: Host, options: IdentityOptions): Promis
   // A killed process may have left renames that a power cut can still undo. Make them durable before relying on them.
   await host.disk.syncDirectory(directory)
   const names = await host.disk.list(directory)
+  await refuseClusterDirectory({ disk: host.disk, directory }, names)
   if (names.includes(IDENTITY_NAME)) {
     const known = await readIdentity({ disk: host.disk, directory }, IDENTITY_NAME, (corruption) =>
       options.onCorruption?.(corruption),
@@ -128,9 +133,43 @@ export async function refuseForeignDirectory(disk: Disk, options: IdentityOption
   const names = await disk.list(directory).catch((error: unknown) => {
     throw error instanceof DiskError && error.code === 'not-found' ? noStore(directory) : error
   })
+  await refuseClusterDirectory({ disk, directory }, names)
   // A lock file may belong to a process that is creating or restoring a store.
   if (names.includes(IDENTITY_NAME) || names.includes(LOCK_NAME) || (await hasLog(disk, directory))) return
   refuseNew(names, options)
+}
+
+/** Rejects with `DiskError` `exists` if a directory with these entries is a node's, or its store has moved to a cluster. */
+export async function refuseClusterDirectory(target: DiskDirectory, names: readonly string[]): Promise<void> {
+  const { directory } = target
+  if (names.includes(MOVED_NAME) && names.includes(IDENTITY_NAME)) {
+    const { cluster, archive } = await readMoved(target)
+    throw new DiskError(
+      'exists',
+      directory,
+      `The store in ${directory} has moved to a cluster. Connect to one of its nodes, or start one with --cluster ${cluster} --archive ${archive} and an empty data directory. If \`millrace cluster convert\` was interrupted, run it again first`,
+    )
+  }
+  if (names.includes(SCRATCH_NAME) && names.every((name) => name === SCRATCH_NAME || MAY_BE_THERE.test(name)))
+    throw new DiskError(
+      'exists',
+      directory,
+      `${directory} is the scratch space of a node in a cluster, and holds no store. Reach the cluster with --server or connect(), and start the node with --cluster. Backup, verify, inspect and upgrade are unsupported in a cluster`,
+    )
+}
+
+/** Rejects with `LogError` `damaged`. */
+export async function readMoved<T extends { readonly cluster: string; readonly archive: string }>({
+  disk,
+  directory,
+}: DiskDirectory): Promise<T> {
+  const path = `${directory}/${MOVED_NAME}`
+  const bytes = await readWholeFile(disk, path, 64 * 1024)
+  try {
+    return JSON.parse(String(bytes)) as T
+  } catch (cause) {
+    throw new LogError('damaged', `The store has moved to a cluster, but ${path} is corrupt`, { path, cause })
+  }
 }
 
 /** Throws unless a store may be created in a directory with these entries. */

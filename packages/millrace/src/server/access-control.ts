@@ -148,6 +148,23 @@ export class AccessControl {
     return { name, account, untilMs, credential: logins.find(name)?.credential ?? '' }
   }
 
+  /** Audits and throws unless a client of the network ports has the right. Without `right`, any user passes. */
+  authorize(
+    { identity, remoteAddress: from }: Pick<CallContext, 'identity' | 'remoteAddress'>,
+    call: string,
+    right?: Right,
+  ): void {
+    const { onAudit } = this.#options
+    if (!this.requiresLogin()) return
+    if (identity !== undefined)
+      return right && this.#loaded!.checkRight(identity, right, { from, call, onAudit })
+    onAudit({ who: undefined, from, call, resource: right?.resource ?? '', outcome: 'refused' })
+    throw new ControllerError(
+      'unauthenticated',
+      'Authentication required. Send a token, or a user name and password',
+    )
+  }
+
   /** Undefined until authentication is loaded. */
   get tokens(): DelegationTokens | undefined {
     return this.#loaded?.tokens

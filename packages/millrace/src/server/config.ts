@@ -554,8 +554,6 @@ export function readConfig(sources: {
     )
   if ((value('bookkeeperTlsCert') === undefined) !== (value('bookkeeperTlsKey') === undefined))
     throw new ConfigError('--bookkeeper-tls-cert and --bookkeeper-tls-key must be set together')
-  if (value('cluster') !== undefined && value('archive') === undefined)
-    throw new ConfigError('A cluster needs an archive that all its nodes reach. Add --archive URL')
   return {
     data: value('data'),
     host: value('host'),

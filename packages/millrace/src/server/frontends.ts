@@ -1,5 +1,4 @@
 /** Connects the front ends to their server. Loaded only if one of them has a port. */
-import { type AuditEvent, checkRight } from '../access/guarded-calls.ts'
 import type { AdmissionControl } from '../admission/control.ts'
 import type { Address, Host, Network } from '../base/host.ts'
 import type { ArchivedChunk, Backend } from '../frontends/backend.ts'
@@ -24,10 +23,9 @@ export async function openBackend(parts: {
   readonly segmentServer: SegmentServer
   /** In a cluster: reaches the segment stores of all nodes. */
   readonly network: Network | undefined
-  readonly onAudit: (event: AuditEvent) => void
   readonly onFailure: Backend['onFailure']
 }): Promise<Backend> {
-  const { host, admission, access, controller, store, segmentServer, onAudit, onFailure } = parts
+  const { host, admission, access, controller, store, segmentServer, onFailure } = parts
   await host.network.listen(FRONTEND_ADDRESS, (connection) =>
     (access ?? segmentServer).take(connection, { isFrontend: true }),
   )
@@ -48,15 +46,7 @@ export async function openBackend(parts: {
       chunksOf: (segment, after) => chunksOf(store, segment, after),
     },
     onFailure,
-    authorize({ identity, remoteAddress: from }, call, right) {
-      if (!requiresLogin()) return
-      if (identity !== undefined) return right && checkRight(identity, right, { from, call, onAudit })
-      onAudit({ who: undefined, from, call, resource: right?.resource ?? '', outcome: 'refused' })
-      throw new ControllerError(
-        'unauthenticated',
-        'Authentication required. Send a token, or a user name and password',
-      )
-    },
+    authorize: (caller, call, right) => access?.authorize(caller, call, right),
   }
 }
 

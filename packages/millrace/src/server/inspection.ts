@@ -7,7 +7,7 @@ import {
   FILES_NAME,
   readBackupManifest,
 } from '../segment-store/backup/backup-manifest.ts'
-import { BEGUN_NAME, IDENTITY_NAME, readIdentity } from '../segment-store/identity.ts'
+import { BEGUN_NAME, IDENTITY_NAME, readIdentity, refuseClusterDirectory } from '../segment-store/identity.ts'
 import {
   type ArchiveAccess,
   archiveFileOf,
@@ -73,6 +73,7 @@ export async function inspect<T>(
   const { host, directory } = options
   const disk = withoutWrites(host.disk)
   const names = await disk.list(directory)
+  await refuseClusterDirectory({ disk, directory }, names)
   const isBackup = !names.includes(IDENTITY_NAME) && names.includes(BACKUP_MANIFEST_NAME)
   if (!isBackup && !names.includes(IDENTITY_NAME) && !names.includes(BEGUN_NAME))
     throw new DiskError('not-found', directory, `There is no store or backup in ${directory}`)

@@ -27,6 +27,7 @@ import type { ArchiveOptions } from '../segment-store/archive/archive.ts'
 import { openSegmentStore, type SegmentStoreOptions } from '../segment-store/open-store.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import { type SegmentServer, startSegmentServer } from '../segment-store/wire/segment-server.ts'
+import { withClusterStatus } from './cluster-status.ts'
 import { closeController, type ControllerSettings, siteOf, startController } from './controller.ts'
 import { EventCounts, type ServerEvent } from './events.ts'
 import { type Listeners, type ListenersOptions, openListeners } from './listeners.ts'
@@ -236,7 +237,12 @@ async function start(options: ServerOptions): Promise<Server> {
     if (options.cluster !== undefined) {
       const { ClusterNode } = await import('../cluster/node.ts')
       const onCluster = (event: ClusterEvent): void => onEvent({ kind: 'cluster', event })
-      node = await ClusterNode.open({ ...storeOptions, cluster: options.cluster, onEvent: onCluster })
+      node = await ClusterNode.open({
+        ...storeOptions,
+        cluster: options.cluster,
+        hasAuthentication: () => access?.requiresLogin() ?? false,
+        onEvent: onCluster,
+      })
     }
     const store = node?.store ?? (await openSegmentStore(storeOptions))
     closing.push(() => store.close())
@@ -305,7 +311,7 @@ async function start(options: ServerOptions): Promise<Server> {
     const acls = store.archive?.acls
     if (acls !== undefined) access?.watchReaders((readersOf) => acls.follow(readersOf))
     listeners?.serve({
-      controller: forNetwork,
+      controller: node === undefined ? forNetwork : withClusterStatus(forNetwork, node, access),
       takeConnection: (connection) => (access ?? segmentServer).take(connection),
     })
     await node?.join()
@@ -344,12 +350,12 @@ async function start(options: ServerOptions): Promise<Server> {
         store,
         segmentServer,
         network: node?.routes.hostFor({ kind: 'frontend' }).network,
-        onAudit,
         onFailure,
       })
       const monitoring = {
         failure: () => store.failure,
         page: () => metrics.page(),
+        cluster: node?.status.bind(node),
         requests: metrics.requests,
       }
       http = await frontends.startHttpServer({ ...listen.http, tls: listen.tls, backend, monitoring })

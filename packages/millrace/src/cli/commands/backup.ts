@@ -43,7 +43,7 @@ export function backupCommand(terminal: Terminal): Command {
     .addHelpText('after', BACKUP_HELP)
     .action(async (to: string, options: Options & { readonly users?: string }) => {
       const { data: from, users } = options
-      checkStore(from)
+      await checkStore(from)
       if (users !== undefined && !existsSync(users))
         throw new CommandError(Exit.notFound, `Users file ${users} not found. Nothing was backed up.`)
       const { backUp } = await import('../../server/backup.ts')

@@ -21,7 +21,7 @@ export function upgradeCommand(terminal: Terminal): Command {
     .addHelpText('after', HELP)
     .action(async (options: { readonly data: string; readonly finish?: true; readonly json?: true }) => {
       const { data } = options
-      checkStore(data)
+      await checkStore(data)
       const known = await upgradeStore({ host: nodeHost(), directory: data, finish: options.finish === true })
       const { format, newest } = known
       const rest =

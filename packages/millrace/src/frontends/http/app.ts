@@ -12,6 +12,7 @@ import { addOpenApi, EXPECTED } from './openapi.ts'
 import { pravegaRoutes, withoutTrailingSlash } from './pravega/routes.ts'
 import { HttpError, PROBLEM_TYPE, problemOf } from './problems.ts'
 import { chunkRoutes } from './routes/chunks.ts'
+import { clusterRoutes } from './routes/cluster.ts'
 import { eventRoutes } from './routes/events.ts'
 import { groupRoutes } from './routes/groups.ts'
 import { monitoringRoutes } from './routes/monitoring.ts'
@@ -30,6 +31,7 @@ const ROUTES: readonly ((app: FastifyInstance, context: RouteContext) => void)[]
   transactionRoutes,
   tableRoutes,
   monitoringRoutes,
+  clusterRoutes,
   tokenRoutes,
   pravegaRoutes,
 ]

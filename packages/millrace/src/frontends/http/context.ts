@@ -2,6 +2,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
 import type { Address, ServerTls } from '../../base/host.ts'
+import type { ClusterStatus } from '../../protocol/cluster-status.ts'
 import type { Backend, Caller } from '../backend.ts'
 import type { Session } from '../sessions.ts'
 
@@ -23,6 +24,8 @@ export interface Monitoring {
   failure(): Error | undefined
   /** The metrics in the Prometheus text format. */
   page(): Promise<Buffer>
+  /** Absent on a single server. */
+  readonly cluster?: (() => Promise<ClusterStatus>) | undefined
   readonly requests: {
     /** `route` is the pattern, not the path. `ms` is undefined for a response that lasts until the client leaves. */
     count(method: string, route: string, status: number, ms: number | undefined): void

@@ -82,6 +82,8 @@ export type ServerRequest = Readonly<Record<string, never>>
 
 export interface ServerResponse {
   readonly nodeURI: readonly NodeUri[]
+  /** See `CLUSTER_STATUS`. */
+  readonly clusterStatus?: string
 }
 
 // Streams

@@ -14,7 +14,7 @@ import { type ArchiveFile, heldArchiveFile, readOwnArchiveFile } from './archive
 import { Archiver } from './archiver.ts'
 import { ChunkFormat, prefixOfChunk } from './chunk-format.ts'
 import { Objects, type ObjectsEvent } from './objects.ts'
-import { attach, type Claim, Ownership } from './ownership.ts'
+import { attach, type Claim, Ownership, refuseCluster } from './ownership.ts'
 import { Pieces } from './pieces.ts'
 import { type Had, isNamed, type MissingChunk, Removal, type Survey, SWEEP_MS } from './removal.ts'
 import { fillChunk } from './upload.ts'
@@ -71,7 +71,8 @@ export async function openArchive(
     identity,
     hasFile,
     url,
-  }: { directory: string; identity: StoreIdentity; hasFile: boolean; url: string | undefined },
+    takeOver = false,
+  }: { directory: string; identity: StoreIdentity; hasFile: boolean } & ArchiveOptions,
 ): Promise<OpenedArchive> {
   if (identity.version < ARCHIVE_VERSION)
     throw new ObjectStoreError(
@@ -81,8 +82,12 @@ export async function openArchive(
   const known = hasFile ? await readOwnArchiveFile({ disk: host.disk, directory }) : undefined
   const given = url ?? known!.url
   const store = await host.objectStores.open(given)
-  if (known?.url === given) return { store, file: known }
   try {
+    if (known?.url === given) {
+      if (known.isOldCopy === true || takeOver) await refuseCluster(host, store)
+      return { store, file: known }
+    }
+    await refuseCluster(host, store)
     const objects = new Objects({ host, store, closing: new AbortController().signal, failsFast: true })
     return {
       store,
@@ -115,6 +120,8 @@ export class Archive implements ContainerArchive {
   readonly objects: Objects
   /** Undefined unless the object store has ACLs. */
   readonly acls: Acls | undefined
+  /** Whether it has been checked against the state, and claimed if possible. */
+  isStarted = false
   readonly #parts: ArchiveParts
   readonly #closing = new AbortController()
   readonly #running = new Set<Promise<void>>()
@@ -172,6 +179,7 @@ export class Archive implements ContainerArchive {
       await this.#untilDone(() =>
         ownership instanceof Ownership ? this.#start(ownership, had) : this.#join(ownership),
       )
+      this.isStarted = true
       this.#spawn(() => this.#sweepDaily(had))
     })
   }
@@ -189,6 +197,11 @@ export class Archive implements ContainerArchive {
   /** Whether this directory may change the archive. See `Ownership`. */
   get isOwner(): boolean {
     return this.#ownership.isOwner
+  }
+
+  /** See `Archiver`. */
+  flush(): void {
+    this.#archiver.flush()
   }
 
   stats(): ArchiveStats {

@@ -114,6 +114,11 @@ export class Archiver {
     this.#resume()
   }
 
+  /** From now on, archives and evicts all bytes without delay. */
+  flush(): void {
+    this.#cutoffMs = Number.MAX_SAFE_INTEGER
+  }
+
   #resume(): void {
     if (!this.#isStarted || this.#isVisiting || this.#local.size === 0 || !this.#parts.ownership.isOwner)
       return

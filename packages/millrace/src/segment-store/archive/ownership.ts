@@ -3,18 +3,21 @@
  * created only once. So of several copies of a directory, only the first to start continues. The others only read.
  */
 import type { Host } from '../../base/host.ts'
-import { ObjectStoreError } from '../../base/object-store.ts'
+import { type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
 import { type ArchiveFile, createArchiveFile, inodeOfArchiveFile, updateArchiveFile } from './archive-file.ts'
 import { historyOf, padded, TERMS_PER_HISTORY } from './chunk-format.ts'
 import type { Objects } from './objects.ts'
 import { checkConditionalWrites } from './probe.ts'
 
 export const STORE_NAME = 'store'
+/** Present if the archive is a cluster's. */
+export const CLUSTER_IDENTITY_NAME = 'cluster/identity'
 const ROSTERS = 'rosters/'
 const FORMAT = 1
 export const PROBE_ROUNDS = 3
 /** How long one look at the rosters is trusted. */
 const CONFIRMED_MS = 10_000
+const LOOK_MS_MAX = 5000
 
 interface Parts {
   readonly host: Host
@@ -58,6 +61,39 @@ export async function attach(
 export async function markArchive(objects: Objects, storeId: string): Promise<void> {
   await objects.create(STORE_NAME, [jsonOf({ format: FORMAT, store: storeId })])
   await checkIdentity(objects, storeId, () => objects.read(STORE_NAME))
+}
+
+/**
+ * Rejects with `ObjectStoreError` if the archive is a cluster's. A start must not depend on the archive, so this only looks
+ * briefly. The rosters keep a single server from changing the archive in any case.
+ */
+export async function refuseCluster({ clock }: Host, store: ObjectStore): Promise<void> {
+  const over = new AbortController()
+  const timer = clock.setTimer(LOOK_MS_MAX, () => over.abort())
+  const identity = await store.read(CLUSTER_IDENTITY_NAME, undefined, over).catch(() => undefined)
+  timer.cancel()
+  if (identity !== undefined) throw clusterError(store)
+}
+
+function clusterError({ url }: ObjectStore): ObjectStoreError {
+  return new ObjectStoreError(
+    'invalid',
+    `${url} is the archive of a cluster, which a single server cannot use or take over. Start a node with --cluster and an empty data directory`,
+  )
+}
+
+/** Creates the last roster, which fences all copies of the directory. Resolves with false if one of them has this term. */
+export async function endRosters(objects: Objects, term: number): Promise<boolean> {
+  await objects.create(rosterName(term), [lastRoster(term)])
+  return isLastRoster(objects, term)
+}
+
+async function isLastRoster(objects: Objects, term: number): Promise<boolean> {
+  return (await objects.read(rosterName(term)))?.equals(lastRoster(term)) === true
+}
+
+function lastRoster(term: number): Buffer {
+  return jsonOf({ version: term, run: 'cluster' })
 }
 
 /** See `Claim`. */
@@ -148,6 +184,7 @@ export class Ownership implements Claim {
     for (let isOwn = false; !isOwn; ) {
       let newest = this.#file.term
       await this.#parts.objects.list(ROSTERS, ({ name }) => (newest = termOf(name)), rosterName(newest))
+      if (await isLastRoster(this.#parts.objects, newest)) throw clusterError(this.#parts.objects.store)
       // However old the copy is, the chunks that it does not know get their grace period.
       const sweptMs = this.#parts.host.clock.now()
       // The owner looks only for the roster after its own, so that one comes first.

@@ -195,7 +195,7 @@ export class Container implements FrameSource {
   }
 
   /** A quarantined container opens read-only. */
-  open(log: DurableLog): void {
+  open(log: Pick<DurableLog, 'openContainer' | 'read' | 'sweep'>): void {
     this.#blocks = log
     if (this.#failure !== undefined) return
     try {
@@ -658,6 +658,11 @@ export class Container implements FrameSource {
   }
 
   // Compaction.
+
+  /** The log files that hold its bytes. */
+  get files(): FileNumber[] {
+    return [...this.#extents.files]
+  }
 
   /** Live bytes of this container in a log file. */
   liveBytes(file: FileNumber): number {

@@ -22,7 +22,7 @@ import { socketFiles } from '../../../server/socket-files.ts'
 import { type Entry, NO_USERS, parseUsers, type Users } from '../../../access/users.ts'
 import { addDataOption, usersOption } from '../../data-option.ts'
 import { CommandError, codeOf, Exit } from '../../exit.ts'
-import { hasStore } from '../../session.ts'
+import { hasStore, refuseIfOfCluster } from '../../session.ts'
 
 export interface UsersOptions {
   readonly data: string
@@ -44,6 +44,17 @@ export function addUsersVerb(
     .addOption(usersOption())
     .option('--json', 'print JSON')
     .hook('preAction', refuseIfMeantForServer)
+    .hook('preAction', refuseIfMeantForCluster)
+}
+
+/** No node would read a users file there, so the cluster would stay as it is. */
+async function refuseIfMeantForCluster(verb: Command): Promise<void> {
+  const { data, users } = verb.opts<UsersOptions>()
+  if (users !== undefined) return
+  await refuseIfOfCluster(data).catch((cause: unknown) => {
+    const message = `${data} belongs to a cluster, whose users are not in a data directory. Pass the nodes' users file with --users`
+    throw new CommandError(Exit.usage, message, { cause })
+  })
 }
 
 /** Most commands go to `MILLRACE_SERVER`. These cannot, and would report on a directory that the user never chose. */

@@ -13,6 +13,7 @@ import type { LoginSource } from '../../../server/access-control.ts'
 import type { Server } from '../../../server/server.ts'
 import { isLoopback } from '../../../base/host.ts'
 import { mayHaveUsers, lacksUsers } from '../../../server/users.ts'
+import { refuseIfOfCluster } from '../../session.ts'
 import type { Terminal } from '../../terminal.ts'
 import type { ServerLog } from './server-log.ts'
 
@@ -36,13 +37,15 @@ export async function openAccess(options: {
   const { config, log } = options
   const file = resolve(config.users ?? join(config.data, 'users'))
   const { host, data, insecure } = config
+  if (config.cluster !== undefined) checkUsersOfNode(config, file)
+  else await refuseIfOfCluster(data)
   if (insecure && existsSync(file))
     throw new ConfigError(`${file} has users, so --insecure has no effect. Remove the flag or the file`)
   if (config.users !== undefined && !existsSync(file) && existsSync(join(data, 'store')))
     throw new ConfigError(
       `Users file ${file} not found. Create it with \`millrace user add NAME --users ${file}\``,
     )
-  if (!insecure && lacksUsers({ host, data, users: file })) {
+  if (!insecure && config.cluster === undefined && lacksUsers({ host, data, users: file })) {
     // Check the ports first: the password is shown only once, so a start that will fail must not create it.
     for (const port of [config.controllerPort, config.segmentStorePort])
       await (await nodeHost().network.listen({ host, port }, (connection) => connection.destroy())).close()
@@ -78,6 +81,26 @@ export async function openAccess(options: {
     record: (event) => audit?.add(event),
     close: async () => audit?.close(),
   }
+}
+
+/** A node may lose its data directory at any time, so nothing in there may decide whether it is open. */
+function checkUsersOfNode(config: ServerConfig, file: string): void {
+  const { users, host, insecure, oidcIssuer } = config
+  const create = 'Create one with `millrace user add NAME --users FILE`, and copy it to every node'
+  if (config.adminPasswordFile !== undefined)
+    throw new ConfigError(
+      `--admin-password-file does not apply to a cluster, whose nodes share a users file. ${create}`,
+    )
+  if (users !== undefined && !existsSync(file))
+    throw new ConfigError(`Users file ${file} not found. ${create}`)
+  if (users === undefined && existsSync(file))
+    throw new ConfigError(
+      `${file} is in the scratch space of this node. Move it elsewhere, and pass it with --users`,
+    )
+  if ((users ?? oidcIssuer) === undefined && !insecure && !isLoopback(host))
+    throw new ConfigError(
+      `A node that listens on ${host} needs a users file in --users. ${create}. To run without authentication, pass --insecure`,
+    )
 }
 
 /** Resolves with undefined if OIDC is not configured. */

@@ -304,6 +304,13 @@ export declare type ServerResponse = Message<"io.pravega.controller.stream.api.g
    * @generated from field: repeated io.pravega.controller.stream.api.grpc.v1.NodeUri nodeURI = 1;
    */
   nodeURI: NodeUri[];
+
+  /**
+   * Millrace only: the state of a cluster as JSON, if the call's metadata asks for it.
+   *
+   * @generated from field: string clusterStatus = 1000;
+   */
+  clusterStatus: string;
 };
 
 /**

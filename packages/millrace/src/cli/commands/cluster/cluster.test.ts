@@ -1,0 +1,110 @@
+import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
+import { mkdir, rename, writeFile } from 'node:fs/promises'
+import { test } from 'node:test'
+import { open } from '../../../index.ts'
+import type { ClusterStatus } from '../../../protocol/cluster-status.ts'
+import { inDirectory, millrace, serveProcess, withServer } from '../../../testing/harness/command-line.ts'
+import { basic, userLine } from '../../../testing/harness/users.ts'
+
+async function fails(args: readonly string[], status: number, message: RegExp): Promise<void> {
+  const outcome = await millrace(args)
+  match(outcome.stderr, message)
+  strictEqual(outcome.status, status, outcome.stderr)
+}
+
+test(
+  'cluster status: a single server says so',
+  withServer(async (run) => {
+    match((await run(['cluster', 'status'])).stdout, /is a single server/)
+    strictEqual((await run(['cluster', 'status', '--json'])).stdout, '{"isCluster":false}\n')
+  }),
+)
+
+test('cluster: a converted store with users is served by a node, which shows its status only to those who may see it', () =>
+  inDirectory(async (root) => {
+    const [data, scratch, users, archive] = [
+      `${root}/old`,
+      `${root}/node`,
+      `${root}/users`,
+      `${root}/archive`,
+    ]
+    {
+      await using store = await open(data)
+      await store.stream('shop/orders', { key: null }).write('tea')
+    }
+    await writeFile(
+      `${data}/users`,
+      userLine('ada', 'secret') + userLine('ben', 'secret', 'prn::/scope:shop,READ'),
+    )
+    await fails(['cluster', 'convert', '--data', data], 2, /Choose a back end/)
+    await fails(['cluster', 'convert', '--data', data, '--cluster', 'archive'], 1, /Add --archive URL/)
+    const flags = ['--cluster', 'archive', '--archive', archive]
+    const converted = await millrace(['cluster', 'convert', '--data', data, ...flags])
+    match(converted.stdout, /is now a cluster.*--users FILE/s, converted.stderr)
+    await fails(['stream', 'list', '--data', data], 1, /has moved to a cluster/)
+
+    await rename(`${data}/users`, users)
+    const nodeFlags = [...flags, '--peer-port', '0', '--http-port', '0', '--node-name', 'one']
+    const refusal = await serveProcess(scratch, nodeFlags).then(({ server }) => server.end('SIGKILL'), String)
+    match(String(refusal), /ended with 1: The cluster requires authentication.*\n$/)
+    const { server, ready } = await serveProcess(scratch, [...nodeFlags, '--users', users])
+    await using _ = server
+    const as = (user: string): string[] => ['--server', ready.controller.replace('//', `//${user}:secret@`)]
+    match((await millrace(['read', 'shop/orders', ...as('ada')])).stdout, /tea/)
+    match(
+      (await millrace(['cluster', 'status', ...as('ada')])).stdout,
+      /^one +active, controller .* 16 .*is healthy/ms,
+    )
+    await fails(['cluster', 'status', ...as('ben')], 1, /Permission denied/)
+    await fails(['cluster', 'status', '--server', ready.controller], 1, /Authentication required/)
+
+    const get = (user: string): Promise<Response> =>
+      fetch(`${(ready as typeof ready & { http: string }).http}/api/cluster`, {
+        headers: { authorization: basic(user, 'secret') },
+      })
+    const printed = JSON.parse(
+      (await millrace(['cluster', 'status', '--json', ...as('ada')])).stdout,
+    ) as ClusterStatus
+    const withoutCounts = ({ nodes, ...status }: ClusterStatus): object => ({
+      ...status,
+      nodes: nodes.map((node) => ({ ...node, health: Object.keys(node.health!).toSorted() })),
+    })
+    deepStrictEqual(withoutCounts((await (await get('ada')).json()) as ClusterStatus), withoutCounts(printed))
+    strictEqual((await get('ben')).status, 403)
+
+    for (const command of [
+      ['stream', 'list'],
+      ['backup', `${root}/backup`],
+      ['verify'],
+      ['inspect', 'files'],
+      ['upgrade'],
+    ])
+      await fails(
+        [...command, '--data', scratch],
+        1,
+        /is the scratch space of a node.*unsupported in a cluster/,
+      )
+    await fails(
+      ['user', 'add', 'eve', '--generate', '--data', scratch],
+      2,
+      /Pass the nodes' users file with --users/,
+    )
+    strictEqual(await server.end('SIGTERM'), 0)
+  }))
+
+test('cluster: nothing in the scratch directory decides whether a node is open', () =>
+  inDirectory(async (root) => {
+    const { openAccess } = await import('../serve/serve-access.ts')
+    const { readConfig } = await import('../../../server/config.ts')
+    const refusalOf = (flags: Record<string, string>): Promise<string> => {
+      const config = readConfig({ flags: { cluster: 'archive', data: `${root}/node`, ...flags }, env: {} })
+      return openAccess({ config } as never).then(() => 'accepted', String)
+    }
+    match(await refusalOf({ host: '0.0.0.0' }), /needs a users file in --users/)
+    match(await refusalOf({ users: `${root}/gone` }), /Users file .* not found/)
+    match(await refusalOf({ adminPasswordFile: 'password' }), /does not apply to a cluster/)
+    strictEqual(await refusalOf({ host: '0.0.0.0', insecure: 'true' }), 'accepted')
+    await mkdir(`${root}/node`)
+    await writeFile(`${root}/node/users`, userLine('ada', 'secret'))
+    match(await refusalOf({}), /is in the scratch space of this node/)
+  }))

@@ -1,0 +1,101 @@
+/** `millrace cluster convert`. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { Command, Option } from 'commander'
+import { nodeHost } from '../../../base/node/host.ts'
+import { readConfig, SETTINGS } from '../../../server/config.ts'
+import { CommandError, Exit } from '../../exit.ts'
+import { checkStore } from '../../session.ts'
+import { showBytes } from '../../show.ts'
+import type { Terminal } from '../../terminal.ts'
+import { clusterOptionsOf } from '../serve/serve-cluster.ts'
+
+const HELP = `
+Stop the server first. Events that are already archived are not copied. If the command is interrupted, run it again.
+Afterwards no single server can use the directory, its copies or its backups.
+
+Examples:
+  millrace cluster convert --data /var/lib/millrace --cluster archive
+  millrace cluster convert --data ./data --archive s3://bucket/prefix --cluster zk://zk1:2181/ledgers`
+
+const KEYS = [
+  'data',
+  'archive',
+  'cluster',
+  'users',
+  'bookkeeperQuorum',
+  'bookkeeperTlsCa',
+  'bookkeeperTlsCert',
+  'bookkeeperTlsKey',
+] as const
+const HELPS: Partial<Record<(typeof KEYS)[number], string>> = {
+  archive: "the cluster's archive; by default the one that the store has",
+  cluster: 'where the cluster keeps its log: archive, or zk://HOST:PORT,.../ledgers',
+  users: "the server's users file, if it is outside the data directory",
+}
+const STEPS = { archive: 'Archiving events', journal: 'Copying the rest' }
+/** Without a terminal, progress is printed this often. */
+const NOTE_MS = 10_000
+
+export function convertCommand(terminal: Terminal): Command {
+  const command = new Command('convert').description("turn a stopped server's store into a cluster")
+  for (const key of KEYS) {
+    const { flag, argument, help, env } = SETTINGS[key]
+    command.addOption(new Option(`${flag} <${argument}>`, `${HELPS[key] ?? help} (${env})`))
+  }
+  return command
+    .option('--config <file>', 'JSON configuration file of the server (MILLRACE_CONFIG)')
+    .option('--json', 'print JSON')
+    .addHelpText('after', HELP)
+    .action(async (options: Record<string, string | undefined> & { readonly json?: true }) => {
+      const config = readConfig({ flags: options, env: process.env, file: options['config'] })
+      const { data, archive } = config
+      const cluster = clusterOptionsOf(config)
+      if (cluster === undefined)
+        throw new CommandError(
+          Exit.usage,
+          'Choose a back end: --cluster archive, or --cluster zk://HOST:PORT/ledgers',
+        )
+      if (!existsSync(join(data, 'moved'))) await checkStore(data)
+      const { convertStore } = await import('../../../server/convert.ts')
+      const signal = terminal.stopSignal()
+      let [progress, problem] = ['Opening the store', '']
+      // Also keeps the process alive, which the pauses between retries do not.
+      const timer = setInterval(() => {
+        if (problem !== '') terminal.note(`Requests fail, and are retried: ${problem}`)
+        if (!terminal.watched) terminal.note(progress)
+        problem = ''
+      }, NOTE_MS)
+      const converted = await convertStore({
+        host: nodeHost(),
+        directory: data,
+        archive,
+        cluster,
+        hasAuthentication: (config.users ?? config.oidcIssuer) !== undefined,
+        signal,
+        onRetry: ({ message }) => (problem = message),
+        onProgress: (step, doneBytes, totalBytes) =>
+          terminal.progress(
+            (progress = `${STEPS[step]}: ${showBytes(doneBytes)} of ${showBytes(totalBytes)}`),
+          ),
+      })
+        .catch((cause: unknown) => {
+          if (!signal.aborted) throw cause
+          throw new CommandError(Exit.failed, 'Interrupted. Run the command again to continue', { cause })
+        })
+        .finally(() => {
+          clearInterval(timer)
+          terminal.endProgress()
+        })
+      const users = config.users ?? (existsSync(join(data, 'users')) ? join(data, 'users') : undefined)
+      const lines = [
+        `The store in ${data} is now a cluster. Start each node with an empty data directory:`,
+        `  millrace serve --cluster ${cluster.backend} --archive ${converted.archive} --data DIR${users === undefined ? '' : ' --users FILE'}`,
+        ...(users === undefined
+          ? []
+          : [`Copy ${users} to FILE on every node. A node without users is refused.`]),
+        `Delete ${data} when the cluster runs.`,
+      ]
+      await terminal.result(options, { data, cluster: cluster.backend, ...converted }, lines.join('\n'))
+    })
+}

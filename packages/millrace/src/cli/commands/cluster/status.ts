@@ -1,0 +1,78 @@
+/** `millrace cluster status`. */
+import { Command } from 'commander'
+import { CLUSTER_STATUS, type ClusterStatus, type NodeStatus } from '../../../protocol/cluster-status.ts'
+import { CommandError, Exit } from '../../exit.ts'
+import { addServerOption, type ServerOption, withController } from '../../session.ts'
+import { showBytes, showCount, showNumber, showTable } from '../../show.ts'
+import type { Terminal } from '../../terminal.ts'
+
+const HELP = `
+Any node answers, also while the cluster has no controller. The command needs permission to read everything.
+The exit status is 1 if the cluster has a problem.
+
+Example:
+  millrace cluster status --server tcp://node1:9090,node2:9090`
+
+export function statusCommand(terminal: Terminal): Command {
+  return addServerOption(new Command('status'))
+    .description('show the nodes, their containers and load, and any problems')
+    .option('--json', 'print JSON')
+    .addHelpText('after', HELP)
+    .action(async (options: ServerOption & { readonly json?: true }) => {
+      const { clusterStatus = '' } = await withController(options, (controller) =>
+        controller.getControllerServerList({}, { metadata: { [CLUSTER_STATUS]: 'true' } }),
+      )
+      if (clusterStatus === '') {
+        const text = `${options.data ?? options.server} is a single server, not a Millrace cluster.`
+        return terminal.result(options, { isCluster: false }, text)
+      }
+      const status = JSON.parse(clusterStatus) as ClusterStatus
+      await terminal.result(options, status, showStatus(status))
+      if (status.problems.length > 0)
+        throw new CommandError(
+          Exit.failed,
+          `The cluster has ${showCount(status.problems.length, 'problem')}.`,
+        )
+    })
+}
+
+function showStatus(status: ClusterStatus): string {
+  const { nodes, containers, format, archive, backend, seenBy, problems } = status
+  const rowOf = ({ name, state, controller, release, formatMax, health, ...node }: NodeStatus): string[] => [
+    name,
+    name === status.controller ? `${state}, controller` : state,
+    controller,
+    release,
+    String(formatMax),
+    String(node.containers.length),
+    health === undefined ? '-' : `${showBytes(health.bytesPerSecond)}/s`,
+    health === undefined ? '-' : showBytes(health.unarchivedBytes),
+  ]
+  const head = ['NODE', 'STATE', 'ADDRESS', 'RELEASE', 'FORMAT', 'CONTAINERS', 'LOAD', 'UNARCHIVED']
+  return [
+    `${showCount(nodes.length, 'node')}, ${showCount(containers, 'container')}, format ${format}, as seen by ${seenBy}\nArchive ${archive}, log in ${backend === 'archive' ? 'the archive' : 'BookKeeper'}`,
+    showTable([head, ...nodes.map(rowOf)], { right: [4, 5, 6, 7] }),
+    showDependencies(nodes),
+    problems.length === 0
+      ? 'The cluster is healthy.'
+      : `Problems:\n${problems.map((one) => `  ${one}`).join('\n')}`,
+  ].join('\n\n')
+}
+
+/** Summed over all nodes, since their starts. */
+function showDependencies(nodes: readonly NodeStatus[]): string {
+  const all = nodes.flatMap(({ health }) => health?.dependencies ?? [])
+  const rows = [...Map.groupBy(all, ({ name }) => name)].map(([name, some]) => {
+    const sum = (of: (one: (typeof all)[number]) => number): number =>
+      some.reduce((total, one) => total + of(one), 0)
+    const requests = sum((one) => one.requests)
+    return [
+      name,
+      some.some(({ failure }) => failure !== undefined) ? 'failing' : 'ok',
+      showNumber(requests),
+      showNumber(sum(({ errors }) => errors)),
+      requests === 0 ? '-' : `${(sum((one) => one.meanMs * one.requests) / requests).toFixed(1)} ms`,
+    ]
+  })
+  return showTable([['DEPENDENCY', 'STATE', 'REQUESTS', 'ERRORS', 'MEAN'], ...rows], { right: [2, 3, 4] })
+}

@@ -1,0 +1,42 @@
+import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { SimCluster } from '../testing/cluster/sim-cluster.ts'
+import { simulate } from '../testing/sim/simulate.ts'
+
+test('cluster status: it shows the load, and names a silent node, a wrong clock and a failing bucket', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new SimCluster(world, { containers: 4 })
+    const node = (await cluster.start('a')).node!
+    await cluster.start('b')
+    const problems = async (): Promise<string> => (await node.status()).problems.join('\n')
+    await world.sleep(3000)
+    await cluster.client('client').stream('shop/orders', { key: null }).write('x'.repeat(500_000))
+    await world.sleep(3000)
+    const { nodes, controller } = await node.status()
+    deepStrictEqual(
+      nodes.map(({ name, state, containers }) => [name, state, containers]),
+      [
+        ['a', 'active', [0, 1]],
+        ['b', 'active', [2, 3]],
+      ],
+    )
+    strictEqual(controller, 'a')
+    ok(nodes.some(({ health }) => health!.bytesPerSecond > 40_000 && health!.unarchivedBytes > 500_000))
+    strictEqual(await problems(), '')
+
+    world.node('b').pause()
+    strictEqual(await problems(), 'b does not answer a at b:9091')
+    world.node('b').resume()
+    world.node('b').shiftClock(-20_000)
+    await world.sleep(3000)
+    match(await problems(), /^The clock of b is 20 s behind that of a/)
+    world.node('b').shiftClock(20_000)
+
+    cluster.bucket.conditions.lossChance = 1
+    await world.sleep(25_000)
+    match(await problems(), /b has not written its journal for \d+ s\nRequests of b to the bucket fail/)
+    cluster.bucket.conditions.lossChance = 0
+    await world.sleep(60_000)
+    strictEqual(await problems(), '')
+  })
+})

@@ -1,0 +1,164 @@
+/** Describes the cluster for its operator. Any node can, also while there is no controller. */
+import { type Clock, showAddress } from '../base/host.ts'
+import type { ClusterStatus, DependencyHealth, NodeHealth, NodeStatus } from '../protocol/cluster-status.ts'
+import type { SegmentStore } from '../segment-store/segment-store.ts'
+import type { MemberId } from '../segment-store/shared-log/backend.ts'
+import type { Dependency } from './open.ts'
+import type { ClusterEvent } from './options.ts'
+import type { NodeState } from './peer-calls.ts'
+import type { Peer } from './peers.ts'
+import { CONTROLLER_CONTAINER, type Member, memberOf, type Roster } from './roster.ts'
+import { within } from './routes.ts'
+
+const ANSWER_MS_MAX = 2000
+const LOAD_MS = 10_000
+/** Well below the difference at which a node is refused, and well above the delay of a heartbeat. */
+const CLOCK_MS_MAX = 5000
+/** An idle node writes its journal every 2 s. */
+const JOURNAL_MS_MAX = 5000
+
+/** Keeps what a node needs to describe itself. */
+export class Vitals {
+  readonly #clock: Clock
+  /** By dependency and operation. */
+  readonly #failures = new Map<string, { readonly dependency: string; readonly message: string }>()
+  #samples: { readonly atMs: number; readonly bytes: number }[] = []
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  note(event: ClusterEvent): void {
+    if (event.kind !== 'dependency') return
+    const { dependency, operation, error } = event
+    if (error === undefined) this.#failures.delete(`${dependency} ${operation}`)
+    else this.#failures.set(`${dependency} ${operation}`, { dependency, message: error.message })
+  }
+
+  /** Call every few seconds. */
+  sample(bytes: number): void {
+    const atMs = this.#clock.monotonicMs()
+    this.#samples = [...this.#samples.filter((one) => atMs - one.atMs <= LOAD_MS), { atMs, bytes }]
+  }
+
+  health(store: SegmentStore, peers: readonly Peer[], dependencies: readonly Dependency[]): NodeHealth {
+    const archive = store.archive!
+    const [first, last] = [this.#samples[0], this.#samples.at(-1)]
+    const failures = [...this.#failures.values()]
+    return {
+      bytesPerSecond:
+        first === last
+          ? 0
+          : Math.round((1000 * (last!.bytes - first!.bytes)) / (last!.atMs - first!.atMs || 1)),
+      unarchivedBytes: archive.stats().waitingBytes,
+      isFull: store.isDiskFull,
+      unreachable: peers.flatMap(({ member, problem }) =>
+        problem === undefined ? [] : [{ node: member.name, reason: problem.message }],
+      ),
+      dependencies: [
+        ...Array.from(
+          Map.groupBy(dependencies, ({ dependency }) => dependency),
+          ([name, counts]) =>
+            summed(name, counts, failures.find(({ dependency }) => dependency === name)?.message),
+        ),
+        summed('archive', [...archive.objects.counts.values()], archive.objects.failure?.message),
+      ],
+    }
+  }
+}
+
+function summed(
+  name: string,
+  counts: readonly Pick<Dependency, 'durations' | 'errors'>[],
+  failure: string | undefined,
+): DependencyHealth {
+  let [requests, errors, seconds] = [0, 0, 0]
+  for (const one of counts) {
+    requests += one.durations.count
+    errors += one.errors
+    seconds += one.durations.sum
+  }
+  return { name, requests, errors, meanMs: Math.round((10_000 * seconds) / (requests || 1)) / 10, failure }
+}
+
+export interface StatusParts extends Pick<ClusterStatus, 'seenBy' | 'backend' | 'archive'> {
+  readonly clock: Clock
+  readonly roster: Roster
+  readonly members: readonly (Member & { readonly last: NodeState | undefined; readonly aheadMs: number })[]
+  readonly isMember: boolean
+  ask(member: MemberId, signal: AbortSignal): Promise<NodeHealth>
+}
+
+/** Takes at most two seconds. */
+export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
+  const { seenBy, backend, archive, roster, members } = parts
+  const healths = new Map<MemberId, NodeHealth>()
+  await within(parts.clock, ANSWER_MS_MAX, (over) =>
+    Promise.allSettled(members.map(async ({ id }) => healths.set(id, await parts.ask(id, over)))),
+  )
+  const nodes = members.map(
+    ({ id, name, state, release, formatMax, controller, peer, last, aheadMs }): NodeStatus => ({
+      name,
+      state: healths.has(id) ? state : 'unreachable',
+      release,
+      formatMax,
+      controller: showAddress(controller),
+      peer: showAddress(peer),
+      http: last?.http,
+      containers: roster.owners.flatMap(({ member }, container) => (member === id ? [container] : [])),
+      quarantined: last?.quarantined ?? [],
+      clockAheadMs: Math.round(aheadMs),
+      users: last?.users,
+      health: healths.get(id),
+    }),
+  )
+  return {
+    isCluster: true,
+    seenBy,
+    backend,
+    archive,
+    format: roster.format,
+    containers: roster.owners.length,
+    controller: memberOf(roster, roster.owners[CONTROLLER_CONTAINER]!.member)?.name,
+    nodes: nodes.toSorted((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true })),
+    problems: [
+      ...problemsOfCluster(parts, nodes),
+      ...nodes.flatMap((node, nth) => [...problemsOf(node, parts, members[nth]!.last)]),
+    ],
+  }
+}
+
+function* problemsOfCluster(
+  { roster, isMember, seenBy }: StatusParts,
+  nodes: readonly NodeStatus[],
+): Generator<string> {
+  if (!isMember) yield `${seenBy} is not a member at the moment, so its view may be out of date`
+  const ownerless = roster.owners.filter(({ member }) => memberOf(roster, member) === undefined)
+  if (ownerless.length > 0) yield `No node serves ${ownerless.length} of the containers`
+  const known = nodes.filter(({ users }) => users !== undefined)
+  const groups = [...Map.groupBy(known, ({ users }) => users)].map(
+    ([users, some]) => `${users} on ${some.map(({ name }) => name).join(', ')}`,
+  )
+  if (groups.length > 1) yield `The users differ: ${groups.join('; ')}. Copy one users file to all nodes`
+}
+
+function* problemsOf(
+  node: NodeStatus,
+  { seenBy }: StatusParts,
+  last: NodeState | undefined,
+): Generator<string> {
+  const { name, quarantined, clockAheadMs, health } = node
+  if (quarantined.length > 0)
+    yield `${name} has quarantined containers: ${quarantined.join(', ')}. Its log has the cause`
+  if (Math.abs(clockAheadMs) > CLOCK_MS_MAX)
+    yield `The clock of ${name} is ${Math.round(Math.abs(clockAheadMs) / 1000)} s ${clockAheadMs > 0 ? 'ahead of' : 'behind'} that of ${seenBy}. Synchronize the clocks`
+  if (health === undefined) return yield `${name} does not answer ${seenBy} at ${node.peer}`
+  const { silentMs = 0 } = last?.journal ?? {}
+  if (silentMs > JOURNAL_MS_MAX)
+    yield `${name} has not written its journal for ${Math.round(silentMs / 1000)} s`
+  if (health.isFull)
+    yield `${name} refuses appends, because its scratch space is full of events that are not archived`
+  for (const { node: other, reason } of health.unreachable) yield `${name} cannot reach ${other}: ${reason}`
+  for (const { name: dependency, failure } of health.dependencies)
+    if (failure !== undefined) yield `Requests of ${name} to the ${dependency} fail: ${failure}`
+}

@@ -1,0 +1,74 @@
+/** `GET /api/cluster`: what `millrace cluster status --json` prints. */
+import type { FastifyInstance } from 'fastify'
+import { EVERYTHING } from '../../../protocol/access/resources.ts'
+import type { RouteContext } from '../context.ts'
+import { object, response, type Schema, TEXT } from '../openapi.ts'
+
+const INTEGER: Schema = { type: 'integer' }
+const BOOLEAN: Schema = { type: 'boolean' }
+const arrayOf = (items: Schema): Schema => ({ type: 'array', items })
+
+const HEALTH = object({
+  bytesPerSecond: { ...INTEGER, description: 'Written to the journal, over the last ten seconds' },
+  unarchivedBytes: INTEGER,
+  isFull: { ...BOOLEAN, description: 'The node refuses appends, because its scratch space is full' },
+  unreachable: arrayOf(object({ node: TEXT, reason: TEXT })),
+  dependencies: arrayOf(
+    object({ name: TEXT, requests: INTEGER, errors: INTEGER, meanMs: { type: 'number' }, failure: TEXT }, [
+      'failure',
+    ]),
+  ),
+})
+
+const NODE = object(
+  {
+    name: TEXT,
+    state: { ...TEXT, enum: ['joining', 'active', 'draining', 'unreachable'] },
+    release: TEXT,
+    formatMax: INTEGER,
+    controller: { ...TEXT, description: '`HOST:PORT` for clients' },
+    peer: TEXT,
+    http: TEXT,
+    containers: arrayOf(INTEGER),
+    quarantined: arrayOf(INTEGER),
+    clockAheadMs: INTEGER,
+    users: { ...TEXT, description: 'A digest of its users, or `none` without authentication' },
+    health: HEALTH,
+  },
+  ['http', 'users', 'health'],
+)
+
+const OF_CLUSTER = {
+  seenBy: { ...TEXT, description: 'The node that has answered' },
+  backend: { ...TEXT, enum: ['archive', 'bookkeeper'] },
+  archive: TEXT,
+  format: INTEGER,
+  containers: INTEGER,
+  controller: { ...TEXT, description: 'The node that has the controller' },
+  nodes: arrayOf(NODE),
+  problems: { ...arrayOf(TEXT), description: 'Empty if the cluster is healthy' },
+}
+
+export function clusterRoutes(app: FastifyInstance, { backend, monitoring }: RouteContext): void {
+  app.get(
+    '/api/cluster',
+    {
+      schema: {
+        operationId: 'getCluster',
+        tags: ['monitoring'],
+        summary: 'The nodes of the cluster, and its problems',
+        description: 'Needs permission to read everything.',
+        response: {
+          200: response(
+            'A single server answers only `isCluster`',
+            object({ isCluster: BOOLEAN, ...OF_CLUSTER }, Object.keys(OF_CLUSTER)),
+          ),
+        },
+      },
+    },
+    async (request) => {
+      backend.authorize(request.caller, 'GET /api/cluster', { resource: EVERYTHING, permission: 'read' })
+      return (await monitoring.cluster?.()) ?? { isCluster: false }
+    },
+  )
+}

@@ -1,0 +1,65 @@
+/** The state of a cluster, as `millrace cluster status --json` and `GET /api/cluster` show it. */
+
+/** Metadata key: `getControllerServerList` also returns `clusterStatus`, as JSON. A single server ignores it. */
+export const CLUSTER_STATUS = 'millrace-cluster-status'
+
+export interface ClusterStatus {
+  readonly isCluster: true
+  /** The node that has answered. */
+  readonly seenBy: string
+  readonly backend: 'archive' | 'bookkeeper'
+  readonly archive: string
+  /** The format that the nodes write. */
+  readonly format: number
+  readonly containers: number
+  /** The node that has the controller. Absent if there is none. */
+  readonly controller?: string | undefined
+  readonly nodes: readonly NodeStatus[]
+  /** Sentences for the operator. Empty if the cluster is healthy. */
+  readonly problems: readonly string[]
+}
+
+export interface NodeStatus {
+  readonly name: string
+  /** `unreachable` means that it has not answered the node in `seenBy`. */
+  readonly state: 'joining' | 'active' | 'draining' | 'unreachable'
+  readonly release: string
+  /** The newest format that it allows. */
+  readonly formatMax: number
+  /** `HOST:PORT` */
+  readonly controller: string
+  readonly peer: string
+  /** The URL of its HTTP port, if it has one. */
+  readonly http?: string | undefined
+  readonly containers: readonly number[]
+  readonly quarantined: readonly number[]
+  /** How far its clock is ahead of that of the node in `seenBy`. */
+  readonly clockAheadMs: number
+  /** A digest of its users, or `none` without authentication. Absent if it has never answered. */
+  readonly users?: string | undefined
+  /** Absent if it is unreachable. */
+  readonly health?: NodeHealth | undefined
+}
+
+/** What only a node itself knows. */
+export interface NodeHealth {
+  /** Written to its journal, over the last ten seconds. */
+  readonly bytesPerSecond: number
+  readonly unarchivedBytes: number
+  /** It refuses appends, because its scratch space is full of events that are not archived. */
+  readonly isFull: boolean
+  /** The nodes whose heartbeats fail. */
+  readonly unreachable: readonly { readonly node: string; readonly reason: string }[]
+  readonly dependencies: readonly DependencyHealth[]
+}
+
+/** The counts are since the start of the node. */
+export interface DependencyHealth {
+  /** `bucket` (journals and checkpoints), `archive` (chunks), `bookies` or `zookeeper`. */
+  readonly name: string
+  readonly requests: number
+  readonly errors: number
+  readonly meanMs: number
+  /** Why its requests fail at the moment, if they do. */
+  readonly failure?: string | undefined
+}

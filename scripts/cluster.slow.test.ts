@@ -1,0 +1,29 @@
+import { match, strictEqual } from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { inDirectory, millrace } from '../packages/millrace/src/testing/harness/command-line.ts'
+
+test('npm run cluster: its instructions work, and a signal stops all nodes', () =>
+  inDirectory(async (directory) => {
+    const args = [join(import.meta.dirname, 'cluster.ts'), '--any-ports', '--directory', directory]
+    const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'inherit'] })
+    const closed = once(child, 'close')
+    let output = ''
+    try {
+      await new Promise<void>((resolve, reject) => {
+        child.stdout.on('data', (data: Buffer) => (output += String(data)).includes('Ctrl-C') && resolve())
+        void closed.then(() => reject(new Error(output)))
+      })
+      const server = ['--server', /MILLRACE_SERVER=(\S+)/.exec(output)![1]!]
+      await millrace(['write', 'demo/orders', ...server], { input: 'tea\n' })
+      match((await millrace(['cluster', 'status', ...server])).stdout, /^3 nodes, 16 containers/)
+      process.kill(Number(/kill -9 (\d+)/.exec(output)![1]), 'SIGKILL')
+      strictEqual((await millrace(['read', 'demo/orders', ...server])).stdout, 'tea\n')
+    } finally {
+      child.kill('SIGINT')
+      await closed
+    }
+    strictEqual(child.exitCode, 0)
+  }))
