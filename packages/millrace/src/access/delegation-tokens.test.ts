@@ -190,3 +190,32 @@ test('delegation tokens: the payload is also plain base64, which Java requires, 
   equal(/[-_]/.test(token.split('.')[1]!), false)
   equal((tokens.check(token) as { name: string }).name, name)
 })
+
+test('delegation tokens: another node accepts them across a key rotation, and no late feed or call revives one', async () => {
+  await simulate(
+    1,
+    async (world) => {
+      const [issuer, follower] = [tokensOf(world.node('a').host), tokensOf(world.node('b').host)]
+      const isGood = (token: string): boolean => typeof follower.check(token) === 'object'
+      const early = issuer.feed(1, undefined)
+      follower.follow(early)
+      const token = issuer.issue(ORDERS, alice)
+      ok(isGood(token))
+      issuer.revokeForPrincipal('alice')
+      follower.follow(issuer.feed(1, early.version))
+      follower.follow(early)
+      ok(!isGood(token))
+
+      await world.sleep(60 * MINUTE - 1000)
+      ok(!isGood(issuer.issue(ORDERS, alice)), 'the follower is out of touch')
+      follower.follow(issuer.feed(1, undefined))
+      await world.sleep(2000)
+      ok(isGood(issuer.issue(ORDERS, alice)))
+
+      follower.setIssuer(true)
+      issuer.follow(follower.feed(2, undefined))
+      ok(!isGood(issuer.issue(ORDERS, alice)), 'the call began under the previous controller')
+    },
+    { limitMs: 61 * MINUTE },
+  )
+})

@@ -1,6 +1,6 @@
 /**
  * The controller issues delegation tokens, and clients present them to the segment store. The signing keys exist only
- * in this process, so a restart invalidates all tokens. A client with an invalid token is told to fetch a new one.
+ * in memory, so a new controller invalidates all tokens. A client with an invalid token is told to fetch a new one.
  *
  * Tokens are JWTs, because Pravega's clients read their expiry. All tokens of one client expire together, because the
  * segment store closes a connection whenever a token in use expires.
@@ -18,6 +18,8 @@ const CHECKED_MAX = 10_000
 const PERIOD_MS = 10 * 60_000
 /** Key rotation interval. It exceeds a token's lifetime, so only the current and previous keys are needed. */
 const KEY_MS = 6 * PERIOD_MS
+/** In a cluster, the other nodes need this long to learn a new key. The previous key signs meanwhile. */
+const KEY_SPREAD_MS = 60_000
 
 /** Java's client renews a token 5 s before the expiry that it states, so it reuses such a token for a second. */
 const STATED_BRIEF_MS = 6000
@@ -66,6 +68,8 @@ export interface TokenFeed {
 const FED_MS_MAX = 30_000
 
 export class DelegationTokens implements TokenCheck {
+  /** Called after each revocation, so that a cluster can spread it. */
+  onRevoked: () => void = () => undefined
   /** Verified tokens, oldest first. The cache is shared, because there can be tens of thousands of connections. */
   readonly #checked = new Map<string, Claim>()
   readonly #host: Pick<Host, 'clock' | 'random'>
@@ -101,9 +105,10 @@ export class DelegationTokens implements TokenCheck {
   /** Call when this node becomes the controller's, or stops being it. */
   setIssuer(isIssuer: boolean): void {
     if (isIssuer) this.#reset()
+    // The next controller may have fed this node already.
     this.#fed = isIssuer
       ? undefined
-      : { version: undefined, aheadMs: 0, atMs: this.#host.clock.monotonicMs() }
+      : (this.#fed ?? { version: undefined, aheadMs: 0, atMs: this.#host.clock.monotonicMs() })
   }
 
   /** `known` is what `follow` last returned on the other node. */
@@ -121,6 +126,8 @@ export class DelegationTokens implements TokenCheck {
   follow({ version, nowMs, keys, revoked }: TokenFeed): TokenFeed['version'] | undefined {
     const known = this.#fed?.version
     if (revoked === undefined && known?.join() !== version.join()) return known
+    // A late feed would undo revocations.
+    if (known?.[0] === version[0] && known[1] > version[1]) return known
     if (known?.[0] !== version[0]) this.#reset()
     const atMs = this.#host.clock.monotonicMs()
     this.#fed = { version, aheadMs: nowMs - atMs, atMs }
@@ -193,19 +200,22 @@ export class DelegationTokens implements TokenCheck {
       endsAtMs,
       untilMs: options.untilMs,
     }
-    const key = this.#keyAt(nowMs)
+    // A call may outlast its controller. The next one could not revoke such a token, so no node may accept it.
+    const key = this.#fed === undefined ? this.#keyAt(nowMs) : this.#newKey(nowMs)
     const signed = `${key.header}.${encode({ ...payload, [right.resource]: showPermission(right.permission) })}`
     return `${signed}.${sign(key, signed)}`
   }
 
   #keyAt(nowMs: number): Key {
-    const [last] = this.#keys
-    if (last !== undefined && nowMs - last.madeAtMs < KEY_MS) return last
+    if (nowMs - (this.#keys[0]?.madeAtMs ?? -Infinity) >= KEY_MS)
+      this.#keys = [this.#newKey(nowMs), ...this.#keys.slice(0, 1)]
+    return this.#keys.find(({ madeAtMs }) => nowMs - madeAtMs >= KEY_SPREAD_MS) ?? this.#keys[0]!
+  }
+
+  #newKey(madeAtMs: number): Key {
     const { random } = this.#host
     const header = encode({ alg: 'HS512', typ: 'JWT', kid: random.bytes(8).toString('hex') })
-    const key = { secret: random.bytes(64), header, madeAtMs: nowMs }
-    this.#keys = last === undefined ? [key] : [key, last]
-    return key
+    return { secret: random.bytes(64), header, madeAtMs }
   }
 
   check(token: string): Claim | 'ended' | 'refused' {
@@ -263,11 +273,13 @@ export class DelegationTokens implements TokenCheck {
    */
   revokeForPrincipal(name: string): void {
     this.#revoke(`of ${name}`)
+    this.onRevoked()
   }
 
   /** Revokes the tokens for a deleted stream or scope, because its name can be reused. */
   revokeForResource(resource: string): void {
     this.#revoke(resource)
+    this.onRevoked()
   }
 
   #revoke(subject: string): void {

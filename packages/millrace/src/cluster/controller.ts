@@ -7,7 +7,7 @@
  */
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { Host } from '../base/host.ts'
-import { Backoff, orAborted, pause, sleep } from '../base/waiting.ts'
+import { Backoff, orAborted, pause } from '../base/waiting.ts'
 import { createSegmentCalls } from '../client/wire/segment-client.ts'
 import type { Controller, ControllerSite, ControllerStats } from '../controller/controller.ts'
 import {
@@ -26,13 +26,13 @@ import type { SharedLog } from '../segment-store/shared-log/shared-log.ts'
 import { StateMemory } from '../segment-store/state/state-memory.ts'
 import { BALANCE_MS } from './balance.ts'
 import type { ClusterEvent } from './options.ts'
-import type { Elsewhere, PeerCalls, Report } from './peer-calls.ts'
+import type { PeerCalls, Report } from './peer-calls.ts'
 import type { PeerConnection } from './peer-port.ts'
 import type { Peers } from './peers.ts'
 import { REPORT_MS, Reports } from './reports.ts'
 import { CONTROLLER_CONTAINER, moved, upgraded, withoutEnded } from './roster.ts'
 import type { Rosters } from './rosters.ts'
-import { type Routes, WAIT_MS, within } from './routes.ts'
+import { type Routes, within } from './routes.ts'
 
 /** How long calls may go on before a hand-over, and how long a new controller waits for the first reports. */
 const PATIENCE_MS = 500
@@ -69,7 +69,6 @@ export interface ClusterControllerParts extends ControllerHost {
   readonly rosters: Rosters
   readonly peers: Peers
   readonly routes: Routes
-  readonly closing: AbortSignal
   /** See `Containers.served`. */
   served(): number[]
   /** See `collect`. */
@@ -78,6 +77,7 @@ export interface ClusterControllerParts extends ControllerHost {
 }
 
 interface Active extends ServedController {
+  readonly term: number
   /** Resolves when the other nodes know its keys. */
   readonly ready: Promise<void>
   stop(patienceMs: number): Promise<void>
@@ -103,8 +103,13 @@ export class ClusterController {
         const { metadata, authorization, peer, remoteAddress, hasCredentials, signal } = context
         const caller = isTrusted ? {} : { caller: { authorization, peer, remoteAddress, hasCredentials } }
         const call = { rpc, request, metadata, ...caller }
-        return (await this.#forward((to) => parts.peers.call(to, 'controller', call, { signal }), signal))
-          .response
+        return (
+          await routes.forward(
+            CONTROLLER_CONTAINER,
+            (to) => parts.peers.call(to, 'controller', call, { signal }),
+            signal,
+          )
+        ).response
       })
     this.forLocal = serviceWith(routing, true)
     this.forNetwork = serviceWith(access?.guard(routing) ?? routing, false)
@@ -120,7 +125,7 @@ export class ClusterController {
   }
 
   async createTransactionSegment(segment: string): Promise<void> {
-    const { refusal } = await this.#forward((to) =>
+    const { refusal } = await this.#parts.routes.forward(CONTROLLER_CONTAINER, (to) =>
       this.#parts.peers.call(to, 'createTransactionSegment', { segment }),
     )
     if (refusal !== undefined) throw Object.assign(new Error(refusal.message), { code: refusal.code })
@@ -138,7 +143,7 @@ export class ClusterController {
     connection.onClosed(() => signal.removeEventListener('abort', onEnded))
   }
 
-  readonly calls: Omit<PeerCalls, 'heartbeat' | 'dialBack' | 'health'> = {
+  readonly calls: Omit<PeerCalls, 'heartbeat' | 'dialBack' | 'health' | 'chunks'> = {
     controller: async ({ rpc, request, metadata, caller }, { signal }) => {
       const active = await this.#ready(signal)
       if (active === undefined) return { isElsewhere: true }
@@ -171,7 +176,7 @@ export class ClusterController {
         isDiskFull: store.isDiskFull,
         hasCorruption: store.containers.some(({ failure }) => failure?.code === 'damaged'),
         logged: log.takeLoads(),
-        tokens: this.isHere ? tokens?.version : tokens && access?.tokens?.follow(tokens),
+        tokens: this.#active?.term === term ? tokens?.version : tokens && access?.tokens?.follow(tokens),
       }
     },
 
@@ -197,12 +202,20 @@ export class ClusterController {
       host: routes.hostFor({ kind: 'inside', term }),
       locate: routes.locate,
     })
-    const reports = new Reports({ term, peers, rosters, signal, tokens: () => access?.tokens })
+    const reports = new Reports({
+      clock: host.clock,
+      term,
+      peers,
+      rosters,
+      signal,
+      tokens: () => access?.tokens,
+    })
     const memory = new StateMemory(Infinity, store.stateMemory)
     access?.tokens?.setIssuer(true)
     const served = create({
       segments,
       ...routes.endpoints,
+      isCluster: true,
       volume: reports,
       loads: reports,
       growth: reports,
@@ -233,7 +246,7 @@ export class ClusterController {
     }
     // This node answers its own question at once. Unless it is active by then, it follows its own tokens' feed.
     const ready = Promise.resolve().then(() => within(host.clock, PATIENCE_MS, () => reports.ask()))
-    this.#active = { ...served, ready, stop }
+    this.#active = { ...served, term, ready, stop }
     onEvent({ kind: 'controller', isHere: true })
     void this.#every(REPORT_MS, signal, async () => void reports.ask())
     void this.#every(BALANCE_MS, signal, () => this.#tidy(reports))
@@ -287,22 +300,6 @@ export class ClusterController {
       for (const { containers } of replies) for (const id of containers) left.delete(id)
       if (left.size === 0) return replies
       await backoff.wait(signal)
-    }
-  }
-
-  /** Waits for a controller. A call whose connection breaks is not repeated, because it may have taken effect. */
-  async #forward<T extends object>(
-    call: (to: MemberId) => Promise<T | Elsewhere>,
-    signal?: AbortSignal,
-  ): Promise<T> {
-    const { host, routes, closing } = this.#parts
-    const untilMs = host.clock.monotonicMs() + WAIT_MS
-    for (;;) {
-      const reply = await call(
-        (await routes.ownerOf(CONTROLLER_CONTAINER, { signal, untilMs, isChecked: false })).id,
-      )
-      if (!('isElsewhere' in reply)) return reply
-      await sleep(host.clock, 20, signal, closing)
     }
   }
 

@@ -13,6 +13,7 @@ import {
 import { VERSION } from '../base/version.ts'
 import { orAborted, pause, sleep } from '../base/waiting.ts'
 import { serveLocalCalls } from '../controller/calls/local-server.ts'
+import type { ArchivedChunk } from '../protocol/archived-chunk.ts'
 import type { ClusterStatus } from '../protocol/cluster-status.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { LogError } from '../segment-store/log/durable-log.ts'
@@ -26,7 +27,15 @@ import { ClusterError } from './options.ts'
 import type { NodeState, PeerCalls, ServerState } from './peer-calls.ts'
 import { type PeerConnection, PeerPort, type Purpose } from './peer-port.ts'
 import { type Peer, Peers } from './peers.ts'
-import { activated, admitted, draining, evicted, type Member, type Roster } from './roster.ts'
+import {
+  activated,
+  admitted,
+  CONTROLLER_CONTAINER,
+  draining,
+  evicted,
+  type Member,
+  type Roster,
+} from './roster.ts'
 import { Routes, within } from './routes.ts'
 import { statusOf, Vitals } from './status.ts'
 
@@ -37,6 +46,8 @@ const CLOCK_MS_MAX = 30_000
 const POLL_MS = 2000
 /** The time that an operator has to copy a users file to all nodes. */
 const USERS_DIFFER_MS = 10_000
+/** Longer than a fail-over of the controller takes. */
+const NO_CONTROLLER_MS = 15_000
 const JOIN = { retryMs: 1000, firstMsMax: 20_000, shareMsMax: 10_000 }
 const DRAIN = { msMax: 15_000, lingerMs: 25_000, leaveMsMax: 5000 }
 
@@ -74,7 +85,7 @@ export class ClusterNode {
   readonly routes: Routes
   readonly peers: Peers
   /** Counts since the start. */
-  readonly counts = { evictions: 0, rejoins: 0, adopted: 0, released: 0 }
+  readonly counts = { rejoins: 0, adopted: 0, released: 0 }
   /** The nodes whose users have differed from this node's for a while. */
   differingUsers: readonly string[] = []
   readonly #options: NodeOptions
@@ -110,7 +121,6 @@ export class ClusterNode {
     const { rosters, backend, identity, log, store } = opened
     const closing = opened.closing.signal
     const onEvent: NodeOptions['onEvent'] = (event) => {
-      if (event.kind === 'evicted') this.counts.evictions++
       if (event.kind === 'rejoining') this.counts.rejoins++
       if (event.kind === 'adopted' || event.kind === 'released')
         this.counts[event.kind] += event.containers.length
@@ -163,6 +173,39 @@ export class ClusterNode {
     return this.roster.members.some(({ id, state }) => state === 'active' && id !== this.self?.id)
   }
 
+  /** See `Containers.served`. */
+  get served(): number[] {
+    return this.#started?.containers.served ?? []
+  }
+
+  /** See `RecordWriter.silentMs`. Undefined without a journal. */
+  get journalSilentMs(): number | undefined {
+    return this.#opened.log.progress?.silentMs
+  }
+
+  /** Why a load balancer should prefer other nodes. It names nothing, because a probe needs no login. */
+  get unreadiness(): string | undefined {
+    if (this.#draining !== undefined) return 'The node is draining'
+    if (this.self?.state !== 'active' || this.#tenure!.ended.signal.aborted)
+      return 'The node is joining its cluster'
+    if (this.store.isStalled) return 'The node cannot write its journal'
+    const { member } = this.roster.owners[CONTROLLER_CONTAINER]!
+    const heardMs = this.peers.all.find((peer) => peer.member.id === member)?.heardMs ?? Infinity
+    if (this.#host.clock.monotonicMs() - heardMs > NO_CONTROLLER_MS)
+      return 'The node cannot reach the controller'
+    return undefined
+  }
+
+  /** See `Archive.chunksOf`. */
+  async chunksOf(segment: string, after: number, signal: AbortSignal): Promise<ArchivedChunk[]> {
+    const { chunks } = await this.routes.forward(
+      this.store.containerOf(segment).id,
+      (to) => this.peers.call(to, 'chunks', { segment, after }, { signal }),
+      signal,
+    )
+    return chunks
+  }
+
   dependencies(): Dependency[] {
     return this.#opened.dependencies()
   }
@@ -204,7 +247,7 @@ export class ClusterNode {
 
   /** Makes `controller` usable. Its calls wait until `join` has found one. */
   attach(services: NodeServices): void {
-    const { rosters, backend, checkpoints, log, newContainer, closing } = this.#opened
+    const { rosters, backend, checkpoints, log, newContainer } = this.#opened
     const { store, peers, routes } = this
     const { onEvent } = this.#options
     const controller = new ClusterController({
@@ -216,7 +259,6 @@ export class ClusterNode {
       peers,
       routes,
       onEvent,
-      closing: closing.signal,
       served: () => containers.served,
       collect: () => collect({ journals: backend.journals, checkpoints, readRoster: () => rosters.read() }),
     })
@@ -486,8 +528,14 @@ export class ClusterNode {
     else services.takeFrontend(connection)
   }
 
-  readonly #ownCalls: Pick<PeerCalls, 'heartbeat' | 'dialBack' | 'health'> = {
+  readonly #ownCalls: Pick<PeerCalls, 'heartbeat' | 'dialBack' | 'health' | 'chunks'> = {
     health: async () => this.#vitals.health(this.store, this.peers.all, this.dependencies()),
+
+    chunks: async ({ segment, after }) => {
+      const container = this.store.containerOf(segment)
+      if (!this.served.includes(container.id)) return { isElsewhere: true }
+      return { chunks: this.store.archive!.chunksOf(container, segment, after) }
+    },
 
     heartbeat: async ({ version, roster }) => {
       this.#opened.rosters.learn(roster)

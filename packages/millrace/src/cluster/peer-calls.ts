@@ -1,5 +1,6 @@
 /** The calls between nodes. Two releases run side by side, so a field may be added but never changed. */
 import type { TokenFeed } from '../access/delegation-tokens.ts'
+import type { ArchivedChunk } from '../protocol/archived-chunk.ts'
 import type { NodeHealth } from '../protocol/cluster-status.ts'
 import type { CallContext, RpcName } from '../protocol/controller/service.ts'
 import type { SegmentGrowth, SegmentLoad } from '../protocol/segment-load.ts'
@@ -28,6 +29,8 @@ export interface PeerCalls {
   ): Promise<Elsewhere | { refusal?: { code: unknown; message: string } }>
   /** The controller asks each node once a second. `isRepeat` says that the previous reply was lost. */
   report(request: { term: number; tokens: TokenFeed | undefined; isRepeat: boolean }): Promise<Report>
+  /** See `Archive.chunksOf`. */
+  chunks(request: { segment: string; after: number }): Promise<Elsewhere | { chunks: ArchivedChunk[] }>
   /** The replies list the containers for which they hold. */
   deleteAllIn(request: { term: number; scope: string }): Promise<{ containers: number[] }>
   tablesIn(request: { scope: string }): Promise<{ containers: number[]; tables: string[] }>
@@ -35,7 +38,7 @@ export interface PeerCalls {
 
 export type Caller = Pick<CallContext, 'authorization' | 'peer' | 'remoteAddress' | 'hasCredentials'>
 
-/** The node is not the controller's, and has done nothing. */
+/** The node does not have the controller or the container, and has done nothing. */
 export interface Elsewhere {
   readonly isElsewhere: true
 }

@@ -69,6 +69,8 @@ export class Peer {
 }
 
 export class Peers {
+  /** The members that this node has removed. Several nodes may fence one, but only one proposal wins. */
+  evictions = 0
   readonly #parts: PeersParts
   readonly #peers = new Map<MemberId, Peer>()
   #workingSinceMs = Infinity
@@ -209,7 +211,9 @@ export class Peers {
     const end = await backend.journals.fence(member.id, state?.journal?.position)
     if (end === 'alive' || memberOf(rosters.current, member.id) === undefined) return
     onEvent({ kind: 'evicted', node: member.name, reason })
-    await rosters.change((next) => evicted(next, { member: member.id, end }))
+    let proposed: Roster | undefined
+    await rosters.change((next) => (proposed = evicted(next, { member: member.id, end })))
+    if (proposed !== undefined) this.evictions++
     this.announce()
   }
 

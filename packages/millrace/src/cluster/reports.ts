@@ -1,8 +1,11 @@
 /** What the controller knows about all nodes. It asks each for a report once a second, and gives it the tokens' keys. */
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
+import type { Clock, Timer } from '../base/host.ts'
+import { CoalescedRuns } from '../base/queues.ts'
 import type { LoadSource } from '../controller/autoscale/auto-scaler.ts'
 import type { GrowthSource } from '../controller/retention/retainer.ts'
 import type { Volume } from '../controller/stream/segment-budget.ts'
+import { SYSTEM_SCOPE } from '../protocol/names.ts'
 import type { SegmentGrowth, SegmentLoad } from '../protocol/segment-load.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import { scopeOf } from '../segment-store/state/state-memory.ts'
@@ -12,8 +15,11 @@ import type { Peers } from './peers.ts'
 import type { Rosters } from './rosters.ts'
 
 export const REPORT_MS = 1000
+/** Batches the revocations of many deletions. */
+const SOON_MS = 20
 
 export interface ReportsParts {
+  readonly clock: Clock
   readonly term: number
   readonly peers: Peers
   readonly rosters: Rosters
@@ -24,7 +30,7 @@ export interface ReportsParts {
 
 interface Reporter {
   last: Report | undefined
-  asking: Promise<void> | undefined
+  readonly asks: CoalescedRuns<void>
   isRepeat: boolean
 }
 
@@ -36,31 +42,40 @@ export class Reports implements LoadSource, GrowthSource, Volume {
   readonly #growth = new Map<string, SegmentGrowth>()
   #onAppended: (() => void) | undefined
   #onGrown: (() => void) | undefined
+  #soon: Timer | undefined
 
   constructor(parts: ReportsParts) {
     this.#parts = parts
+    // A new member needs the keys before it has containers.
+    const stop = parts.rosters.onChange(({ lastMember }, before) => {
+      if (lastMember > before.lastMember) void this.ask()
+    })
+    parts.signal.addEventListener('abort', () => (stop(), this.#soon?.cancel()))
   }
 
-  /** Asks the members that are not being asked already. Resolves when all have answered or failed. */
+  /** Resolves when all members have answered or failed. */
   async ask(): Promise<void> {
     const ids = this.#parts.rosters.current.members.map(({ id }) => id)
     for (const id of this.#reporters.keys()) if (!ids.includes(id)) this.#reporters.delete(id)
     await Promise.all(
       ids.map((id) => {
-        const reporter = this.#reporters.get(id) ?? { last: undefined, asking: undefined, isRepeat: false }
+        const reporter: Reporter = this.#reporters.get(id) ?? {
+          last: undefined,
+          asks: new CoalescedRuns(() => this.#askOne(id, reporter)),
+          isRepeat: false,
+        }
         this.#reporters.set(id, reporter)
-        return (reporter.asking ??= this.#askOne(id, reporter).finally(() => (reporter.asking = undefined)))
+        return reporter.asks.run()
       }),
     )
   }
 
   async #askOne(id: MemberId, reporter: Reporter): Promise<void> {
     const { term, peers, signal } = this.#parts
-    const request = {
-      term,
-      tokens: this.#parts.tokens()?.feed(term, reporter.last?.tokens),
-      isRepeat: reporter.isRepeat,
-    }
+    if (signal.aborted) return
+    const tokens = this.#parts.tokens()
+    if (tokens !== undefined) tokens.onRevoked = this.#askSoon
+    const request = { term, tokens: tokens?.feed(term, reporter.last?.tokens), isRepeat: reporter.isRepeat }
     const report = await peers.call(id, 'report', request, { signal }).catch(() => undefined)
     reporter.isRepeat = report === undefined
     if (report === undefined) return
@@ -78,6 +93,14 @@ export class Reports implements LoadSource, GrowthSource, Volume {
     const callbacks = [this.#onGrown, this.#onAppended]
     this.#onGrown = this.#onAppended = undefined
     for (const callback of callbacks) callback?.()
+  }
+
+  readonly #askSoon = (): void => {
+    if (this.#parts.signal.aborted) return
+    this.#soon ??= this.#parts.clock.setTimer(SOON_MS, () => {
+      this.#soon = undefined
+      void this.ask()
+    })
   }
 
   get #all(): Report[] {
@@ -120,6 +143,7 @@ export class Reports implements LoadSource, GrowthSource, Volume {
 
   shortage(segment: string): string | undefined {
     const scope = scopeOf(segment)
+    if (scope === SYSTEM_SCOPE) return undefined
     const all = this.#all.flatMap(({ shortages }) => shortages)
     return (all.find(([one]) => one === scope) ?? all.find(([one]) => one === ''))?.[1]
   }

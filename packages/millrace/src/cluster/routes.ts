@@ -1,19 +1,20 @@
 /** Finds the node of a segment, for clients and for the parts of this node. */
 import { type Address, type Clock, type Host, isSocketFile } from '../base/host.ts'
-import { orAborted, pause } from '../base/waiting.ts'
+import { orAborted, pause, sleep } from '../base/waiting.ts'
 import type { Locate } from '../client/wire/locations.ts'
 import type { Endpoints } from '../controller/calls/segments.ts'
 import type { NodeUri } from '../protocol/controller/messages.ts'
 import { type CallContext, ControllerError, type ControllerService } from '../protocol/controller/service.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { segmentNameOfId } from '../protocol/names.ts'
+import type { Elsewhere } from './peer-calls.ts'
 import type { Purpose } from './peer-port.ts'
 import type { Peers } from './peers.ts'
 import { type Member, memberOf } from './roster.ts'
 import type { Rosters } from './rosters.ts'
 
 /** A call waits this long for an owner, and then fails so that its client can try another node. */
-export const WAIT_MS = 20_000
+const WAIT_MS = 20_000
 const POLL_MS = 100
 /** Inside a node, a member's segment store has such a host name. */
 const MEMBER_HOST = /^member-(\d+)\.millrace$/
@@ -75,6 +76,21 @@ export class Routes {
         : peers.connect(Number(id), purpose, options?.signal)
     }
     return { ...host, network: { ...host.network, connect } }
+  }
+
+  /** Waits for an owner, and calls it. A call whose connection breaks is not repeated, because it may have taken effect. */
+  async forward<T extends object>(
+    container: number,
+    call: (to: Member['id']) => Promise<T | Elsewhere>,
+    signal?: AbortSignal,
+  ): Promise<T> {
+    const { host, closing } = this.#parts
+    const untilMs = host.clock.monotonicMs() + WAIT_MS
+    for (;;) {
+      const reply = await call((await this.ownerOf(container, { signal, untilMs, isChecked: false })).id)
+      if (!('isElsewhere' in reply)) return reply
+      await sleep(host.clock, 20, signal, closing)
+    }
   }
 
   /**

@@ -79,6 +79,8 @@ export interface ControllerOptions extends Endpoints {
   readonly volume?: Volume
   /** Whether the store has an archive. Clients ask for the bytes in each tier only then. */
   readonly hasArchive?: boolean
+  /** A node of a cluster has only scratch space, so every stream must be archived. */
+  readonly isCluster?: boolean
   /** Returns false if no container is corrupt, which lets the controller skip its health probes. */
   readonly mayHaveCorruption?: () => boolean
   /** Whether a table exists, without a request. If absent, watermarks and the expiry of keys resume only with use. */
@@ -123,6 +125,7 @@ export interface ControllerSite
     > {
   readonly loads: LoadSource
   readonly growth: GrowthSource
+  readonly isCluster?: boolean
 }
 
 /** Current load of the controller. When it is idle, only open transactions are counted. */
@@ -181,6 +184,7 @@ export function createController(options: ControllerOptions): Controller {
       clock: host.clock,
       retentionOfNew: options.retention?.ofNew,
       hasArchive: options.hasArchive === true,
+      isCluster: options.isCluster === true,
     }),
     ...segmentQueries(scopes, streams, options),
     ...transactionCalls(scopes, transactions),

@@ -4,6 +4,7 @@ import type { Address, Host } from '../base/host.ts'
 import type { ObjectStore } from '../base/object-store.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import type { Right } from '../protocol/access/resources.ts'
+import type { ArchivedChunk } from '../protocol/archived-chunk.ts'
 import type { ControllerService, Identify } from '../protocol/controller/service.ts'
 
 export interface Backend {
@@ -27,22 +28,12 @@ export interface Backend {
   readonly archive:
     | {
         readonly store: Pick<ObjectStore, 'sign'>
-        /** The chunks that end after the offset, ascending. Throws `data-loss` if the segment's container is corrupt. */
-        chunksOf(segment: string, after: number): Iterable<ArchivedChunk>
+        /** The first few chunks that end after the offset, ascending. Rejects with `data-loss` if the container is corrupt. */
+        chunksOf(segment: string, after: number, signal: AbortSignal): Promise<readonly ArchivedChunk[]>
       }
     | undefined
   /** Reports a request that failed through no fault of the client. */
   readonly onFailure: (failure: { rpc: string; error: unknown }) => void
-}
-
-/** An object in the archive. `from`, `to` and `head`, where the segment begins, are offsets in the segment. */
-export interface ArchivedChunk {
-  readonly from: number
-  readonly to: number
-  readonly head: number
-  readonly continues: boolean
-  readonly name: string
-  readonly bytes: number
 }
 
 /** A client of a front end, with what it presented. */

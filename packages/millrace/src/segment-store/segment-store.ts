@@ -147,6 +147,11 @@ export class SegmentStore {
     return this.#parts.log.isStalled === true
   }
 
+  /** Whether this is a node of a cluster. Only its log can stall. */
+  get isNode(): boolean {
+    return this.#parts.log.isStalled !== undefined
+  }
+
   get inFlightBytes(): number {
     return this.#parts.inFlight.bytes
   }

@@ -79,7 +79,7 @@ export function startController(parts: {
     time: store.time,
     hasArchive: store.archive !== undefined,
     history: settings.history,
-    onScale: (stream) => store.loads.traffic.scaled(stream),
+    onScale: (stream) => store.loads.traffic.scaled(stream, host.clock.monotonicMs()),
     transactions: settings.transactions ?? {},
     autoScaling: {
       loads,

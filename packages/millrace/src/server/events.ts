@@ -38,6 +38,7 @@ export type ServerEvent =
 const ERRORS: Readonly<Record<string, (event: ServerEvent) => boolean>> = {
   archive: (event) => event.kind === 'archive' && event.event.kind === 'failed',
   'auto-scaling': (event) => event.kind === 'auto-scaling' && event.event.kind === 'failed',
+  cluster: (event) => event.kind === 'cluster' && event.event.kind === 'failed',
   connection: ({ kind }) => kind === 'connection-broken',
   corruption: ({ kind }) => kind === 'corrupt-read' || kind === 'container-shut' || kind === 'repaired',
   internal: ({ kind }) => kind === 'call-failed' || kind === 'store-failed',

@@ -349,11 +349,12 @@ async function start(options: ServerOptions): Promise<Server> {
         controller: forNetwork,
         store,
         segmentServer,
-        network: node?.routes.hostFor({ kind: 'frontend' }).network,
+        node,
         onFailure,
       })
       const monitoring = {
         failure: () => store.failure,
+        unreadiness: () => node?.unreadiness,
         page: () => metrics.page(),
         cluster: node?.status.bind(node),
         requests: metrics.requests,

@@ -10,6 +10,7 @@ import {
   type StreamInfo,
   UpdateStreamStatus,
   UpdateSubscriberStatus,
+  type StreamConfig,
 } from '../../protocol/controller/messages.ts'
 import {
   type CallContext,
@@ -20,6 +21,7 @@ import {
   SEGMENT_NUMBER,
 } from '../../protocol/controller/service.ts'
 import { anyNameProblem, isReservedStreamName, isInternalName, SYSTEM_SCOPE } from '../../protocol/names.ts'
+import { NEVER } from '../../protocol/segment-attributes.ts'
 import { NoTableError } from '../records/records.ts'
 import { settingsOf } from './requests.ts'
 import type { Scopes } from '../scopes.ts'
@@ -55,9 +57,19 @@ export function streamCalls(
     clock: Clock
     retentionOfNew: RetentionPolicy | undefined
     hasArchive: boolean
+    isCluster: boolean
   },
 ): StreamCalls {
-  const { transactions, clock, retentionOfNew, hasArchive } = parts
+  const { transactions, clock, retentionOfNew, hasArchive, isCluster } = parts
+
+  function supportedSettingsOf(config: StreamConfig): ReturnType<typeof settingsOf> {
+    if (isCluster && config.tiering?.archiveAfterMs === BigInt(NEVER))
+      throw new ControllerError(
+        'unimplemented',
+        "A cluster archives every stream, because its nodes keep no data. Set a duration instead of 'never'",
+      )
+    return settingsOf(config)
+  }
 
   async function change<R>(
     { scope, stream }: StreamInfo,
@@ -90,7 +102,7 @@ export function streamCalls(
   return {
     async createStream(config, call) {
       const { scope, stream } = config.streamInfo
-      const asked = settingsOf(config)
+      const asked = supportedSettingsOf(config)
       const keepsAll = isInternalName(stream) || call?.metadata?.[KEEPS_RETENTION] !== undefined
       const own = asked.retentionPolicy ?? (keepsAll ? undefined : retentionOfNew)
       const settings = { ...asked, retentionPolicy: own }
@@ -114,7 +126,7 @@ export function streamCalls(
     },
 
     async updateStream(config, call) {
-      const settings = settingsOf(config)
+      const settings = supportedSettingsOf(config)
       const keepsScaling = call?.metadata?.[KEEPS_SCALING] !== undefined
       const keepsRetention = call?.metadata?.[KEEPS_RETENTION] !== undefined
       const setsTiering = config.tiering !== undefined

@@ -91,6 +91,11 @@ export async function createApp(options: HttpOptions): Promise<App> {
   countRequests(app, options)
   addAccessHooks(app, options)
   chargeRequests(app, sessions)
+  // Otherwise a client would keep its connection to a draining node, and lose a request when the port closes.
+  app.addHook('onSend', (_request, reply, payload, done) => {
+    if (options.monitoring.unreadiness() !== undefined) reply.header('connection', 'close')
+    done(null, payload)
+  })
   const context = { ...options, closing: closing.signal }
   await addOpenApi(app)
   // Each in its own plugin, so that it can have its own body parsers and hooks.

@@ -22,6 +22,8 @@ export interface HttpOptions {
 export interface Monitoring {
   /** Why the server answers no calls until it is restarted. Undefined while it does. */
   failure(): Error | undefined
+  /** Why clients should use another node of the cluster for now. Undefined on a single server. */
+  unreadiness(): string | undefined
   /** The metrics in the Prometheus text format. */
   page(): Promise<Buffer>
   /** Absent on a single server. */

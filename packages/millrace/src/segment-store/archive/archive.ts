@@ -3,6 +3,8 @@ import { assert } from '../../base/assert.ts'
 import type { Host } from '../../base/host.ts'
 import { type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
 import { orAborted, pause } from '../../base/waiting.ts'
+import type { ArchivedChunk } from '../../protocol/archived-chunk.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
 import type { Container, ContainerArchive } from '../container/container.ts'
 import type { ArchivedPiece } from '../container/reader.ts'
 import { ARCHIVE_VERSION, publicIdOf, type StoreIdentity } from '../identity.ts'
@@ -12,7 +14,7 @@ import type { Segment } from '../state/segment.ts'
 import { Acls } from './acls.ts'
 import { type ArchiveFile, heldArchiveFile, readOwnArchiveFile } from './archive-file.ts'
 import { Archiver } from './archiver.ts'
-import { ChunkFormat, prefixOfChunk } from './chunk-format.ts'
+import { ChunkFormat, prefixOfChunk, storedBytesOf } from './chunk-format.ts'
 import { Objects, type ObjectsEvent } from './objects.ts'
 import { attach, type Claim, Ownership, refuseCluster } from './ownership.ts'
 import { Pieces } from './pieces.ts'
@@ -22,6 +24,7 @@ import { fillChunk } from './upload.ts'
 const CHUNK_BYTES = 16 * 1024 * 1024
 /** After an unexpected failure, such as one of the disk, the start is tried again this much later. */
 const RETRY_MS = 60_000
+const LISTED_MAX = 100
 
 export interface ArchiveOptions {
   /** See `ObjectStores.open`. Default: the archive that the directory already has, if any. */
@@ -249,6 +252,26 @@ export class Archive implements ContainerArchive {
 
   onChanged(container: Container, segment: Segment): void {
     this.#archiver.onChanged(container, segment)
+  }
+
+  /** The first few chunks of a segment that end after the offset, ascending. Throws `ControllerError`. */
+  chunksOf(container: Container, name: string, after: number): ArchivedChunk[] {
+    if (container.failure !== undefined)
+      throw new ControllerError(
+        'data-loss',
+        `The chunks of ${name} are unknown: ${container.failure.message}`,
+      )
+    const segment = container.find(name)
+    if (segment === undefined) return []
+    const format = this.formatOf(container, segment)
+    const listed: ArchivedChunk[] = []
+    let chunk = segment.chunks?.after(after)
+    for (; chunk !== undefined && listed.length < LISTED_MAX; chunk = segment.chunks?.after(chunk.to)) {
+      const { from, to, continues } = chunk
+      const head = segment.startOffset
+      listed.push({ from, to, head, continues, name: format.nameOf(chunk), bytes: storedBytesOf(chunk) })
+    }
+    return listed
   }
 
   onDropped(container: Container, segment: Segment, chunks: Iterable<Chunk>): void {

@@ -23,6 +23,7 @@ export class StreamTraffic {
   /** Totals of the streams without their own counters. */
   readonly others: Traffic = noTraffic()
   readonly #byStream = new Map<string, Traffic>()
+  readonly #scaledMs = new WeakMap<Traffic, number>()
   /** Cache, so that names are parsed only once. */
   #bySegment = new WeakMap<Segment, Traffic>()
 
@@ -48,8 +49,17 @@ export class StreamTraffic {
   }
 
   /** `stream` is `scope/stream`. A segment's name tells whether it is an internal one. */
-  scaled(stream: string): void {
-    this.#countersOf({ type: 'stream', name: `${stream}/0.#epoch.0` }).scales++
+  scaled(stream: string, nowMs: number): void {
+    const traffic = this.#countersOf({ type: 'stream', name: `${stream}/0.#epoch.0` })
+    traffic.scales++
+    this.#scaledMs.set(traffic, nowMs)
+  }
+
+  /** Only streams with their own counters. */
+  scaledSince(ms: number): string[] {
+    return [...this.#byStream].flatMap(([stream, traffic]) =>
+      (this.#scaledMs.get(traffic) ?? -Infinity) >= ms ? [stream] : [],
+    )
   }
 
   /** Undefined if the stream has no counters of its own. */

@@ -44,7 +44,7 @@ export class StateMemory {
   shortages(): [scope: string, reason: string][] {
     return ['', ...this.#scopes.owners].flatMap((scope): [string, string][] => {
       const reason = this.shortage(scope)
-      return reason === undefined ? [] : [[scope, reason]]
+      return reason === undefined ? [] : [[scope, scope === '' ? NO_MEMORY : reason]]
     })
   }
 
@@ -65,6 +65,9 @@ export class StateMemory {
     return `scope ${scope} has ${show(this.#scopes.takenBy(scope))} of streams, writers and table entries in memory and has reached its limit; delete some, or give the server's process a larger heap`
   }
 }
+
+const NO_MEMORY =
+  'a node has reached its limit of memory for streams, writers and table entries; delete some, add a node, or give each node a larger heap'
 
 /** The controller's tables for a scope are charged to that scope. */
 const CONTROLLER_TABLE = /^_system\/_tables\/([^/]+)\//

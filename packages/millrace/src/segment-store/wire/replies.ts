@@ -100,19 +100,17 @@ export function wrongHostReply(requestId: string, segment: string): AnyMessage {
   return { kind: 'wrong-host', requestId, segment, correctHost: '', serverStackTrace: '' }
 }
 
-export function fullReply({ archive }: SegmentStore, requestId: string, segment: string): AnyMessage {
+export function fullReply(store: SegmentStore, requestId: string, segment: string): AnyMessage {
+  return errorMessage(requestId, segment, codedMessage('disk-full', whyFull(store)), UNSPECIFIED)
+}
+
+function whyFull({ archive, isNode }: SegmentStore): string {
   const problem = archive?.problem
-  return errorMessage(
-    requestId,
-    segment,
-    codedMessage(
-      'disk-full',
-      problem === undefined
-        ? 'the store cannot create another file; free space on its volume, or raise the open-file limit of its process'
-        : `the volume of the store is full, and its archive frees no space. ${problem}`,
-    ),
-    UNSPECIFIED,
-  )
+  if (isNode)
+    return `the log of a node has reached --local-size, because its events are not archived yet. ${problem ?? 'Raise --local-size, add a node, or check the bandwidth to the archive'}`
+  return problem === undefined
+    ? 'the store cannot create another file; free space on its volume, or raise the open-file limit of its process'
+    : `the volume of the store is full, and its archive frees no space. ${problem}`
 }
 
 export function memoryFullReply(requestId: string, segment: string, shortage: string): AnyMessage {

@@ -2,8 +2,12 @@
  * The figures of one reader group and its readers. A read request does not name its reader, so everything follows from
  * the group's state: what a reader has read is how far the saved positions of its segments have advanced.
  */
+import { mapInParallel } from '../../base/queues.ts'
 import { totalOf, type UnreadPart } from '../../client/group/lag.ts'
 import { shownReader } from '../../client/group/reader/reader-id.ts'
+import { countEvents } from '../../client/metadata/counts.ts'
+import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
+import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import type { SegmentStore } from '../../segment-store/segment-store.ts'
@@ -45,9 +49,20 @@ export interface Measured {
   readonly unread: readonly UnreadPart[]
 }
 
-export function figuresOf(store: SegmentStore, measured: Measured, before?: GroupFigures): GroupFigures {
+interface Source {
+  readonly store: SegmentStore
+  /** For the segments of other nodes. */
+  readonly segments: SegmentCalls
+  readonly signal: AbortSignal
+}
+
+export async function figuresOf(
+  source: Source,
+  measured: Measured,
+  before?: GroupFigures,
+): Promise<GroupFigures> {
   const { state, unread } = measured
-  const nowMs = store.host.clock.now()
+  const nowMs = source.store.host.clock.now()
   const lagOf = (parts: readonly UnreadPart[]): Pick<ReaderFigures, 'events' | 'bytes' | 'ms'> => {
     const { events, bytes, ms } = totalOf(parts, nowMs)
     return { events, bytes, ms }
@@ -74,7 +89,7 @@ export function figuresOf(store: SegmentStore, measured: Measured, before?: Grou
   const detail = { readers, positions, generation: `${state.config.groupId} ${state.config.generation}` }
   const read = { events: 0, bytes: 0, ...before?.read }
   if (before?.detail?.generation === detail.generation)
-    for (const advance of advances(store, state, before.detail, detail))
+    for (const advance of await advances(source, state, before.detail, detail))
       for (const sum of [read, readers.get(advance.reader ?? '')?.read]) {
         if (sum === undefined) continue
         sum.events += advance.events
@@ -86,22 +101,57 @@ export function figuresOf(store: SegmentStore, measured: Measured, before?: Grou
 }
 
 /** Misses a segment that was both created and finished in between. */
-function* advances(
-  store: SegmentStore,
+async function advances(
+  source: Source,
   { endSegments }: GroupState,
   before: GroupDetail,
   now: GroupDetail,
-): Generator<{ reader: string | undefined; events: number; bytes: number }> {
-  for (const name of new Set([...before.positions.keys(), ...now.positions.keys()])) {
-    const segment = store.containerOf(name).find(name)
-    if (segment === undefined) continue
+): Promise<{ reader: string | undefined; events: number; bytes: number }[]> {
+  const names = [...new Set([...before.positions.keys(), ...now.positions.keys()])].filter(
+    (name) => before.positions.get(name)?.offset !== now.positions.get(name)?.offset,
+  )
+  const all = await mapInParallel(names, SEGMENTS_AT_ONCE, async (name) => {
+    const segment = await extentOf(source, name)
+    if (segment === undefined) return []
     const [was, is] = [before.positions.get(name), now.positions.get(name)]
-    const from = was?.offset ?? segment.startOffset
+    const from = was?.offset ?? segment.start
     // The state forgets a segment that the group has finished.
-    const to =
-      is?.offset ?? Math.min(endSegments.get(name) ?? Infinity, segment.sealed ? segment.length : from)
-    if (to <= from) continue
-    const events = Math.max(0, eventsBefore(segment, to) - eventsBefore(segment, from))
-    yield { reader: is?.reader ?? was?.reader, events, bytes: to - from }
+    const to = is?.offset ?? Math.min(endSegments.get(name) ?? Infinity, segment.end ?? from)
+    if (to <= from) return []
+    return [{ reader: is?.reader ?? was?.reader, events: await segment.events(from, to), bytes: to - from }]
+  })
+  return all.flat()
+}
+
+interface Extent {
+  readonly start: number
+  /** Undefined unless it is sealed. */
+  readonly end: number | undefined
+  events(from: number, to: number): Promise<number>
+}
+
+async function extentOf({ store, segments, signal }: Source, name: string): Promise<Extent | undefined> {
+  const container = store.containerOf(name)
+  if (container.failure?.code !== 'moved') {
+    const segment = container.find(name)
+    return (
+      segment && {
+        start: segment.startOffset,
+        end: segment.sealed ? segment.length : undefined,
+        events: async (from, to) => Math.max(0, eventsBefore(segment, to) - eventsBefore(segment, from)),
+      }
+    )
+  }
+  try {
+    const { startOffset, writeOffset, sealed } = await segments.segmentState(name, { signal })
+    return {
+      start: startOffset,
+      end: sealed ? writeOffset : undefined,
+      events: async (from, to) =>
+        (await countEvents(segments, { segment: name, from, to }, { signal })).events,
+    }
+  } catch (error) {
+    if (isSegmentError(error, 'no-such-segment') || isSegmentError(error, 'data-loss')) return undefined
+    throw error
   }
 }

@@ -42,7 +42,7 @@ interface Client {
   readonly controller: ControllerService
 }
 
-type Source = Pick<Server, 'host' | 'store' | 'controller' | 'groupReplicas'>
+type Source = Pick<Server, 'host' | 'store' | 'node' | 'controller' | 'groupReplicas'>
 
 export class GroupLags {
   readonly #server: Source
@@ -115,7 +115,8 @@ export class GroupLags {
           measure(client, groupReplicas.acquire(group.segment), signal),
           signal,
         )
-        group.figures = figuresOf(store, measured, group.figures)
+        const source = { store, segments: client.segments, signal }
+        group.figures = await orAborted(figuresOf(source, measured, group.figures), signal)
         if (details + detailsOf(group) > DETAILS_MAX) group.figures = { ...group.figures, detail: undefined }
         group.isKnown = true
       } catch {
@@ -139,9 +140,13 @@ export class GroupLags {
   }
 
   #open(): Client {
-    const { host } = this.#server
+    const { host, node } = this.#server
     const pool = new StorePool(host)
-    const segments = segmentCalls({ host, pool, locations: new Locations(STORE_ADDRESS) })
+    const segments = segmentCalls({
+      host,
+      pool,
+      locations: new Locations(node?.routes.locate ?? STORE_ADDRESS),
+    })
     return { host, pool, segments, controller: yieldingController(this.#server) }
   }
 }

@@ -103,7 +103,7 @@ async function writersOf(
 }
 
 function streamsOf({ store }: Server, survey: Survey, inFlight: InFlight): Labeled<StreamFigures>[] {
-  const { streamCount, streams, others } = survey
+  const { hasOthers, streams, others } = survey
   const { traffic } = store.loads
   const nowMs = store.host.clock.now()
   const figures = (size: StreamSize, counters: Traffic, stream?: string): StreamFigures => ({
@@ -119,7 +119,7 @@ function streamsOf({ store }: Server, survey: Survey, inFlight: InFlight): Label
     ],
   )
   // The `other` counters may include streams that have since been deleted or got their own series.
-  if (streamCount > streams.size || Object.values(traffic.others).some((count) => count > 0))
+  if (hasOthers || Object.values(traffic.others).some((count) => count > 0))
     all.push([OTHER, figures(others, traffic.others)])
   return all
 }

@@ -3,7 +3,7 @@
  * is maintained on the write path. It yields to the event loop between time slices.
  */
 import { visitInSlices } from '../../base/slices.ts'
-import { groupOfSegment, userStreamOf } from '../../protocol/names.ts'
+import { groupOfSegment, isInternalName, streamOfMarks, userStreamOf } from '../../protocol/names.ts'
 import { eventsIn } from '../../segment-store/state/attributes.ts'
 import { eventsBefore } from '../../segment-store/state/segment-index.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
@@ -12,6 +12,9 @@ import { STREAMS_MAX } from '../../segment-store/load/traffic.ts'
 
 /** Computing the lag of a group takes several calls, so more than these would have values that are minutes old. */
 const GROUPS_MAX = 4096
+
+/** Long enough for a monitoring system to see the count of scales rise. */
+const SCALED_MS = 3_600_000
 
 export interface StreamSize {
   bytes: number
@@ -33,7 +36,9 @@ export interface GroupName {
 }
 
 export interface Survey {
+  /** In a cluster, each stream counts on one node. */
   readonly streamCount: number
+  readonly hasOthers: boolean
   /** The largest ones, at most `STREAMS_MAX`, by name. */
   readonly streams: ReadonlyMap<string, StreamSize>
   /** The sum of all other streams. */
@@ -48,7 +53,7 @@ export async function surveyOf(store: SegmentStore): Promise<Survey> {
   const sizes = new Map<string, StreamSize>()
   const others = nothing()
   const groups = new Highest<GroupName>(GROUPS_MAX)
-  let groupCount = 0
+  let [groupCount, markCount] = [0, 0]
   const visit = (segment: Segment): void => {
     const { name, type, lastModifiedMs } = segment
     if (type !== 'stream') return
@@ -59,11 +64,18 @@ export async function surveyOf(store: SegmentStore): Promise<Survey> {
       return add(size, sizeOf(segment))
     }
     const group = groupOfSegment(name)
-    if (group === undefined) return
+    if (group === undefined) {
+      if (store.isNode && holdsMarks(name)) markCount++
+      return
+    }
     groupCount++
     groups.add({ group, segment: name }, lastModifiedMs)
   }
   for (const { segments } of store.containers) await visitInSlices(clock, segments, visit)
+  // The controller counts the scales, also of streams that have no segment on its node.
+  if (store.isNode)
+    for (const stream of store.loads.traffic.scaledSince(clock.monotonicMs() - SCALED_MS))
+      if (!sizes.has(stream)) sizes.set(stream, nothing())
   const largest = new Highest<readonly [string, StreamSize]>(STREAMS_MAX, ([, size]) => add(others, size))
   await visitInSlices(clock, sizes, (entry) => {
     // A stream keeps its own time series until another is twice as large. Flapping would leave gaps in both.
@@ -71,12 +83,19 @@ export async function surveyOf(store: SegmentStore): Promise<Survey> {
     largest.add(entry, (entry[1].bytes + 1) * (isKnown ? 2 : 1))
   })
   return {
-    streamCount: sizes.size,
+    streamCount: store.isNode ? markCount : sizes.size,
+    hasOthers: sizes.size > STREAMS_MAX,
     streams: new Map(largest.take()),
     others,
     groupCount,
     groups: groups.take(),
   }
+}
+
+/** The segments of a stream are spread over the nodes, but it has exactly one for its watermarks. */
+function holdsMarks(segment: string): boolean {
+  const stream = streamOfMarks(segment.split('/')[1] ?? '')
+  return stream !== undefined && !isInternalName(stream)
 }
 
 function sizeOf(segment: Segment): StreamSize {

@@ -52,6 +52,10 @@ const TIERED_STREAM = per(['scope', 'stream'], (s) => (s.archive === undefined ?
 const OPERATION = per(['operation'], ({ server }) =>
   [...(server.store.archive?.objects.counts ?? [])].map(([operation, counts]) => [[operation], counts]),
 )
+const NODE = per([], ({ server: { node } }) => (node === undefined ? [] : [[[], node]]))
+const DEPENDENCY = per(['dependency', 'operation'], ({ server }) =>
+  (server.node?.dependencies() ?? []).map((counts) => [[counts.dependency, counts.operation], counts]),
+)
 const ERROR = per(['kind'], ({ server }) =>
   Object.entries({ ...server.errors, full: server.store.rejectedAppends }).map(([kind, count]) => [
     [kind],
@@ -162,6 +166,23 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('archive_cache_bytes', ARCHIVE, 'Memory of the history that was read back or is being downloaded', (a) => a.cacheBytes),
     gauge('stream_archived_bytes', TIERED_STREAM, 'Bytes in the archive; some may also be local', (s) => s.archivedBytes),
     gauge('stream_local_bytes', TIERED_STREAM, 'Bytes in the local log', (s) => s.localBytes),
+  ],
+  Cluster: [
+    gauge('cluster_members', NODE, 'Nodes in the cluster, as this node knows it', (n) => n.roster.members.length),
+    gauge('cluster_ready', NODE, '1 while /readyz succeeds', (n) => Number(n.unreadiness === undefined)),
+    gauge('cluster_controller', NODE, '1 if the controller runs on this node', (n) => Number(n.controller.isHere)),
+    gauge('cluster_containers', NODE, 'Containers that this node serves', (n) => n.served.length),
+    gauge('cluster_containers_max', NODE, 'Containers of the whole cluster', (n) => n.roster.owners.length),
+    counter('cluster_failovers_total', NODE, 'Failed nodes that this node has evicted', (n) => n.peers.evictions),
+    counter('cluster_rejoins_total', NODE, 'Times that this node lost its containers and joined again', (n) => n.counts.rejoins),
+    counter('cluster_adopted_containers_total', NODE, 'Containers that this node has taken over, after a failure or a hand-over', (n) => n.counts.adopted),
+    counter('cluster_released_containers_total', NODE, 'Containers that this node has handed over', (n) => n.counts.released),
+    gauge('cluster_journal_silence_seconds', NODE, 'Time since the last successful write to the journal began; an idle node writes every 2 s', (n) => seconds(n.journalSilentMs)),
+    gauge('cluster_unreachable_peers', NODE, 'Other nodes that did not answer the last heartbeat of this node', (n) => n.peers.all.filter(({ problem }) => problem !== undefined).length),
+    gauge('cluster_peers_with_other_users', NODE, 'Other nodes whose users have differed from those of this node for 10 s', (n) => n.differingUsers.length),
+    histogram('dependency_request_duration_seconds', DEPENDENCY, 'Time for one attempt of a request for the journal, a checkpoint or the roster', (d) => d.durations),
+    counter('dependency_request_errors_total', DEPENDENCY, 'Attempts that failed', (d) => d.errors),
+    counter('dependency_transferred_bytes_total', DEPENDENCY, 'Bytes written and read', (d) => d.bytes),
   ],
   'Memory and connections': [
     gauge('resident_bytes', SERVER, 'Resident memory of the process', () => process.memoryUsage.rss()),

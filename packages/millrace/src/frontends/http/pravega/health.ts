@@ -55,7 +55,8 @@ export function healthRoutes(app: FastifyInstance, { backend, monitoring }: Rout
         backend.authorize(request.caller, `GET ${path}`, { resource: EVERYTHING, permission: 'update' })
       if (id !== '' && !CONTRIBUTORS.includes(id))
         throw new HttpError(404, `There is no service ${id}. Use one of ${CONTRIBUTORS.join(', ')}`)
-      const health = healthOf(id, monitoring.failure() === undefined)
+      const isUp = monitoring.failure() === undefined
+      const health = healthOf(id, { isUp, isReady: isUp && monitoring.unreadiness() === undefined })
       return JSON.stringify(field === undefined ? health : health[field])
     }
     for (const [url, described] of [
@@ -75,12 +76,13 @@ export function healthRoutes(app: FastifyInstance, { backend, monitoring }: Rout
 }
 
 /** The name of the whole server is empty. */
-function healthOf(name: string, isUp: boolean): Record<string, unknown> {
-  const children = name === '' ? CONTRIBUTORS.map((child) => [child, healthOf(child, isUp)] as const) : []
+function healthOf(name: string, state: { isUp: boolean; isReady: boolean }): Record<string, unknown> {
+  const { isUp, isReady } = state
+  const children = name === '' ? CONTRIBUTORS.map((child) => [child, healthOf(child, state)] as const) : []
   return {
     name,
     status: isUp ? 'UP' : 'DOWN',
-    readiness: isUp,
+    readiness: isReady,
     liveness: isUp,
     details: {},
     children: Object.fromEntries(children),

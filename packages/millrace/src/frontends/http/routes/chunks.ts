@@ -3,8 +3,8 @@ import type { FastifyInstance } from 'fastify'
 import { ObjectStoreError } from '../../../base/object-store.ts'
 import { StreamMetadata } from '../../../client/metadata/metadata.ts'
 import { streamResource } from '../../../protocol/access/resources.ts'
+import type { ArchivedChunk } from '../../../protocol/archived-chunk.ts'
 import { showSegmentId } from '../../../protocol/names.ts'
-import type { ArchivedChunk } from '../../backend.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { object } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
@@ -74,12 +74,15 @@ export function chunkRoutes(app: FastifyInstance, { backend }: RouteContext): vo
       const metadata = new StreamMetadata(session.controller, { scope, stream })
       const ids = await metadata.between(await metadata.head(wait), new Map(), wait)
       const [lastId = 0n, lastTo = 0n] = query.after?.split('-').map(BigInt) ?? []
-      function* chunks(): Generator<ArchivedChunk & { id: bigint }> {
-        for (const id of ids)
-          if (id >= lastId)
-            for (const chunk of archive?.chunksOf(metadata.nameOf(id), id === lastId ? Number(lastTo) : 0) ??
-              [])
-              yield { id, ...chunk }
+      async function* chunks(): AsyncGenerator<ArchivedChunk & { id: bigint }> {
+        for (const id of ids) {
+          let after = id < lastId ? undefined : id === lastId ? Number(lastTo) : 0
+          while (after !== undefined) {
+            const some = (await archive?.chunksOf(metadata.nameOf(id), after, wait.signal)) ?? []
+            for (const chunk of some) yield { id, ...chunk }
+            after = some.at(-1)?.to
+          }
+        }
       }
       return pageOf(reply, chunks(), async ({ id, ...chunk }) => {
         const signed = await sign(

@@ -211,7 +211,7 @@ export function staleReceipt(): HttpError {
   const causes = 'the reader has timed out, the group was reset, or the server has restarted'
   return new HttpError(
     409,
-    `The receipt is no longer valid: ${causes}. Poll without it. Its events may be redelivered`,
+    `The receipt is no longer valid: ${causes}. Poll without it. Its events may be redelivered. In a cluster, send all calls of a reader to the same node`,
     'conflict',
   )
 }

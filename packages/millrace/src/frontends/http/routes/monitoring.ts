@@ -20,8 +20,15 @@ export function monitoringRoutes(app: FastifyInstance, { backend, monitoring }: 
       },
       async () => {
         // The cause is in the log. It can name files, and a probe needs no login.
-        if (monitoring.failure() === undefined) return answer
-        throw new HttpError(503, 'The store has failed. Read the log, then restart the server', 'unavailable')
+        if (monitoring.failure() !== undefined)
+          throw new HttpError(
+            503,
+            'The store has failed. Read the log, then restart the server',
+            'unavailable',
+          )
+        const unreadiness = url === '/readyz' ? monitoring.unreadiness() : undefined
+        if (unreadiness === undefined) return answer
+        throw new HttpError(503, `${unreadiness}. Use another node`, 'unavailable')
       },
     )
 

@@ -1,0 +1,118 @@
+import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { mkdtemp, rm, stat, writeFile } from 'node:fs/promises'
+import type { IncomingMessage } from 'node:http'
+import { Agent, request } from 'node:https'
+import { tmpdir } from 'node:os'
+import { createInterface } from 'node:readline'
+import { text } from 'node:stream/consumers'
+import { test } from 'node:test'
+import { setTimeout } from 'node:timers/promises'
+import { openLogins } from '../../access/logins.ts'
+import { nodeHost } from '../../base/node/host.ts'
+import { connect } from '../../index.ts'
+import { type Server, startServer } from '../../server/server.ts'
+import { AUTHORITY, clientCertificate, serverCertificate } from '../../testing/harness/certificates.ts'
+
+test('cluster: HTTP and gRPC work on any node with client certificates, also while the controller drains', async (t) => {
+  const root = await mkdtemp(`${tmpdir()}/millrace-cluster-`)
+  await writeFile(`${root}/users`, 'alice:$certificate:prn::*,READ_UPDATE\n')
+  const [host, any] = [nodeHost(), { host: '127.0.0.1', port: 0 }]
+  const serverTls = { ...serverCertificate(), clientCa: AUTHORITY.cert }
+  const tls = { ...clientCertificate('alice'), ca: AUTHORITY.cert }
+  const agent = new Agent({ ...tls, keepAlive: true })
+  const servers: Server[] = []
+  t.after(async () => {
+    agent.destroy()
+    await Promise.all(servers.map((server) => server.close()))
+    await rm(root, { recursive: true })
+  })
+  for (const name of 'abc')
+    servers.push(
+      await startServer({
+        host,
+        data: `${root}/${name}`,
+        containers: 6,
+        archive: { url: `${root}/archive` },
+        listen: {
+          controller: any,
+          segmentStore: any,
+          http: { address: any, origins: [] },
+          tls: () => serverTls,
+          logins: { open: (given) => openLogins({ host, file: `${root}/users`, ...given }) },
+        },
+        cluster: { backend: 'archive', peer: any, name, lingerMs: name === 'a' ? 600_000 : 0 },
+      }),
+    )
+  const [a, b, c] = servers as [Server, Server, Server]
+  const send = (to: Server, path: string, json?: unknown, accept = '*/*'): Promise<IncomingMessage> =>
+    new Promise((resolve, reject) => {
+      const headers = {
+        accept,
+        'content-type': 'application/json',
+        'millrace-key': JSON.stringify(json ?? 0),
+      }
+      request(
+        { ...to.httpAddress, path, agent, headers, method: json === undefined ? 'GET' : 'POST' },
+        resolve,
+      )
+        .on('error', reject)
+        .end(JSON.stringify(json))
+    })
+  const call = async <T>(to: Server, path: string, json?: unknown, status = 200): Promise<T> => {
+    const response = await send(to, path, json)
+    const body = await text(response)
+    strictEqual(response.statusCode, status, body)
+    return JSON.parse(body) as T
+  }
+  const events = '/api/streams/shop/orders/events'
+
+  await using store = await connect(`tls://127.0.0.1:${c.controllerAddress!.port}`, { tls })
+  const orders = store.stream<number>('shop/orders', { key: String })
+  await orders.create({ scaling: { segments: 8 }, tiering: { archiveAfterMs: 0 } })
+  await orders.group('billing').create()
+  await orders.write(0)
+  const follower = createInterface(await send(b, `${events}?from=head`, undefined, 'text/event-stream'))
+  const lines = follower[Symbol.asyncIterator]()
+  const reader = '/api/groups/shop/billing/readers/first'
+  type Batch = { events: { value: number }[]; receipt?: string }
+  let batch = await call<Batch>(c, `${reader}/poll`, {})
+  const { detail } = await call<{ detail: string }>(b, `${reader}/ack`, { receipt: batch.receipt }, 409)
+  match(detail, /send all calls of a reader to the same node/)
+
+  let count = 1
+  await call(a, events, count++)
+  // It redirects clients until the other nodes stop too.
+  void a.close()
+  strictEqual((await send(a, '/healthz')).resume().statusCode, 200)
+  const probe = await send(a, '/readyz')
+  deepStrictEqual([probe.statusCode, probe.headers.connection], [503, 'close'])
+  match(await text(probe), /The node is draining/)
+  strictEqual(await call(a, '/v1/health/readiness'), false)
+  while (a.node!.served.length > 0) await Promise.all(servers.map((to) => call(to, events, count++)))
+  for (const to of servers) await call(to, events, count++)
+  strictEqual(await call(b, '/v1/health/readiness'), true)
+
+  const [followed, polled] = [new Set<string>(), new Set<number>()]
+  while (followed.size < count) {
+    const line = (await lines.next()).value as string
+    if (!line.startsWith('data:')) continue
+    ok(!followed.has(line), line)
+    followed.add(line)
+  }
+  follower.close()
+  for (
+    ;
+    polled.size < count;
+    batch = await call(c, `${reader}/poll`, { receipt: batch.receipt, waitMs: 100 })
+  )
+    for (const { value } of batch.events) polled.add(value)
+
+  while ((await orders.info()).tiers!.waiting > 0) await setTimeout(50)
+  type Chunks = { items: { from: number; to: number; name: string; bytes: number }[] }
+  const { items } = await call<Chunks>(b, '/api/streams/shop/orders/chunks?limit=1000')
+  strictEqual(
+    items.reduce((sum, { from, to }) => sum + to - from, 0),
+    (await orders.info()).bytes,
+  )
+  for (const { name, bytes } of items) strictEqual((await stat(`${root}/archive/${name}`)).size, bytes)
+})

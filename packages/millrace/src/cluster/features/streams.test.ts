@@ -1,0 +1,174 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Stream } from '../../client/stream.ts'
+import { CLIENT_TABLES } from '../../protocol/controller/service.ts'
+import { FAILOVERS, valuesOf, withThreeNodes } from '../../testing/cluster/failovers.ts'
+import { failsWith } from '../../testing/harness/client.ts'
+
+const MIB = 1024 * 1024
+const WIDE = { key: String, create: { scaling: { segments: 6 } } }
+
+function range(from: number, count: number): number[] {
+  return Array.from({ length: count }, (_, nth) => from + nth)
+}
+
+function sorted(numbers: readonly number[]): number[] {
+  return numbers.toSorted((one, other) => one - other)
+}
+
+test('cluster: streams split under load and merge afterwards, whichever controller sees it', () =>
+  withThreeNodes(
+    async ({ world, store, replaceController }) => {
+      const streams = FAILOVERS.map((how) =>
+        store.stream<number>(`shop/${how}`, { key: String, create: { scaling: { eventsPerSecond: 50 } } }),
+      )
+      const widthOf = async (stream: Stream<number>): Promise<number> =>
+        (await stream.info()).topology.segments.length
+      for (const [nth, stream] of streams.entries()) {
+        await stream.create()
+        let count = 0
+        for (; (await widthOf(stream)) === 1; count += 100) {
+          await stream.writeAll(range(count, 100))
+          await world.sleep(400)
+        }
+        await replaceController(FAILOVERS[nth]!)
+        while ((await widthOf(stream)) > 1) await world.sleep(2000)
+        deepStrictEqual(sorted(await valuesOf(stream)), range(0, count))
+      }
+    },
+    () => ({ autoScaling: { coldMs: 3000, holdOffMs: 5000 } }),
+  ))
+
+test('cluster: transactions, idempotency keys and large events outlast the controller and a scale', () =>
+  withThreeNodes(async ({ store, replaceController }) => {
+    const orders = store.stream<number>('shop/orders', WIDE)
+    const scans = store.stream<string>('shop/scans', { key: null })
+    const scan = 'x'.repeat(3 * MIB)
+    await scans.create()
+    for (const [nth, how] of FAILOVERS.entries()) {
+      const [kept, dropped] = [await orders.transaction(), await orders.transaction()]
+      await kept.writeAll(range(30 * nth, 10))
+      await dropped.writeAll(range(1000, 10))
+      const once = (): Promise<void> => orders.writeAll(range(30 * nth + 20, 10), { idempotencyKey: how })
+      await once()
+      await orders.scale(7 + nth)
+      await Promise.all([nth === 0 && scans.write(scan), replaceController(how)])
+      await kept.writeAll(range(30 * nth + 10, 10))
+      await Promise.all([kept.commit(), dropped.abort(), once()])
+      await rejects(orders.write(0, { idempotencyKey: how }), failsWith('conflict'))
+    }
+    deepStrictEqual(sorted(await valuesOf(orders)), range(0, 60))
+    ok((await valuesOf(scans)).join() === scan)
+  }))
+
+test('cluster: a group keeps its readers and positions, and their watermark advances', () =>
+  withThreeNodes(async ({ world, store, replaceController }) => {
+    const clicks = store.stream<number>('shop/clicks', { ...WIDE, time: (second) => new Date(1000 * second) })
+    await clicks.create()
+    const group = clicks.group('billing')
+    const readers = ['x', 'y'].map((id) => group.reader({ id }))
+    const read: number[] = []
+    const reading = readers.map(async (reader) => {
+      for await (const { value } of reader) read.push(value)
+    })
+    const writer = clicks.writer()
+    for (const [nth, how] of [undefined, ...FAILOVERS].entries()) {
+      for (const second of range(20 * nth, 20)) await writer.push(second)
+      if (how !== undefined) await replaceController(how)
+      const isComplete = (): boolean =>
+        readers.every((reader) => Number(reader.timeWindow().from) >= 1000 * (20 * nth + 19))
+      while (!isComplete()) await world.sleep(500)
+    }
+    await group.checkpoint()
+    deepStrictEqual(sorted(read), range(0, 60))
+    const lag = await group.lag()
+    deepStrictEqual([lag.events, lag.readers.map(({ id }) => id).toSorted()], [0, ['x', 'y']])
+    await Promise.all([...readers.map((reader) => reader.close()), ...reading])
+  }))
+
+test('cluster: tables on all nodes are listed, and deleted with their scope', () =>
+  withThreeNodes(async ({ cluster, store, controllerFor, replaceController }) => {
+    const controller = controllerFor()
+    const names = range(0, 8).map((nth) => `t${nth}`)
+    for (const how of FAILOVERS) {
+      await store.stream<number>(`${how}/orders`, WIDE).write(1)
+      const tables = names.map((name) => store.table<number>(`${how}/${name}`))
+      const add = (): Promise<unknown> =>
+        Promise.all(tables.map((table) => table.update('count', (count = 0) => count + 1)))
+      await add()
+      await Promise.all([replaceController(how), add()])
+      deepStrictEqual(await add(), Array(8).fill(3))
+      const { kvtables } = await controller.listKeyValueTablesInScope(
+        { scope: { scope: how }, continuationToken: { token: '' } },
+        { metadata: { [CLIENT_TABLES]: 'true' } },
+      )
+      deepStrictEqual(
+        kvtables.map(({ kvtName }) => kvtName),
+        names,
+      )
+      await controller.deleteScopeRecursive({ scope: how })
+      const containers = [...cluster.servers.values()].flatMap((server) => server.store.containers)
+      deepStrictEqual(
+        containers.flatMap((container) => container.segmentsIn(how)),
+        [],
+      )
+    }
+  }))
+
+test('cluster: retention by size, age and scope covers what grew under an earlier controller', () =>
+  withThreeNodes(
+    async ({ world, store, replaceController }) => {
+      const streamOf = (name: string, retention?: { bytes: number } | { ageMs: number }): Stream<string> =>
+        store.stream<string>(name, { key: (value) => value, create: { ...WIDE.create, retention } })
+      const [sized, aged] = [
+        streamOf('shop/sized', { bytes: 20_000 }),
+        streamOf('shop/aged', { ageMs: 30_000 }),
+      ]
+      const scoped = streamOf('small/orders')
+      const bytesOf = async (stream: Stream<string>): Promise<number> => (await stream.info()).bytes
+      await aged.write('first')
+      for (const how of [undefined, ...FAILOVERS]) {
+        for (let round = 0; round < 5; round++)
+          for (const stream of [sized, scoped])
+            await stream.writeAll(range(0, 12).map((nth) => String(nth).padEnd(1000)))
+        if (how !== undefined) await replaceController(how)
+        if (how === 'kill') strictEqual((await aged.info()).events, 1)
+        while ((await bytesOf(sized)) > 40_000 || (await bytesOf(scoped)) > 40_000) await world.sleep(2000)
+        ok((await bytesOf(sized)) >= 20_000)
+      }
+      while ((await bytesOf(aged)) > 0) await world.sleep(5000)
+    },
+    () => ({ scopeSizes: new Map([['small', 30_000]]) }),
+  ))
+
+test('cluster: every stream is archived and evicted by its policy, and none can opt out', () =>
+  withThreeNodes(async ({ world, cluster, store, replaceController }) => {
+    const orders = store.stream<number>('shop/orders', WIDE)
+    const never = { tiering: { archiveAfterMs: 'never' } } as const
+    await rejects(orders.create(never), failsWith('unsupported', /A cluster archives every stream/))
+    await orders.create({ ...WIDE.create, tiering: { archiveAfterMs: 1000, keepLocalMs: 0 } })
+    await rejects(orders.update(never), failsWith('unsupported'))
+    for (const [nth, how] of FAILOVERS.entries()) {
+      await orders.writeAll(range(30 * nth, 30))
+      await replaceController(how)
+      while ((await orders.info()).tiers!.local > 0) await world.sleep(1000)
+    }
+    deepStrictEqual(sorted(await valuesOf(orders)), range(0, 60))
+    strictEqual([...cluster.bucket.objects.keys()].filter((name) => name.includes('/orders/')).length, 12)
+  }))
+
+test('cluster: a node that is out of memory for metadata stops the creation of streams on all', () =>
+  withThreeNodes(
+    async ({ world, cluster, store }) => {
+      await store.stream<number>('shop/orders', WIDE).create()
+      const { stateMemory } = cluster.servers.get('c')!.store
+      stateMemory.add('greedy/table', MIB)
+      await world.sleep(1500)
+      const other = store.stream<number>('other/orders', WIDE)
+      await rejects(other.create(), failsWith('memory-full', /^(a node|scope other) has .*its limit/))
+      stateMemory.add('greedy/table', -MIB)
+      await world.sleep(1500)
+      await other.write(1)
+    },
+    () => ({ stateBytesMax: MIB }),
+  ))

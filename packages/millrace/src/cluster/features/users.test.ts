@@ -1,0 +1,157 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { openLogins } from '../../access/logins.ts'
+import { digestOfToken } from '../../access/tokens.ts'
+import { AccessOperation } from '../../protocol/controller/messages.ts'
+import { requestIdOf } from '../../protocol/wire/request-id.ts'
+import { FAILOVERS, type ThreeNodes, valuesOf, withThreeNodes } from '../../testing/cluster/failovers.ts'
+import type { SimNodeSettings } from '../../testing/cluster/sim-cluster.ts'
+import { failsWith } from '../../testing/harness/client.ts'
+import { WireClient } from '../../testing/harness/wire-client.ts'
+import type { World } from '../../testing/sim/world.ts'
+
+/** API tokens, because simulated time runs on while a password is hashed. */
+function userOf(name: string, access: string): [credentials: { token: string }, lines: string] {
+  const token = `millrace_${name.padEnd(43, '-')}`
+  return [{ token }, `${name}:$certificate:${access}\n${name}/app:$token$${digestOfToken(token)}:${access}`]
+}
+
+const [ALICE, ALICE_LINES] = userOf('alice', 'prn::*,READ_UPDATE')
+const [BOB, BOB_LINES] = userOf('bob', 'prn::*,READ')
+const WIDE = { key: String, create: { scaling: { segments: 12 } } }
+
+/** The users file of each node. Undefined while there is none. */
+class UsersFiles {
+  lines: readonly string[] | undefined
+  readonly #holders = new Set<string>()
+
+  constructor(lines?: readonly string[]) {
+    this.lines = lines
+  }
+
+  readonly settingsOf = async (name: string, world: World): Promise<SimNodeSettings> => {
+    await this.copyTo(name, world)
+    const { host } = world.node(name)
+    const isWanted = (): boolean => this.#holders.has(name)
+    return {
+      listen: { logins: { isWanted, open: (given) => openLogins({ host, file: 'etc/users', ...given }) } },
+    }
+  }
+
+  async copyTo(name: string, world: World): Promise<void> {
+    if (this.lines === undefined) return
+    const { disk } = world.node(name).host
+    await disk.makeDirectory('etc')
+    const file = await disk.open('etc/next', 'create')
+    await file.write([Buffer.from(this.lines.join('\n'))], 0)
+    await file.close()
+    await disk.rename('etc/next', 'etc/users')
+    this.#holders.add(name)
+  }
+}
+
+async function tokenOf({ controllerFor }: ThreeNodes, credentials: typeof BOB): Promise<string> {
+  const request = { scope: 'shop', stream: 'orders', accessOperation: AccessOperation.READ }
+  return (await controllerFor(credentials).getDelegationToken(request)).delegationToken
+}
+
+/** The nodes whose segment stores take the token. Each checks it before it looks for the segment. */
+async function acceptedBy({ world, cluster }: ThreeNodes, delegationToken: string): Promise<string> {
+  let names = ''
+  for (const [name, { segmentStoreAddress }] of cluster.servers) {
+    const client = await WireClient.connect(world.node('client').host.network, segmentStoreAddress!)
+    const segment = 'shop/orders/0.#epoch.0'
+    client.send({ kind: 'get-stream-segment-info', requestId: requestIdOf(1), segment, delegationToken })
+    while (client.pending.length === 0) await world.sleep(1)
+    if (client.pending[0]!.kind !== 'auth-token-check-failed') names += name
+  }
+  return names.split('').toSorted().join('')
+}
+
+test('cluster: a token works on every node at once, and stays revoked under later controllers', async () => {
+  const files = new UsersFiles([ALICE_LINES, BOB_LINES])
+  await withThreeNodes(async (nodes) => {
+    const { world, cluster, connect, replaceController } = nodes
+    const orders = connect(ALICE).stream<number>('shop/orders', WIDE)
+    await orders.write(0)
+    const revoked = await tokenOf(nodes, BOB)
+    strictEqual(await acceptedBy(nodes, revoked), 'abc')
+    await orders.seal()
+    await orders.delete()
+    await world.sleep(100)
+    strictEqual(await acceptedBy(nodes, revoked), '')
+
+    await orders.create()
+    let [isOver, count, longestMs] = [false, 0, 0]
+    const writing = (async () => {
+      while (!isOver) {
+        const startMs = world.nowMs
+        await orders.writeAll(Array.from({ length: 24 }, () => count++))
+        longestMs = Math.max(longestMs, world.nowMs - startMs)
+        await world.sleep(200)
+      }
+    })()
+    for (const how of FAILOVERS) {
+      await replaceController(how)
+      strictEqual(await acceptedBy(nodes, await tokenOf(nodes, BOB)), 'abc')
+      strictEqual(await acceptedBy(nodes, revoked), '')
+    }
+    isOver = true
+    await writing
+    strictEqual((await orders.info()).events, count)
+    ok(longestMs < 2000, `${longestMs} ms`)
+
+    await rejects(connect(BOB).stream('shop/returns', WIDE).create(), failsWith('unauthorized'))
+    const { node, event } = cluster.events.findLast((one) => one.event.kind === 'audit')!
+    ok(event.kind === 'audit')
+    deepStrictEqual(
+      [node, event.event.who, event.event.from?.host, event.event.outcome],
+      [cluster.controllerNode, 'bob/app', 'client', 'refused'],
+    )
+    await rejects(tokenOf(nodes, { token: 'wrong' }), { code: 'unauthenticated' })
+    deepStrictEqual(
+      Array.from(cluster.servers.values(), (server) => server.failedLogins()).filter((failed) => failed > 0),
+      [1],
+    )
+  }, files.settingsOf)
+})
+
+test('cluster: users can be added node by node, and a stream token follows its issuer through fail-overs', async () => {
+  const files = new UsersFiles()
+  await withThreeNodes(async (nodes) => {
+    const { world, cluster, store, connect, replaceController } = nodes
+    const copyTo = async (names: string, waitMs: number): Promise<void> => {
+      for (const name of names) await files.copyTo(name, world)
+      await world.sleep(waitMs)
+    }
+    const told = (): unknown[] =>
+      cluster.events.flatMap(({ node, event }) =>
+        node === 'a' && event.kind === 'cluster' && event.event.kind === 'users'
+          ? [event.event.differing]
+          : [],
+      )
+    const orders = connect(ALICE).stream<number>('shop/orders', WIDE)
+    await orders.writeAll([1, 2, 3])
+    files.lines = [ALICE_LINES, BOB_LINES]
+    await copyTo('ab', 15_000)
+    deepStrictEqual(told(), [['c']])
+    files.lines = [BOB_LINES, '# The order does not matter', ALICE_LINES]
+    await copyTo('c', 5000)
+    deepStrictEqual(told(), [['c'], []])
+    await orders.writeAll([4, 5, 6])
+    await rejects(store.stream('shop/orders', WIDE).info(), failsWith('unauthorized'))
+
+    const token = await connect(BOB).token({ stream: 'shop/orders', permission: 'read', ttlMs: 3_600_000 })
+    const countWithToken = async (): Promise<number> =>
+      (await valuesOf(connect({ token }).stream('shop/orders', WIDE))).length
+    for (const how of FAILOVERS) {
+      await replaceController(how)
+      strictEqual(await countWithToken(), 6)
+    }
+    const delegated = await tokenOf(nodes, BOB)
+    files.lines = [ALICE_LINES]
+    await copyTo('abc', 3000)
+    strictEqual(await acceptedBy(nodes, delegated), '')
+    await rejects(countWithToken(), failsWith('unauthorized'))
+  }, files.settingsOf)
+})
