@@ -33,15 +33,16 @@ groups:
         expr: millrace_disk_full == 1
         labels: { severity: critical }
         annotations:
-          summary: The disk of {{ $labels.instance }} is full, and writes are rejected. Enlarge the volume, or truncate or delete streams.
+          summary: The disk of {{ $labels.instance }} is full, and writes are rejected. Enlarge the volume, or truncate or delete streams. In a cluster, check the archive and --local-size.
       - alert: MillraceDiskNearlyFull
         expr: millrace_volume_free_bytes / millrace_volume_bytes < 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} left. Enlarge the volume, or shorten the retention of the largest streams.
+      # A node of a cluster fills its directory only up to --local-size.
       - alert: MillraceDiskFilling
-        expr: predict_linear(millrace_volume_free_bytes[1h], 86400) < 0
+        expr: predict_linear(millrace_volume_free_bytes[1h], 86400) < 0 unless millrace_cluster_members
         for: 30m
         labels: { severity: warning }
         annotations:
@@ -61,8 +62,9 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The server {{ $labels.instance }} repaired a corrupt file, and nothing was lost. Check the disk, and run "millrace verify". A restart clears this alert.
+      # A node of a cluster writes to its journal instead. See MillraceSlowJournal.
       - alert: MillraceSlowFsync
-        expr: histogram_quantile(0.99, rate(millrace_fsync_duration_seconds_bucket[5m])) > 0.25
+        expr: histogram_quantile(0.99, rate(millrace_fsync_duration_seconds_bucket[5m])) > 0.25 unless millrace_cluster_members
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -88,6 +90,52 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Events on {{ $labels.instance }} have waited {{ $value | humanizeDuration }} to be archived. Search its log for "archiv", and check the bandwidth to the storage.
+
+  - name: millrace-cluster
+    rules:
+      # Give each cluster its own job.
+      - alert: MillraceContainersUnserved
+        expr: sum by (job) (millrace_cluster_containers) < max by (job) (millrace_cluster_containers_max)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: Some containers of {{ $labels.job }} have no node that serves them, and their streams wait. Run "millrace cluster status", and read the logs of the nodes.
+      - alert: MillraceNodeNotReady
+        expr: millrace_cluster_ready == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The node {{ $labels.instance }} cannot join its cluster, write its journal or reach the controller. Its /readyz says which, and its log says why.
+      - alert: MillracePeerUnreachable
+        expr: millrace_cluster_unreachable_peers > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: The node {{ $labels.instance }} cannot reach a running node, so calls to the controller may stall. Check the network between their peer ports.
+      - alert: MillraceFrequentFailovers
+        expr: sum by (job) (increase(millrace_cluster_failovers_total[30m])) > 2.5
+        labels: { severity: warning }
+        annotations:
+          summary: Nodes of {{ $labels.job }} keep being evicted. Search the logs for "evicting", and check the CPU of the nodes and their connection to the storage.
+      - alert: MillraceDependencyFailing
+        expr: rate(millrace_dependency_request_errors_total[5m]) / rate(millrace_dependency_request_duration_seconds_count[5m]) > 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Of the {{ $labels.operation }} requests from {{ $labels.instance }} to the {{ $labels.dependency }}, {{ $value | humanizePercentage }} fail. Read the cause in the node's log.
+      # Lower the threshold for BookKeeper.
+      - alert: MillraceSlowJournal
+        expr: histogram_quantile(0.99, rate(millrace_fsync_duration_seconds_bucket[5m])) > 2 and millrace_cluster_members
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Writes on {{ $labels.instance }} wait {{ $value | humanizeDuration }} for the journal at the 99th percentile. Check the bucket or the bookies.
+      - alert: MillraceUsersDiffer
+        expr: millrace_cluster_peers_with_other_users > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The node {{ $labels.instance }} has other users than its peers. Run "millrace cluster status", and copy one users file to all nodes.
 
   - name: millrace-load
     rules:

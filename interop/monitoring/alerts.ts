@@ -9,13 +9,32 @@ export const RULES: string = join(import.meta.dirname, '../../deploy/prometheus-
 /** Values by series, one per minute, in promtool's notation: `5+2x60` starts at 5, and adds 2 sixty times. */
 type Series = Readonly<Record<string, string>>
 
-/** A histogram whose observations all lie in one of its two finite buckets. */
-function latency(name: string, speed: 'fast' | 'slow'): Series {
+/** A histogram whose observations all lie in one of its finite buckets. */
+function latency(name: string, speed: 'fast' | 'slow' | 'stalling'): Series {
   return {
     [`${name}_bucket{le="0.01"}`]: speed === 'fast' ? '0+100x60' : '0x60',
-    [`${name}_bucket{le="1"}`]: '0+100x60',
+    [`${name}_bucket{le="1"}`]: speed === 'stalling' ? '0x60' : '0+100x60',
+    [`${name}_bucket{le="5"}`]: '0+100x60',
     [`${name}_bucket{le="+Inf"}`]: '0+100x60',
   }
+}
+
+/** A healthy node of a cluster. Its bucket is slower than a disk, and its scratch space is filling. */
+const NODE: Series = {
+  ...latency('millrace_fsync_duration_seconds', 'slow'),
+  millrace_volume_free_bytes: '50000-100x60',
+  millrace_cluster_members: '2x60',
+  'millrace_cluster_containers{instance="a"}': '8x59 0',
+  'millrace_cluster_containers{instance="b"}': '8x60',
+  'millrace_cluster_containers_max{instance="a"}': '16x60',
+  'millrace_cluster_containers_max{instance="b"}': '16x60',
+  millrace_cluster_ready: '1x59 0',
+  millrace_cluster_unreachable_peers: '0x59 1',
+  'millrace_cluster_failovers_total{instance="a"}': '0x50 1x10',
+  'millrace_cluster_failovers_total{instance="b"}': '0x50 1x10',
+  millrace_dependency_request_errors_total: '0+1x60',
+  millrace_dependency_request_duration_seconds_count: '0+100x60',
+  millrace_cluster_peers_with_other_users: '0x58 1 1',
 }
 
 const HEALTHY: Series = {
@@ -61,6 +80,13 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
   MillraceArchiveFailing: { millrace_archive_failing: '0x50 1x10' },
   MillraceArchiveReadOnly: { millrace_archive_read_only: '0x59 1' },
   MillraceArchiveBehind: { millrace_archive_waiting_seconds: '4800+60x60' },
+  MillraceContainersUnserved: { ...NODE, 'millrace_cluster_containers{instance="a"}': '8x55 7x5' },
+  MillraceNodeNotReady: { ...NODE, millrace_cluster_ready: '1x55 0x5' },
+  MillracePeerUnreachable: { ...NODE, millrace_cluster_unreachable_peers: '0x55 1x5' },
+  MillraceFrequentFailovers: { ...NODE, 'millrace_cluster_failovers_total{instance="a"}': '0x50 2x10' },
+  MillraceDependencyFailing: { ...NODE, millrace_dependency_request_errors_total: '0+20x60' },
+  MillraceSlowJournal: { ...NODE, ...latency('millrace_fsync_duration_seconds', 'stalling') },
+  MillraceUsersDiffer: { ...NODE, millrace_cluster_peers_with_other_users: '0x50 1x10' },
   MillraceGroupLagging: { millrace_group_lag_seconds: '0+60x60' },
   MillraceStateMemoryHigh: { millrace_state_bytes: '74x60' },
   MillraceBackpressure: { millrace_in_flight_bytes: '74x60' },
@@ -87,7 +113,8 @@ export async function checkAlerts(promtool: string, directory: string): Promise<
   })
   const problems = Object.entries(PROBLEMS).map(([name, series]) => testOf([name], { ...HEALTHY, ...series }))
   const file = join(directory, 'alerts.test.json')
-  writeFileSync(file, JSON.stringify({ rule_files: [RULES], tests: [testOf([], HEALTHY), ...problems] }))
+  const healthy = [testOf([], HEALTHY), testOf([], { ...HEALTHY, ...NODE })]
+  writeFileSync(file, JSON.stringify({ rule_files: [RULES], tests: [...healthy, ...problems] }))
   for (const args of [
     ['check', 'rules', RULES],
     ['test', 'rules', file],

@@ -1,6 +1,7 @@
 /**
  * `node interop/monitoring/run.ts [--prometheus-only]`: one server, with TLS and authentication, is scraped by Prometheus
  * while it pushes to statsd_exporter and an OpenTelemetry Collector. Building those two takes minutes the first time.
+ * The server is a cluster of one, because only a node has all metrics.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -59,6 +60,10 @@ async function checkServer(
     args: [
       '--archive',
       join(directory, 'archive'),
+      '--cluster',
+      'archive',
+      '--peer-port',
+      '0',
       '--http-port',
       `${httpPort}`,
       '--report-interval',
