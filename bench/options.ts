@@ -22,6 +22,7 @@ const PARTS = [
   'archive',
   'watermarks',
   'groups',
+  'scale-out',
   'http',
   'start',
   'open',

@@ -15,6 +15,7 @@ import { measureOpening } from './opening.ts'
 import { measureRestart } from './restart.ts'
 import { measureRetention } from './retention.ts'
 import { runWorkloads } from './runs.ts'
+import { measureScaleOut } from './scale-out.ts'
 import { measureSegments } from './segments.ts'
 import { measureStart } from './start.ts'
 import { measureStreams } from './streams.ts'
@@ -34,6 +35,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   archive: measureArchive,
   watermarks: measureWatermarks,
   groups: measureGroups,
+  'scale-out': measureScaleOut,
   http: measureHttp,
   crash: measureCrash,
   start: measureStart,
