@@ -5,10 +5,13 @@ import { join } from 'node:path'
 import { makeAuthority, makeCertificate } from '../packages/millrace/src/base/node/certificates.ts'
 import { userLine } from '../packages/millrace/src/testing/harness/users.ts'
 import { JavaPeer } from './peer.ts'
-import { freePorts, ServerProcess, withDirectory } from './server.ts'
+import { deploy } from './deployment.ts'
+import { withDirectory } from './server.ts'
 
 export interface Case {
   readonly name: string
+  /** Why the case does not apply to a cluster. */
+  readonly notInCluster?: string
   run(): Promise<void>
 }
 
@@ -45,12 +48,15 @@ async function secured(): Promise<void> {
       users,
       userLine('ann', 'se:cret', 'prn::/scope:scope,READ_UPDATE;prn::/scope:scope/*,READ_UPDATE'),
     )
-    const server = new ServerProcess({ data: join(directory, 'data'), args: [...args, '--users', users] })
-    const uri = await server.ready
+    await using server = await deploy({
+      directory,
+      args: [...args, '--users', users, '--advertise', 'localhost'],
+    })
+    const { uri } = server
     // As the documentation of Pravega says.
     const token = Buffer.from('ann:se:cret').toString('base64')
     const login = `-Dpravega.client.auth.method=Basic -Dpravega.client.auth.token=${token}`
-    const secure = uri.replace('127.0.0.1', 'localhost')
+    const secure = uri.replaceAll('127.0.0.1', 'localhost')
     const peer = new JavaPeer(secure, { args: [ca], env: { JAVA_TOOL_OPTIONS: login } })
     // The certificate does not match this host name, so Java retries forever.
     const deceived = new JavaPeer(uri, { args: [ca] })
@@ -80,7 +86,6 @@ async function secured(): Promise<void> {
     } finally {
       await deceived.kill()
       await peer.close()
-      await server.child.kill()
     }
   })
 }
@@ -89,19 +94,15 @@ const DAY_MS = 86_400_000
 const DAYS = { fromMs: Date.now() - DAY_MS, toMs: Date.now() + DAY_MS }
 
 async function survivesKill(count: number): Promise<void> {
-  await withDirectory(async (data) => {
-    const [controllerPort = 0, segmentStorePort = 0] = await freePorts(2)
-    const options = { data, controllerPort, segmentStorePort }
-    let server = new ServerProcess(options)
-    const peer = new JavaPeer(await server.ready)
+  await withDirectory(async (directory) => {
+    await using server = await deploy({ directory })
+    const peer = new JavaPeer(server.uri)
     try {
       await peer.command('scope', 'scope')
       await peer.command('stream', 'scope', 'stream', 2)
       const acked = await peer.events('write', 'scope', 'stream', 1, 10, count, 100)
       assert.equal(acked.length, count)
-      await server.child.kill()
-      server = new ServerProcess(options)
-      await server.ready
+      await server.crash()
       // The batch client reads segment by segment, which keeps the order of each key.
       const read = await peer.events('batch', 'scope', 'stream')
       assert.deepEqual(read.map(nameOf).toSorted(), acked.map(nameOf).toSorted())
@@ -112,7 +113,6 @@ async function survivesKill(count: number): Promise<void> {
       await server.stop()
     } finally {
       await peer.close()
-      await server.child.kill()
     }
   })
 }

@@ -1,7 +1,8 @@
 /** Java programs write and read a stream while it scales, and measure how long the writers have to wait. */
 import type { Case } from './cases.ts'
 import { startJava } from './java.ts'
-import { ServerProcess, withDirectory } from './server.ts'
+import { deploy } from './deployment.ts'
+import { withDirectory } from './server.ts'
 
 const SECONDS_SHORT = 8
 const SECONDS_LONG = 60
@@ -20,17 +21,13 @@ export function elasticCases({ long }: { readonly long: boolean }): readonly Cas
 }
 
 async function underScales(seconds: number): Promise<void> {
-  await withDirectory(async (data) => {
-    const server = new ServerProcess({ data })
-    try {
-      const java = startJava('Elastic', [await server.ready, `${seconds}`], {
-        shortPauses: true,
-        onLine: (line) => console.log(`     ${line}`),
-      })
-      await java.finish((2 * seconds + PATIENCE_SECONDS) * 1000)
-      await server.stop()
-    } finally {
-      await server.child.kill()
-    }
+  await withDirectory(async (directory) => {
+    await using server = await deploy({ directory })
+    const java = startJava('Elastic', [server.uri, `${seconds}`], {
+      shortPauses: true,
+      onLine: (line) => console.log(`     ${line}`),
+    })
+    await java.finish((2 * seconds + PATIENCE_SECONDS) * 1000)
+    await server.stop()
   })
 }

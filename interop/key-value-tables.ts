@@ -6,7 +6,8 @@ import { deferred } from '../packages/millrace/src/base/deferred.ts'
 import { userLine } from '../packages/millrace/src/testing/harness/users.ts'
 import type { Case } from './cases.ts'
 import { JavaPeer } from './peer.ts'
-import { freePorts, ServerProcess, withDirectory } from './server.ts'
+import { deploy } from './deployment.ts'
+import { withDirectory } from './server.ts'
 
 const ENTRIES = 3000
 /** A minute of retries, much less than the lifetime of the token that the restart ends. */
@@ -30,19 +31,12 @@ async function survivesKill(directory: string): Promise<void> {
   const users = join(directory, 'users')
   const lines = Object.entries(USERS).map(([name, list]) => userLine(name, name, list))
   writeFileSync(users, lines.join(''))
-  const [controllerPort = 0, segmentStorePort = 0] = await freePorts(2)
-  const options = {
-    data: join(directory, 'data'),
-    controllerPort,
-    segmentStorePort,
-    args: ['--users', users],
-  }
-  let server = new ServerProcess(options)
+  await using server = await deploy({ directory, args: ['--users', users] })
   const started = deferred<void>()
   const onEvent = ([number]: readonly string[]): void => {
     if (Number(number) === ENTRIES / 3) started.resolve()
   }
-  const peer = new JavaPeer(await server.ready, { main: 'TablePeer', onEvent })
+  const peer = new JavaPeer(server.uri, { main: 'TablePeer', onEvent })
   try {
     await peer.command('create', 'owner')
     // The client also retries after a refusal.
@@ -56,9 +50,7 @@ async function survivesKill(directory: string): Promise<void> {
     assert.deepEqual(await peer.command('list', 'reader'), [])
     const putting = peer.command('put', 'writer', 0, ENTRIES)
     await Promise.race([started.promise, putting])
-    await server.child.kill()
-    server = new ServerProcess(options)
-    await Promise.all([server.ready, putting])
+    await Promise.all([server.crash(), putting])
     const all = Array.from({ length: ENTRIES }, (_, number) => String(number))
     assert.deepEqual(await peer.command('list', 'reader'), all)
     await peer.command('delete', 'owner')
@@ -66,6 +58,5 @@ async function survivesKill(directory: string): Promise<void> {
     await server.stop()
   } finally {
     await peer.close()
-    await server.child.kill()
   }
 }

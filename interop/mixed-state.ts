@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { connect, type State, type Store } from 'millrace'
 import type { Case } from './cases.ts'
 import { JavaPeer } from './peer.ts'
-import { ServerProcess, withDirectory } from './server.ts'
+import { deploy } from './deployment.ts'
+import { withDirectory } from './server.ts'
 
 export const mixedStateCases: readonly Case[] = [
   {
@@ -35,11 +36,11 @@ function counterIn(store: Store): State<Counter, Step> {
 }
 
 function shared(creator: 'java' | 'typescript'): Promise<void> {
-  return withDirectory(async (data) => {
-    const server = new ServerProcess({ data })
+  return withDirectory(async (directory) => {
+    await using server = await deploy({ directory })
     let java: JavaPeer | undefined
     try {
-      const uri = await server.ready
+      const { uri } = server
       await using store = await connect(uri)
       if (creator === 'java')
         await store.stream('mixed/counter', { key: null }).create({ scaling: { segments: 1 } })
@@ -49,7 +50,6 @@ function shared(creator: 'java' | 'typescript'): Promise<void> {
       await play(store, java, creator === 'java' ? 2000 : 1000)
     } finally {
       await java?.close()
-      await server.child.kill()
     }
   })
 }

@@ -6,7 +6,8 @@ import { connect, type Group, type Reader, type Store, type Stream } from 'millr
 import type { Case } from './cases.ts'
 import { Child, within } from './child.ts'
 import { JavaPeer } from './peer.ts'
-import { ServerProcess, withDirectory } from './server.ts'
+import { deploy } from './deployment.ts'
+import { withDirectory } from './server.ts'
 
 export const mixedCases: readonly Case[] = [
   {
@@ -76,9 +77,9 @@ export interface Scene {
 }
 
 export async function scene(play: (scene: Scene) => Promise<void>): Promise<void> {
-  await withDirectory(async (data) => {
-    const server = new ServerProcess({ data })
-    const uri = await server.ready
+  await withDirectory(async (directory) => {
+    await using server = await deploy({ directory })
+    const { uri } = server
     const store = await connect(uri)
     const ledger = new Ledger()
     const java = new JavaPeer(uri, {
@@ -95,7 +96,6 @@ export async function scene(play: (scene: Scene) => Promise<void>): Promise<void
       await java.close()
       await server.stop()
     } finally {
-      await server.child.kill()
       await java.close()
     }
   })

@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import type { Case } from './cases.ts'
 import { usageOf } from '../bench/servers/process-usage.ts'
 import { JavaPeer } from './peer.ts'
-import { freePorts, ServerProcess, withDirectory } from './server.ts'
+import { deploy } from './deployment.ts'
+import { withDirectory } from './server.ts'
 
 const OPEN_SHORT = 1000
 const OPEN_LONG = 5000
@@ -22,13 +23,12 @@ export function openTransactionCases({ long }: { readonly long: boolean }): read
 }
 
 async function manyOpen(count: number): Promise<void> {
-  await withDirectory(async (data) => {
-    const [controllerPort = 0, segmentStorePort = 0] = await freePorts(2)
-    const options = { data, controllerPort, segmentStorePort }
-    let server = new ServerProcess(options)
-    const peer = new JavaPeer(await server.ready, { main: 'OpenTransactions', args: ['stream'] })
+  await withDirectory(async (directory) => {
+    await using server = await deploy({ directory })
+    const peer = new JavaPeer(server.uri, { main: 'OpenTransactions', args: ['stream'] })
     try {
-      const residentBytes = (): number => usageOf([server.child.pid]).residentBytes
+      const residentBytes = (): number =>
+        usageOf(server.servers().map((one) => one.server.child.pid)).residentBytes
       // The first round loads code and buffers, whose memory does not count.
       await peer.command('open', count)
       await peer.command('end')
@@ -43,16 +43,13 @@ async function manyOpen(count: number): Promise<void> {
       )
       if (count >= OPEN_LONG) assert(grown <= GROWTH_BYTES_MAX, `${grown} bytes more are at most 100 MiB`)
       await peer.command('leave')
-      await server.child.kill()
-      server = new ServerProcess(options)
-      await server.ready
+      await server.crash()
       await peer.command('commit', count / 2)
       await peer.command('gone')
       await peer.command('events', count / 2)
       await server.stop()
     } finally {
       await peer.close()
-      await server.child.kill()
     }
   })
 }

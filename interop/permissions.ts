@@ -8,7 +8,8 @@ import { userLine } from '../packages/millrace/src/testing/harness/users.ts'
 import type { Case } from './cases.ts'
 import { type NumberedEvent, type SizedEvent, sizedStream } from './numbered.ts'
 import { JavaPeer } from './peer.ts'
-import { ServerProcess, withDirectory } from './server.ts'
+import { deploy } from './deployment.ts'
+import { withDirectory } from './server.ts'
 
 export const permissionCases: readonly Case[] = [
   {
@@ -49,13 +50,12 @@ interface Shop {
 }
 
 function withShop(scenario: (shop: Shop) => Promise<void>): Promise<void> {
-  return withDirectory(async (data) => {
-    const server = new ServerProcess({ data })
+  return withDirectory(async (directory) => {
+    await using server = await deploy({ directory })
     const peers: JavaPeer[] = []
     try {
-      const uri = await server.ready
+      const { uri } = server
       await using admin = await connect(uri, { credentials: { user: 'admin', password: 'admin' } })
-      await using anonymous = await connect(uri)
       const orders = sizedStream(admin, 'shop/orders')
       await orders.create({ scaling: { segments: 1 } })
       await scenario({
@@ -69,18 +69,21 @@ function withShop(scenario: (shop: Shop) => Promise<void>): Promise<void> {
         },
         async lock() {
           const lines = Object.entries(USERS).map(([name, access]) => userLine(name, name, access))
-          writeFileSync(join(data, 'users.next'), lines.join(''))
-          renameSync(join(data, 'users.next'), join(data, 'users'))
-          const untilRefused = async (): Promise<void> => {
+          for (const { data } of server.servers()) {
+            writeFileSync(join(data, 'users.next'), lines.join(''))
+            renameSync(join(data, 'users.next'), join(data, 'users'))
+          }
+          const untilRefused = async (address: string): Promise<void> => {
+            await using anonymous = await connect(address)
             for (const signal = AbortSignal.timeout(PATIENCE_MS); !signal.aborted; await sleep(100))
               await sizedStream(anonymous, 'shop/orders').info()
           }
-          await assert.rejects(untilRefused(), { code: 'unauthorized' })
+          for (const { server: one } of server.servers())
+            await assert.rejects(untilRefused(await one.ready), { code: 'unauthorized' })
         },
       })
     } finally {
       for (const peer of peers) await peer.kill()
-      await server.child.kill()
     }
   })
 }

@@ -3,6 +3,7 @@
  * and together with our client. Patterns select cases by name.
  *
  * - `--client java|python|rust`: runs only the cases of this client. `java` includes the cases of our own client.
+ * - `--cluster directory|minio|bookkeeper`: with `--client java`, uses three nodes with this storage instead of each server.
  * - `--server URI`: uses a running Millrace server.
  * - `--pravega URI`: uses a running Pravega server, to check our client and the cases themselves.
  * - `--long`: runs loads that are large enough for the performance targets to apply.
@@ -12,6 +13,9 @@
 import { parseArgs } from 'node:util'
 import { type Case, cases } from './cases.ts'
 import { endOnSignals } from './child.ts'
+import { clusterCases } from './cluster/cases.ts'
+import { STORAGES, startStorage } from './cluster/nodes.ts'
+import { deploy, deployClustersOn } from './deployment.ts'
 import { elasticCases } from './elastic.ts'
 import { needJava, startJava } from './java.ts'
 import { keyValueTableCases } from './key-value-tables.ts'
@@ -25,7 +29,7 @@ import { needPython, startPython } from './python.ts'
 import { permissionCases } from './permissions.ts'
 import { ownServerCases, type Language, sharedCases } from './python-rust.ts'
 import { needRust, startRust } from './rust.ts'
-import { ServerProcess, withDirectory } from './server.ts'
+import { withDirectory } from './server.ts'
 import { watermarkCases } from './watermarks.ts'
 
 const NOTHING_CHOSEN = 3
@@ -36,6 +40,7 @@ const { values, positionals } = parseArgs({
   allowPositionals: true,
   options: {
     client: { type: 'string' },
+    cluster: { type: 'string' },
     server: { type: 'string' },
     pravega: { type: 'string' },
     long: { type: 'boolean', default: false },
@@ -51,8 +56,15 @@ if (values.client !== undefined && !['java', ...languages.map(({ name }) => name
   console.error(`Unknown client '${values.client}'. Valid clients: java, python, rust`)
   process.exit(2)
 }
+const storageKind = STORAGES.find((kind) => kind === values.cluster)
+if (values.cluster !== undefined && (storageKind === undefined || values.client !== 'java')) {
+  console.error(`--cluster needs --client java, and one of: ${STORAGES.join(', ')}`)
+  process.exit(2)
+}
 endOnSignals()
 await needJava()
+await using storage = storageKind && (await startStorage(storageKind))
+if (storage !== undefined) deployClustersOn(storage)
 for (const language of languages)
   if ([...sharedCases(language), ...ownServerCases(language)].some(isChosen)) await language.prepare()
 const outcomes = [...(await runOnOne()), ...(given === undefined ? await runCases() : [])]
@@ -67,18 +79,19 @@ type Outcome = 'passed' | 'failed' | 'none'
 /** Runs the cases that can share a server. */
 async function runOnOne(): Promise<Outcome[]> {
   if (given !== undefined) return suites(given)
-  return withDirectory(async (data) => {
-    const server = new ServerProcess({ data })
+  return withDirectory(async (directory) => {
     try {
-      const outcomes = await suites(await server.ready)
-      if (outcomes.includes('failed')) console.log(`last output of the server:\n${server.child.lastOutput}`)
+      await using server = await deploy({ directory })
+      const outcomes = await suites(server.uri)
+      for (const {
+        server: { child },
+      } of outcomes.includes('failed') ? server.servers() : [])
+        console.log(`last output of ${child.name}:\n${child.lastOutput}`)
       await server.stop()
       return outcomes
     } catch (error) {
       console.log(`FAIL the server: ${(error as Error).message}`)
       return ['failed']
-    } finally {
-      await server.child.kill()
     }
   })
 }
@@ -116,6 +129,7 @@ async function runTogether(together: Case[]): Promise<Outcome[]> {
 async function runCases(): Promise<Outcome[]> {
   const together = [
     ...cases,
+    ...(storage === undefined ? [] : clusterCases(storage)),
     ...archiveCases,
     ...keyValueTableCases,
     ...permissionCases,
@@ -137,7 +151,11 @@ function isChosen({ name }: { readonly name: string }): boolean {
   return positionals.length === 0 || positionals.some((pattern) => name.includes(pattern.toLowerCase()))
 }
 
-async function runCase({ name, run }: Case): Promise<Outcome> {
+async function runCase({ name, notInCluster, run }: Case): Promise<Outcome> {
+  if (storage !== undefined && notInCluster !== undefined) {
+    console.log(`n/a  ${name}: ${notInCluster}`)
+    return 'none'
+  }
   const started = performance.now()
   try {
     await run()

@@ -18,9 +18,15 @@ export interface ServerOptions {
   readonly program?: string
   /** Path of the `millrace` command of another version. */
   readonly millrace?: string | undefined
-  readonly env?: Readonly<Record<string, string>>
+  readonly env?: Readonly<Record<string, string>> | undefined
   /** More options of `millrace serve`. */
   readonly args?: readonly string[]
+  /** For error messages. */
+  readonly name?: string
+  /** A command that executes its further arguments, such as `nsenter`. */
+  readonly launcher?: readonly string[] | undefined
+  /** Called with each line of the server's output. */
+  readonly onLog?: (line: string) => void
 }
 
 export class ServerProcess {
@@ -37,11 +43,15 @@ export class ServerProcess {
       millrace = MILLRACE,
       env,
       args: more = [],
+      name = 'the server',
+      launcher = [],
+      onLog = () => undefined,
     } = options
-    const command = program === undefined ? [millrace, 'serve'] : [program]
+    const script = program === undefined ? [millrace, 'serve'] : [program]
     const ports = ['--controller-port', `${controllerPort}`, '--segment-store-port', `${segmentStorePort}`]
-    const args = [...command, '--data', data, ...ports, '--json', ...more]
-    this.child = new Child({ name: 'the server', command: process.execPath, args, env })
+    const [command = '', ...start] = [...launcher, process.execPath, ...script]
+    const args = [...start, '--data', data, ...ports, '--json', ...more]
+    this.child = new Child({ name, command, args, env, onLine: onLog, onErrorLine: onLog })
     this.ready = this.child.event('ready', READY_MS_MAX).then(({ controller }) => String(controller))
     // A caller that kills the server while it starts does not await `ready`.
     this.ready.catch(() => undefined)

@@ -4,7 +4,8 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { connect, type Reader, type Stream } from 'millrace'
 import type { Case } from './cases.ts'
 import { JavaPeer } from './peer.ts'
-import { ServerProcess, withDirectory } from './server.ts'
+import { deploy } from './deployment.ts'
+import { withDirectory } from './server.ts'
 
 const PATIENCE_MS = 50_000
 
@@ -68,14 +69,10 @@ export const watermarkCases: readonly Case[] = [
 ]
 
 function onOwnServer(play: (scene: WatermarkScene) => Promise<void>): Promise<void> {
-  return withDirectory(async (data) => {
-    const server = new ServerProcess({ data })
-    try {
-      await watermarkScene(await server.ready, play)
-      await server.stop()
-    } finally {
-      await server.child.kill()
-    }
+  return withDirectory(async (directory) => {
+    await using server = await deploy({ directory })
+    await watermarkScene(server.uri, play)
+    await server.stop()
   })
 }
 

@@ -1,5 +1,5 @@
 /**
- * `acked.ts URI SCOPE STREAM LOG SEED plain|elastic`: the counterpart of `Acked.java` with our client. Writes and reads
+ * `acked.ts URI SCOPE STREAM LOG SEED plain|elastic fast|paced`: the counterpart of `Acked.java` with our client. Writes and reads
  * across server kills until stdin ends. Lists acknowledged, sent and read events in LOG, LOG.sent and LOG.read.
  * With `elastic` it also scales the stream and writes transactions, listed in LOG.transactions. The lines "behind" and
  * "level" from `Acked.java` on stdin pause and resume the scaling.
@@ -25,10 +25,12 @@ const SCALE_PAUSE_MS_MIN = 2000
 const SCALE_PAUSE_MS_MAX = 8000
 const IN_FLIGHT_MAX = 256
 const EVENTS_PER_PAUSE = 8
-const PAUSE_MS = 4
+const PAUSE_MS = { fast: 4, paced: 40 }
 const TELL_MS = 20
 
-const [uri = '', scope = '', streamName = '', logPath = '', seed = '', manner = ''] = process.argv.slice(2)
+const [uri = '', scope = '', streamName = '', logPath = '', seed = '', manner = '', pace] =
+  process.argv.slice(2)
+const isPaced = pace === 'paced'
 const logs = {
   acked: createWriteStream(logPath),
   sent: createWriteStream(`${logPath}.sent`),
@@ -39,6 +41,9 @@ let failed = 0
 let told = 0
 let isJavaBehind = false
 const stopping = new AbortController()
+const readerStopping = new AbortController()
+/** The highest sequence of each writer and key. */
+const highest = { acked: new Map<number, number>(), read: new Map<number, number>() }
 createInterface({ input: process.stdin })
   .on('line', (line) => (isJavaBehind = line === 'behind'))
   .once('close', () => stopping.abort())
@@ -50,6 +55,10 @@ const reading = read()
 const writing = Array.from({ length: WRITERS }, (_, index) => write(WRITER_FIRST + index))
 if (manner === 'elastic') writing.push(transact(), scale())
 await Promise.all(writing)
+if (isPaced)
+  for (const [id, sequence] of highest.acked)
+    while ((highest.read.get(id) ?? -1) < sequence) await pause(TELL_MS)
+readerStopping.abort()
 await reading
 clearInterval(telling)
 tell()
@@ -70,7 +79,7 @@ async function write(writer: number): Promise<void> {
       const writing = send({ writer, key, sequence, bytes }).finally(() => inFlight.delete(writing))
       inFlight.add(writing)
     }
-    await pause(PAUSE_MS)
+    await pause(isPaced ? PAUSE_MS.paced : PAUSE_MS.fast)
   }
   await Promise.all(inFlight)
 }
@@ -80,6 +89,7 @@ async function send(event: SizedEvent): Promise<void> {
   try {
     await stream.write(event)
     note(logs.acked, event)
+    raise(highest.acked, event)
     acked++
   } catch (error) {
     // The outcome is unknown, and the event is not retried.
@@ -137,11 +147,14 @@ function someScale(segments: Topology['segments'], random: () => number): ScaleT
 }
 
 async function read(): Promise<void> {
-  const { signal } = stopping
+  const { signal } = readerStopping
   while (!signal.aborted) {
     try {
       const reader = stream.group('tail-typescript').reader({ signal })
-      for await (const { value } of reader) note(logs.read, value)
+      for await (const { value } of reader) {
+        note(logs.read, value)
+        raise(highest.read, value)
+      }
     } catch (error) {
       if (signal.aborted) return
       console.log(`the reader restarts after ${(error as Error).message}`)
@@ -152,6 +165,11 @@ async function read(): Promise<void> {
 
 function note(log: typeof logs.sent, { writer, key, sequence }: NumberedEvent): void {
   log.write(`${writer} ${key} ${sequence}\n`)
+}
+
+function raise(sequences: Map<number, number>, { writer, key, sequence }: NumberedEvent): void {
+  const id = writer * KEYS + key
+  sequences.set(id, Math.max(sequences.get(id) ?? -1, sequence))
 }
 
 function tell(): void {

@@ -28,6 +28,8 @@ export interface LoadOptions {
   readonly seed: number
   /** Whether the programs also scale the stream and write transactions. */
   readonly elastic: boolean
+  /** Whether they write a tenth as fast, and end only when their readers have caught up. */
+  readonly paced?: boolean
 }
 
 /** Starts a program with the Java client and one with ours. */
@@ -44,8 +46,11 @@ export function startLoads(options: LoadOptions): Load[] {
   return [java, typescript]
 }
 
-function argumentsOf({ controller, scope, stream, seed, elastic }: LoadOptions, log: string): string[] {
-  return [controller, scope, stream, log, `${seed}`, elastic ? 'elastic' : 'plain']
+function argumentsOf(
+  { controller, scope, stream, seed, elastic, paced }: LoadOptions,
+  log: string,
+): string[] {
+  return [controller, scope, stream, log, `${seed}`, elastic ? 'elastic' : 'plain', paced ? 'paced' : 'fast']
 }
 
 class ProgramLoad implements Load {

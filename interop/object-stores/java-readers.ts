@@ -6,9 +6,10 @@ import { pipeline } from 'node:stream'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'millrace'
 import type { Case } from '../cases.ts'
+import { deploy } from '../deployment.ts'
 import { type NumberedEvent, sizedStream } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
-import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { withDirectory } from '../server.ts'
 import { type S3Server, startMinio } from './servers.ts'
 
 const KEYS = 10
@@ -25,7 +26,7 @@ interface Scene {
   newJava(): JavaPeer
   /** The events of `shop/orders`. Writers wrote one after another, in the order of their numbers. */
   readonly history: readonly NumberedEvent[]
-  /** Kills the server with SIGKILL, and starts it again without `--archive`. */
+  /** See `Deployment.crash`. */
   crash(): Promise<void>
   /** Resolves when the log has no byte of the stream. */
   untilEvicted(): Promise<void>
@@ -44,6 +45,7 @@ export const archiveCases: readonly Case[] = [
   },
   {
     name: "archive: while the bucket is down, Java's reads wait and its writes go on, through kill -9",
+    notInCluster: 'a node cannot start without the bucket, which has its checkpoints',
     run: () =>
       withHistory(async ({ minio, java, newJava, history, crash, untilEvicted, fromBucket }) => {
         const [reader, batch] = [newJava(), newJava()]
@@ -80,31 +82,19 @@ export const archiveCases: readonly Case[] = [
 async function withHistory(play: (scene: Scene) => Promise<void>): Promise<void> {
   await using minio = await startMinio()
   await using meter = await startMeter(minio)
-  await withDirectory(async (data) => {
-    const [controllerPort = 0, segmentStorePort = 0] = await freePorts(2)
-    const start = (...args: string[]): ServerProcess =>
-      new ServerProcess({
-        data,
-        controllerPort,
-        segmentStorePort,
-        env: { ...minio.env, AWS_ENDPOINT_URL: meter.endpoint },
-        args,
-      })
-    let server = start('--archive', minio.url)
+  await withDirectory(async (directory) => {
+    const env = { ...minio.env, AWS_ENDPOINT_URL: meter.endpoint }
+    await using server = await deploy({ directory, archive: minio.url, env })
     const peers: JavaPeer[] = []
     try {
-      const uri = await server.ready
+      const { uri } = server
       const newJava = (): JavaPeer => peers[peers.push(new JavaPeer(uri)) - 1]!
       const java = newJava()
       const history = await writeHistory(uri, java)
       let archivedBytes = await evict(uri)
       const untilEvicted = async (): Promise<void> => void (archivedBytes = await evict(uri))
       await java.command('group', 'shop', 'readers', 'orders')
-      const crash = async (): Promise<void> => {
-        await server.child.kill()
-        server = start()
-        await server.ready
-      }
+      const crash = (): Promise<void> => server.crash()
       const fromBucket: Scene['fromBucket'] = async (...command) => {
         await crash()
         const before = meter.bytes
@@ -116,7 +106,7 @@ async function withHistory(play: (scene: Scene) => Promise<void>): Promise<void>
       await play({ minio, java, newJava, history, crash, untilEvicted, fromBucket })
       await server.stop()
     } finally {
-      await Promise.all([...peers, server.child].map((each) => each.kill()))
+      await Promise.all(peers.map((each) => each.kill()))
     }
   })
 }

@@ -33,7 +33,8 @@ export interface S3Server extends AsyncDisposable {
 }
 
 /** Installs MinIO if necessary. Disposing removes all data. */
-export async function startMinio({ region = 'us-east-1' }: { region?: string } = {}): Promise<S3Server> {
+export async function startMinio(options: { region?: string; host?: string } = {}): Promise<S3Server> {
+  const { region = 'us-east-1', host = '127.0.0.1' } = options
   const command = await needMinio()
   const env = {
     MINIO_ROOT_USER: USER,
@@ -42,7 +43,7 @@ export async function startMinio({ region = 'us-east-1' }: { region?: string } =
     MINIO_BROWSER: 'off',
     MINIO_UPDATE: 'off',
   }
-  return start(region, (address, directory) => {
+  return start({ region, host }, (address, directory) => {
     const args = [
       'server',
       '--quiet',
@@ -58,7 +59,7 @@ export async function startMinio({ region = 'us-east-1' }: { region?: string } =
 
 export async function startRclone(): Promise<S3Server> {
   const command = await needRclone()
-  return start('us-east-1', (address, directory) => {
+  return start({ region: 'us-east-1', host: '127.0.0.1' }, (address, directory) => {
     const args = [
       'serve',
       's3',
@@ -84,12 +85,12 @@ export async function mc(server: S3Server, ...args: string[]): Promise<void> {
 }
 
 async function start(
-  region: string,
+  { region, host }: { region: string; host: string },
   spawn: (address: string, directory: string) => Child,
 ): Promise<S3Server> {
   const directory = mkdtempSync(join(tmpdir(), 'millrace-s3-'))
   mkdirSync(join(directory, 'data'))
-  const address = `127.0.0.1:${(await freePorts(1))[0]}`
+  const address = `${host}:${(await freePorts(1))[0]}`
   const endpoint = `http://${address}`
   const credentials = { accessKeyId: USER, secretAccessKey: PASSWORD }
   let child = spawn(address, directory)

@@ -23,7 +23,9 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Map;
 import java.util.Random;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.Semaphore;
@@ -35,10 +37,11 @@ import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 
 /**
- * {@code Acked URI SCOPE STREAM LOG SEED plain|elastic}: writers and a reader that work while the server is killed, until the standard
- * input ends. Acknowledged, sent and read events are listed in LOG, LOG.sent and LOG.read, one per line with writer, key and sequence, for
+ * {@code Acked URI SCOPE STREAM LOG SEED plain|elastic fast|paced}: writers and a reader that work while the server is killed, until the
+ * standard input ends. Acknowledged, sent and read events are listed in LOG, LOG.sent and LOG.read, one per line with writer, key and sequence, for
  * {@link Check}. The program prints the number of acknowledgements when it grows. With {@code elastic} it also scales the stream at times
  * and writes transactions, listed in LOG.transactions. It prints "behind" when one of its writers lags, and "level" when none does any more.
+ * With {@code paced} it writes a tenth as fast, and ends only when its reader has got the acknowledged events.
  */
 public final class Acked {
     private static final int WRITERS = 4;
@@ -64,6 +67,7 @@ public final class Acked {
     private static final int IN_FLIGHT_MAX = 256;
     private static final int EVENTS_PER_PAUSE = 8;
     private static final long PAUSE_MS = 4;
+    private static final long PACED_PAUSE_MS = 40;
     private static final long LAST_ACKS_SECONDS_MAX = 120;
     private static final long SILENT_SECONDS_MAX = 45;
 
@@ -72,7 +76,9 @@ public final class Acked {
     private final String stream;
     private final long seed;
     private final boolean elastic;
+    private final boolean paced;
     private final AtomicBoolean stopping = new AtomicBoolean();
+    private final AtomicBoolean readerStopping = new AtomicBoolean();
     private final AtomicLong acked = new AtomicLong();
     private final AtomicLong failed = new AtomicLong();
     /** For each writer, by System.nanoTime. */
@@ -91,23 +97,31 @@ public final class Acked {
         readLog = new Log(Path.of(args[3] + ".read"));
         seed = Long.parseLong(args[4]);
         elastic = args[5].equals("elastic");
+        paced = args[6].equals("paced");
         transactions = new TransactionLoad(config, scope, stream, Path.of(args[3] + ".transactions"), seed, stopping);
     }
 
     /** A list of events, in the order of the calls. */
     private static final class Log {
         private final BufferedWriter out;
+        /** The highest sequence of each writer and key. */
+        private final Map<Integer, Long> highest = new ConcurrentHashMap<>();
 
         Log(Path path) throws IOException {
             out = Files.newBufferedWriter(path);
         }
 
         synchronized void add(int writer, int key, long sequence) {
+            highest.merge(writer * KEYS + key, sequence, Math::max);
             try {
                 out.write(writer + " " + key + " " + sequence + "\n");
             } catch (IOException e) {
                 throw new IllegalStateException("cannot write the log", e);
             }
+        }
+
+        boolean reaches(Log other) {
+            return other.highest.entrySet().stream().allMatch(last -> highest.getOrDefault(last.getKey(), -1L) >= last.getValue());
         }
 
         synchronized void close() throws IOException {
@@ -152,6 +166,10 @@ public final class Acked {
         for (Thread writer : writers) {
             writer.join();
         }
+        while (paced && !readLog.reaches(ackLog)) {
+            pause(20);
+        }
+        readerStopping.set(true);
         // A reader that waits for a reply cannot be stopped. The events that it has read are in the log.
         reader.join(2_000);
         ackLog.close();
@@ -192,7 +210,7 @@ public final class Acked {
                 for (int i = 0; i < EVENTS_PER_PAUSE; i++) {
                     send(stub, writer, random, next, inFlight, broken);
                 }
-                Thread.sleep(PAUSE_MS);
+                Thread.sleep(paced ? PACED_PAUSE_MS : PAUSE_MS);
             }
             if (inFlight.tryAcquire(IN_FLIGHT_MAX, LAST_ACKS_SECONDS_MAX, TimeUnit.SECONDS)) {
                 events.close();
@@ -240,11 +258,11 @@ public final class Acked {
 
     private void read() {
         int reader = 0;
-        while (!stopping.get()) {
+        while (!readerStopping.get()) {
             try (EventStreamClientFactory events = EventStreamClientFactory.withScope(scope, config);
                     EventStreamReader<byte[]> stub = events.createReader("reader-" + reader++, "tail", Fixture.BYTES,
                             ReaderConfig.builder().build())) {
-                while (!stopping.get()) {
+                while (!readerStopping.get()) {
                     byte[] event = stub.readNextEvent(100).getEvent();
                     if (event != null) {
                         var header = java.nio.ByteBuffer.wrap(event);

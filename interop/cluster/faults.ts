@@ -1,0 +1,99 @@
+/** What can happen to a cluster. Each fault ends with its cause removed. */
+import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Network } from './network.ts'
+import type { Cluster, Node, Storage } from './nodes.ts'
+
+/** Longer than the silence after which a node is evicted. */
+const PARTITION_MS = 10_000
+/** Longer than the silence of its journal after which a node drops its containers. */
+const OUTAGE_MS = 40_000
+
+export interface Scene {
+  readonly cluster: Cluster
+  readonly network: Network
+  readonly storage: Storage
+  readonly victim: Node
+  /** Resolves when the other nodes have all containers, and each has acknowledged a write. */
+  untilReplaced(): Promise<void>
+  /** Resolves when every load has had another event acknowledged. */
+  untilAcked(): Promise<void>
+  random(): number
+}
+
+export type FaultName = keyof typeof FAULTS
+
+export const FAULTS = {
+  async kill({ victim, untilReplaced }: Scene): Promise<void> {
+    await victim.server.child.kill()
+    await untilReplaced()
+    await victim.start()
+  },
+
+  /** The new process finds its previous run in the roster, or while that is evicted. */
+  async restart({ victim }: Scene): Promise<void> {
+    await victim.server.child.kill()
+    await victim.start()
+  },
+
+  async 'kill-all'({ cluster }: Scene): Promise<void> {
+    await cluster.kill()
+    await cluster.startAll()
+  },
+
+  /** The node wakes up with requests for containers that it has lost. */
+  async pause({ victim, untilReplaced }: Scene): Promise<void> {
+    victim.server.child.signal('SIGSTOP')
+    await untilReplaced()
+    victim.server.child.signal('SIGCONT')
+  },
+
+  async drain({ victim, untilReplaced }: Scene): Promise<void> {
+    await victim.server.stop()
+    await untilReplaced()
+    await victim.start()
+  },
+
+  /** Nobody is evicted, because the node still writes its journal. */
+  async 'cut-peers'({ network, victim }: Scene): Promise<void> {
+    network.cut(victim.host, 'peers')
+    await sleep(PARTITION_MS)
+    network.heal()
+  },
+
+  async 'cut-storage'({ network, victim, untilReplaced }: Scene): Promise<void> {
+    network.cut(victim.host, 'storage')
+    await untilReplaced()
+    network.heal()
+  },
+
+  /** Clients still reach the node, which must not acknowledge anything. */
+  async 'cut-both'({ network, victim, untilReplaced }: Scene): Promise<void> {
+    network.cut(victim.host, 'peers', 'storage')
+    await untilReplaced()
+    network.heal()
+  },
+
+  async unplug({ network, victim, untilReplaced }: Scene): Promise<void> {
+    network.cut(victim.host, 'peers', 'storage', 'clients')
+    await untilReplaced()
+    network.heal()
+  },
+
+  async outage({ network, cluster }: Scene): Promise<void> {
+    for (const { host } of cluster.nodes) network.cut(host, 'storage')
+    await sleep(OUTAGE_MS)
+    network.heal()
+  },
+
+  /** Writing goes on with two bookies, and they suffice to recover the ledgers of a node. */
+  async bookie(scene: Scene): Promise<void> {
+    const { bookies } = scene.storage
+    const bookie = bookies[Math.floor(scene.random() * bookies.length)]
+    assert.ok(bookie !== undefined, 'The fault bookie needs BookKeeper')
+    await bookie.kill()
+    await scene.untilAcked()
+    await FAULTS.kill(scene)
+    await bookie.restart()
+  },
+} as const

@@ -1,0 +1,185 @@
+/** Runs the nodes of a cluster as processes, on a directory, MinIO or BookKeeper. */
+import { mkdtempSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { connectController } from '../../packages/millrace/src/client/wire/controller-client.ts'
+import { containerOf } from '../../packages/millrace/src/protocol/hash.ts'
+import { segmentNameOfId } from '../../packages/millrace/src/protocol/names.ts'
+import { freePorts, ServerProcess } from '../server.ts'
+
+const NODES = 3
+/** The default of `--containers`. */
+const CONTAINERS = 16
+const SETTLE_MS_MAX = 180_000
+const LOOK_MS = 200
+
+export interface ClusterOptions {
+  /** Gets the scratch directories. */
+  readonly directory: string
+  /** Options of `millrace serve`, among them `--cluster` and `--archive`. */
+  readonly args: readonly string[]
+  readonly env?: Readonly<Record<string, string>> | undefined
+  /** For each node, its IP address and the command that runs a program there. Default: loopback. */
+  readonly machines?: readonly { readonly host: string; readonly launcher: readonly string[] }[]
+  /** Called with each line of a node's log. */
+  readonly onLog?: (line: string) => void
+}
+
+/** A node keeps its name and its ports, but every start has an empty disk. */
+export class Node {
+  readonly name: string
+  readonly host: string
+  readonly ports: { readonly controller: number; readonly store: number; readonly peer: number }
+  server!: ServerProcess
+  data!: string
+  readonly #options: ClusterOptions
+  readonly #launcher: readonly string[] | undefined
+
+  constructor(options: ClusterOptions, index: number, [controller = 0, store = 0, peer = 0]: number[]) {
+    this.name = `node-${index + 1}`
+    this.host = options.machines?.[index]?.host ?? '127.0.0.1'
+    this.ports = { controller, store, peer }
+    this.#options = options
+    this.#launcher = options.machines?.[index]?.launcher
+  }
+
+  /** Resolves with the URI of its controller port. */
+  start(): Promise<string> {
+    const { directory, args, env, onLog } = this.#options
+    const own = ['--node-name', this.name, '--host', this.host, '--peer-port', `${this.ports.peer}`]
+    this.data = mkdtempSync(join(directory, `${this.name}-`))
+    this.server = new ServerProcess({
+      name: this.name,
+      data: this.data,
+      controllerPort: this.ports.controller,
+      segmentStorePort: this.ports.store,
+      launcher: this.#launcher,
+      args: [...own, ...args],
+      env,
+      onLog: (line) => onLog?.(`${this.name} ${line}`),
+    })
+    return this.server.ready
+  }
+}
+
+export class Cluster implements AsyncDisposable {
+  readonly nodes: readonly Node[]
+  /** With the addresses of all nodes, such as `tcp://a,b,c`. */
+  uri = ''
+
+  static async start(options: ClusterOptions): Promise<Cluster> {
+    const ports = await freePorts(3 * NODES)
+    const cluster = new Cluster(
+      Array.from({ length: NODES }, (_, n) => new Node(options, n, ports.slice(3 * n))),
+    )
+    try {
+      await cluster.startAll()
+      return cluster
+    } catch (error) {
+      await cluster.kill()
+      throw error
+    }
+  }
+
+  private constructor(nodes: readonly Node[]) {
+    this.nodes = nodes
+  }
+
+  get lastOutput(): string {
+    return this.nodes.map(({ name, server }) => `${name}:\n${server.child.lastOutput}`).join('\n')
+  }
+
+  async startAll(): Promise<void> {
+    const [first, ...others] = await Promise.all(this.nodes.map((node) => node.start()))
+    this.uri = [first, ...others.map((uri) => new URL(uri).host)].join(',')
+  }
+
+  /**
+   * Waits until these nodes agree that they, and no others, serve the containers. It asks as a client does, so it works only
+   * without TLS and users. Resolves with the node of the controller.
+   */
+  async untilServedBy(nodes: readonly Node[] = this.nodes): Promise<Node> {
+    let found = ''
+    for (const signal = AbortSignal.timeout(SETTLE_MS_MAX); !signal.aborted; await sleep(LOOK_MS)) {
+      const ended = nodes.find(({ server }) => !server.child.alive)
+      if (ended !== undefined) throw ended.server.child.failure('has ended')
+      try {
+        const [owners = [], ...others] = await Promise.all(nodes.map((node) => this.#ownersBy(node, signal)))
+        found = [owners, ...others].map((view) => view.map(({ name }) => name).join(' ')).join('\n')
+        const isAgreed = others.every((view) => view.every((owner, id) => owner === owners[id]))
+        const isSpread = new Set(owners).size === nodes.length && nodes.every((node) => owners.includes(node))
+        if (isAgreed && isSpread) return owners[0]!
+      } catch (error) {
+        if (!signal.aborted) found = (error as Error).message
+      }
+    }
+    throw new Error(`${nodes.map(({ name }) => name).join(', ')} did not take the containers:\n${found}`)
+  }
+
+  /** Drains one node after the other. Rejects unless each exits with status 0. */
+  async stop(): Promise<void> {
+    for (const { server } of this.nodes) await server.stop()
+  }
+
+  async kill(): Promise<void> {
+    await Promise.all(this.nodes.map(({ server }) => server.child.kill()))
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.kill()
+  }
+
+  async #ownersBy({ host, ports }: Node, signal: AbortSignal): Promise<Node[]> {
+    const controller = await connectController({ uri: `tcp://${host}:${ports.controller}` })
+    try {
+      const asking = PROBES.map((segmentId) =>
+        controller.getURI({ streamInfo: PROBED, segmentId }, { signal }),
+      )
+      return (await Promise.all(asking)).map(
+        ({ port }) => this.nodes.find((one) => one.ports.store === port)!,
+      )
+    } finally {
+      await controller.close()
+    }
+  }
+}
+
+/** A node locates a segment whether it exists or not. */
+const PROBED = { scope: 'probe', stream: 'probe' }
+/** The id of a segment in each container. */
+const PROBES = Array.from({ length: CONTAINERS }, (_, container) => {
+  let id = 0n
+  while (containerOf(segmentNameOfId(PROBED.scope, PROBED.stream, id), CONTAINERS) !== container) id++
+  return id
+})
+
+export const STORAGES = ['directory', 'minio', 'bookkeeper'] as const
+export type StorageKind = (typeof STORAGES)[number]
+
+/** The servers that keep the data of any number of clusters. */
+export interface Storage extends AsyncDisposable {
+  /** Empty unless the log is in BookKeeper. */
+  readonly bookies: readonly { kill(): Promise<void>; restart(): Promise<void> }[]
+  /** The settings of a new cluster. The directory must have a unique name. `archive` replaces the default one. */
+  settingsFor(directory: string, archive?: string): Pick<ClusterOptions, 'args' | 'env'>
+}
+
+/** Clusters on BookKeeper have their archive in a directory. */
+export async function startStorage(kind: StorageKind, host = '127.0.0.1'): Promise<Storage> {
+  const minio =
+    kind === 'minio' ? await (await import('../object-stores/servers.ts')).startMinio({ host }) : undefined
+  const servers =
+    kind === 'bookkeeper'
+      ? await (await import('../bookkeeper/servers.ts')).startBookKeeper({ host })
+      : undefined
+  return {
+    bookies: servers?.bookies ?? [],
+    settingsFor(directory, archive) {
+      const name = basename(directory)
+      archive ??= minio === undefined ? join(directory, 'archive') : `${minio.url}/${name}`
+      const log = servers === undefined ? 'archive' : `${servers.url}?cluster=${name}`
+      return { args: ['--cluster', log, '--archive', archive], env: minio?.env }
+    },
+    [Symbol.asyncDispose]: async () => (minio ?? servers)?.[Symbol.asyncDispose](),
+  }
+}

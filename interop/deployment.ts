@@ -1,0 +1,80 @@
+/** What a case runs against: a single server, or with `--cluster` three nodes. */
+import { join } from 'node:path'
+import { Cluster, type Storage } from './cluster/nodes.ts'
+import { freePorts, ServerProcess } from './server.ts'
+
+export interface DeploymentOptions {
+  /** A new directory. */
+  readonly directory: string
+  readonly archive?: string
+  /** More options of `millrace serve`. */
+  readonly args?: readonly string[]
+  readonly env?: Readonly<Record<string, string>>
+}
+
+export interface Deployment extends AsyncDisposable {
+  readonly uri: string
+  /** The current processes. */
+  servers(): readonly { readonly server: ServerProcess; readonly data: string }[]
+  /** Kills every process with SIGKILL, and starts it at the same address. Nodes get empty disks. */
+  crash(): Promise<void>
+  /** Sends SIGTERM. Rejects unless every exit status is 0. Disposing sends SIGKILL instead. */
+  stop(): Promise<void>
+}
+
+let storage: Storage | undefined
+
+/** Makes all later deployments clusters. */
+export function deployClustersOn(servers: Storage): void {
+  storage = servers
+}
+
+export function deploy(options: DeploymentOptions): Promise<Deployment> {
+  return storage === undefined ? deployServer(options) : deployCluster(options, storage)
+}
+
+async function deployServer({
+  directory,
+  archive,
+  args = [],
+  env = {},
+}: DeploymentOptions): Promise<Deployment> {
+  const [controllerPort = 0, segmentStorePort = 0] = await freePorts(2)
+  const options = { data: join(directory, 'data'), controllerPort, segmentStorePort, args, env }
+  // The store remembers its archive, so a restart needs no flag.
+  let server = new ServerProcess(
+    archive === undefined ? options : { ...options, args: [...args, '--archive', archive] },
+  )
+  return {
+    uri: await server.ready,
+    servers: () => [{ server, data: options.data }],
+    async crash() {
+      await server.child.kill()
+      server = new ServerProcess(options)
+      await server.ready
+    },
+    stop: () => server.stop(),
+    [Symbol.asyncDispose]: () => server.child.kill(),
+  }
+}
+
+async function deployCluster(options: DeploymentOptions, servers: Storage): Promise<Deployment> {
+  const { directory, archive, args = [], env } = options
+  const settings = servers.settingsFor(directory, archive)
+  const cluster = await Cluster.start({
+    directory,
+    // Clients have left when a case stops its nodes.
+    args: [...settings.args, '--drain-time', '0s', ...args],
+    env: { ...settings.env, ...env },
+  })
+  return {
+    uri: cluster.uri,
+    servers: () => cluster.nodes,
+    async crash() {
+      await cluster.kill()
+      await cluster.startAll()
+    },
+    stop: () => cluster.stop(),
+    [Symbol.asyncDispose]: () => cluster.kill(),
+  }
+}
