@@ -255,6 +255,15 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   ]),
   { part: 'archive', name: 'rate of reading history to a plain download', bar: 0.7, better: 'more' },
   { part: 'archive', name: 'heap for 1 TiB in 16 segments', bar: 10 },
+  ...['minio', 'bookkeeper'].flatMap((kind) =>
+    ['our client', 'Java client'].flatMap((client) => [
+      { part: 'cluster', name: `${kind}, pause at a kill, ${client}`, bar: 5000 } as const,
+      { part: 'cluster', name: `${kind}, pause at a drain, ${client}`, bar: 2000 } as const,
+    ]),
+  ),
+  { part: 'cluster', name: "bookkeeper, P1 acknowledged p50 to Pravega's", bar: 1 },
+  { part: 'cluster', name: "bookkeeper, P4 rate to Pravega's", bar: 1.5, better: 'more' },
+  { part: 'cluster', name: 'minio, P4 rate to plain parallel puts', bar: 0.6, better: 'more' },
   { part: 'watermarks', name: 'longest delay of a watermark, Java reader', bar: 15_000 },
   { part: 'watermarks', name: 'longest delay of a watermark, plain reader', bar: 15_000 },
   { part: 'watermarks', name: 'longest delay of a watermark, group reader', bar: 15_000 },

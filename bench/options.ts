@@ -20,6 +20,7 @@ const PARTS = [
   'transactions',
   'retention',
   'archive',
+  'cluster',
   'watermarks',
   'groups',
   'scale-out',

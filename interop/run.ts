@@ -33,7 +33,7 @@ import { withDirectory } from './server.ts'
 import { watermarkCases } from './watermarks.ts'
 
 const NOTHING_CHOSEN = 3
-/** Each case runs a few programs, and most have a server of their own. */
+/** Each case runs a few programs, and most have a server of their own. Clusters run one at a time. */
 const CONCURRENCY = 3
 
 const { values, positionals } = parseArgs({
@@ -121,7 +121,7 @@ async function runTogether(together: Case[]): Promise<Outcome[]> {
     for (let each = together.shift(); each !== undefined; each = together.shift())
       outcomes.push(await runCase(each))
   }
-  await Promise.all(Array.from({ length: CONCURRENCY }, runNext))
+  await Promise.all(Array.from({ length: storage === undefined ? CONCURRENCY : 1 }, runNext))
   return outcomes
 }
 

@@ -4,6 +4,7 @@
  */
 import { fetchPravega } from '../bench/servers/pravega.ts'
 import { endOnSignals } from '../interop/child.ts'
+import { needNetworkTools } from '../interop/cluster/network.ts'
 import { needHadoop } from '../interop/hadoop/cluster.ts'
 import { needS3a } from '../interop/hadoop/jobs.ts'
 import { needSchemathesis } from '../interop/http/schemathesis.ts'
@@ -20,6 +21,7 @@ export type PeerName =
   | 'hadoop-s3a'
   | 'hadoop'
   | 'minio'
+  | 'nftables'
   | 'rclone'
   | 'pravega-java'
   | 'pravega-python'
@@ -36,6 +38,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   'hadoop-s3a': { needs: 'JDK 11 or newer, Maven, 1.3 GB of disk', install: needS3a },
   hadoop: { needs: 'JDK 11 or newer, Maven', install: needHadoop },
   minio: { needs: 'micromamba, or minio and mc on the PATH', install: () => needMinio().then(needMc) },
+  nftables: { needs: 'apt-get, or nft and ip on the PATH', install: needNetworkTools },
   rclone: { needs: 'micromamba', install: needRclone },
   'pravega-java': { needs: 'JDK 11 or newer, Maven', install: needJava },
   'pravega-python': { needs: 'Python 3.7 to 3.11', install: needPython },

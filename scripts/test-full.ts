@@ -50,6 +50,19 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['pravega-java', 'minio'],
     steps: [[INTEROP, '--client', 'java']],
   },
+  'java-cluster': {
+    about: 'the part java, with three nodes instead of each server',
+    peers: ['pravega-java', 'minio'],
+    steps: [[INTEROP, '--client', 'java', '--cluster', 'directory']],
+  },
+  'cluster-faults': {
+    about: 'three nodes on MinIO and on BookKeeper are killed, paused, drained and partitioned under load',
+    peers: ['pravega-java', 'pravega-server', 'minio', 'nftables'],
+    steps: [
+      ['interop/cluster/run.ts', 'minio', '--long'],
+      ['interop/cluster/run.ts', 'bookkeeper', '--long'],
+    ],
+  },
   python: {
     about: "Pravega's Python client",
     peers: ['pravega-java', 'pravega-python'],

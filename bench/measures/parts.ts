@@ -5,6 +5,7 @@ import type { Results } from '../results.ts'
 import { checkOut } from '../../interop/checkout.ts'
 import { measureArchive } from './archive.ts'
 import { measureBacklog } from './backlog.ts'
+import { measureCluster } from './cluster.ts'
 import { measureCrash } from './crash.ts'
 import { measureElasticity } from './elastic.ts'
 import { measureGroups } from './groups.ts'
@@ -33,6 +34,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   transactions: measureTransactions,
   retention: measureRetention,
   archive: measureArchive,
+  cluster: measureCluster,
   watermarks: measureWatermarks,
   groups: measureGroups,
   'scale-out': measureScaleOut,

@@ -146,7 +146,10 @@ async function runKafka(
   }
 }
 
-async function withTarget<T>(start: () => Promise<Target>, use: (target: Target) => Promise<T>): Promise<T> {
+export async function withTarget<T>(
+  start: () => Promise<Target>,
+  use: (target: Target) => Promise<T>,
+): Promise<T> {
   dropPageCache()
   const target = await start()
   try {
@@ -164,7 +167,7 @@ interface Run extends PairOptions {
   readonly target: TargetName
 }
 
-async function runOnce(server: Target, run: Run): Promise<RunRecord> {
+export async function runOnce(server: Target, run: Run): Promise<RunRecord> {
   const { parameters, checkout, warmupMs, measureMs } = run
   const stream = `${run.workload}-${run.client}`.toLowerCase()
   const { uri, ca, token } = server

@@ -60,12 +60,35 @@ export async function startPravega(): Promise<Target> {
   }
 }
 
-async function startAll(directory: string, ports: Ports, children: Child[]): Promise<void> {
-  const launch = (name: string, parts: { options: string[]; main: string; args: string[] }): Child => {
+/** Starts only ZooKeeper and the bookie. `uri` is what `--cluster` takes. */
+export async function startBookie(): Promise<Target> {
+  const directory = makeDirectory('bookie')
+  const children: Child[] = []
+  const ports = await choosePorts()
+  const uri = `zk://${LOCAL}:${ports.zooKeeper}${LEDGERS}`
+  const servers = plainTarget({ uri, durability: 'D2', children, directory })
+  try {
+    await startBookKeeper(directory, ports, children)
+    return servers
+  } catch (error) {
+    await servers.stop()
+    throw error
+  }
+}
+
+function launcherOf(
+  directory: string,
+  children: Child[],
+): (name: string, parts: Parameters<typeof jvm>[1]) => Child {
+  return (name, parts) => {
     const child = new Child({ name, command: 'java', args: jvm(directory, parts), cwd: directory })
     children.push(child)
     return child
   }
+}
+
+async function startBookKeeper(directory: string, ports: Ports, children: Child[]): Promise<void> {
+  const launch = launcherOf(directory, children)
   const zooKeeper = launch('zookeeper', {
     options: ['-Xmx256m', '-Dzookeeper.forceSync=yes'],
     main: 'org.apache.zookeeper.server.ZooKeeperServerMain',
@@ -80,6 +103,11 @@ async function startAll(directory: string, ports: Ports, children: Child[]): Pro
     args: ['--conf', bookieConfig],
   })
   await untilOpen(ports.bookie, bookie)
+}
+
+async function startAll(directory: string, ports: Ports, children: Child[]): Promise<void> {
+  await startBookKeeper(directory, ports, children)
+  const launch = launcherOf(directory, children)
   const store = launch('segment store', {
     options: ['-Xms512m', '-Xmx1g', '-XX:MaxDirectMemorySize=2g', ...storeSettings(directory, ports)],
     main: 'io.pravega.segmentstore.server.host.ServiceStarter',

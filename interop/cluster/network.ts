@@ -46,7 +46,7 @@ function toolOf(path: string, launcher: readonly string[] = []): Tool {
   const home = dirname(path).replace(/(\/usr)?\/s?bin$/, '')
   const libraries = home === '' ? [] : globSync(join(home, '{usr/,}lib/*-linux-gnu'))
   const env = { ...process.env, LD_LIBRARY_PATH: libraries.join(':') }
-  const [command = '', ...start] = [...launcher, path]
+  const [command, ...start] = [...launcher, path]
   return (args) => void execFileSync(command, [...start, ...args.split(' ')], { env })
 }
 

@@ -1,11 +1,13 @@
 /** Installs and runs real S3 servers: MinIO, and rclone's, which ignores conditional writes. */
 import { execFile } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import { setTimeout } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import { CreateBucketCommand, S3Client } from '@aws-sdk/client-s3'
+import { CreateBucketCommand, PutObjectCommand, S3Client } from '@aws-sdk/client-s3'
 import { Child } from '../child.ts'
 import { needProgram } from '../programs.ts'
 import { freePorts } from '../server.ts'
@@ -82,6 +84,31 @@ export async function mc(server: S3Server, ...args: string[]): Promise<void> {
   } finally {
     rmSync(directory, { recursive: true })
   }
+}
+
+/** Puts objects for a time, without a checksum or a condition. Returns MB/s. */
+export async function putInParallel(
+  { env, endpoint }: S3Server,
+  { bytes, atOnce, ms }: { bytes: number; atOnce: number; ms: number },
+): Promise<number> {
+  const client = new S3Client({
+    endpoint,
+    region: env['AWS_REGION']!,
+    credentials: { accessKeyId: USER, secretAccessKey: PASSWORD },
+    forcePathStyle: true,
+    requestChecksumCalculation: 'WHEN_REQUIRED',
+  })
+  const content = randomBytes(bytes)
+  const beganMs = performance.now()
+  let puts = 0
+  const putUntilOver = async (): Promise<void> => {
+    while (performance.now() - beganMs < ms) {
+      const body = { Body: Readable.from([content]), ContentLength: bytes }
+      await client.send(new PutObjectCommand({ Bucket: BUCKET, Key: `plain/${puts++}`, ...body }))
+    }
+  }
+  await Promise.all(Array.from({ length: atOnce }, putUntilOver)).finally(() => client.destroy())
+  return (puts * bytes) / 1e3 / (performance.now() - beganMs)
 }
 
 async function start(

@@ -9,6 +9,7 @@ import io.pravega.client.stream.ReaderGroupNotFoundException;
 import io.pravega.client.stream.Stream;
 import io.pravega.client.stream.StreamConfiguration;
 import io.pravega.client.stream.impl.StreamCutImpl;
+import java.time.Duration;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
@@ -28,7 +29,8 @@ final class AdminCases {
                 Case.of("admin: a scope is deleted stream by stream, as old programs do", AdminCases::forced),
                 Case.of("admin: streams are listed", fixture -> listed(fixture, 40)),
                 // Pravega takes minutes to create this many.
-                Case.of("admin: streams are listed page by page", fixture -> listed(fixture, 1_100)).oursOnly(),
+                Case.of("admin: streams are listed page by page", fixture -> listed(fixture, 1_100)).oursOnly()
+                        .within(Duration.ofMinutes(5)),
                 Case.of("admin: streams are listed by tag", AdminCases::tags),
                 Case.of("admin: requests for missing scopes, streams and groups fail with the right exception", AdminCases::missing),
                 Case.of("admin: the server refuses illegal names", AdminCases::illegalNames),
