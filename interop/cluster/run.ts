@@ -77,7 +77,7 @@ async function run(storageKind: keyof typeof SHORT, directory: string): Promise<
     directory,
     env,
     // The small limit makes the nodes archive, evict and save checkpoints during the faults.
-    args: [...args, '--drain-time', '2s', '--local-size', '256MiB'],
+    args: [...args, '--insecure', '--drain-time', '2s', '--local-size', '256MiB'],
     machines: network.machines,
     onLog: note,
   })
