@@ -9,10 +9,13 @@ import io.pravega.client.connection.impl.SocketConnectionFactoryImpl;
 import io.pravega.client.control.impl.Controller;
 import io.pravega.client.control.impl.ControllerImpl;
 import io.pravega.client.control.impl.ControllerImplConfig;
+import io.pravega.client.stream.EventRead;
 import io.pravega.client.stream.EventStreamReader;
 import io.pravega.client.stream.EventStreamWriter;
 import io.pravega.client.stream.EventWriterConfig;
+import io.pravega.client.stream.Position;
 import io.pravega.client.stream.ReaderConfig;
+import io.pravega.client.stream.ReaderGroup;
 import io.pravega.client.stream.ReaderGroupConfig;
 import io.pravega.client.stream.Stream;
 import java.io.BufferedWriter;
@@ -257,13 +260,15 @@ public final class Acked {
     }
 
     private void read() {
-        int reader = 0;
-        while (!readerStopping.get()) {
+        for (int reader = 0; !readerStopping.get(); reader++) {
+            Position position = null;
             try (EventStreamClientFactory events = EventStreamClientFactory.withScope(scope, config);
-                    EventStreamReader<byte[]> stub = events.createReader("reader-" + reader++, "tail", Fixture.BYTES,
+                    EventStreamReader<byte[]> stub = events.createReader("reader-" + reader, "tail", Fixture.BYTES,
                             ReaderConfig.builder().build())) {
                 while (!readerStopping.get()) {
-                    byte[] event = stub.readNextEvent(100).getEvent();
+                    EventRead<byte[]> read = stub.readNextEvent(100);
+                    position = read.getPosition();
+                    byte[] event = read.getEvent();
                     if (event != null) {
                         var header = java.nio.ByteBuffer.wrap(event);
                         readLog.add(header.getInt(), header.getInt(), header.getLong());
@@ -271,8 +276,21 @@ public final class Acked {
                 }
             } catch (RuntimeException e) {
                 System.out.println("the reader restarts after " + e);
-                pause(1_000);
+                do {
+                    pause(1_000);
+                } while (!readerStopping.get() && !declaresOffline("reader-" + reader, position));
             }
+        }
+    }
+
+    /** A reader whose close has failed keeps its segments. */
+    private boolean declaresOffline(String reader, Position position) {
+        try (ReaderGroupManager groups = ReaderGroupManager.withScope(scope, config);
+                ReaderGroup group = groups.getReaderGroup("tail")) {
+            group.readerOffline(reader, position);
+            return true;
+        } catch (RuntimeException e) {
+            return false;
         }
     }
 
