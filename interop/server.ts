@@ -49,7 +49,7 @@ export class ServerProcess {
     } = options
     const script = program === undefined ? [millrace, 'serve'] : [program]
     const ports = ['--controller-port', `${controllerPort}`, '--segment-store-port', `${segmentStorePort}`]
-    const [command, ...start] = [...launcher, process.execPath, ...script]
+    const [command = process.execPath, ...start] = [...launcher, process.execPath, ...script]
     const args = [...start, '--data', data, ...ports, '--json', ...more]
     this.child = new Child({ name, command, args, env, onLine: onLog, onErrorLine: onLog })
     this.ready = this.child.event('ready', READY_MS_MAX).then(({ controller }) => String(controller))

@@ -39,10 +39,9 @@ test('bookkeeper: a converted store keeps its events, also those that need sever
     await using _ = server
     await using store = await connect(ready.controller)
     for (const name of ['shop/local', 'shop/archived']) {
-      const read = await Array.fromAsync(
-        store.stream(name, { key: null }).read({ until: 'tail' }),
-        ({ value }) => value,
-      )
+      const read: unknown[] = []
+      for await (const { value } of store.stream(name, { key: null }).read({ until: 'tail' }))
+        read.push(value)
       deepStrictEqual(read, events)
     }
     strictEqual((await store.table('shop/prices').get('tea'))?.value, 3)
