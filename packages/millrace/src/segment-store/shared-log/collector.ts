@@ -44,8 +44,9 @@ export async function collect({ journals, checkpoints, readRoster }: CollectorPa
   await inParallel([...listed.values()], CONCURRENCY, async (ids) => {
     for (const id of ids.slice(0, -1)) await checkpoints.remove(id)
   })
-  for (const file of files)
-    if (!pinned.has(file) && file < (keptFrom.get(memberOfFile(file)) ?? Infinity))
-      await journals.remove(file)
+  const free = files.filter(
+    (file) => !pinned.has(file) && file < (keptFrom.get(memberOfFile(file)) ?? Infinity),
+  )
+  await inParallel(free, CONCURRENCY, (file) => journals.remove(file))
   return unused
 }

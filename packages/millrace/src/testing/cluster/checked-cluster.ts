@@ -24,7 +24,7 @@ export interface BucketRequest {
 }
 
 /** Runs before a request of a node is sent. */
-export type Obstacle = (request: BucketRequest, host: Host) => Promise<void> | undefined
+export type Obstacle = (request: BucketRequest, host: Host, signal?: AbortSignal) => Promise<void> | undefined
 
 export class CheckedCluster extends SimCluster {
   readonly monitor: BucketMonitor = new BucketMonitor()
@@ -170,7 +170,7 @@ export class CheckedCluster extends SimCluster {
 
   #hostOf(node: string, machine: Host): Host {
     const pass = async (request: BucketRequest, signal: AbortSignal | undefined): Promise<void> => {
-      const obstacle = this.obstacles.get(node)?.(request, machine)
+      const obstacle = this.obstacles.get(node)?.(request, machine, signal)
       if (obstacle !== undefined) await orAborted(obstacle, signal)
     }
     const obstructed = (store: ObjectStore): Partial<ObjectStore> => ({

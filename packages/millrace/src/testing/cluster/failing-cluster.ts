@@ -100,14 +100,14 @@ export class FailingCluster implements Deployment {
         await world.sleep(forMs)
         return network.heal()
       case 'cutOff':
-        return this.#obstruct(name, forMs, async (_, { clock }) => {
-          await sleep(clock, random.pick([1, 3000]))
+        return this.#obstruct(name, forMs, async (_, { clock }, signal) => {
+          await sleep(clock, random.pick([1, 3000]), signal)
           throw new ObjectStoreError('unavailable', 'The bucket is unreachable')
         })
       case 'stall': {
         const chance = random.pick([0.02, 0.1, 0.3])
-        return this.#obstruct(name, 2 * forMs, async (_, { clock }) =>
-          random.chance(chance) ? sleep(clock, random.exponential(2500)) : undefined,
+        return this.#obstruct(name, 2 * forMs, async (_, { clock }, signal) =>
+          random.chance(chance) ? sleep(clock, random.exponential(2500), signal) : undefined,
         )
       }
       case 'bucket': {
