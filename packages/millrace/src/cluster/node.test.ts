@@ -1,6 +1,8 @@
-import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { ObjectStoreError } from '../base/object-store.ts'
 import type { Store } from '../client/store.ts'
+import { onObjects } from '../testing/archive/archive-checks.ts'
 import { SimCluster, type SimNodeSettings } from '../testing/cluster/sim-cluster.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { sized } from '../testing/size.ts'
@@ -173,4 +175,51 @@ test('cluster: a node with a wrong clock, an unreachable peer port or an old for
     await rejects(cluster.start('d', { cluster: { formatMax: 2 } }), /The cluster uses format 3/)
     await rejects(cluster.start('e', { containers: 4 }), /The cluster has 16 containers/)
     deepStrictEqual(sharesOf(cluster), [16])
+  }))
+
+test('cluster: a node whose scratch disk fails leaves, and joins again when the disk works', () =>
+  play('abc', async (cluster) => {
+    const { world } = cluster
+    const writer = await keepWriting(cluster, cluster.client('client'), { pauseMs: 5000 })
+    const repair = world.node('b').disk.inject({ action: 'write', code: 'io', chance: 1 })
+    await world.sleep(22_000)
+    match((await cluster.servers.get('a')!.node!.status()).problems.join(), /^b cannot write to .*scratch$/)
+    await world.sleep(20_000)
+    deepStrictEqual(sharesOf(cluster), [8, 8])
+    await writer.check()
+    repair()
+    await world.sleep(5000)
+    strictEqual(sharesOf(cluster).length, 3)
+  }))
+
+test('cluster: a node that reaches its journal but no checkpoints leaves, unless all nodes are like it', () =>
+  play('', async (cluster) => {
+    const { world } = cluster
+    let cutOff = ''
+    for (const node of 'ab') {
+      const host = onObjects(world.node(node).host, (store) => ({
+        async read(name, range, wait) {
+          if (cutOff.includes(node) && !/^cluster\/(journals|rosters)\//.test(name))
+            throw new ObjectStoreError('unavailable', 'The bucket is unreachable')
+          return store.read(name, range, wait)
+        },
+      }))
+      await cluster.start(node, { host })
+    }
+    cutOff = 'ab'
+    await world.sleep(45_000)
+    deepStrictEqual(sharesOf(cluster), [8, 8])
+    cutOff = 'b'
+    await world.sleep(10_000)
+    deepStrictEqual(sharesOf(cluster), [16])
+  }))
+
+test('cluster: a node stops cleanly while its checkpoints wait for the bucket', () =>
+  play('a', async (cluster) => {
+    await cluster.client('client').stream<number>('shop/orders', { key: String }).write(1)
+    cluster.bucket.conditions.lossChance = 1
+    for (const container of cluster.servers.get('a')!.store.containers) container.checkpointDue()
+    await cluster.world.sleep(100)
+    await cluster.stop('a')
+    await cluster.world.sleep(1000)
   }))

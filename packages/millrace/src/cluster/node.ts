@@ -21,7 +21,6 @@ import type { SegmentStore } from '../segment-store/segment-store.ts'
 import { collect } from '../segment-store/shared-log/collector.ts'
 import { Containers } from './containers.ts'
 import { ClusterController, type ControllerHost } from './controller.ts'
-import { readIdentity } from './identity.ts'
 import { type Dependency, type NodeOptions, type OpenedNode, openNode } from './open.ts'
 import { ClusterError } from './options.ts'
 import type { NodeState, PeerCalls, ServerState } from './peer-calls.ts'
@@ -385,7 +384,7 @@ export class ClusterNode {
 
   /** Tries until the time by the monotonic clock. */
   async #admit(peer: Address, untilMs: number): Promise<Tenure> {
-    const { rosters, objects, formatMax, closing } = this.#opened
+    const { rosters, selfCheck, formatMax, closing } = this.#opened
     const { cluster, onEvent } = this.#options
     const { clock, processes } = this.#host
     const tenure = (this.#tenure = { run: processes.begin(), ended: new AbortController() })
@@ -406,8 +405,7 @@ export class ClusterNode {
     }
     for (let told = ''; ; ) {
       try {
-        // A node that cannot read checkpoints must not be given containers.
-        await readIdentity(objects)
+        await orAborted(selfCheck.run(), closing.signal)
         checkFormat(await rosters.read())
         const problems = await Promise.all(this.peers.all.map((other) => this.#problemWith(other, member)))
         const problem = problems.find((one) => one !== undefined)
@@ -493,6 +491,7 @@ export class ClusterNode {
     while (!closing.signal.aborted) {
       if ((log.progress?.silentMs ?? 0) > SILENT_MS_MAX)
         this.#stopServing(new Error(`Its journal has not been written for ${SILENT_MS_MAX / 1000} s`))
+      this.#checkSelf()
       this.#compareUsers()
       this.#vitals.sample(log.stats.frameBytes)
       if (!isReading) {
@@ -506,6 +505,16 @@ export class ClusterNode {
       }
       await pause(this.#host.clock, POLL_MS, closing.signal, { weak: true })
     }
+  }
+
+  /** If all nodes fail the check, as in an outage of the bucket, each serves what it still can. */
+  #checkSelf(): void {
+    const { selfCheck } = this.#opened
+    const isFit = ({ member, state, problem }: Peer): boolean =>
+      member.state === 'active' && problem === undefined && state !== undefined && state.failure === undefined
+    if (selfCheck.isLasting && this.peers.all.some(isFit))
+      this.#stopServing(new Error(`It ${selfCheck.failure}`))
+    selfCheck.runIfDue()
   }
 
   #compareUsers(): void {
@@ -561,6 +570,7 @@ export class ClusterNode {
       version: this.roster.version,
       wallMs: this.#host.clock.now(),
       journal: this.#opened.log.progress,
+      failure: this.#opened.selfCheck.failure,
     }
     return { ...this.#started?.services.state(), ...own, quarantined }
   }

@@ -36,6 +36,7 @@ import {
 import { ClusterError, type ClusterEvent, type ClusterOptions } from './options.ts'
 import type { Roster } from './roster.ts'
 import { Rosters } from './rosters.ts'
+import { SelfCheck } from './self-check.ts'
 
 const SCRATCH_BYTES_MAX = 8 * 1024 ** 3
 /** Writers wait for the journal, so it must notice the end of an outage soon. */
@@ -64,6 +65,7 @@ export interface OpenedNode {
   readonly checkpoints: Checkpoints
   readonly objects: Objects
   readonly log: SharedLog
+  readonly selfCheck: SelfCheck
   /** Closing it releases the directory and the archive. */
   readonly store: SegmentStore
   readonly newContainer: NewContainer
@@ -206,6 +208,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       checkpoints,
       objects,
       log,
+      selfCheck: new SelfCheck(host, objects, scratch.directory),
       store,
       newContainer,
       closing,

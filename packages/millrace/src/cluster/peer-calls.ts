@@ -57,6 +57,8 @@ export interface NodeState extends ServerState {
   readonly wallMs: number
   /** See `SharedLog.progress`. */
   readonly journal: { readonly position: Position; readonly silentMs: number } | undefined
+  /** See `SelfCheck.failure`. */
+  readonly failure: string | undefined
   readonly quarantined: readonly number[]
 }
 

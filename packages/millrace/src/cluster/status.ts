@@ -156,6 +156,7 @@ function* problemsOf(
   const { silentMs = 0 } = last?.journal ?? {}
   if (silentMs > JOURNAL_MS_MAX)
     yield `${name} has not written its journal for ${Math.round(silentMs / 1000)} s`
+  if (last?.failure !== undefined) yield `${name} ${last.failure}`
   if (health.isFull)
     yield `${name} refuses appends, because its scratch space is full of events that are not archived`
   for (const { node: other, reason } of health.unreachable) yield `${name} cannot reach ${other}: ${reason}`

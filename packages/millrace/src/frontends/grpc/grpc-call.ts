@@ -35,6 +35,8 @@ export interface CallOptions {
   readonly arrivalMs?: number
 }
 
+/** As gRPC defines it. Other names must not reach the calls between nodes, whose format gives `$` a meaning. */
+const METADATA_NAME = /^[\w.-]+$/
 /** The largest request, before and after decompression. */
 const REQUEST_BYTES_MAX = 4 * 1024 * 1024
 /** A request must arrive in full within this time. The largest one needs 70 KB/s. */
@@ -235,7 +237,8 @@ export class GrpcCall {
     const identity = await options.identify?.(this.#headers[AUTHORIZATION], remoteAddress, peer, signal)
     const metadata: Record<string, string> = {}
     for (const [name, value] of Object.entries(this.#headers))
-      if (typeof value === 'string' && !name.startsWith(':') && name !== AUTHORIZATION) metadata[name] = value
+      if (typeof value === 'string' && METADATA_NAME.test(name) && name !== AUTHORIZATION)
+        metadata[name] = value
     const authority = this.#headers[':authority'] ?? this.#headers.host
     const hasCredentials = (this.#headers[AUTHORIZATION] ?? peer) !== undefined
     const caller = { identity, hasCredentials, authorization: this.#headers[AUTHORIZATION], peer }

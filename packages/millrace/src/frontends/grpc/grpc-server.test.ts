@@ -726,3 +726,21 @@ test('grpc: with several addresses, a call goes to a server that answers', async
   deepStrictEqual(await client.checkScopeExists({ scope: 'a' }), { exists: true })
   deepStrictEqual(await client.checkScopeExists({ scope: 'a' }), { exists: true })
 })
+
+test('grpc: a header whose name gRPC does not allow is not metadata', async (t) => {
+  let names: string[] = []
+  const { server } = await serveWith(t, async (_rpc, _request, { metadata }) => {
+    names = Object.keys(metadata ?? {})
+    return {}
+  })
+  const session = connect(`http://127.0.0.1:${server.address.port}`)
+  const call = session.request({
+    ':method': 'POST',
+    ':path': '/io.pravega.controller.stream.api.grpc.v1.ControllerService/checkScopeExists',
+    'content-type': 'application/grpc',
+    $n: 'x',
+  })
+  await once(call.end(Buffer.alloc(5)).resume(), 'close')
+  session.close()
+  deepStrictEqual(names, ['content-type'])
+})

@@ -42,11 +42,18 @@ export function encodeLocalFrame(frame: LocalFrame): Buffer {
 
 /** Reassembles frames from arbitrarily split chunks. */
 export class LocalFrameReader {
-  #rest: Buffer = Buffer.alloc(0)
+  #pieces: Buffer[] = []
+  /** The bytes that must arrive before the pieces are worth joining. */
+  #missing = 0
 
   /** Returns the frames that this chunk completes. Throws `ControllerError` if a frame is too long. */
   push(chunk: Buffer): LocalFrame[] {
-    let rest = this.#rest.length === 0 ? chunk : Buffer.concat([this.#rest, chunk])
+    this.#missing -= chunk.length
+    if (this.#missing > 0) {
+      this.#pieces.push(Buffer.from(chunk))
+      return []
+    }
+    let rest = this.#pieces.length === 0 ? chunk : Buffer.concat([...this.#pieces, chunk])
     const frames: LocalFrame[] = []
     while (rest.length >= 4) {
       const length = rest.readUInt32BE()
@@ -59,7 +66,8 @@ export class LocalFrameReader {
       frames.push(messageOfText(rest.toString('utf8', 4, 4 + length)) as LocalFrame)
       rest = rest.subarray(4 + length)
     }
-    this.#rest = Buffer.from(rest)
+    this.#pieces = rest.length === 0 ? [] : [Buffer.from(rest)]
+    this.#missing = rest.length < 4 ? 0 : 4 + rest.readUInt32BE() - rest.length
     return frames
   }
 }

@@ -215,7 +215,7 @@ export class Archiver {
     const name = format.nameOf(chunk)
     this.uploading.add(name)
     await this.#requests.acquire(1, { signal: this.#parts.closing })
-    // Only this process uses its term, so an object that exists is from an attempt whose answer was lost.
+    // Only this process uses this term for the segment, so an object that exists is from an attempt whose answer was lost.
     if (await objects.tryCreate(name, object).finally(() => this.#requests.release(1))) {
       const outcome = container.submit({ kind: 'archived', segment, chunk })
       this.uploading.delete(name)

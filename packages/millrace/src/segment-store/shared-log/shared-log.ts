@@ -219,7 +219,11 @@ export class SharedLog implements DurableLog {
         return {
           save: async (state) => {
             if (owned.source === undefined) throw new LogError('moved', `Container ${id} was released`)
-            await save(state)
+            await save(state).catch((cause: unknown) => {
+              throw this.#parts.closing.aborted
+                ? new LogError('closed', 'The node has stopped', { cause })
+                : cause
+            })
           },
         }
       },

@@ -18,7 +18,8 @@ test('simulation: a cluster under faults loses nothing, recovers by itself, and 
     for (const [what, times] of Object.entries(value)) totals.set(what, (totals.get(what) ?? 0) + times)
   }
   // The result means nothing unless each of these happened.
-  for (const [what, times] of totals) ok(times >= sized(what === 'events' ? 1 : 0, 50), `${what}: ${times}`)
+  for (const what of sized(['events', 'checkpoints', 'handOvers'], [...totals.keys()]))
+    ok(totals.get(what)! >= sized(1, 50), `${what}: ${totals.get(what)}`)
 })
 
 slowTest('simulation: the cluster scenario is deterministic', async () => {

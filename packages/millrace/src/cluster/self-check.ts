@@ -1,0 +1,65 @@
+/**
+ * Checks that this node's scratch disk and its way to the bucket work. The failure detector sees only the journal, which on
+ * BookKeeper needs neither.
+ */
+import type { Host } from '../base/host.ts'
+import type { Objects } from '../segment-store/archive/objects.ts'
+import { readIdentity } from './identity.ts'
+
+const PERIOD_MS = 5000
+/** A node whose checks have not passed for this long gives its containers up, if another node passes them. */
+const FAILING_MS_MAX = 30_000
+
+export class SelfCheck {
+  readonly #host: Pick<Host, 'clock' | 'disk'>
+  readonly #objects: Objects
+  readonly #scratch: string
+  #passedMs: number
+  #running: Promise<void> | undefined
+  /** Stays true only if the check hangs or fails at the disk. */
+  #isAtDisk = false
+  #files = 0
+
+  constructor(host: Pick<Host, 'clock' | 'disk'>, objects: Objects, scratch: string) {
+    this.#host = host
+    this.#objects = objects
+    this.#scratch = scratch
+    this.#passedMs = host.clock.monotonicMs()
+  }
+
+  /** Completes the sentence "The node …". Undefined if the last checks have passed. */
+  get failure(): string | undefined {
+    if (this.#ageMs < 3 * PERIOD_MS) return undefined
+    return this.#isAtDisk ? `cannot write to ${this.#scratch}` : 'cannot read from the bucket'
+  }
+
+  get isLasting(): boolean {
+    return this.#ageMs > FAILING_MS_MAX
+  }
+
+  get #ageMs(): number {
+    return this.#host.clock.monotonicMs() - this.#passedMs
+  }
+
+  /** Call every few seconds. */
+  runIfDue(): void {
+    if (this.#ageMs >= PERIOD_MS) this.run().catch(() => undefined)
+  }
+
+  /** Waits for as long as the bucket is away. Rejects with `DiskError`. */
+  run(): Promise<void> {
+    return (this.#running ??= this.#run().finally(() => (this.#running = undefined)))
+  }
+
+  async #run(): Promise<void> {
+    const { disk, clock } = this.#host
+    // Named like a local copy, so that the next start removes what a crash leaves behind.
+    const path = `${this.#scratch}/0-${++this.#files}`
+    this.#isAtDisk = true
+    const file = await disk.open(path, 'create')
+    await file.write([Buffer.alloc(1)], 0).finally(() => file.close().finally(() => disk.remove(path)))
+    this.#isAtDisk = false
+    await readIdentity(this.#objects)
+    this.#passedMs = clock.monotonicMs()
+  }
+}
