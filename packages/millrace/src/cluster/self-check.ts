@@ -57,7 +57,12 @@ export class SelfCheck {
     const path = `${this.#scratch}/0-${++this.#files}`
     this.#isAtDisk = true
     const file = await disk.open(path, 'create')
-    await file.write([Buffer.alloc(1)], 0).finally(() => file.close().finally(() => disk.remove(path)))
+    try {
+      await file.write([Buffer.alloc(1)], 0)
+    } finally {
+      await file.close()
+      await disk.remove(path)
+    }
     this.#isAtDisk = false
     await readIdentity(this.#objects)
     this.#passedMs = clock.monotonicMs()
