@@ -34,7 +34,10 @@ test('cluster status: it shows the load, and names a silent node, a wrong clock 
 
     cluster.bucket.conditions.lossChance = 1
     await world.sleep(25_000)
-    match(await problems(), /b has not written its journal for \d+ s\nb cannot read from the bucket\nRequests of b to the bucket fail/)
+    match(
+      await problems(),
+      /b has not written its journal for \d+ s\nb cannot read from the bucket\nRequests of b to the bucket fail/,
+    )
     cluster.bucket.conditions.lossChance = 0
     await world.sleep(60_000)
     strictEqual(await problems(), '')
