@@ -46,5 +46,5 @@ test('bookkeeper: a converted store keeps its events, also those that need sever
     }
     strictEqual((await store.table('shop/prices').get('tea'))?.value, 3)
     const { stdout } = await millrace(['cluster', 'status', '--server', ready.controller])
-    for (const line of [/log in BookKeeper/, /^bookies +ok/m, /^zookeeper +ok/m]) match(stdout, line)
+    for (const line of [/journals in BookKeeper/, /^bookies +ok/m, /^zookeeper +ok/m]) match(stdout, line)
   }))

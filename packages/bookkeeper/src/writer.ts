@@ -177,8 +177,8 @@ export class Writer implements JournalWriter {
         if (this.#failure !== undefined) return
         const ensemble = this.#choose()
         const isStarved = ensemble.length < this.#context.quorum.ack
-        if (isStarved) this.#reportStarved(ensemble.length)
-        else if (this.#shouldLeave(ensemble)) {
+        this.#reportEnsemble(ensemble.length)
+        if (!isStarved && this.#shouldLeave(ensemble)) {
           await this.#advance(id, ensemble)
           id = undefined
           continue
@@ -234,11 +234,15 @@ export class Writer implements JournalWriter {
     return hasFailed || next.length > file.ensemble.length
   }
 
-  #reportStarved(usable: number): void {
-    const error = new Error(
-      `${usable} of ${this.#peers.size} writable bookies answer, but the ack quorum is ${this.#context.quorum.ack}; start more bookies`,
-    )
-    this.#context.report({ dependency: 'bookies', operation: 'connect', ms: 0, error })
+  /** Also reports success, which is how the node learns that a shortage is over. */
+  #reportEnsemble(usable: number): void {
+    const { ack, write } = this.#context.quorum
+    const { size } = this.#peers
+    let shortage: string | undefined
+    if (usable < ack) shortage = `${usable} of ${size} writable bookies answer, but the ack quorum is ${ack}`
+    else if (size < write) shortage = `the write quorum is ${write}, but records have only ${size} copies`
+    const failure = shortage === undefined ? {} : { error: new Error(`${shortage}; start more bookies`) }
+    this.#context.report({ dependency: 'bookies', operation: 'ensemble', ms: 0, ...failure })
   }
 
   /**

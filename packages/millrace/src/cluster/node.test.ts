@@ -4,6 +4,7 @@ import { ObjectStoreError } from '../base/object-store.ts'
 import type { Store } from '../client/store.ts'
 import { onObjects } from '../testing/archive/archive-checks.ts'
 import { SimCluster, type SimNodeSettings } from '../testing/cluster/sim-cluster.ts'
+import { serverCertificate } from '../testing/harness/certificates.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { sized } from '../testing/size.ts'
 
@@ -164,7 +165,7 @@ test('cluster: history moves to chunks, and the journals do not grow', () =>
     { archive: { localBytesMax: 2 * MIB, chunkBytes: MIB / 16 }, cluster: { fileCostMax: 2 * MIB } },
   ))
 
-test('cluster: a node with a wrong clock, an unreachable peer port or an old format is refused', () =>
+test('cluster: a node with a wrong clock, an unreachable peer port, an old format or other TLS is refused', () =>
   play('a', async (cluster) => {
     cluster.world.node('b').shiftClock(60_000)
     await rejects(cluster.start('b'), /The clock of this node is 60 s ahead of that of a/)
@@ -173,6 +174,8 @@ test('cluster: a node with a wrong clock, an unreachable peer port or an old for
       /The node a cannot reach this node at b:9091/,
     )
     await rejects(cluster.start('d', { cluster: { formatMax: 2 } }), /The cluster uses format 3/)
+    const listen = { tls: () => serverCertificate() }
+    await rejects(cluster.start('f', { listen }), /a serves clients without TLS, unlike this node/)
     await rejects(cluster.start('e', { containers: 4 }), /The cluster has 16 containers/)
     deepStrictEqual(sharesOf(cluster), [16])
   }))

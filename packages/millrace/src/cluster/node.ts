@@ -433,17 +433,21 @@ export class ClusterNode {
     if (!(await other.heartbeats.run())) {
       await this.peers.judge(other)
       if (other.left.signal.aborted) return undefined
-      return `This node cannot reach the running node ${name} at ${showAddress(other.member.peer)}: ${other.problem?.message}. Open its peer port, or start it with an --advertise host that the other nodes reach`
+      return `This node cannot reach the running node ${name} at ${showAddress(other.member.peer)}: ${other.problem?.message}. Open its peer port, or start it with a --peer-host or --advertise host that the other nodes reach`
     }
     if (Math.abs(other.aheadMs) > CLOCK_MS_MAX)
       throw new ClusterError(
         `The clock of this node is ${Math.round(Math.abs(other.aheadMs) / 1000)} s ${other.aheadMs > 0 ? 'behind' : 'ahead of'} that of ${name}, but the limit is ${CLOCK_MS_MAX / 1000} s. Synchronize the clocks`,
       )
+    if (other.state?.hasTls !== this.#started!.services.state().hasTls)
+      throw new ClusterError(
+        `${name} serves clients ${other.state?.hasTls === true ? 'with' : 'without'} TLS, unlike this node, so no client could use both. Start it like the others. To turn TLS on or off, stop all nodes first`,
+      )
     const reply = await this.peers
       .call(id, 'dialBack', { peer, run })
       .catch((error: Error) => ({ problem: error.message, time: undefined }))
     if (reply.problem !== undefined)
-      return `The node ${name} cannot reach this node at ${showAddress(peer)}: ${reply.problem}. Open the peer port, or start this node with an --advertise host that the other nodes reach`
+      return `The node ${name} cannot reach this node at ${showAddress(peer)}: ${reply.problem}. Open the peer port, or start this node with a --peer-host or --advertise host that the other nodes reach`
     // This keeps the steps of the clock that the cluster has seen.
     if (reply.time !== undefined && time.record === undefined)
       time.start([{ ...reply.time, record: Buffer.from(reply.time.record) }])

@@ -140,6 +140,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     checkIdentity(identity, options, kind)
     await (options.hasAuthentication() ? lockCluster(first) : refuseIfLocked(first))
     if (roster === undefined) await markArchive(first, identity.store)
+    if (known === undefined) onEvent({ kind: 'founded', archive: bucket.url })
     const rosters = new Rosters(backend.membership, roster ?? noRoster(identity))
 
     const opened: { store?: SegmentStore } = {}

@@ -31,6 +31,8 @@ export interface ClusterOptions {
 
 /** `node` is the name of a node. */
 export type ClusterEvent =
+  /** The archive was empty, so this node has begun a new cluster. */
+  | { readonly kind: 'founded'; readonly archive: string }
   /** This node cannot join yet, and keeps trying. */
   | { readonly kind: 'waiting'; readonly reason: string }
   | { readonly kind: 'joined' | 'left'; readonly node: string }

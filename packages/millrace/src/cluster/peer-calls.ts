@@ -49,6 +49,9 @@ export interface ServerState {
   readonly http?: string | undefined
   /** Eight hex digits that are equal on nodes with the same users, or `none` while authentication is off. */
   readonly users?: string | undefined
+  readonly hasTls?: boolean
+  /** The settings that take effect only on the controller's node, as text, by the flags that set them. */
+  readonly settings?: Readonly<Record<string, string>>
 }
 
 export interface NodeState extends ServerState {

@@ -41,5 +41,8 @@ test('cluster status: it shows the load, and names a silent node, a wrong clock 
     cluster.bucket.conditions.lossChance = 0
     await world.sleep(60_000)
     strictEqual(await problems(), '')
+
+    await cluster.start('c', { scopeSizes: new Map([['shop', 2 ** 30]]) })
+    match(await problems(), /^The nodes differ in --scope-size: a, b against c\.|: b, a against c\./)
   })
 })

@@ -129,7 +129,7 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
 }
 
 function* problemsOfCluster(
-  { roster, isMember, seenBy }: StatusParts,
+  { roster, members, isMember, seenBy }: StatusParts,
   nodes: readonly NodeStatus[],
 ): Generator<string> {
   if (!isMember) yield `${seenBy} is not a member at the moment, so its view may be out of date`
@@ -140,6 +140,12 @@ function* problemsOfCluster(
     ([users, some]) => `${users} on ${some.map(({ name }) => name).join(', ')}`,
   )
   if (groups.length > 1) yield `The users differ: ${groups.join('; ')}. Copy one users file to all nodes`
+  const stated = members.filter(({ last }) => last?.settings !== undefined)
+  for (const setting of Object.keys(stated[0]?.last!.settings ?? {})) {
+    const alike = [...Map.groupBy(stated, ({ last }) => last!.settings![setting]).values()]
+    if (alike.length > 1)
+      yield `The nodes differ in ${setting}: ${alike.map((some) => some.map(({ name }) => name).join(', ')).join(' against ')}. The controller's node decides, so start all alike`
+  }
 }
 
 function* problemsOf(

@@ -213,7 +213,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_CLUSTER',
     key: 'cluster',
     argument: 'BACKEND',
-    help: 'join or found the cluster of --archive, with its log in `archive` or in BookKeeper at zk://HOST:PORT,.../ledgers',
+    help: 'join or found the cluster of --archive, with its journals in `archive` or in BookKeeper at zk://HOST:PORT,.../ledgers',
     fallback: undefined,
     parse: parseBackend,
   },

@@ -221,7 +221,7 @@ async function finish(parts: Parts, { identity, member, hasAuthentication }: Mov
 function takenError({ cluster, archive }: Parts): ClusterError {
   return new ClusterError(
     kindOf(cluster) === 'archive'
-      ? `${archive} already belongs to a cluster`
+      ? `${archive} already belongs to a cluster. Start nodes on it, or convert into an empty --archive`
       : `${cluster.backend} already has a cluster. For a second cluster on one BookKeeper, add ?cluster=NAME to --cluster`,
   )
 }

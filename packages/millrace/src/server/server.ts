@@ -279,6 +279,16 @@ async function start(options: ServerOptions): Promise<Server> {
     const httpUrl = (): string | undefined =>
       http &&
       `${listen!.tls === undefined ? 'http' : 'https'}://${showAddress({ ...http.address, host: advertisedHost(listen!) })}`
+    const fixedState = node && {
+      hasTls: listen!.tls !== undefined,
+      settings: {
+        '--retention': JSON.stringify(options.retention ?? {}),
+        '--scope-size': JSON.stringify(
+          [...(options.scopeSizes ?? [])].toSorted(([a], [b]) => a.localeCompare(b)),
+        ),
+        'the settings of auto-scaling': JSON.stringify(options.autoScaling ?? {}),
+      },
+    }
     node?.attach({
       create,
       access,
@@ -287,7 +297,7 @@ async function start(options: ServerOptions): Promise<Server> {
       takeInside: segmentServer.takeInside,
       takeFrontend: (connection) => (access ?? segmentServer).take(connection, { isFrontend: true }),
       onUnloaded: () => readers.forgetGroups((log) => store.containerOf(log).failure?.code === 'moved'),
-      state: () => ({ http: httpUrl(), users: access?.usersDigest ?? 'none' }),
+      state: () => ({ http: httpUrl(), users: access?.usersDigest ?? 'none', ...fixedState }),
     })
     const own =
       node === undefined

@@ -55,6 +55,7 @@ test('cluster: a converted store with users is served by a node, which shows its
       (await millrace(['cluster', 'status', ...as('ada')])).stdout,
       /^one +active, controller .* 16 .*is healthy/ms,
     )
+    await fails(['cluster', 'status', '--nodes', '2', ...as('ada')], 1, /has 1 problem/)
     await fails(['cluster', 'status', ...as('ben')], 1, /Permission denied/)
     await fails(['cluster', 'status', '--server', ready.controller], 1, /Authentication required/)
 

@@ -5,6 +5,7 @@ import { CommandError, Exit } from '../../exit.ts'
 import { addServerOption, type ServerOption, withController } from '../../session.ts'
 import { showBytes, showCount, showNumber, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
+import { parsePositiveInteger } from '../../units.ts'
 
 const HELP = `
 Any node answers, also while the cluster has no controller. The command needs permission to read everything.
@@ -16,9 +17,10 @@ Example:
 export function statusCommand(terminal: Terminal): Command {
   return addServerOption(new Command('status'))
     .description('show the nodes, their containers and load, and any problems')
+    .option('--nodes <count>', 'report a problem if fewer nodes are active', parsePositiveInteger)
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
-    .action(async (options: ServerOption & { readonly json?: true }) => {
+    .action(async (options: ServerOption & { readonly nodes?: number; readonly json?: true }) => {
       const { clusterStatus = '' } = await withController(options, (controller) =>
         controller.getControllerServerList({}, { metadata: { [CLUSTER_STATUS]: 'true' } }),
       )
@@ -26,7 +28,13 @@ export function statusCommand(terminal: Terminal): Command {
         const text = `${options.data ?? options.server} is a single server, not a Millrace cluster.`
         return terminal.result(options, { isCluster: false }, text)
       }
-      const status = JSON.parse(clusterStatus) as ClusterStatus
+      let status = JSON.parse(clusterStatus) as ClusterStatus
+      const active = status.nodes.filter(({ state }) => state === 'active').length
+      if (active < (options.nodes ?? 0))
+        status = {
+          ...status,
+          problems: [`Only ${active} of ${options.nodes} nodes are active`, ...status.problems],
+        }
       await terminal.result(options, status, showStatus(status))
       if (status.problems.length > 0)
         throw new CommandError(
@@ -50,7 +58,7 @@ function showStatus(status: ClusterStatus): string {
   ]
   const head = ['NODE', 'STATE', 'ADDRESS', 'RELEASE', 'FORMAT', 'CONTAINERS', 'LOAD', 'UNARCHIVED']
   return [
-    `${showCount(nodes.length, 'node')}, ${showCount(containers, 'container')}, format ${format}, as seen by ${seenBy}\nArchive ${archive}, log in ${backend === 'archive' ? 'the archive' : 'BookKeeper'}`,
+    `${showCount(nodes.length, 'node')}, ${showCount(containers, 'container')}, format ${format}, as seen by ${seenBy}\nArchive ${archive}, journals in ${backend === 'archive' ? 'the archive' : 'BookKeeper'}`,
     showTable([head, ...nodes.map(rowOf)], { right: [4, 5, 6, 7] }),
     showDependencies(nodes),
     problems.length === 0

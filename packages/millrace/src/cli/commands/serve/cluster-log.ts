@@ -4,6 +4,8 @@ import type { ServerLog } from './server-log.ts'
 
 export function logCluster(log: ServerLog, event: Extract<ServerEvent, { kind: 'cluster' }>['event']): void {
   switch (event.kind) {
+    case 'founded':
+      return log.write('warn', {}, `${event.archive} had no cluster, so this node has founded a new one`)
     case 'waiting':
       return log.write('warn', {}, `cannot join the cluster yet. ${event.reason}`)
     case 'joined':

@@ -1,5 +1,5 @@
 /** Sets up authentication and the audit log for `millrace serve`. */
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { AuditEvent } from '../../../access/guarded-calls.ts'
 import type { IdentityProvider, Refusal } from '../../../access/identity.ts'
@@ -7,6 +7,7 @@ import type { LoginEvent } from '../../../access/logins.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
 import { textOfFile } from '../../../base/text.ts'
+import { holdsStore } from '../../../server/cluster-directory.ts'
 import type { AuditLine, AuditLog } from '../../../server/audit-log.ts'
 import { ConfigError, type ServerConfig } from '../../../server/config.ts'
 import type { LoginSource } from '../../../server/access-control.ts'
@@ -93,7 +94,8 @@ function checkUsersOfNode(config: ServerConfig, file: string): void {
     )
   if (users !== undefined && !existsSync(file))
     throw new ConfigError(`Users file ${file} not found. ${create}`)
-  if (users === undefined && existsSync(file))
+  // The directory of a single server gets a better message when the node opens it.
+  if (users === undefined && existsSync(file) && !holdsStore(readdirSync(config.data)))
     throw new ConfigError(
       `${file} is in the scratch space of this node. Move it elsewhere, and pass it with --users`,
     )
