@@ -189,10 +189,13 @@ public final class Acked {
         return thread;
     }
 
-    /** With short pauses between attempts, so that the writers notice a restart of the server soon. */
+    /**
+     * With short pauses between attempts, so that the writers notice a restart of the server soon. The faults of a cluster last longer than
+     * 100 attempts, and a writer that gives up while it follows a scale may never return.
+     */
     private EventStreamWriter<byte[]> open(EventStreamClientFactory events) {
         return events.createEventWriter(stream, Fixture.BYTES, EventWriterConfig.builder()
-                .initialBackoffMillis(10).backoffMultiple(2).maxBackoffMillis(100).retryAttempts(100).build());
+                .initialBackoffMillis(10).backoffMultiple(2).maxBackoffMillis(100).retryAttempts(paced ? 3_000 : 100).build());
     }
 
     private void write(int writer) {
