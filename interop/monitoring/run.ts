@@ -44,9 +44,9 @@ async function checkServer(
       stdio: 'pipe',
     }).trim()
   millrace('cert tls --host localhost')
-  const password = millrace('user add olivia --generate --data data')
-  millrace('user grant olivia update * --data data')
-  const token = millrace('token add olivia/prometheus read prn::/ --data data')
+  const password = millrace('user add olivia --generate --users users')
+  millrace('user grant olivia update * --users users')
+  const token = millrace('token add olivia/prometheus read prn::/ --users users')
   writeFileSync(join(directory, 'metrics-token.txt'), token)
   const ca = readFileSync(join(directory, 'tls/ca.pem'), 'utf8')
   const [httpPort, closedPort] = await freePorts(2)
@@ -62,6 +62,8 @@ async function checkServer(
       join(directory, 'archive'),
       '--cluster',
       'archive',
+      '--users',
+      join(directory, 'users'),
       '--peer-port',
       '0',
       '--http-port',
