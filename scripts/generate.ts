@@ -1,11 +1,12 @@
 /**
- * `npm run generate [metrics | proto]`: generates docs/guide/metrics.md from the table of metrics, and protocol/controller/gen/
- * from Controller.proto. The results are committed. The first run for `proto` installs the generator into scripts/generate/,
+ * `npm run generate [metrics | proto | kafka]`: generates docs/guide/metrics.md from the table of metrics,
+ * protocol/controller/gen/ from Controller.proto, and protocol/kafka/gen/ from Kafka's definitions. The results are committed. The first run for `proto` installs the generator into scripts/generate/,
  * separate from the workspace.
  */
 import { spawnSync } from 'node:child_process'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { generateKafkaMessages } from './kafka-messages.ts'
 import { METRICS_PAGE, metricsPage } from './metrics-page.ts'
 
 const tools = join(import.meta.dirname, 'generate')
@@ -17,8 +18,10 @@ function run(command: string, args: readonly string[]): void {
 }
 
 const only = process.argv[2]
-if (only !== 'proto') writeFileSync(METRICS_PAGE, metricsPage())
-if (only !== 'metrics') {
+const wants = (part: string): boolean => (only ?? part) === part
+if (wants('kafka')) generateKafkaMessages()
+if (wants('metrics')) writeFileSync(METRICS_PAGE, metricsPage())
+if (wants('proto')) {
   if (!existsSync(join(tools, 'node_modules'))) run('npm', ['ci', '--no-audit', '--no-fund'])
   run(join('node_modules', '.bin', 'buf'), ['generate'])
 }

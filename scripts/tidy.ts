@@ -19,6 +19,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   web: ['client'],
   controller: ['base', 'protocol', 'client'],
   frontends: ['base', 'protocol', 'access', 'admission', 'client'],
+  kafka: ['base', 'admission', 'protocol', 'access', 'segment-store', 'client', 'frontends'],
   cluster: ['base', 'admission', 'protocol', 'access', 'segment-store', 'client', 'controller'],
   server: [
     'base',
@@ -30,6 +31,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'client',
     'controller',
     'cluster',
+    'kafka',
   ],
   cli: ['base', 'protocol', 'access', 'client', 'server', ''],
   testing: [
@@ -42,6 +44,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'client',
     'controller',
     'cluster',
+    'kafka',
     'server',
     'cli',
     '',
@@ -52,6 +55,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
 /** Third-party packages, and the files that may import them. */
 const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^@grpc\/|^@bufbuild\//, /\/(grpc[a-z-]*|gen\/.*)\.(test\.)?(ts|js)$/],
+  [/^(hash-wasm|snappyjs|re2js)$/, /\/kafka\//],
   [/^pino$/, /^packages\/millrace\/src\/(server|cli)\//],
   [/^commander$/, /^packages\/millrace\/src\/cli\//],
   [/^jose$/, /\/access\/(oidc|issuer-keys)\.ts$/],

@@ -19,6 +19,7 @@ import {
   type RpcName,
   serviceOf,
 } from '../protocol/controller/service.ts'
+import type { TopicCall } from '../protocol/kafka/topics.ts'
 import type { SegmentGrowth } from '../protocol/segment-load.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
@@ -131,6 +132,13 @@ export class ClusterController {
     if (refusal !== undefined) throw Object.assign(new Error(refusal.message), { code: refusal.code })
   }
 
+  readonly topics: TopicCall = (async (name, request) => {
+    const { response } = await this.#parts.routes.forward(CONTROLLER_CONTAINER, (to) =>
+      this.#parts.peers.call(to, 'topics', { name, request }),
+    )
+    return response
+  }) as TopicCall
+
   /** Serves segment requests with all rights. Those of a controller have its term. */
   take(connection: PeerConnection, term: number | undefined): void {
     const superseded = new Error('A later controller has taken over')
@@ -143,7 +151,7 @@ export class ClusterController {
     connection.onClosed(() => signal.removeEventListener('abort', onEnded))
   }
 
-  readonly calls: Omit<PeerCalls, 'heartbeat' | 'dialBack' | 'health' | 'chunks'> = {
+  readonly calls: Omit<PeerCalls, 'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'broker'> = {
     controller: async ({ rpc, request, metadata, caller }, { signal }) => {
       const active = await this.#ready(signal)
       if (active === undefined) return { isElsewhere: true }
@@ -163,6 +171,12 @@ export class ClusterController {
         () => ({}),
         ({ code, message }: Error & { code?: unknown }) => ({ refusal: { code, message } }),
       )
+    },
+
+    topics: async ({ name, request }, { signal }) => {
+      const active = await this.#ready(signal)
+      if (active === undefined) return { isElsewhere: true }
+      return { response: await active.controller.topics(name, request as never) }
     },
 
     report: async ({ term, tokens, isRepeat }): Promise<Report> => {

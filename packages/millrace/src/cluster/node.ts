@@ -56,6 +56,7 @@ export interface NodeServices extends ControllerHost {
   /** As clients reach them. */
   readonly addresses: Pick<Member, 'controller' | 'store'>
   takeFrontend(connection: Connection): void
+  serveBroker(request: object): Promise<object>
   /** Called after containers have left this node. */
   onUnloaded(): void
   state(): ServerState
@@ -541,7 +542,9 @@ export class ClusterNode {
     else services.takeFrontend(connection)
   }
 
-  readonly #ownCalls: Pick<PeerCalls, 'heartbeat' | 'dialBack' | 'health' | 'chunks'> = {
+  readonly #ownCalls: Pick<PeerCalls, 'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'broker'> = {
+    broker: async ({ request }) => ({ response: await this.#started!.services.serveBroker(request) }),
+
     health: async () => this.#vitals.health(this.store, this.peers.all, this.dependencies()),
 
     chunks: async ({ segment, after }) => {

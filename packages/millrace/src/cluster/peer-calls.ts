@@ -1,8 +1,10 @@
 /** The calls between nodes. Two releases run side by side, so a field may be added but never changed. */
 import type { TokenFeed } from '../access/delegation-tokens.ts'
+import type { Address } from '../base/host.ts'
 import type { ArchivedChunk } from '../protocol/archived-chunk.ts'
 import type { NodeHealth } from '../protocol/cluster-status.ts'
 import type { CallContext, RpcName } from '../protocol/controller/service.ts'
+import type { TopicCalls } from '../protocol/kafka/topics.ts'
 import type { SegmentGrowth, SegmentLoad } from '../protocol/segment-load.ts'
 import type { Position } from '../segment-store/shared-log/backend.ts'
 import type { Destination } from './peer-port.ts'
@@ -27,6 +29,12 @@ export interface PeerCalls {
     request: { segment: string },
     context: CallContext,
   ): Promise<Elsewhere | { refusal?: { code: unknown; message: string } }>
+  topics(
+    request: { name: keyof TopicCalls; request: object },
+    context: CallContext,
+  ): Promise<Elsewhere | { response: object }>
+  /** See `Broker.serve`. */
+  broker(request: { request: object }): Promise<{ response: object }>
   /** The controller asks each node once a second. `isRepeat` says that the previous reply was lost. */
   report(request: { term: number; tokens: TokenFeed | undefined; isRepeat: boolean }): Promise<Report>
   /** See `Archive.chunksOf`. */
@@ -49,6 +57,8 @@ export interface ServerState {
   readonly http?: string | undefined
   /** Eight hex digits that are equal on nodes with the same users, or `none` while authentication is off. */
   readonly users?: string | undefined
+  /** Its Kafka port, as clients reach it. */
+  readonly kafka?: Address | undefined
   readonly hasTls?: boolean
   /** The settings that take effect only on the controller's node, as text, by the flags that set them. */
   readonly settings?: Readonly<Record<string, string>>

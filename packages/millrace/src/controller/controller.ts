@@ -21,6 +21,7 @@ import {
   serviceOf,
 } from '../protocol/controller/service.ts'
 import type { RetentionPolicy } from '../protocol/controller/messages.ts'
+import type { TopicCall } from '../protocol/kafka/topics.ts'
 import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
 import { rememberedStreams } from './autoscale/remembered-streams.ts'
 import { scalableStreams } from './autoscale/scalable-streams.ts'
@@ -52,6 +53,7 @@ import { Tombstones } from './stream/tombstones.ts'
 import { tableCalls } from './calls/tables.ts'
 import { TABLE_CODEC } from './table/record.ts'
 import { Tables } from './table/tables.ts'
+import { topicCalls } from './topics.ts'
 import { transactionCalls } from './calls/transactions.ts'
 import { TRANSACTION_LIMITS, type TransactionLimits } from './transaction/lifecycle.ts'
 import { Transactions } from './transaction/transactions.ts'
@@ -161,6 +163,8 @@ export interface Controller {
   catchUp(): Promise<void>
   /** Creates a segment of an open transaction, for its first writer. */
   createTransactionSegment(segment: string): Promise<void>
+  /** For Kafka's brokers. */
+  readonly topics: TopicCall
   /** Interrupts scope deletions so that in-flight calls end soon. The next controller resumes them. */
   interrupt(): void
   /** Rejects new calls and resolves when in-flight calls have ended. To abort those, close `segments` first. */
@@ -192,6 +196,15 @@ export function createController(options: ControllerOptions): Controller {
     ...groupCalls(scopes, host.random),
     ...tableCalls(scopes),
   }
+  const topics = topicCalls({
+    scopes,
+    streams,
+    segments: options.segments,
+    clock: host.clock,
+    containers: options.containers,
+    retentionOfNew: options.retention?.ofNew,
+    inUseSince: (stream) => transactions.firstEpoch(stream),
+  })
   const autoScaler = autoScalerOf(options, scopes, streams)
   const running = new Set<Promise<unknown>>()
   const responses = new ResponseCache()
@@ -314,6 +327,14 @@ export function createController(options: ControllerOptions): Controller {
     }),
     start,
     catchUp,
+    topics: (async (name, request) => {
+      closing.signal.throwIfAborted()
+      return track(prepare().then((): Promise<object> => topics[name](request as never))).catch(
+        (error: unknown) => {
+          throw toControllerError(error)
+        },
+      )
+    }) as TopicCall,
     async createTransactionSegment(segment) {
       closing.signal.throwIfAborted()
       await track(prepare().then(() => transactions.createSegment(segment)))

@@ -12,6 +12,8 @@ export type IndexQuery =
   | { readonly about: 'offset'; readonly value: number }
   /** The arrival time of the event at this offset. */
   | { readonly about: 'arrival'; readonly value: number }
+  /** A time by which the event at this offset had arrived. */
+  | { readonly about: 'arrived'; readonly value: number }
   /** The offset of the first event that may be younger than this age. Ages hold even if the wall clock is wrong. */
   | { readonly about: 'younger'; readonly value: number }
   /** A lower bound on the age of the event at this offset. */
@@ -37,6 +39,7 @@ const CODES: Readonly<Record<IndexQuery['about'], string>> = {
   event: 'E',
   offset: 'O',
   arrival: 'A',
+  arrived: 'U',
   younger: 'Y',
   age: 'G',
   since: 'S',

@@ -23,6 +23,8 @@ export interface ServerConfig extends ClusterConfig {
   readonly httpPort: number | undefined
   /** Web origins that may call the HTTP API. */
   readonly httpOrigins: readonly string[]
+  /** Undefined: no Kafka port. */
+  readonly kafkaPort: number | undefined
   /** The address of the segment store that clients are given, instead of the host that they connected to. */
   readonly advertise: { readonly host: string; readonly port: number | undefined } | undefined
   /** Undefined: the archive that the store already has, if any. */
@@ -167,6 +169,15 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     fallback: [],
     isList: true,
     parse: (text) => text.split(',').map(parseOrigin),
+  },
+  kafkaPort: {
+    flag: '--kafka-port',
+    env: 'MILLRACE_KAFKA_PORT',
+    key: 'kafkaPort',
+    argument: 'N',
+    help: "port for Kafka's clients; off by default",
+    fallback: undefined,
+    parse: parsePort,
   },
   advertise: {
     flag: '--advertise',
@@ -561,6 +572,7 @@ export function readConfig(sources: {
     segmentStorePort: value('segmentStorePort'),
     httpPort: value('httpPort'),
     httpOrigins: value('httpOrigins'),
+    kafkaPort: value('kafkaPort'),
     advertise: value('advertise'),
     archive: archiveOf(value('archive'), value('data')),
     localSize: value('localSize'),

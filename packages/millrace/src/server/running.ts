@@ -4,6 +4,7 @@ import type { Address, Host } from '../base/host.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { ControllerStats } from '../controller/controller.ts'
 import type { GroupReplicas } from '../controller/group/replicas.ts'
+import type { Broker } from '../kafka/broker.ts'
 import type { ControllerClient, ControllerService } from '../protocol/controller/service.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ConnectionStats } from '../segment-store/wire/segment-server.ts'
@@ -24,6 +25,9 @@ export interface Server extends Measures {
   readonly controllerAddress: Address | undefined
   readonly segmentStoreAddress: Address | undefined
   readonly httpAddress: Address | undefined
+  readonly kafkaAddress: Address | undefined
+  /** Topics, groups and transactions as Kafka has them. Without a Kafka port, it is loaded by the first call. */
+  broker(): Promise<Broker>
   readonly connections: number
   /** Counts the exports of metrics since the start, by receiver. */
   exportCounts(): readonly ExportCounts[]

@@ -34,6 +34,8 @@ import { type Listeners, type ListenersOptions, openListeners } from './listener
 import { shareFiles } from './held-files.ts'
 import type { AccessControl, LoginSource } from './access-control.ts'
 import type { HttpOptions } from '../frontends/http/context.ts'
+import type { Broker } from '../kafka/broker.ts'
+import type { KafkaListener, KafkaOptions } from '../kafka/listener.ts'
 import type { HttpServer } from '../frontends/http/http-server.ts'
 import type { Reporters } from './reporters/reporters.ts'
 import type { ReportTarget } from './reporters/targets.ts'
@@ -75,6 +77,8 @@ export interface ServerOptions extends ControllerSettings {
     readonly segmentStore: Address
     /** The HTTP port, and the web origins that may call it. Default: none. */
     readonly http?: Pick<HttpOptions, 'address' | 'origins'> | undefined
+    /** The Kafka port. Default: none. */
+    readonly kafka?: KafkaOptions | undefined
     /** The segment store address to give to clients. Default: the host that they connected to. */
     readonly advertise?: { readonly host: string; readonly port: number | undefined } | undefined
     /** The protocol of the controller's port. Default: gRPC. Simulations use `local`. */
@@ -156,6 +160,8 @@ async function start(options: ServerOptions): Promise<Server> {
   /** Socket files, for other processes in the same directory. */
   let localListeners: Listeners | undefined
   let http: HttpServer | undefined
+  let kafka: KafkaListener | undefined
+  let broker: Promise<Broker> | undefined
   let reporters: Reporters | undefined
   let node: ClusterNode | undefined
   let interrupt = (): void => undefined
@@ -166,9 +172,14 @@ async function start(options: ServerOptions): Promise<Server> {
     if (node?.hasOthers === true) await node.drain()
     // First, because its writes in flight still need the controller.
     await http?.close()
+    await kafka?.close()
     // The last export also needs the controller.
     await reporters?.close()
     await node?.drain()
+    await broker?.then(
+      (one) => one.close(),
+      () => undefined,
+    )
     // Otherwise the listeners would wait for long-running calls.
     interrupt()
     // Closes the ports first, then the parts in reverse order. If one fails to close, the others are still closed.
@@ -228,10 +239,11 @@ async function start(options: ServerOptions): Promise<Server> {
     closing.push(async () => requests?.close())
   }
   // Imported before the store starts: it is busy afterwards, and would delay every step of module loading.
-  const frontends = listen?.http === undefined ? undefined : await import('./frontends.ts')
+  const frontends = (listen?.http ?? listen?.kafka) && (await import('./frontends.ts'))
+  const kafkaModule = listen?.kafka && (await import('./kafka.ts'))
   const reporting = (options.report ?? []).length === 0 ? undefined : await import('./reporters/reporters.ts')
   const receivers = await reporting?.loadReceivers(real.clock, options.report ?? [])
-  const monitor = (frontends ?? reporting) && (await import('./monitoring/metrics.ts'))
+  const monitor = (listen?.http ?? reporting) && (await import('./monitoring/metrics.ts'))
   try {
     const storeOptions = storeOptionsOf({ ...options, host, onEvent }, onHeld)
     if (options.cluster !== undefined) {
@@ -279,6 +291,14 @@ async function start(options: ServerOptions): Promise<Server> {
     const httpUrl = (): string | undefined =>
       http &&
       `${listen!.tls === undefined ? 'http' : 'https'}://${showAddress({ ...http.address, host: advertisedHost(listen!) })}`
+    const kafkaAddress = (): Address | undefined =>
+      kafka && { host: advertisedHost(listen!), port: listen!.kafka!.advertisedPort ?? kafka.address.port }
+    const loadBroker = (): Promise<Broker> =>
+      (broker ??= (async () => {
+        const { openBroker } = kafkaModule ?? (await import('./kafka.ts'))
+        if (closed !== undefined) throw new ControllerError('unavailable', 'The server is stopping')
+        return openBroker({ host, store, segments, topics: control.topics, onFailure }, node, kafkaAddress)
+      })())
     const fixedState = node && {
       hasTls: listen!.tls !== undefined,
       settings: {
@@ -297,7 +317,13 @@ async function start(options: ServerOptions): Promise<Server> {
       takeInside: segmentServer.takeInside,
       takeFrontend: (connection) => (access ?? segmentServer).take(connection, { isFrontend: true }),
       onUnloaded: () => readers.forgetGroups((log) => store.containerOf(log).failure?.code === 'moved'),
-      state: () => ({ http: httpUrl(), users: access?.usersDigest ?? 'none', ...fixedState }),
+      serveBroker: async (request) => (await loadBroker()).serve(request),
+      state: () => ({
+        http: httpUrl(),
+        kafka: kafkaAddress(),
+        users: access?.usersDigest ?? 'none',
+        ...fixedState,
+      }),
     })
     const own =
       node === undefined
@@ -324,6 +350,26 @@ async function start(options: ServerOptions): Promise<Server> {
       controller: node === undefined ? forNetwork : withClusterStatus(forNetwork, node, access),
       takeConnection: (connection) => (access ?? segmentServer).take(connection),
     })
+    const backend = await frontends?.openBackend({
+      host,
+      admission,
+      access,
+      controller: forNetwork,
+      store,
+      segmentServer,
+      node,
+      onFailure,
+    })
+    // Before the node joins, so that the others know the port as soon as it has containers.
+    if (listen?.kafka !== undefined)
+      kafka = await kafkaModule!.listenForKafka(listen.kafka, {
+        host,
+        broker: await loadBroker(),
+        backend: backend!,
+        tls: listen.tls,
+        advertisedHost: listen.advertise?.host,
+        onBroken,
+      })
     await node?.join()
     started.resolve(store)
     const server = serverOf({
@@ -345,23 +391,15 @@ async function start(options: ServerOptions): Promise<Server> {
       requiresLogin: () => access?.requiresLogin() ?? false,
       listeners,
       httpAddress: () => http?.address,
+      kafkaAddress: kafka?.address,
+      broker: loadBroker,
       exportCounts: () => reporters?.counts ?? [],
       close,
     })
     if (monitor === undefined) return server
     const metrics = new monitor.Metrics(server)
     closing.push(() => metrics.close())
-    if (frontends !== undefined && listen?.http !== undefined) {
-      const backend = await frontends.openBackend({
-        host,
-        admission,
-        access,
-        controller: forNetwork,
-        store,
-        segmentServer,
-        node,
-        onFailure,
-      })
+    if (frontends !== undefined && backend !== undefined && listen?.http !== undefined) {
       const monitoring = {
         failure: () => store.failure,
         unreadiness: () => node?.unreadiness,
@@ -453,6 +491,8 @@ function serverOf(parts: {
   requiresLogin: () => boolean
   listeners: Listeners | undefined
   httpAddress: () => Address | undefined
+  kafkaAddress: Address | undefined
+  broker: Server['broker']
   exportCounts: Server['exportCounts']
   close: () => Promise<void>
 }): Server {
@@ -467,6 +507,8 @@ function serverOf(parts: {
     exportCounts: parts.exportCounts,
     controllerAddress: listeners?.controllerAddress,
     segmentStoreAddress: listeners?.segmentStoreAddress,
+    kafkaAddress: parts.kafkaAddress,
+    broker: parts.broker,
     get httpAddress(): Address | undefined {
       return parts.httpAddress()
     },

@@ -243,10 +243,11 @@ function coldGroups(
     run = []
     sum = 0
   }
+  const homes = new Set(sample.segments.flatMap(({ id, isHome }) => (isHome === true ? [id] : [])))
   for (const segment of history.segments) {
     const isReady = mergeableAtMs(segment, settings) <= sample.nowMs
     const peak = peakOf(segment)
-    if (!isReady || sum + peak > coldMax) close()
+    if (!isReady || sum + peak > coldMax || homes.has(segment.id)) close()
     if (!isReady || peak > coldMax) continue
     run.push(segment)
     sum += peak

@@ -42,6 +42,8 @@ export interface DescribedSegment extends KeyRange {
   readonly id: bigint
   /** Time since the split that created its key range; undefined if that was long ago, or no split did. */
   readonly splitAgeMs: number | undefined
+  /** It is the first of a Kafka partition, so it cannot merge with the segment before it. */
+  readonly isHome?: boolean
 }
 
 export function canAutoScale({ policy, isOpen }: StreamDescription): boolean {
@@ -78,17 +80,18 @@ interface Controlled {
 
 /** `nowMs` is wall-clock time, as in the epochs of the record. */
 export function describeStream(
-  record: History & Pick<StreamRecord, 'state' | 'settings'>,
+  record: History & Pick<StreamRecord, 'state' | 'settings' | 'topic'>,
   time: { readonly nowMs: number; readonly withinMs: number },
 ): StreamDescription {
   const ageOf = splitAges(record, time)
+  const borders = new Set(record.topic?.layout?.partitions.map(({ low }) => low))
   return {
     policy: record.settings.scalingPolicy,
     // A roll is brief, and the stream stays in use during it.
     isOpen: record.state.kind === 'active' || record.state.kind === 'rolling',
     segments: currentSegments(record).map((segment) => {
       const { id, low, high } = segment
-      return { id, low, high, splitAgeMs: ageOf(segment) }
+      return { id, low, high, splitAgeMs: ageOf(segment), ...(borders.has(low) && { isHome: true }) }
     }),
   }
 }
@@ -118,7 +121,7 @@ function splitAges(
     let at: StreamSegment | undefined = segment
     while (at !== undefined && ageOf(at.epoch) !== undefined) {
       const { low, high, epoch }: StreamSegment = at
-      const before = overlapping(sealedIn(epoch), segment)
+      const before: readonly StreamSegment[] = overlapping(sealedIn(epoch), segment)
       if (before.some((predecessor) => predecessor.low < low || predecessor.high > high)) return ageOf(epoch)
       // The commit of a transaction may have replaced a segment by one with the same range: the split lies further back.
       at = before.length === 1 ? before[0] : undefined

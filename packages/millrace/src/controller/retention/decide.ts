@@ -30,7 +30,7 @@ export function limitsOf({ retentionType, retentionParam, retentionMax }: Retent
   return { by: retentionType === RetentionType.SIZE ? 'size' : 'time', min, max: Math.max(min, max) }
 }
 
-const NO_MAXIMUM = 2n ** 63n - 1n
+export const NO_MAXIMUM: bigint = 2n ** 63n - 1n
 
 export interface Positions {
   /** Where the stream begins. */

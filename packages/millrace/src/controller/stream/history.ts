@@ -53,15 +53,23 @@ export function firstEpoch(first: { number: number; count: number; startedAtMs: 
 /** Adds an epoch in which new segments replace those in `seal`. `into` has their ranges, sorted by key. */
 export function scaledHistory(
   history: History,
-  scale: { seal: ReadonlySet<bigint>; into: readonly KeyRange[]; began: Omit<Epoch, 'epoch'> },
+  scale: {
+    seal: ReadonlySet<bigint>
+    into: readonly KeyRange[]
+    began: Omit<Epoch, 'epoch'>
+    numberOf?: ((range: KeyRange, least: number) => number) | undefined
+  },
 ): History {
   const epoch = currentEpoch(history) + 1
-  const number = nextSegmentNumber(history)
+  const { numberOf = (_, least): number => least } = scale
+  let number = nextSegmentNumber(history) - 1
   return withEpoch(history, {
     ...scale.began,
     epoch,
     seal: scale.seal,
-    segments: scale.into.map((range, i) => newSegment({ ...range, number: number + i, epoch })),
+    segments: scale.into.map((range) =>
+      newSegment({ ...range, number: (number = numberOf(range, number + 1)), epoch }),
+    ),
   })
 }
 
@@ -298,10 +306,10 @@ function changeOf(history: History, epoch: number): EpochChange {
 }
 
 /** The segments that overlap the range. `segments` must belong to one epoch and be sorted by key. */
-export function overlapping(
-  segments: readonly StreamSegment[],
+export function overlapping<T extends KeyRange>(
+  segments: readonly T[],
   { low, high }: KeyRange,
-): readonly StreamSegment[] {
+): readonly T[] {
   const first = firstIndexWhere(segments.length, (i) => segments[i]!.high > low)
   const end = firstIndexWhere(segments.length, (i) => segments[i]!.low >= high)
   return segments.slice(first, end)

@@ -28,6 +28,7 @@ import type {
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import { splitEvenly } from '../../protocol/key-range.ts'
 import { showSegmentId } from '../../protocol/names.ts'
+import { bordersOf, cutAt, numbering, type TopicRecord } from './partitions.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
 import type { Subscriber } from './subscribers.ts'
@@ -115,6 +116,8 @@ export interface StreamRecord extends History {
   readonly subscribers?: readonly Subscriber[]
   /** Some segments may still have an earlier tiering policy. It is not a state, which earlier versions could not read. */
   readonly isTieringPending?: true
+  /** Absent unless Kafka's clients have used the stream. */
+  readonly topic?: TopicRecord
 }
 
 /** Events that end a stream which may still have transactions. */
@@ -149,6 +152,8 @@ export type StreamUpdate =
     }
   | ({ readonly kind: 'scale'; readonly nowMs: number } & Scale)
   | ({ readonly kind: 'roll'; readonly nowMs: number } & Roll)
+  /** Composes other events, and changes of `topic`. */
+  | { readonly kind: 'change'; readonly to: (record: StreamRecord) => StreamChange }
   /** Refused unless the stream is sealed. */
   | { readonly kind: 'delete'; readonly force: false }
 
@@ -181,6 +186,7 @@ export type StreamWork =
   | SegmentWork
   | { readonly kind: 'create-mark' | 'delete-mark' | 'attach-subscribers' | 'detach-subscribers' }
   | { readonly kind: 'move-subscribers'; readonly subscribers: readonly Subscriber[] }
+  | { readonly kind: 'delete-partition'; readonly home: number }
   | { readonly kind: 'remove-pages'; readonly pages: readonly string[] }
   /** `nextNumber` is for the first segment of the next stream of this name. */
   | { readonly kind: 'put-tombstone'; readonly nextNumber: number }
@@ -244,6 +250,8 @@ export function changeStream(record: StreamRecord, event: StreamEvent): StreamCh
       return truncate(record, event)
     case 'scale':
       return scale(record, event)
+    case 'change':
+      return event.to(record)
     case 'roll': {
       if (record.state.kind === 'sealed') return refuse('sealed', 'A sealed stream accepts no commits')
       const { epoch, transactions, nowMs } = event
@@ -313,6 +321,9 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
         // The tombstone comes first: once a segment is deleted, a later incarnation must not reuse its number.
         [{ kind: 'put-tombstone', nextNumber: nextSegmentNumber(record) }],
         [{ kind: 'detach-subscribers' }, ...(record.hasMark ? [{ kind: 'delete-mark' } as const] : [])],
+        (record.topic?.layout?.partitions ?? []).map(
+          ({ home }) => ({ kind: 'delete-partition', home }) as const,
+        ),
         each('delete-segment', [...everySegment(record)]),
       ]
     default:
@@ -424,7 +435,16 @@ function scale(record: StreamRecord, event: Scale & { nowMs: number }): StreamCh
   const plan = planScale(record, event, record.settings.scalingPolicy.minNumSegments)
   if ('refused' in plan) return plan
   const { nowMs: startedAtMs, cause, detail } = event
-  const history = scaledHistory(record, { ...plan, began: { startedAtMs, cause, detail } })
+  const layout = record.topic?.layout
+  const borders = layout === undefined ? [] : bordersOf(layout)
+  const spanning = plan.into.find((range) => cutAt(borders, range).length > 1)
+  if (spanning !== undefined)
+    return refuse(
+      'spans-partitions',
+      `The stream is a Kafka topic with ${borders.length} partitions, and a segment with the keys from ${spanning.low} to ${spanning.high} would span more than one`,
+    )
+  const began = { startedAtMs, cause, detail }
+  const history = scaledHistory(record, { ...plan, began, numberOf: layout && numbering(layout) })
   return { record: { ...record, ...history, state: { kind: 'scaling' } } }
 }
 

@@ -8,6 +8,7 @@ import {
   unlessMissing,
 } from '../../client/wire/segment-calls.ts'
 import type { CutMap, TieringPolicy } from '../../protocol/controller/messages.ts'
+import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { segmentNameOfId, type StreamName, transactionSegmentName } from '../../protocol/names.ts'
 import { CREATION_TIME } from '../../protocol/segment-attributes.ts'
 import { uuidOfHex } from '../../protocol/uuid.ts'
@@ -53,6 +54,17 @@ export class SegmentWorker {
       default:
         return unreachable(work)
     }
+  }
+
+  /** The order log goes first, because a broker creates a base only while that exists. */
+  async deletePartition(stream: StreamName, home: number): Promise<void> {
+    for (const which of PARTITION_SEGMENTS)
+      await this.#segments
+        .deleteSegment(partitionSegmentName(stream, home, which))
+        .catch((error: unknown) => {
+          // A corrupt container must not block the deletion of the stream.
+          if (!isSegmentError(error, 'data-loss')) throw error
+        })
   }
 
   async merge(stream: StreamName, { from, id, transactions }: Merge): Promise<void> {
@@ -155,7 +167,7 @@ export function segmentOptions({ rolloverSizeBytes: bytes }: Pick<StreamSettings
   return { rolloverBytes: bytes <= Number.MAX_SAFE_INTEGER ? Number(bytes) : bytes }
 }
 
-function attributesOf({
+export function attributesOf({
   archiveAfterMs = LONG_MIN,
   keepLocalMs = LONG_MIN,
 }: TieringPolicy = {}): WireTiering {

@@ -222,8 +222,8 @@ export class Streams {
     scope: ScopeTable,
     stream: string,
     settings: StreamSettings,
-    /** True if the stream is part of a larger creation that has already reserved memory for it. */
-    { isPart = false }: { readonly isPart?: boolean } = {},
+    /** `isPart` is true if the stream is part of a larger creation that has already reserved memory for it. */
+    { isPart = false, ...more }: { readonly isPart?: boolean } & Pick<StreamRecord, 'topic'> = {},
   ): Promise<'created' | 'exists'> {
     return this.#grow<'created' | 'exists'>(scope, stream, async (reserve, record) => {
       if (record !== undefined) return { answer: 'exists' }
@@ -247,7 +247,7 @@ export class Streams {
         hasMark: !isMarkStream(stream),
         nowMs: this.#clock.now(),
       })
-      return { next, answerFor: () => 'created' }
+      return { next: { ...next, ...more }, answerFor: () => 'created' }
     })
   }
 
@@ -623,6 +623,8 @@ export class Streams {
       case 'move-subscribers':
         for (const each of work.subscribers) await present().adopt(each)
         return
+      case 'delete-partition':
+        return this.#segments.deletePartition(key, work.home)
       case 'remove-pages':
         return this.#records.removePages(key, work.pages)
       case 'put-tombstone':

@@ -6,6 +6,7 @@ import { ByteBudget } from '../../base/byte-budget.ts'
 import type { Clock } from '../../base/host.ts'
 import { visitInSlices } from '../../base/slices.ts'
 import { nextLoopIteration, pause } from '../../base/waiting.ts'
+import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { userStreamOf } from '../../protocol/names.ts'
 import { ARCHIVE_AFTER, KEEP_LOCAL, NEVER } from '../../protocol/segment-attributes.ts'
 import type { Container } from '../container/container.ts'
@@ -101,7 +102,7 @@ export class Archiver {
     if (segment.deleted) return void this.#local.delete(segment)
     if (!this.#local.has(segment)) {
       if (segment.type !== 'stream' || segment.localFrom >= segment.length) return
-      if (userStreamOf(segment.name) === undefined) return
+      if ((userStreamOf(segment.name) ?? parsePartitionSegment(segment.name)) === undefined) return
       this.#local.set(segment, container)
       this.#resume()
     }

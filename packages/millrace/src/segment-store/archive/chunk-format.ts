@@ -1,6 +1,7 @@
 /** The names and the bytes of chunks. See docs/formats/chunks.md. */
 import { crc32 } from 'node:zlib'
 import type { ByteRange } from '../../base/object-store.ts'
+import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { parseSegmentName, type StreamName } from '../../protocol/names.ts'
 import type { Chunk } from '../state/chunks.ts'
 import type { Segment } from '../state/segment.ts'
@@ -63,7 +64,12 @@ export class ChunkFormat {
 
   /** `storeId` is the public half, in hexadecimal. Users can download chunks, so they must not have the secret half. */
   constructor(storeId: string, container: number, segment: Pick<Segment, 'id' | 'name'>) {
-    const { scope, stream, epoch, number } = parseSegmentName(segment.name)
+    const partition = parsePartitionSegment(segment.name)
+    // Jobs that read a stream's directory must find only its events there.
+    const { scope, stream, epoch, number } =
+      partition === undefined
+        ? parseSegmentName(segment.name)
+        : { scope: partition.scope, stream: `_KAFKA${partition.stream}`, epoch: 0, number: partition.home }
     const id = segment.id * CONTAINERS_MAX + container
     this.prefix = `${streamPrefix(scope, stream)}${padded(epoch, 10)}-${padded(number, 10)}-${padded(id, 16)}/`
     this.#identity.write(storeId, 'hex')

@@ -21,7 +21,7 @@ import { type ArchivedPiece, ContainerReader, type ReadAnswer, type ReadRequest 
 import { TailReads } from './tail-reads.ts'
 import type { Chunk } from '../state/chunks.ts'
 import { ContainerState } from '../state/state.ts'
-import { accept, type Outcome, type Request } from '../state/requests.ts'
+import { accept, type Outcome, type Refusal, type Request } from '../state/requests.ts'
 import { type Release, rangesOfReleases } from '../state/merged-runs.ts'
 import type { Segment } from '../state/segment.ts'
 import type { ExtentRange } from './extent.ts'
@@ -154,6 +154,8 @@ export class Container implements FrameSource {
   #timeRecord: Buffer | undefined
   /** Frames that the log has not taken yet. */
   readonly #frames: FrameBuilder[] = []
+  /** Set during `submitTogether`. */
+  #sharedFrame: FrameBuilder | undefined
   readonly #waiting = new Fifo<{ readonly operation: number; readonly waiter: Waiting }>()
 
   constructor(options: ContainerOptions) {
@@ -306,6 +308,23 @@ export class Container implements FrameSource {
     }
   }
 
+  /**
+   * Logs requests for different segments in one frame, so that a crash keeps all or none. If one is refused, none is applied.
+   * Together they may have at most `APPEND_BYTES_MAX`.
+   */
+  submitTogether(requests: readonly Request[]): Refusal | undefined {
+    this.keepTime()
+    for (const request of requests) {
+      const outcome = this.#failure === undefined ? accept(this.#state, request, 0) : refusedBy(this.#failure)
+      if ('refused' in outcome) return outcome.refused
+    }
+    this.#sharedFrame = this.#openFrame()
+    for (const request of requests) this.submit(request)
+    this.#sharedFrame = undefined
+    this.#log?.wake()
+    return undefined
+  }
+
   #submit(request: Request): Outcome {
     const nowMs = this.time.now()
     this.keepTime()
@@ -314,7 +333,7 @@ export class Container implements FrameSource {
     const outcome = accept(this.#state, request, nowMs)
     if ('refused' in outcome) return outcome
     let { operation } = outcome
-    const frame = this.#openFrame()
+    const frame = this.#sharedFrame ?? this.#openFrame()
     const costBefore = frame.cost
     if (request.kind === 'append') {
       this.#addBytes(frame, { extent: request.segment.id, offset: request.segment.length }, request.data)
@@ -323,7 +342,7 @@ export class Container implements FrameSource {
     this.#state.apply(operation, frame)
     this.#add(frame, operation)
     this.#inFlight.bytes += frame.cost - costBefore
-    this.#log?.wake()
+    if (this.#sharedFrame === undefined) this.#log?.wake()
     return { operation }
   }
 

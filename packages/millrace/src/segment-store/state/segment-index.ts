@@ -32,6 +32,8 @@ export function answerOfIndex(
       return Math.round(eventsBefore(segment, Math.max(value, startOffset)))
     case 'arrival':
       return arrivedMs === undefined ? undefined : time.toWall(arrivedMs)
+    case 'arrived':
+      return arrivedMs === undefined ? undefined : time.toWall(sparseIndex.at(value)!.untilMs)
     case 'age':
       return arrivedMs === undefined ? undefined : time.ageOf(arrivedMs)
     case 'archived':

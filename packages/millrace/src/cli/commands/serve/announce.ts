@@ -27,6 +27,8 @@ interface Facts {
   readonly controller: string
   readonly segmentStore: string
   readonly http?: string
+  /** `HOST:PORT` */
+  readonly kafka?: string
   readonly data: string
   readonly archive?: string
   readonly cluster?: {
@@ -72,6 +74,7 @@ function factsOf({ config, server }: Started): Facts {
     controller: `${scheme}://${showAddress(server.controllerAddress!)}`,
     segmentStore: `${scheme}://${showAddress(server.segmentStoreAddress!)}`,
     ...(http === undefined ? {} : { http: `${web}://${showAddress(http)}` }),
+    ...(server.kafkaAddress === undefined ? {} : { kafka: showAddress(server.kafkaAddress) }),
     data: resolve(config.data),
     ...(archive === undefined ? {} : { archive }),
     ...(cluster === undefined ? {} : { cluster }),
@@ -84,13 +87,14 @@ function factsOf({ config, server }: Started): Facts {
 }
 
 function banner({ config, recovery, server }: Started, facts: Facts): string {
-  const { http, archive, cluster } = facts
+  const { http, kafka, archive, cluster } = facts
   const localSize = config.localSize === undefined ? '' : `, local size ${showBytes(config.localSize)}`
   const mode = server.store.archive?.stats().isReadOnly === true ? ', read-only until --take-over' : localSize
   return [
     `Millrace is ready after ${facts.readyMs} ms.`,
     `  clients           ${facts.controller}  (segment store ${facts.segmentStore})`,
     ...(http === undefined ? [] : [`  HTTP              ${http}  (/api/openapi.json, /metrics, /readyz)`]),
+    ...(kafka === undefined ? [] : [`  Kafka             ${kafka}`]),
     `  security          TLS ${facts.tls}, authentication ${facts.authentication}`,
     ...(cluster === undefined
       ? []

@@ -136,7 +136,7 @@ async function start(
   { tls, logins }: Pick<NonNullable<ServerOptions['listen']>, 'tls' | 'logins'>,
   onEvent: (event: ServerEvent) => void,
 ): Promise<Server> {
-  const { host, httpPort, httpOrigins: origins } = config
+  const { host, httpPort, httpOrigins: origins, kafkaPort } = config
   return startServer({
     host: nodeHost(),
     data: config.data,
@@ -160,6 +160,7 @@ async function start(
       controller: { host, port: config.controllerPort },
       segmentStore: { host, port: config.segmentStorePort },
       http: httpPort === undefined ? undefined : { address: { host, port: httpPort }, origins },
+      kafka: kafkaPort === undefined ? undefined : { address: { host, port: kafkaPort } },
       advertise: config.advertise,
       tls,
       logins,
@@ -170,7 +171,7 @@ async function start(
   })
 }
 
-const PORTS = ['controllerPort', 'segmentStorePort', 'httpPort', 'peerPort'] as const
+const PORTS = ['controllerPort', 'segmentStorePort', 'httpPort', 'kafkaPort', 'peerPort'] as const
 
 function nameThePort(error: unknown, config: ServerConfig): unknown {
   if (!(error instanceof NetworkError) || error.code !== 'in-use') return error

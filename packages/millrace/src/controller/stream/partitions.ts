@@ -1,0 +1,53 @@
+/**
+ * What a stream must respect once Kafka's clients use it. No new segment may span the border of two partitions. The segment
+ * that begins at a border, the partition's home, stays in one container, so that a broker can append to it and to the
+ * partition's order log atomically.
+ */
+import { firstIndexWhere } from '../../base/binary-search.ts'
+import { containerOf } from '../../protocol/hash.ts'
+import type { PartitionRange } from '../../protocol/kafka/topics.ts'
+import type { KeyRange } from '../../protocol/key-range.ts'
+
+/** The part of a stream's record that makes it a topic. */
+export interface TopicRecord {
+  /** Absent if it is the stream's. */
+  readonly name?: string
+  readonly configs: Readonly<Record<string, string>>
+  /** Absent until a partition is first opened. */
+  readonly layout?: Layout
+}
+
+export interface Layout {
+  /** `scope/stream` and the store's containers, which together with its number decide a segment's container. */
+  readonly stream: string
+  readonly containers: number
+  readonly partitions: readonly PartitionRange[]
+}
+
+/** Ascending. */
+export function bordersOf({ partitions }: Pick<Layout, 'partitions'>): number[] {
+  return partitions.map(({ low }) => low).toSorted((a, b) => a - b)
+}
+
+/** Divides a range at the borders inside it. */
+export function cutAt(borders: readonly number[], { low, high }: KeyRange): KeyRange[] {
+  const first = firstIndexWhere(borders.length, (nth) => borders[nth]! > low)
+  const end = firstIndexWhere(borders.length, (nth) => borders[nth]! >= high)
+  const lows = [low, ...borders.slice(first, end)]
+  return lows.map((one, nth) => ({ low: one, high: lows[nth + 1] ?? high }))
+}
+
+export function areInSameContainer({ stream, containers }: Layout, one: number, other: number): boolean {
+  return containerOf(`${stream}/${one}`, containers) === containerOf(`${stream}/${other}`, containers)
+}
+
+/** Returns a function that finds the first suitable number for a new segment. Numbers may have gaps. */
+export function numbering(layout: Layout): (range: KeyRange, least: number) => number {
+  const homes = new Map(layout.partitions.map(({ low, home }) => [low, home]))
+  return ({ low }, least) => {
+    const home = homes.get(low)
+    let number = least
+    if (home !== undefined) while (!areInSameContainer(layout, number, home)) number++
+    return number
+  }
+}

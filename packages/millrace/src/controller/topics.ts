@@ -1,0 +1,375 @@
+/** Streams as Kafka's topics. A topic's name, configs and partitions are part of its stream's record. */
+import type { Clock } from '../base/host.ts'
+import { mapInParallel } from '../base/queues.ts'
+import type { SegmentCalls } from '../client/wire/segment-calls.ts'
+import { type RetentionPolicy, RetentionType, ScaleType } from '../protocol/controller/messages.ts'
+import { ControllerError } from '../protocol/controller/service.ts'
+import {
+  isDeleting,
+  type PartitionRange,
+  type PartitionSegment,
+  partitionSegmentName,
+  streamOfTopic,
+  type Topic,
+  type TopicCalls,
+  type TopicKey,
+  topicNameProblem,
+} from '../protocol/kafka/topics.ts'
+import { type KeyRange, overlap } from '../protocol/key-range.ts'
+import { murmur3OfText } from '../protocol/murmur3.ts'
+import { isInternalName, scopedName, type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
+import { settingsOf } from './calls/requests.ts'
+import { CALL_CONCURRENCY } from './limits.ts'
+import { NO_MAXIMUM } from './retention/decide.ts'
+import type { Scopes } from './scopes.ts'
+import { cutOf, END, type Frontier, segmentsBetween, tailFrontier } from './stream/cut.ts'
+import {
+  currentEpoch,
+  currentSegments,
+  findSegment,
+  firstNumber,
+  overlapping,
+  segmentsBetweenEpochs,
+  successorsOf,
+} from './stream/history.ts'
+import { changeStream, headOf, type StreamChange, type StreamRecord } from './stream/lifecycle.ts'
+import { areInSameContainer, bordersOf, cutAt, type Layout } from './stream/partitions.ts'
+import { refuse } from './stream/refusal.ts'
+import { attributesOf } from './stream/segment-worker.ts'
+import type { StreamSegment } from './stream/segment.ts'
+import type { ScopeTable, Streams } from './stream/streams.ts'
+
+export interface TopicParts {
+  readonly scopes: Pick<Scopes, 'open'>
+  readonly streams: Streams
+  readonly segments: SegmentCalls
+  readonly clock: Clock
+  readonly containers: number
+  readonly retentionOfNew: RetentionPolicy | undefined
+  /** See `Streams.truncate`. */
+  inUseSince(stream: StreamName): number
+}
+
+export function topicCalls(parts: TopicParts): TopicCalls {
+  const { scopes, streams, segments, clock, containers } = parts
+
+  async function scopeOf(scope: string): Promise<ScopeTable> {
+    const open = scope === SYSTEM_SCOPE ? undefined : await scopes.open(scope)
+    if (open === undefined) throw new ControllerError('not-found', `There is no scope ${scope}`)
+    return open
+  }
+
+  async function ask<T>(key: TopicKey, question: (record: StreamRecord) => T): Promise<T> {
+    const open = await scopeOf(key.scope)
+    const record = checked(key, await streams.read(open, key.stream))
+    return streams.ask(open, key.stream, { record, question })
+  }
+
+  async function change(
+    key: TopicKey,
+    to: (record: StreamRecord) => StreamChange,
+  ): Promise<{ topic: Topic }> {
+    const outcome = await streams.apply(await scopeOf(key.scope), key.stream, {
+      kind: 'change',
+      to: (record) => to(checked(key, record)),
+    })
+    if (typeof outcome === 'object') throw new ControllerError('failed-precondition', outcome.refused.reason)
+    return { topic: await ask(key, (record) => topicOf(key, record)) }
+  }
+
+  function withLayout(name: StreamName, record: StreamRecord): StreamRecord & { topic: { layout: Layout } } {
+    if (record.topic?.layout !== undefined) return record as ReturnType<typeof withLayout>
+    const layout = {
+      stream: scopedName(name.scope, name.stream),
+      containers,
+      partitions: partitionsOf(record),
+    }
+    return { ...record, topic: { configs: {}, ...record.topic, layout } }
+  }
+
+  /** Replaces the current segments that overlap the ranges, and divides them at the borders. */
+  function rescaled(
+    record: StreamRecord,
+    ranges: readonly KeyRange[],
+    borders: readonly number[],
+  ): StreamChange {
+    const old = currentSegments(record).filter((segment) => ranges.some((range) => overlap(range, segment)))
+    return changeStream(record, {
+      kind: 'scale',
+      seal: old.map(({ id }) => id),
+      into: old.flatMap((segment) => cutAt(borders, segment)),
+      nowMs: clock.now(),
+      cause: 'policy',
+      detail: `${borders.length} partitions`,
+    })
+  }
+
+  const describe: TopicCalls['describe'] = async ({ scope, streams: named }) => {
+    const open = scope === SYSTEM_SCOPE ? undefined : await scopes.open(scope)
+    if (open === undefined) return { topics: [] }
+    const names = [...(named ?? [])]
+    if (named === undefined) for await (const name of streams.everyName(open)) names.push(name)
+    const usable = names.filter((name) => !isInternalName(name) && topicNameProblem(name) === undefined)
+    const found = await mapInParallel(usable, CALL_CONCURRENCY, async (stream) => {
+      const record = await streams.read(open, stream)
+      const question = (known: StreamRecord): Topic => topicOf({ scope, stream }, known)
+      return record === undefined ? [] : [await streams.ask(open, stream, { record, question })]
+    })
+    return { topics: found.flat() }
+  }
+
+  return {
+    describe,
+
+    async create({ scope, name, partitions: minNumSegments, configs }) {
+      const stream = streamOfTopic(name)
+      const settings = settingsOf({
+        streamInfo: { scope, stream },
+        scalingPolicy: {
+          scaleType: ScaleType.FIXED_NUM_SEGMENTS,
+          targetRate: 0,
+          scaleFactor: 0,
+          minNumSegments,
+        },
+        timestampAggregationTimeout: 0n,
+        rolloverSizeBytes: 0n,
+      })
+      const retentionPolicy =
+        'retention.ms' in configs || !isDeleting(configs) ? policyOf(configs) : parts.retentionOfNew
+      const topic = { ...(name !== stream && { name }), configs: storedOf(configs) }
+      const outcome = await streams.create(
+        await scopeOf(scope),
+        stream,
+        { ...settings, retentionPolicy },
+        { topic },
+      )
+      return {
+        topic: outcome === 'exists' ? undefined : (await describe({ scope, streams: [stream] })).topics[0],
+      }
+    },
+
+    configure: ({ changes, ...key }) =>
+      change(key, (record) => {
+        if (record.state.kind === 'sealed')
+          return refuse('sealed', 'The configs of a sealed stream cannot change')
+        const before = configsOf(record)
+        const entries = Object.entries({ ...before, ...changes })
+        const configs = Object.fromEntries(
+          entries.filter((entry): entry is [string, string] => entry[1] !== null),
+        )
+        const isSame =
+          isDeleting(configs) === isDeleting(before) && configs['retention.ms'] === before['retention.ms']
+        const present = record.settings.retentionPolicy
+        const settings = {
+          ...record.settings,
+          retentionPolicy: isSame ? present : policyOf(configs, present),
+        }
+        return { record: { ...record, settings, topic: { ...record.topic, configs: storedOf(configs) } } }
+      }),
+
+    addPartitions: ({ count, ...key }) =>
+      change(key, (before) => {
+        const record = withLayout(key, before)
+        const { layout } = record.topic
+        if (count <= layout.partitions.length) return { record }
+        const added = halves(bordersOf(layout), count)
+        const borders = [...bordersOf(layout), ...added.map(({ low }) => low)].toSorted((a, b) => a - b)
+        const scaled = rescaled(record, added, borders)
+        if ('refused' in scaled) return scaled
+        const [open, sinceEpoch] = [currentSegments(scaled.record), currentEpoch(scaled.record)]
+        const numbers = new Map(open.map(({ low, number }) => [low, number]))
+        const partitions = [
+          ...layout.partitions,
+          ...added.map(({ low }) => ({ low, home: numbers.get(low)!, sinceEpoch })),
+        ]
+        const { scalingPolicy } = record.settings
+        const minNumSegments =
+          scalingPolicy.scaleType === ScaleType.FIXED_NUM_SEGMENTS
+            ? open.length
+            : Math.max(count, scalingPolicy.minNumSegments)
+        return {
+          record: {
+            ...scaled.record,
+            settings: { ...record.settings, scalingPolicy: { ...scalingPolicy, minNumSegments } },
+            topic: { ...record.topic, layout: { ...layout, partitions } },
+          },
+        }
+      }),
+
+    async open({ partition, ...key }) {
+      const { topic } = await change(key, (before) => {
+        const record = withLayout(key, before)
+        const { layout } = record.topic
+        const { low, home } = partitionOf(layout.partitions, partition)
+        const first = currentSegments(record).find(({ high }) => high > low)!
+        // An earlier release, which knows nothing of partitions, may have scaled the stream.
+        const isInPlace = first.low === low && areInSameContainer(layout, first.number, home)
+        return isInPlace || record.state.kind === 'sealed'
+          ? { record }
+          : rescaled(record, [first], bordersOf(layout))
+      })
+      // Under the stream's lock, so that a deletion cannot miss it.
+      await streams.hold(await scopeOf(key.scope), key.stream, (record) => {
+        const { tiering } = checked(key, record).settings
+        const name = partitionSegmentName(key, topic.partitions[partition]!.home, 'log')
+        return segments.createSegment(name, { tiering: tiering && attributesOf(tiering) })
+      })
+      return { topic }
+    },
+
+    segments: ({ partition, afterEpoch, ...key }) =>
+      ask(key, (record) => {
+        const topic = topicOf(key, record)
+        const head = headOf(record)
+        const own = partitionOf(topic.partitions, partition)
+        const later = topic.partitions.filter(({ low }) => low > own.low).toSorted((a, b) => a.low - b.low)
+        const isOwn = ({ low, epoch }: StreamSegment): boolean =>
+          low >= own.low &&
+          epoch >= own.sinceEpoch &&
+          low < (later.find(({ sinceEpoch }) => sinceEpoch <= epoch)?.low ?? 1)
+        const listed = [...segmentsBetweenEpochs(record, { first: afterEpoch, last: Infinity })]
+          .filter(isOwn)
+          .flatMap((segment) => retainedPart(head, segment) ?? [])
+        return {
+          topic,
+          epoch: currentEpoch(record),
+          segments: listed.toSorted((a, b) => (a.id < b.id ? -1 : 1)),
+        }
+      }),
+
+    async truncate({ offsets, ...key }) {
+      await change(key, (record) =>
+        record.state.kind === 'sealed'
+          ? { record }
+          : changeStream(record, {
+              kind: 'truncate',
+              cut: advanced(record, offsets),
+              inUseSince: parts.inUseSince(key),
+            }),
+      )
+      return {}
+    },
+  }
+}
+
+function checked(key: TopicKey, record: StreamRecord | undefined): StreamRecord {
+  if (record !== undefined && idOf(key, record) === key.id) return record
+  throw new ControllerError('not-found', `The stream ${scopedName(key.scope, key.stream)} was deleted`)
+}
+
+function partitionOf(partitions: readonly PartitionRange[], index: number): PartitionRange {
+  const partition = partitions[index]
+  if (partition === undefined) throw new ControllerError('not-found', `The topic has no partition ${index}`)
+  return partition
+}
+
+function topicOf({ scope, stream }: StreamName, record: StreamRecord): Topic {
+  return {
+    scope,
+    stream,
+    name: record.topic?.name ?? stream,
+    id: idOf({ scope, stream }, record),
+    partitions: record.topic?.layout?.partitions ?? partitionsOf(record),
+    configs: configsOf(record),
+  }
+}
+
+/** Derived, so that a stream has it before it is ever used as a topic. */
+function idOf({ scope, stream }: StreamName, record: StreamRecord): string {
+  const hash = murmur3OfText(`${scope}/${stream}/${record.createdAtMs}/${firstNumber(record)}`, 0)
+  const id = Buffer.alloc(16)
+  for (const [nth, word] of Object.values(hash).entries()) id.writeInt32BE(word | 0, 4 * nth)
+  // Kafka's tools would take an id that begins with '-' for an option.
+  id[0]! &= 0x7f
+  return id.toString('base64url')
+}
+
+/** Begins partitions at borders that no retained segment spans, and makes at most as many as the stream's minimum. */
+function partitionsOf(record: StreamRecord): PartitionRange[] {
+  const open = currentSegments(record)
+  const borders = open.map(({ low }) => low)
+  const retained = segmentsBetween(record, { from: headOf(record), to: tailFrontier(record) })
+  const spanned = new Set(
+    retained.flatMap((segment) =>
+      cutAt(borders, segment)
+        .slice(1)
+        .map(({ low }) => low),
+    ),
+  )
+  const homes = open.filter(({ low }) => !spanned.has(low))
+  const length = Math.min(homes.length, record.settings.scalingPolicy.minNumSegments)
+  return Array.from({ length }, (_, nth) => {
+    const { low, number } = homes[Math.floor((nth * homes.length) / length)]!
+    return { low, home: number, sinceEpoch: 0 }
+  })
+}
+
+/** The upper halves that new partitions get, until there are `count`. */
+function halves(borders: readonly number[], count: number): KeyRange[] {
+  const ranges = cutAt(borders, { low: 0, high: 1 })
+  const added: KeyRange[] = []
+  while (ranges.length < count) {
+    const widest = ranges.reduce((one, other) =>
+      other.high - other.low > one.high - one.low + 1e-12 ? other : one,
+    )
+    const middle = (widest.low + widest.high) / 2
+    added.push({ low: middle, high: widest.high })
+    ranges.splice(ranges.indexOf(widest), 1, { low: widest.low, high: middle }, added.at(-1)!)
+  }
+  return added
+}
+
+/** Undefined if the segment is wholly before the head. */
+function retainedPart(head: Frontier, segment: StreamSegment): PartitionSegment | undefined {
+  const { id, low, high, sealedIn } = segment
+  const pieces = overlapping(head, segment)
+  const startOffset =
+    pieces.find((piece) => piece.id === id)?.offset ?? (pieces.some((piece) => piece.id < id) ? 0 : END)
+  return startOffset === END ? undefined : { id, low, high, sealedIn, startOffset }
+}
+
+/** The head, moved to the offsets. A segment joins the cut once all its predecessors are at their ends. */
+function advanced(record: StreamRecord, offsets: ReadonlyMap<bigint, number>): Map<bigint, number> {
+  const head = headOf(record)
+  const cut = new Map(cutOf(head))
+  const isPassed = (id: bigint): boolean => {
+    const segment = findSegment(record, id)
+    return cut.get(id) === -1 || segment === undefined || retainedPart(head, segment) === undefined
+  }
+  // The iteration also visits the entries that it adds.
+  for (const [id, present] of cut) {
+    const wanted = present === -1 ? -1 : (offsets.get(id) ?? 0)
+    const successors = wanted === -1 ? successorsOf(record, id) : []
+    cut.set(id, successors.length > 0 ? -1 : Math.max(present, wanted))
+    for (const { segment, predecessors } of successors)
+      if (!cut.has(segment.id) && predecessors.every(isPassed) && retainedPart(head, segment) !== undefined)
+        cut.set(segment.id, 0)
+  }
+  return cut
+}
+
+function configsOf({ topic, settings: { retentionPolicy } }: StreamRecord): Topic['configs'] {
+  const isByTime = retentionPolicy?.retentionType === RetentionType.TIME
+  return { ...topic?.configs, ...(isByTime && { 'retention.ms': String(retentionPolicy.retentionParam) }) }
+}
+
+/** Without what the stream's policy holds. */
+function storedOf(configs: Topic['configs']): Topic['configs'] {
+  const { 'retention.ms': _, ...others } = configs
+  return policyOf(configs) === undefined ? configs : others
+}
+
+/** Keeps a limit by size. A topic that is only compacted has no policy, because its cleaner truncates the stream. */
+function policyOf(configs: Topic['configs'], present?: RetentionPolicy): RetentionPolicy | undefined {
+  if (!isDeleting(configs)) return undefined
+  const limit = present?.retentionType === RetentionType.SIZE ? present : present?.sizeLimit
+  const sizeLimit = limit && { retentionParam: limit.retentionParam, retentionMax: limit.retentionMax }
+  const retentionParam = BigInt(configs['retention.ms'] ?? -1)
+  if (retentionParam < 0n) return sizeLimit && { retentionType: RetentionType.SIZE, ...sizeLimit }
+  return {
+    retentionType: RetentionType.TIME,
+    retentionParam,
+    retentionMax: NO_MAXIMUM,
+    ...(sizeLimit && { sizeLimit }),
+  }
+}

@@ -1,0 +1,34 @@
+/** Every API that is served. Only these are advertised. */
+import type { ApiName } from '../../protocol/kafka/codec.ts'
+import { APIS } from '../../protocol/kafka/gen/messages.ts'
+import type { Handlers, Reply } from './call.ts'
+import { FETCH_APIS } from './fetch.ts'
+import { METADATA_APIS } from './metadata.ts'
+import { PRODUCE_APIS } from './produce.ts'
+import { TRANSACTION_APIS } from './transactions.ts'
+
+/** With it, clients use the transactions of KIP-890. */
+const TRANSACTION_VERSION = { name: 'transaction.version', level: 2 }
+
+export const HANDLERS: Handlers = {
+  ApiVersions: async () => apiVersions(),
+  ...METADATA_APIS,
+  ...PRODUCE_APIS,
+  ...FETCH_APIS,
+  ...TRANSACTION_APIS,
+}
+
+export function apiVersions(): Reply<'ApiVersions'> {
+  const { name, level } = TRANSACTION_VERSION
+  const apiKeys = (Object.keys(HANDLERS) as ApiName[]).map((api) => {
+    const { key: apiKey, versions } = APIS[api]
+    // Older librdkafka compresses nothing unless Produce begins at 0. Kafka also offers these, and refuses them (KAFKA-18659).
+    return { apiKey, minVersion: api === 'Produce' ? 0 : versions[0], maxVersion: versions[1] }
+  })
+  return {
+    apiKeys: apiKeys.toSorted((a, b) => a.apiKey - b.apiKey),
+    supportedFeatures: [{ name, minVersion: 1, maxVersion: level }],
+    finalizedFeaturesEpoch: 0,
+    finalizedFeatures: [{ name, minVersionLevel: level, maxVersionLevel: level }],
+  }
+}

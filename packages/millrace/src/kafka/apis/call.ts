@@ -1,0 +1,138 @@
+/** What the handler of an API gets besides its request, and how it turns failures into Kafka's codes. */
+import type { Flow } from '../../admission/flow.ts'
+import type { Address } from '../../base/host.ts'
+import { SegmentError } from '../../client/wire/segment-calls.ts'
+import type { Backend, Caller } from '../../frontends/backend.ts'
+import { accountOf } from '../../protocol/access/identity.ts'
+import { includes, type Permission, streamResource } from '../../protocol/access/resources.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import type { ApiName, Draft, RequestHeader, RequestOf, ResponseOf } from '../../protocol/kafka/codec.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { streamOfTopic, topicNameProblem } from '../../protocol/kafka/topics.ts'
+import { LogError } from '../../segment-store/log/durable-log.ts'
+import type { Broker } from '../broker.ts'
+import { TruncatedError } from '../partition/entries.ts'
+import { type BrokerAddress, unknownTopic } from '../site.ts'
+
+/** The id of a server that is not a node of a cluster. */
+const SINGLE_BROKER_ID = 1
+
+export interface KafkaSettings {
+  /** The scope of clients whose user name does not name one. */
+  readonly scope: string
+  /** Whether a client's request for a missing topic creates it. */
+  readonly createsTopics: boolean
+  /** The partitions of a new topic, unless its creator chooses. */
+  readonly partitions: number
+  /** The default of the config `millrace.events`. */
+  readonly hasEvents: boolean
+}
+
+/** What lasts as long as a connection. */
+export interface Session {
+  readonly broker: Broker
+  readonly backend: Backend
+  readonly settings: KafkaSettings
+  readonly flow: Flow
+  /** Aborts when the connection has closed. */
+  readonly signal: AbortSignal
+  /** Where clients reach a single server. */
+  readonly address: Address
+  scope: string
+  caller: Caller
+  /** By `topic/partition`: a batch that has failed here and will be sent again. See produce.ts. */
+  readonly failedBatches: Map<string, { producerId: number; producerEpoch: number; baseSequence: number }>
+}
+
+/** A response that the next request of the connection does not wait for. Undefined sends none. */
+export class Pipelined<T> {
+  readonly response: Promise<T | undefined>
+
+  constructor(response: Promise<T | undefined>) {
+    this.response = response
+  }
+}
+
+export type Reply<N extends ApiName> = Draft<ResponseOf<N>>
+/** A handler that rejects closes the connection. */
+export type Handler<N extends ApiName> = (
+  request: RequestOf<N>,
+  call: Call,
+) => Promise<Reply<N> | Pipelined<Reply<N>>>
+export type Handlers = { readonly [N in ApiName]?: Handler<N> }
+
+export class Call {
+  readonly session: Session
+  readonly broker: Broker
+  readonly scope: string
+  readonly api: ApiName
+  readonly version: number
+  readonly clientId: string
+
+  constructor(session: Session, { name, version, clientId }: RequestHeader) {
+    this.session = session
+    this.broker = session.broker
+    this.scope = session.scope
+    this.api = name
+    this.version = version
+    this.clientId = clientId
+  }
+
+  /** Undefined without authentication. */
+  get account(): string | undefined {
+    return accountOf(this.session.caller.identity)
+  }
+
+  /** For listings, which leave out what the caller may not see. It does not audit. */
+  may(permission: Permission, resource: string | undefined): boolean {
+    const { backend, caller } = this.session
+    if (!backend.requiresLogin()) return true
+    return resource !== undefined && includes(caller.identity?.permissionOn(resource), permission)
+  }
+
+  /** Audits a refusal, and throws it with `code`. */
+  require(permission: Permission, resource: string | undefined, code: Code): void {
+    if (this.may(permission, resource)) return
+    try {
+      this.session.backend.authorize(this.session.caller, `kafka ${this.api}`, {
+        permission,
+        resource: resource ?? '',
+      })
+    } catch (cause) {
+      throw new KafkaError(code, (cause as Error).message, { cause })
+    }
+  }
+
+  topicResource(name: string): string | undefined {
+    return topicNameProblem(name) === undefined ? streamResource(this.scope, streamOfTopic(name)) : undefined
+  }
+
+  /** Throws UNKNOWN_TOPIC_OR_PARTITION for a name that no topic can have. */
+  requireOnTopic(permission: Permission, name: string): void {
+    if (topicNameProblem(name) !== undefined) throw unknownTopic(name)
+    if (this.session.backend.requiresLogin())
+      this.require(permission, this.topicResource(name), Code.TOPIC_AUTHORIZATION_FAILED)
+  }
+
+  brokers(): BrokerAddress[] {
+    return this.broker.site.cluster?.brokers() ?? [{ id: SINGLE_BROKER_ID, ...this.session.address }]
+  }
+
+  /** Undefined while no node has the container. */
+  ownerOf(container: number): BrokerAddress | undefined {
+    const { cluster } = this.broker.site
+    return cluster === undefined ? this.brokers()[0] : cluster.ownerOf(container)
+  }
+
+  /** `retriable` is the code for trouble of the server's own. It must make this API's clients try again. */
+  failure(error: unknown, retriable: Code): { errorCode: Code; errorMessage: string } {
+    const errorMessage = error instanceof Error ? error.message : String(error)
+    if (error instanceof KafkaError) return { errorCode: error.code, errorMessage }
+    const isExpected =
+      error instanceof TruncatedError ||
+      this.session.signal.aborted ||
+      [ControllerError, SegmentError, LogError].some((kind) => error instanceof kind)
+    if (!isExpected) this.broker.site.onFailure({ rpc: `kafka ${this.api}`, error })
+    return { errorCode: retriable, errorMessage }
+  }
+}

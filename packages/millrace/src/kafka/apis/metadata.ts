@@ -1,0 +1,109 @@
+/** The APIs by which clients find brokers, leaders and coordinators. */
+import { scopeResource } from '../../protocol/access/resources.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import { NO_UUID } from '../../protocol/kafka/codec.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { type Topic, topicNameProblem } from '../../protocol/kafka/topics.ts'
+import { isGone, unknownTopic } from '../site.ts'
+import type { Call, Handlers, Reply } from './call.ts'
+
+const COORDINATOR_TYPES = ['group', 'transaction'] as const
+
+type TopicReply = NonNullable<Reply<'Metadata'>['topics']>[number]
+
+export const METADATA_APIS: Handlers = {
+  async Metadata({ topics: asked, allowAutoTopicCreation }, call) {
+    const { broker, scope, session } = call
+    const isAll = asked === null || (asked.length === 0 && call.version === 0)
+    const names =
+      isAll || asked.some(({ name }) => name === null) ? undefined : asked.map(({ name }) => name!)
+    // A listing cannot report a failure, so that closes the connection.
+    const found = await broker.topics.describe(
+      scope,
+      names?.filter((name) => call.may('describe', call.topicResource(name))),
+    )
+    const visible = [...found.values()].filter(({ name }) => call.may('describe', call.topicResource(name)))
+    const mayCreate = allowAutoTopicCreation && session.settings.createsTopics
+    const describe = async (name: string): Promise<Topic> => {
+      const problem = topicNameProblem(name)
+      if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
+      call.requireOnTopic('describe', name)
+      const topic = found.get(name)
+      if (topic !== undefined) return topic
+      if (!mayCreate || !call.may('update', scopeResource(scope))) throw unknownTopic(name)
+      const created = await createTopic(call, { name, partitions: session.settings.partitions, configs: {} })
+      return created ?? (await broker.topics.find(scope, name)) ?? Promise.reject(collision(name))
+    }
+    const topics: TopicReply[] = isAll ? visible.map((topic) => replyOf(call, topic)) : []
+    for (const { name, topicId } of asked ?? [])
+      try {
+        const byId = topicId === NO_UUID ? undefined : visible.find(({ id }) => id === topicId)
+        if (name === null && byId === undefined)
+          throw new KafkaError(Code.UNKNOWN_TOPIC_ID, 'No topic has the id')
+        topics.push(replyOf(call, byId ?? (await describe(name!))))
+      } catch (error) {
+        topics.push({ name, topicId, errorCode: call.failure(error, Code.LEADER_NOT_AVAILABLE).errorCode })
+      }
+    const brokers = call.brokers().map(({ id: nodeId, host, port }) => ({ nodeId, host, port }))
+    return { ...clusterOf(call), brokers, topics }
+  },
+
+  async DescribeCluster({ endpointType }, call) {
+    const brokers = call.brokers().map(({ id: brokerId, host, port }) => ({ brokerId, host, port }))
+    return { ...clusterOf(call), brokers, endpointType }
+  },
+
+  async FindCoordinator({ key, keyType, coordinatorKeys }, call) {
+    const find = (id: string): Reply<'FindCoordinator'> & { key: string } => {
+      const none = { key: id, nodeId: -1, port: -1 }
+      if (COORDINATOR_TYPES[keyType] !== 'transaction') return { ...none, errorCode: Code.INVALID_REQUEST }
+      const owner = call.ownerOf(call.broker.transactions.containerOf(call.scope, id))
+      if (owner === undefined) return { ...none, errorCode: Code.COORDINATOR_NOT_AVAILABLE }
+      return { key: id, nodeId: owner.id, host: owner.host, port: owner.port, errorMessage: null }
+    }
+    return call.version < 4 ? find(key) : { coordinators: coordinatorKeys.map(find) }
+  },
+}
+
+/** Creates the scope too. Resolves with undefined if the stream exists. The caller has checked the name and the configs. */
+export async function createTopic(
+  call: Call,
+  { name, partitions, configs }: Pick<Topic, 'name' | 'configs'> & { readonly partitions: number },
+): Promise<Topic | undefined> {
+  const { broker, scope, session } = call
+  call.require('update', scopeResource(scope), Code.TOPIC_AUTHORIZATION_FAILED)
+  const defaults = session.settings.hasEvents ? {} : { 'millrace.events': 'false' }
+  const request = { scope, name, partitions, configs: { ...defaults, ...configs } }
+  const { topic } = await broker.site.topics('create', request).catch(async (error: unknown) => {
+    if (!isGone(error)) throw error
+    await session.backend.controller.createScope({ scope }, session.caller).catch((cause: unknown) => {
+      if (!(cause instanceof ControllerError) || cause.code !== 'permission-denied') throw cause
+      throw new KafkaError(Code.TOPIC_AUTHORIZATION_FAILED, `There is no scope ${scope}. ${cause.message}`)
+    })
+    return broker.site.topics('create', request)
+  })
+  return topic && broker.topics.learn(topic)
+}
+
+export function collision(name: string): KafkaError {
+  return new KafkaError(
+    Code.INVALID_TOPIC_EXCEPTION,
+    `The topic ${name} differs from an existing one only in '.' and '_'`,
+  )
+}
+
+/** Any broker serves the administrative requests that clients send to the controller. */
+function clusterOf(call: Call): { clusterId: string; controllerId: number } {
+  const clusterId = Buffer.from(call.broker.site.store.publicId.slice(0, 16)).toString('base64url')
+  return { clusterId, controllerId: call.ownerOf(0)?.id ?? call.brokers()[0]?.id ?? -1 }
+}
+
+/** The store decides how many copies there are, so each partition has one replica. */
+function replyOf(call: Call, topic: Topic): TopicReply {
+  const partitions = topic.partitions.map((_, partitionIndex) => {
+    const leaderId = call.ownerOf(call.broker.partitions.containerOf(topic, partitionIndex).id)?.id
+    if (leaderId === undefined) return { partitionIndex, leaderId: -1, errorCode: Code.LEADER_NOT_AVAILABLE }
+    return { partitionIndex, leaderId, replicaNodes: [leaderId], isrNodes: [leaderId] }
+  })
+  return { name: topic.name, topicId: topic.id, partitions }
+}

@@ -1,0 +1,145 @@
+/** Produce. A request's batches get their offsets before the next request begins, but it does not wait for their fsync. */
+import { BATCH_HEADER_BYTES, type BatchHeader, headerOf } from '../../protocol/kafka/batch.ts'
+import type { RequestOf } from '../../protocol/kafka/codec.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { NO_BYTES } from '../partition/entries.ts'
+import type { Appended, Partition } from '../partition/partition.ts'
+import { type Call, type Handlers, Pipelined, type Reply } from './call.ts'
+
+const WAIT_MS = { min: 1000, max: 30_000 }
+/** The first version that adds its partitions to the transaction itself (KIP-890). */
+const JOINS_FROM = 12
+const FAILED_BATCHES_MAX = 1000
+/** After these, a producer sends the same batch again. */
+const RETRIED: ReadonlySet<Code> = new Set([
+  Code.CORRUPT_MESSAGE,
+  Code.UNKNOWN_TOPIC_OR_PARTITION,
+  Code.NOT_LEADER_OR_FOLLOWER,
+  Code.REQUEST_TIMED_OUT,
+  Code.NOT_ENOUGH_REPLICAS,
+  Code.KAFKA_STORAGE_ERROR,
+  Code.MESSAGE_TOO_LARGE,
+])
+
+type TopicReply = NonNullable<Reply<'Produce'>['responses']>[number]
+type PartitionReply = NonNullable<TopicReply['partitionResponses']>[number]
+type Outcome = { readonly index: number } & (
+  | { partition: Partition; appended: Appended }
+  | { error: unknown }
+)
+
+export const PRODUCE_APIS: Handlers = {
+  async Produce(request, call) {
+    const { acks, timeoutMs, topicData } = request
+    const over = new AbortController()
+    const ms = Math.min(Math.max(timeoutMs, WAIT_MS.min), WAIT_MS.max)
+    const timer = call.broker.site.host.clock.setTimer(ms, () =>
+      over.abort(new KafkaError(Code.REQUEST_TIMED_OUT, `The partition was not ready within ${ms} ms`)),
+    )
+    const outcomes = await Promise.all(
+      topicData.flatMap(({ name, partitionData }) =>
+        partitionData.map(({ index, records }) =>
+          append(call, request, { name, index, batch: records ?? NO_BYTES }, over.signal),
+        ),
+      ),
+    )
+    timer.cancel()
+
+    const respond = async (): Promise<Reply<'Produce'> | undefined> => {
+      const replies = await Promise.all(outcomes.map((outcome) => replyOf(call, outcome)))
+      const failed = replies.find(({ errorCode }) => errorCode !== undefined)
+      // A closed connection is the only way to tell such a producer.
+      if (acks === 0 && failed !== undefined)
+        throw new KafkaError(failed.errorCode as Code, failed.errorMessage!)
+      if (acks === 0) return undefined
+      return {
+        responses: topicData.map(({ name, partitionData }) => ({
+          name,
+          partitionResponses: replies.splice(0, partitionData.length),
+        })),
+      }
+    }
+    return new Pipelined(respond())
+  },
+}
+
+async function append(
+  call: Call,
+  { acks, transactionalId }: RequestOf<'Produce'>,
+  { name: topic, index, batch }: { name: string; index: number; batch: Buffer },
+  signal: AbortSignal,
+): Promise<Outcome> {
+  const { broker, scope, session } = call
+  const { failedBatches } = session
+  try {
+    if (acks < -1 || acks > 1) throw new KafkaError(Code.INVALID_REQUIRED_ACKS, 'acks must be 0, 1 or all')
+    call.requireOnTopic('write', topic)
+    const name = { scope, topic, partition: index }
+    const partition = broker.partitions.find(name) ?? (await broker.partitions.open(name, signal))
+    if (failedBatches.size > 0) requireNoGap(call, partition, `${topic}/${index}`, batch)
+    const join = async ({ producerId, producerEpoch }: BatchHeader): Promise<number> => {
+      const producer = { scope, id: transactionalId!, account: call.account, producerId, producerEpoch }
+      const participants = [{ topic, partition: index }]
+      return broker.joinTransaction({ ...producer, participants, mayAdd: call.version >= JOINS_FROM }, signal)
+    }
+    return {
+      index,
+      partition,
+      appended: await partition.append(batch, { signal, join: transactionalId === null ? undefined : join }),
+    }
+  } catch (error) {
+    const key = `${topic}/${index}`
+    const isRetried = !(error instanceof KafkaError) || RETRIED.has(codeOf(call, error.code))
+    if (
+      isRetried &&
+      batch.length >= BATCH_HEADER_BYTES &&
+      !failedBatches.has(key) &&
+      failedBatches.size < FAILED_BATCHES_MAX
+    )
+      failedBatches.set(key, headerOf(batch))
+    return { index, error }
+  }
+}
+
+/**
+ * A partition accepts any sequence from a producer that it does not know. So if the producer's first batch has failed, the ones
+ * in flight behind it must fail too, or they would overtake it (KAFKA-14359).
+ */
+function requireNoGap({ session }: Call, { log }: Partition, key: string, batch: Buffer): void {
+  const failed = session.failedBatches.get(key)
+  if (failed === undefined || batch.length < BATCH_HEADER_BYTES) return
+  const { producerId, producerEpoch, baseSequence } = headerOf(batch)
+  const isBehind =
+    producerId === failed.producerId &&
+    producerEpoch === failed.producerEpoch &&
+    baseSequence > failed.baseSequence
+  if (isBehind && !log.state.producers.has(producerId))
+    throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'An earlier batch has failed')
+  session.failedBatches.delete(key)
+}
+
+async function replyOf(call: Call, outcome: Outcome): Promise<PartitionReply> {
+  const { index } = outcome
+  try {
+    if ('error' in outcome) throw outcome.error
+    const { partition, appended } = outcome
+    await partition.log.durable()
+    return {
+      index,
+      baseOffset: appended.offset,
+      logAppendTimeMs: appended.appendTime,
+      logStartOffset: partition.log.state.start,
+    }
+  } catch (error) {
+    const { errorCode, errorMessage } = call.failure(error, Code.NOT_LEADER_OR_FOLLOWER)
+    return { index, baseOffset: -1, errorCode: codeOf(call, errorCode), errorMessage }
+  }
+}
+
+/** Producers do not expect the codes of a coordinator. */
+function codeOf({ version }: Call, code: Code): Code {
+  if (code === Code.NOT_COORDINATOR || code === Code.COORDINATOR_NOT_AVAILABLE)
+    return Code.NOT_ENOUGH_REPLICAS
+  if (code === Code.PRODUCER_FENCED) return Code.INVALID_PRODUCER_EPOCH
+  return code === Code.INVALID_TXN_STATE && version >= 11 ? Code.TRANSACTION_ABORTABLE : code
+}

@@ -1,0 +1,173 @@
+/** The APIs of producers towards their transaction coordinator. */
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { unknownTopic, withTimeout } from '../site.ts'
+import {
+  newProducerId,
+  type Participant,
+  type ProducerId,
+  type Transactional,
+  type TransactionCoordinator,
+} from '../transactions.ts'
+import type { Call, Handlers } from './call.ts'
+
+/** Well below the clients' request timeout. They ask again after CONCURRENT_TRANSACTIONS. */
+const WAIT_MS = 10_000
+const NO_PRODUCER = { producerId: -1, producerEpoch: -1 }
+
+export const TRANSACTION_APIS: Handlers = {
+  async InitProducerId({ transactionalId: id, transactionTimeoutMs, ...present }, call) {
+    if (id === null) return newProducerId(call.broker.site.host)
+    try {
+      return idOf(
+        await coordinate(call, id, (own, name, signal) =>
+          own.initProducer(name, transactionTimeoutMs, present, signal),
+        ),
+      )
+    } catch (error) {
+      return { ...NO_PRODUCER, errorCode: codeOf(call, error, 4) }
+    }
+  },
+
+  async AddPartitionsToTxn(request, call) {
+    const {
+      v3AndBelowTopics: topics,
+      v3AndBelowProducerId: producerId,
+      v3AndBelowProducerEpoch: producerEpoch,
+    } = request
+    const participants = topics.flatMap(({ name: topic, partitions }) =>
+      partitions.map((partition) => ({ topic, partition })),
+    )
+    const codes: Code[] = []
+    for (const { topic, partition } of participants)
+      try {
+        call.requireOnTopic('write', topic)
+        const found = await call.broker.topics.find(call.scope, topic, partition)
+        if (found?.partitions[partition] === undefined) throw unknownTopic(topic)
+        codes.push(Code.NONE)
+      } catch (error) {
+        codes.push(codeOf(call, error, 2))
+      }
+    const shared = codes.some((code) => code !== Code.NONE)
+      ? Code.OPERATION_NOT_ATTEMPTED
+      : await add(call, request.v3AndBelowTransactionalId, { producerId, producerEpoch }, participants)
+    let nth = 0
+    return {
+      resultsByTopicV3AndBelow: topics.map(({ name, partitions }) => ({
+        name,
+        resultsByPartition: partitions.map((partitionIndex) => ({
+          partitionIndex,
+          partitionErrorCode: codes[nth++] || shared,
+        })),
+      })),
+    }
+  },
+
+  async EndTxn({ transactionalId, committed: commits, ...producer }, call) {
+    const how = { commits, raisesEpoch: call.version >= 5 }
+    try {
+      return idOf(
+        await coordinate(call, transactionalId, (own, name, signal) =>
+          own.end({ ...name, ...producer }, how, signal),
+        ),
+      )
+    } catch (error) {
+      return { ...NO_PRODUCER, errorCode: codeOf(call, error, 2) }
+    }
+  },
+
+  async ListTransactions({ stateFilters, producerIdFilters, durationFilter }, call) {
+    const { transactions, site } = call.broker
+    try {
+      const lists = await Promise.all(transactions.all(call.scope).map((own) => own.list(call.account)))
+      const listed = lists
+        .flatMap((records) => [...records])
+        .filter(
+          ([, { state, producerId, atMs }]) =>
+            (stateFilters.length === 0 || stateFilters.includes(state)) &&
+            (producerIdFilters.length === 0 || producerIdFilters.includes(producerId)) &&
+            (durationFilter < 0 || (state === 'Ongoing' && site.store.time.ageOf(atMs) > durationFilter)),
+        )
+      return {
+        transactionStates: listed.map(([transactionalId, { producerId, state }]) => ({
+          transactionalId,
+          producerId,
+          transactionState: state,
+        })),
+      }
+    } catch (error) {
+      return { errorCode: call.failure(error, Code.COORDINATOR_NOT_AVAILABLE).errorCode }
+    }
+  },
+
+  async DescribeTransactions({ transactionalIds }, call) {
+    const describe = async (transactionalId: string) => {
+      try {
+        const record = await coordinate(call, transactionalId, (own, name) => own.describe(name))
+        const partitions = record.participants.flatMap((one) => ('topic' in one ? [one] : []))
+        return {
+          transactionalId,
+          ...idOf(record),
+          transactionState: record.state,
+          transactionTimeoutMs: record.timeoutMs,
+          transactionStartTimeMs:
+            record.state === 'Ongoing' ? Math.floor(call.broker.site.store.time.toWall(record.atMs)) : -1,
+          topics: Array.from(
+            Map.groupBy(partitions, ({ topic }) => topic),
+            ([topic, some]) => ({
+              topic,
+              partitions: some.map(({ partition }) => partition),
+            }),
+          ),
+        }
+      } catch (error) {
+        return { transactionalId, errorCode: codeOf(call, error, 0) }
+      }
+    }
+    const transactionStates = []
+    for (const id of transactionalIds) transactionStates.push(await describe(id))
+    return { transactionStates }
+  },
+}
+
+/** Resolves with the code for AddPartitionsToTxn or AddOffsetsToTxn. The caller has checked the rights on the participants. */
+export function add(
+  call: Call,
+  id: string,
+  producer: ProducerId,
+  participants: readonly Participant[],
+): Promise<Code> {
+  return coordinate(call, id, (own, name, signal) =>
+    own.join({ ...name, ...idOf(producer) }, { participants, mayAdd: true }, signal),
+  ).then(
+    () => Code.NONE,
+    (error: unknown) => codeOf(call, error, 2),
+  )
+}
+
+function coordinate<T>(
+  { broker, scope, account }: Call,
+  id: string,
+  work: (coordinator: TransactionCoordinator, name: Transactional, signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  return withTimeout(
+    broker.site.host.clock,
+    { ms: WAIT_MS, code: Code.CONCURRENT_TRANSACTIONS },
+    async (signal) => {
+      if (id === '' || id.length > 1000)
+        throw new KafkaError(Code.INVALID_REQUEST, 'A transactional id has 1 to 1,000 characters')
+      return work(broker.transactions.of(scope, id), { id, account }, signal)
+    },
+  )
+}
+
+function idOf({ producerId, producerEpoch }: ProducerId): ProducerId {
+  return { producerId, producerEpoch }
+}
+
+/** Versions before `fencedFrom` do not know PRODUCER_FENCED. */
+function codeOf(call: Call, error: unknown, fencedFrom: number): Code {
+  const { errorCode } = call.failure(error, Code.COORDINATOR_NOT_AVAILABLE)
+  return errorCode === Code.PRODUCER_FENCED && call.version < fencedFrom
+    ? Code.INVALID_PRODUCER_EPOCH
+    : errorCode
+}

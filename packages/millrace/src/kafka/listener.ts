@@ -1,0 +1,65 @@
+/** The Kafka port. */
+import { type Address, type Host, type ServerTls, showAddress } from '../base/host.ts'
+import type { Backend } from '../frontends/backend.ts'
+import type { KafkaSettings } from './apis/call.ts'
+import type { Broker } from './broker.ts'
+import { type ConnectionParts, KafkaConnection } from './connection.ts'
+
+export interface KafkaOptions
+  extends Partial<{ readonly [K in keyof KafkaSettings]: KafkaSettings[K] | undefined }> {
+  /** Port 0 picks a free one. */
+  readonly address: Address
+  /** The port to give to clients, if a mapping makes it another. */
+  readonly advertisedPort?: number | undefined
+}
+
+export interface KafkaListener {
+  readonly address: Address
+  close(): Promise<void>
+}
+
+export async function listenForKafka(
+  options: KafkaOptions,
+  parts: {
+    readonly host: Host
+    readonly broker: Broker
+    readonly backend: Backend
+    readonly tls: (() => ServerTls) | undefined
+    /** Default: the address that each client has connected to. */
+    readonly advertisedHost: string | undefined
+    readonly onBroken: (remote: string, reason: Error) => void
+  },
+): Promise<KafkaListener> {
+  const { host, broker, backend, tls, advertisedHost, onBroken } = parts
+  const { scope = 'default', createsTopics = true, partitions = 1, hasEvents = true } = options
+  const connections = new Set<KafkaConnection>()
+  const shared: ConnectionParts = {
+    broker,
+    backend,
+    settings: { scope, createsTopics, partitions, hasEvents },
+    advertised: (local) => ({
+      host: advertisedHost ?? local.host.replace(/^::ffff:(?=\d+\.)/, ''),
+      port: options.advertisedPort ?? local.port,
+    }),
+    onClosed(connection, reason) {
+      connections.delete(connection)
+      if (reason !== undefined) onBroken(showAddress(connection.session.caller.remoteAddress!), reason)
+    },
+  }
+  const listener = await host.network.listen(
+    options.address,
+    (socket) => connections.add(new KafkaConnection(socket, shared)),
+    {
+      tls,
+      guard: backend.admission.guard,
+    },
+  )
+  return {
+    address: listener.address,
+    async close() {
+      const closing = listener.close()
+      for (const connection of connections) connection.close()
+      await closing
+    },
+  }
+}

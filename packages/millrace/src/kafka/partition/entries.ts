@@ -1,0 +1,204 @@
+/** The entries of an order log, and a segment of them. See docs/formats/kafka.md. */
+import { firstIndexWhere } from '../../base/binary-search.ts'
+import { LONG_MIN } from '../../protocol/wire/commands.ts'
+import type { Container } from '../../segment-store/container/container.ts'
+import type { AppendRequest } from '../../segment-store/state/requests.ts'
+import { attributeOf, type Segment } from '../../segment-store/state/segment.ts'
+
+export const Kind = {
+  /** The records are events that another protocol has written. */
+  run: 1,
+  /** The body is a batch without its values, which are the events. */
+  split: 2,
+  /** The body is a batch. Its values are also the events, if there are any. */
+  whole: 3,
+  /** The body is a batch or a marker. Its values are not in the stream yet. `mark` is the number of its transaction. */
+  held: 4,
+  /** The events are the values of the held batches before the offset `mark`. */
+  copied: 5,
+  /** The segment is sealed, and all its events have offsets. */
+  finished: 6,
+  /** The segment's bytes before `from` were truncated. An entry that takes an offset moves the log start past itself. */
+  truncated: 7,
+  /** The body is part `mark` of a snapshot. */
+  snapshot: 8,
+} as const
+
+export interface Entry {
+  readonly kind: (typeof Kind)[keyof typeof Kind]
+  /** The first of the `count` offsets that it takes. */
+  readonly offset: number
+  readonly count: number
+  /** The size of all batches up to this one, and their highest timestamp. */
+  readonly size: number
+  readonly timestampMax: number
+  /** When its records arrived. */
+  readonly atMs: number
+  /** Its events are `length` bytes at `from` in this segment of the stream. */
+  readonly segment: bigint
+  readonly from: number
+  readonly length: number
+  /** Events before its own in the segment get later offsets, or have none yet. */
+  readonly isAhead: boolean
+  readonly mark: number
+  readonly body: Buffer
+}
+
+export interface StoredEntry extends Entry {
+  /** Where it begins and ends in its log. */
+  readonly position: number
+  readonly end: number
+}
+
+/** It begins with an event's header, so that the archive ends its chunks between entries. */
+export const ENTRY_HEADER_BYTES = 67
+export const NO_BYTES: Buffer = Buffer.alloc(0)
+const READ_BYTES = { first: 16 * 1024, max: 1024 * 1024 }
+const WRITER = 'millrace-kafka-w'
+const CURSORS_MAX = 32
+
+/** The bytes were truncated or deleted while they were needed. */
+export class TruncatedError extends Error {}
+
+export function appendOf(segment: Segment, data: readonly Buffer[], eventCount: number): AppendRequest {
+  const last = Number(attributeOf(segment, WRITER) ?? LONG_MIN)
+  const length = data.reduce((sum, piece) => sum + piece.length, 0)
+  const eventNumber = Math.max(last, 0) + 1
+  return {
+    kind: 'append',
+    segment,
+    writerId: WRITER,
+    eventNumber,
+    eventCount,
+    expectedOffset: -1,
+    data,
+    length,
+  }
+}
+
+/** Copies durable bytes. Throws `TruncatedError`, or `LogError`. */
+export async function readLocal(
+  container: Container,
+  segment: Segment,
+  from: number,
+  to: number,
+): Promise<Buffer> {
+  const bytes = Buffer.allocUnsafe(to - from)
+  for (let at = 0; at < bytes.length; ) {
+    const capacity = (): number => bytes.length - at
+    const read = await container.read({
+      segment,
+      offset: from + at,
+      capacity,
+      capacityGrown: async () => undefined,
+    })
+    if ('refused' in read || read.length === 0)
+      throw new TruncatedError(`${segment.name} has no bytes at ${from + at}`)
+    for (const slice of read.slices) at += slice.copy(bytes, at)
+    read.release()
+  }
+  return bytes
+}
+
+/** The event count of each append is the number of its offsets, so the segment's own index finds an offset. */
+export class EntryLog {
+  readonly segment: Segment
+  readonly #container: Container
+  /** Where recent reads have ended, by the next offset. */
+  readonly #cursors = new Map<number, number>()
+
+  constructor(container: Container, segment: Segment) {
+    this.#container = container
+    this.segment = segment
+  }
+
+  /** `offsets` exceeds the entry's count if offsets before it are missing from this log. */
+  requestFor(entry: Entry, offsets: number = entry.count): AppendRequest {
+    const head = Buffer.allocUnsafe(ENTRY_HEADER_BYTES)
+    head.writeInt32BE(0, 0)
+    head.writeInt32BE(ENTRY_HEADER_BYTES - 8 + entry.body.length, 4)
+    head.writeUInt8(entry.kind | (entry.isAhead ? 0x80 : 0), 8)
+    head.writeUIntBE(entry.offset, 9, 6)
+    head.writeUInt32BE(entry.count, 15)
+    head.writeDoubleBE(entry.size, 19)
+    head.writeDoubleBE(entry.timestampMax, 27)
+    head.writeUIntBE(Math.floor(entry.atMs), 35, 6)
+    head.writeBigUInt64BE(entry.segment, 41)
+    head.writeDoubleBE(entry.from, 49)
+    head.writeUInt32BE(entry.length, 57)
+    head.writeUIntBE(entry.mark, 61, 6)
+    return appendOf(this.segment, entry.body.length === 0 ? [head] : [head, entry.body], offsets)
+  }
+
+  /** A position at or before the entry with this offset. */
+  positionOf(offset: number): number {
+    const { sparseIndex, startOffset } = this.segment
+    return Math.max(startOffset, this.#cursors.get(offset) ?? sparseIndex.ofEvent(offset)?.offset ?? 0)
+  }
+
+  /** No entry before the position has this offset or a later one. */
+  remember(offset: number, position: number): void {
+    if (this.#cursors.size >= CURSORS_MAX) this.#cursors.delete(this.#cursors.keys().next().value!)
+    this.#cursors.set(offset, position)
+  }
+
+  /** A position before which every entry has only timestamps below this one. */
+  async positionOfTime(timestamp: number): Promise<number> {
+    const { sparseIndex, startOffset, durableLength } = this.segment
+    const positions = sparseIndex.numbers.filter(
+      (at, nth) => nth % 4 === 0 && at > startOffset && at < durableLength,
+    )
+    const isLate = new Map<number, boolean>()
+    // The search is repeated until it has read every entry that it looks at.
+    for (;;) {
+      let unread: number | undefined
+      const first = firstIndexWhere(positions.length, (nth) => isLate.get(nth) ?? ((unread ??= nth), true))
+      if (unread === undefined) return positions[first - 1] ?? startOffset
+      const [entry] = await this.read(positions[unread]!, 0)
+      isLate.set(unread, entry!.timestampMax >= timestamp)
+    }
+  }
+
+  /** The entries that about `bytes` hold, and at least one. The position must be below the durable length. */
+  async read(position: number, bytes: number): Promise<StoredEntry[]> {
+    const end = Math.min(this.segment.durableLength, position + Math.max(bytes, ENTRY_HEADER_BYTES))
+    if (end <= position) throw new TruncatedError(`${this.segment.name} ends before ${position}`)
+    let input = await readLocal(this.#container, this.segment, position, end)
+    const firstBytes = 8 + input.readInt32BE(4)
+    if (firstBytes > input.length)
+      input = await readLocal(this.#container, this.segment, position, position + firstBytes)
+    const entries: StoredEntry[] = []
+    for (
+      let at = 0, next;
+      at + 8 <= input.length && (next = at + 8 + input.readInt32BE(at + 4)) <= input.length;
+      at = next
+    )
+      entries.push({
+        kind: (input[at + 8]! & 0x7f) as Entry['kind'],
+        isAhead: input[at + 8]! >= 0x80,
+        offset: input.readUIntBE(at + 9, 6),
+        count: input.readUInt32BE(at + 15),
+        size: input.readDoubleBE(at + 19),
+        timestampMax: input.readDoubleBE(at + 27),
+        atMs: input.readUIntBE(at + 35, 6),
+        segment: input.readBigUInt64BE(at + 41),
+        from: input.readDoubleBE(at + 49),
+        length: input.readUInt32BE(at + 57),
+        mark: input.readUIntBE(at + 61, 6),
+        body: input.subarray(at + ENTRY_HEADER_BYTES, next),
+        position: position + at,
+        end: position + next,
+      })
+    return entries
+  }
+
+  /** Yields the durable entries from a position on, in pages that grow. */
+  async *pages(from: number): AsyncGenerator<StoredEntry[]> {
+    for (let [position, bytes] = [from, READ_BYTES.first]; position < this.segment.durableLength; ) {
+      const entries = await this.read(position, bytes)
+      position = entries.at(-1)!.end
+      bytes = Math.min(4 * bytes, READ_BYTES.max)
+      yield entries
+    }
+  }
+}

@@ -1,0 +1,204 @@
+/**
+ * Gives offsets to the events that other protocols write to a partition's segments. It reads only durable bytes, and finishes a
+ * segment before it begins its successors, so each routing key keeps its order.
+ */
+import { CoalescedRuns } from '../../base/queues.ts'
+import { Backoff, nextLoopIteration, orAborted, sleep } from '../../base/waiting.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/kafka/batch.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import type { PartitionSegment } from '../../protocol/kafka/topics.ts'
+import { overlap } from '../../protocol/key-range.ts'
+import type { Segment } from '../../segment-store/state/segment.ts'
+import { Changes, isGone, unknownTopic } from '../site.ts'
+import { Kind } from './entries.ts'
+import type { OrderLog } from './order-log.ts'
+
+/** A run becomes one batch. A larger event is a run of its own. */
+const RUN_BYTES_MAX = 256 * 1024
+const RETRY = { delayMsMin: 50, delayMsMax: 10_000, growth: 2 }
+
+export class Follower {
+  /** Set if a segment does not consist of events. Nothing after those bytes gets an offset. */
+  problem: KafkaError | undefined
+  /** Asks the controller for the partition's segments. */
+  readonly refresh: CoalescedRuns<void> = new CoalescedRuns(() => this.#refresh())
+  readonly #log: OrderLog
+  readonly #progress = new Changes()
+  /** The segments that are not finished, oldest first. */
+  #segments: readonly PartitionSegment[] = []
+  readonly #followed = new Set<bigint>()
+  #home: { readonly id: bigint; readonly segment: Segment } | undefined
+
+  constructor(log: OrderLog) {
+    this.#log = log
+  }
+
+  /** The segment to append values to. Undefined while it is being replaced, and once the stream is sealed. */
+  get home(): { readonly id: bigint; readonly segment: Segment } | undefined {
+    return this.#home?.segment.sealed === false && !this.#home.segment.deleted ? this.#home : undefined
+  }
+
+  /** Whether every event of the home that was acknowledged has an offset. */
+  get isLevel(): boolean {
+    const { home } = this
+    return home !== undefined && this.#log.state.cursorOf(home.id).at >= home.segment.durableLength
+  }
+
+  /** Whether the partition will never have a home again. */
+  get isSealed(): boolean {
+    return this.#segments.length === 0
+  }
+
+  /** Resolves when the events that were durable at the call have offsets: all, or those of the home and its predecessors. */
+  async catchUp(which: 'all' | 'home', signal?: AbortSignal): Promise<void> {
+    const log = this.#log
+    const { low } = log.range
+    for (let hasEnded = true; hasEnded; ) {
+      const segments = this.#segments.filter((segment) => which === 'all' || segment.low === low)
+      const states = await orAborted(Promise.all(segments.map(({ id }) => log.source.state(id))), signal)
+      hasEnded = states.some((state) => state?.sealed !== false)
+      for (const [nth, { id }] of segments.entries()) {
+        const { sealed = true, writeOffset = 0 } = states[nth] ?? {}
+        const isBehind = (): boolean =>
+          sealed || !this.#followed.has(id) || log.state.cursorOf(id).at < writeOffset
+        while (this.#segments.some((segment) => segment.id === id) && isBehind()) {
+          if (this.problem !== undefined) throw this.problem
+          await this.#progress.next(log.signal, signal)
+        }
+      }
+    }
+  }
+
+  async #refresh(): Promise<void> {
+    const log = this.#log
+    const { state, topic, index: partition } = log
+    const { scope, stream, id } = topic
+    const listing = await log.site
+      .topics('segments', { scope, stream, id, partition, afterEpoch: state.epoch })
+      .catch((error) => {
+        if (isGone(error)) log.close(unknownTopic(log.name))
+        throw log.signal.reason ?? error
+      })
+    log.setTopic(listing.topic)
+    const listed = new Map(listing.segments.map((segment) => [segment.id, segment]))
+    for (const known of state.finished.keys()) if (!listed.has(known)) state.finished.delete(known)
+    this.#segments = listing.segments.filter((segment) => !state.finished.has(segment.id))
+    const deleted = [...state.cursors.keys()].filter((known) => !listed.has(known))
+    const passed = this.#segments.filter((segment) => segment.startOffset > state.cursorOf(segment.id).at)
+    for (const segment of deleted) log.append({ kind: Kind.finished, segment })
+    for (const { id: segment, startOffset: from } of passed)
+      log.append({ kind: Kind.truncated, segment, from })
+    if (deleted.length + passed.length > 0) this.#noteLoss()
+    state.epoch = this.#segments.reduce(
+      (epoch, { sealedIn = Infinity }) => Math.min(epoch, sealedIn - 1),
+      listing.epoch,
+    )
+    this.#followNext()
+  }
+
+  /** Events were truncated before they had offsets. Consumers must notice that, as they do when retention passes them. */
+  #noteLoss(): void {
+    if (this.#log.state.end > 0) this.#log.append({ kind: Kind.truncated, count: 1 })
+  }
+
+  #followNext(): void {
+    const { container, source, range } = this.#log
+    const earlier: PartitionSegment[] = []
+    for (const segment of this.#segments) {
+      const { id, low, sealedIn } = segment
+      const isNext = !earlier.some((one) => overlap(one, segment))
+      if (sealedIn !== undefined) earlier.push(segment)
+      if (!isNext || this.#followed.has(id)) continue
+      this.#followed.add(id)
+      const local = low === range.low && sealedIn === undefined && container.find(source.nameOf(id))
+      if (local) this.#home = { id, segment: local }
+      void this.#follow(id)
+    }
+    this.#progress.notify()
+  }
+
+  async #follow(id: bigint): Promise<void> {
+    const log = this.#log
+    const backoff = new Backoff(log.site.host, RETRY)
+    for (let failures = 0; !log.isOver && this.problem === undefined; )
+      try {
+        if (!this.#segments.some((segment) => segment.id === id)) break
+        await this.#step(id)
+        failures = 0
+        backoff.reset()
+      } catch (error) {
+        // A container that moves causes a few.
+        if (++failures === 5) log.report('following', error)
+        await backoff.wait(log.signal).catch(() => undefined)
+      }
+    this.#followed.delete(id)
+  }
+
+  async #step(id: bigint): Promise<void> {
+    const log = this.#log
+    const { source, site } = log
+    const cursor = log.state.cursorOf(id)
+    const state = await source.state(id)
+    const from = cursor.at
+    if (state === undefined || state.startOffset > from) {
+      await this.refresh.run()
+      // The controller knows nothing of it if a client has changed the segment directly.
+      if (log.state.cursors.get(id)?.at !== from) return
+      this.#noteLoss()
+      if (state === undefined) return this.#finish(id)
+      return void log.append({ kind: Kind.truncated, segment: id, from: state.startOffset })
+    }
+    const end = Math.min(state.writeOffset, cursor.own[0]?.[0] ?? Infinity)
+    const run = from < end ? await this.#runAt(id, from, end) : undefined
+    while (run !== undefined && !site.store.takesSmallChanges) await sleep(site.host.clock, 1000, log.signal)
+    if (log.state.cursors.get(id)?.at !== from) return
+    if (run === undefined)
+      return state.sealed ? this.#finish(id) : source.untilByteAt(id, () => Math.max(cursor.at, end))
+    if (run.count > 0)
+      log.append({ ...run, kind: Kind.run, segment: id, from, bytes: run.length, timestamp: run.atMs })
+    this.#progress.notify()
+    // Bytes from the cache never make the loop wait.
+    if (from + run.length < end) await nextLoopIteration(site.host.clock)
+  }
+
+  /** Undefined if no event is complete. The count is 0 if the bytes were truncated meanwhile. */
+  async #runAt(
+    id: bigint,
+    from: number,
+    end: number,
+  ): Promise<{ count: number; length: number; atMs: number } | undefined> {
+    const { source } = this.#log
+    const atMs = Math.ceil((await source.ask(id, { about: 'arrived', value: from })) ?? 0)
+    // A run has one timestamp, so it ends where later events begin.
+    const later = (await source.ask(id, { about: 'time', value: atMs + 1 })) ?? end
+    const bytes = await source.read(id, from, Math.min(later > from ? later : end, end, from + RUN_BYTES_MAX))
+    let [count, length] = [0, 0]
+    if (bytes === undefined) return { count, length, atMs }
+    while (length + EVENT_HEADER_BYTES <= bytes.length) {
+      const next = length + EVENT_HEADER_BYTES + bytes.readUInt32BE(length + 4)
+      const isEvent = bytes.readInt32BE(length) === 0 && next < 2 ** 31
+      if (!isEvent || from + next > end || (count > 0 && next > bytes.length)) break
+      count++
+      length = next
+    }
+    if (count > 0) return { count, length, atMs }
+    // Writers of events append them whole.
+    this.problem = new KafkaError(
+      Code.CORRUPT_MESSAGE,
+      `${source.nameOf(id)} has no event at offset ${from}. Kafka's clients cannot use a byte stream`,
+    )
+    this.#log.report('following', this.problem)
+    this.#progress.notify()
+    this.#log.changes.notify()
+    return undefined
+  }
+
+  /** The controller has the successors before it seals a segment. */
+  async #finish(id: bigint): Promise<void> {
+    if (this.problem !== undefined) return
+    if (this.#segments.find((segment) => segment.id === id)?.sealedIn === undefined) await this.refresh.run()
+    if (!this.#log.state.finished.has(id)) this.#log.append({ kind: Kind.finished, segment: id })
+    this.#segments = this.#segments.filter((segment) => segment.id !== id)
+    this.#followNext()
+  }
+}

@@ -1,0 +1,68 @@
+/** The configs of a topic that take effect in its partitions, with Kafka's defaults. */
+import { isCompacted, isDeleting, type Topic } from '../../protocol/kafka/topics.ts'
+
+export const DEFAULT_CONFIGS = {
+  'cleanup.policy': 'delete',
+  'delete.retention.ms': '86400000',
+  'max.compaction.lag.ms': '9223372036854775807',
+  'max.message.bytes': '1048588',
+  'message.timestamp.after.max.ms': '3600000',
+  'message.timestamp.before.max.ms': '9223372036854775807',
+  'message.timestamp.type': 'CreateTime',
+  /** With false, records are kept only for Kafka's consumers, and the stream stays empty. */
+  'millrace.events': 'true',
+  'min.cleanable.dirty.ratio': '0.5',
+  'min.compaction.lag.ms': '0',
+  'retention.bytes': '-1',
+  /** Unlike in Kafka, as for any other stream. */
+  'retention.ms': '-1',
+  'segment.bytes': '1073741824',
+  'segment.ms': '604800000',
+} as const
+
+/** The most that `max.message.bytes` can allow. */
+export const BATCH_BYTES_MAX: number = 8 * 1024 * 1024
+
+export interface Limits {
+  readonly batchBytesMax: number
+  readonly hasEvents: boolean
+  readonly usesAppendTime: boolean
+  readonly timestampMs: { readonly before: number; readonly after: number }
+  /** Infinite without a limit. */
+  readonly retention: { readonly ms: number; readonly bytes: number }
+  readonly isDeleting: boolean
+  readonly compaction:
+    | {
+        readonly dirtyRatio: number
+        readonly lagMs: { readonly min: number; readonly max: number }
+        /** New records wait until they have this size or age, as they do in Kafka's active segment. */
+        readonly segment: { readonly bytes: number; readonly ms: number }
+        readonly tombstoneMs: number
+      }
+    | undefined
+}
+
+export function limitsOf({ configs }: Pick<Topic, 'configs'>): Limits {
+  const all = { ...DEFAULT_CONFIGS, ...configs } as Record<keyof typeof DEFAULT_CONFIGS, string>
+  const number = (name: keyof typeof all): number => Number(all[name])
+  const limit = (name: keyof typeof all): number =>
+    number(name) < 0 || !isDeleting(all) ? Infinity : number(name)
+  const compaction = {
+    dirtyRatio: number('min.cleanable.dirty.ratio'),
+    lagMs: { min: number('min.compaction.lag.ms'), max: number('max.compaction.lag.ms') },
+    segment: { bytes: Math.min(number('segment.bytes'), 1024 * 1024), ms: number('segment.ms') },
+    tombstoneMs: number('delete.retention.ms'),
+  }
+  return {
+    batchBytesMax: Math.min(number('max.message.bytes'), BATCH_BYTES_MAX),
+    hasEvents: all['millrace.events'] === 'true',
+    usesAppendTime: all['message.timestamp.type'] === 'LogAppendTime',
+    timestampMs: {
+      before: number('message.timestamp.before.max.ms'),
+      after: number('message.timestamp.after.max.ms'),
+    },
+    retention: { ms: limit('retention.ms'), bytes: limit('retention.bytes') },
+    isDeleting: isDeleting(all),
+    compaction: isCompacted(all) ? compaction : undefined,
+  }
+}

@@ -1,0 +1,201 @@
+/** A partition's order log, which assigns its offsets, with the state that follows from it. */
+import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
+import { type PartitionRange, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
+import type { Container } from '../../segment-store/container/container.ts'
+import type { AppendRequest, Refusal } from '../../segment-store/state/requests.ts'
+import { Changes, type Site, unknownTopic, untilDurable } from '../site.ts'
+import { type Entry, EntryLog, Kind, NO_BYTES } from './entries.ts'
+import { type Limits, limitsOf } from './limits.ts'
+import { Source } from './source.ts'
+import { PartitionState } from './state.ts'
+
+/** The attribute with the position of the last snapshot. */
+const SNAPSHOT = 'millrace-snapsht'
+/** Bounds the replay when a partition is opened. */
+const SNAPSHOT_EVERY_BYTES = 4 * 1024 * 1024
+/** The heap that a producer's state takes. */
+const PRODUCER_BYTES = 600
+
+export interface NewEntry extends Partial<Omit<Entry, 'offset' | 'size' | 'timestampMax' | 'isAhead'>> {
+  readonly kind: Entry['kind']
+  /** Of its records. */
+  readonly bytes?: number
+  readonly timestamp?: number
+}
+
+export class OrderLog {
+  readonly site: Site
+  readonly index: number
+  readonly range: PartitionRange
+  readonly container: Container
+  readonly entries: EntryLog
+  readonly source: Source
+  readonly state: PartitionState = new PartitionState()
+  /** What consumers may see: the high watermark and the last stable offset. */
+  readonly visible: { end: number; stable: number } = { end: 0, stable: 0 }
+  /** Notified when `visible` changes, and when the log is closed. */
+  readonly changes: Changes = new Changes()
+  /** Aborts with the error that requests then get. */
+  readonly signal: AbortSignal
+  topic: Topic
+  limits: Limits
+  /** Undefined until the first compaction. */
+  base: EntryLog | undefined
+  readonly #closing = new AbortController()
+  #snapshotDueAt = SNAPSHOT_EVERY_BYTES
+  #chargedProducers = 0
+
+  /** The log must exist in a container of this node. */
+  static async load(site: Site, topic: Topic, index: number): Promise<OrderLog> {
+    const log = new OrderLog(site, topic, index)
+    const { state, entries } = log
+    await log.durable()
+    const from = Number(entries.segment.attributes.get(SNAPSHOT) ?? 0)
+    let part = entries.segment.attributes.has(SNAPSHOT) ? 0 : -1
+    for await (const page of entries.pages(from))
+      for (const entry of page) {
+        // A later snapshot was not complete when the log was last written.
+        part = entry.kind === Kind.snapshot && entry.mark === part ? part + 1 : -1
+        if (part > 0) state.restore(entry.body)
+        else state.apply(entry)
+      }
+    log.#snapshotDueAt = from + SNAPSHOT_EVERY_BYTES
+    log.base = state.base && log.openBase(state.base.slot)
+    Object.assign(log.visible, { end: state.end, stable: state.stable })
+    return log
+  }
+
+  private constructor(site: Site, topic: Topic, index: number) {
+    this.site = site
+    this.topic = topic
+    this.index = index
+    this.range = topic.partitions[index]!
+    this.limits = limitsOf(topic)
+    this.signal = this.#closing.signal
+    this.source = new Source(site, topic, this.signal)
+    const name = this.nameOf('log')
+    this.container = site.store.containerOf(name)
+    const segment = this.container.find(name)
+    if (segment === undefined) throw this.#failure()
+    this.entries = new EntryLog(this.container, segment)
+  }
+
+  /** For messages. */
+  get name(): string {
+    return `${this.topic.name}-${this.index}`
+  }
+
+  /** Whether the log is closed. It closes here if it was deleted or its container has failed. */
+  get isOver(): boolean {
+    if (this.container.failure !== undefined || this.entries.segment.deleted) this.close(this.#failure())
+    return this.signal.aborted
+  }
+
+  nameOf(which: 'log' | 'base0' | 'base1'): string {
+    return partitionSegmentName(this.topic, this.range.home, which)
+  }
+
+  openBase(slot: 0 | 1): EntryLog {
+    const segment = this.container.find(this.nameOf(`base${slot}`))
+    if (segment === undefined) throw this.#failure()
+    return new EntryLog(this.container, segment)
+  }
+
+  setTopic(topic: Topic): void {
+    this.topic = topic
+    this.limits = limitsOf(topic)
+  }
+
+  /** Stores the entry and its events together, or neither. Returns its offset. */
+  append(added: NewEntry, events?: AppendRequest): number {
+    const { state, entries, container } = this
+    if (this.isOver) throw this.signal.reason
+    const entry: Entry = {
+      kind: added.kind,
+      offset: state.end,
+      count: added.count ?? 0,
+      size: state.size + (added.bytes ?? 0),
+      timestampMax: Math.max(state.timestampMax, added.timestamp ?? -1),
+      atMs: added.atMs ?? container.time.now(),
+      segment: added.segment ?? 0n,
+      from: events?.segment.length ?? added.from ?? 0,
+      length: events?.length ?? added.length ?? 0,
+      isAhead: events !== undefined && state.cursorOf(added.segment!).at !== events.segment.length,
+      mark: added.mark ?? 0,
+      body: added.body ?? NO_BYTES,
+    }
+    const request = entries.requestFor(entry)
+    this.#requireAccepted(container.submitTogether(events === undefined ? [request] : [events, request]))
+    state.apply(entry)
+    if (entry.count > 0) this.#showWhenDurable()
+    if (state.producers.size !== this.#chargedProducers) this.chargeProducers()
+    if (entries.segment.length >= this.#snapshotDueAt && entry.kind !== Kind.snapshot) this.snapshot()
+    return entry.offset
+  }
+
+  /** Afterwards the entries before it are no longer needed for the state. */
+  snapshot(): void {
+    const { segment } = this.entries
+    const position = segment.length
+    for (const [mark, body] of this.state.snapshot().entries())
+      this.append({ kind: Kind.snapshot, mark, body })
+    this.container.submit({ kind: 'policy', name: segment.name, values: [{ id: SNAPSHOT, value: position }] })
+    this.#snapshotDueAt = segment.length + Math.max(SNAPSHOT_EVERY_BYTES, 8 * (segment.length - position))
+  }
+
+  durable(): Promise<void> {
+    return untilDurable(this.container, Code.NOT_LEADER_OR_FOLLOWER)
+  }
+
+  chargeProducers(): void {
+    const producers = this.signal.aborted ? 0 : this.state.producers.size
+    this.site.store.stateMemory.add(
+      this.entries.segment.name,
+      (producers - this.#chargedProducers) * PRODUCER_BYTES,
+    )
+    this.#chargedProducers = producers
+  }
+
+  /** Reports a failure of background work, unless it only means that the partition has ended or moved. */
+  report(work: string, error: unknown): void {
+    if (!this.isOver && !isKafkaError(error, Code.NOT_LEADER_OR_FOLLOWER))
+      this.site.onFailure({ rpc: `${work} ${this.topic.scope}/${this.name}`, error })
+  }
+
+  close(reason: KafkaError): void {
+    if (this.signal.aborted) return
+    this.#closing.abort(reason)
+    this.chargeProducers()
+    this.changes.notify()
+  }
+
+  #showWhenDurable(): void {
+    const { end, stable } = this.state
+    this.container.whenDurable({
+      settle: (failure) => {
+        if (failure !== undefined) return this.close(this.#failure())
+        this.visible.end = end
+        this.visible.stable = stable
+        this.changes.notify()
+      },
+    })
+  }
+
+  #requireAccepted(refusal: Refusal | undefined): void {
+    if (refusal === undefined) return
+    if (this.isOver) throw this.signal.reason
+    throw new KafkaError(
+      Code.KAFKA_STORAGE_ERROR,
+      `The store has refused an append to ${refusal.segment}: ${refusal.code}`,
+    )
+  }
+
+  #failure(): KafkaError {
+    const { failure } = this.container
+    if (failure === undefined) return unknownTopic(this.name)
+    return new KafkaError(
+      failure.code === 'damaged' ? Code.KAFKA_STORAGE_ERROR : Code.NOT_LEADER_OR_FOLLOWER,
+      failure.message,
+    )
+  }
+}

@@ -1,0 +1,219 @@
+/**
+ * A partition on its leader. A batch's values go to the home as events, and the rest to the order log, in one frame. Batches
+ * behind an open transaction are held in the order log, and their values are copied once they are committed.
+ */
+import { CoalescedRuns } from '../../base/queues.ts'
+import { orAborted, sleep } from '../../base/waiting.ts'
+import {
+  type BatchHeader,
+  checkBatch,
+  encodeMarker,
+  headerOf,
+  setAppendTime,
+  setBaseOffset,
+  splitBatch,
+  type SplitBatch,
+} from '../../protocol/kafka/batch.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
+import { Cleaner } from './cleaner.ts'
+import { appendOf, ENTRY_HEADER_BYTES, Kind } from './entries.ts'
+import { Follower } from './follower.ts'
+import type { NewEntry, OrderLog } from './order-log.ts'
+import { readBatches } from './reader.ts'
+
+const COPY_BYTES = 4 * 1024 * 1024
+/** Waits for the log's next file, or for a scale to finish. */
+const POLL_MS = 5
+
+export interface Appended {
+  readonly offset: number
+  /** -1 unless the topic uses the append time. */
+  readonly appendTime: number
+}
+
+export interface AppendOptions {
+  /** Ends the waiting. The batch is not stored then. */
+  readonly signal: AbortSignal
+  /** Makes the partition part of the producer's transaction, and resolves with the transaction's number. */
+  readonly join?: ((header: BatchHeader) => Promise<number>) | undefined
+}
+
+/** The end of a transaction, as its coordinator sends it to each participant. */
+export interface Marker {
+  readonly producerId: number
+  readonly producerEpoch: number
+  readonly number: number
+  readonly commits: boolean
+}
+
+export class Partition {
+  readonly log: OrderLog
+  readonly follower: Follower
+  readonly cleaner: Cleaner
+  readonly #copying = new CoalescedRuns(() => this.#copy())
+  /** Transactional batches that are waiting. A marker may overtake them. */
+  readonly #waiting = new Set<{ readonly producerId: number; readonly ended: number[] }>()
+
+  constructor(log: OrderLog) {
+    this.log = log
+    this.follower = new Follower(log)
+    this.cleaner = new Cleaner(log)
+  }
+
+  /** Resolves when the batch has its offsets. Wait for `log.durable` then. It changes the batch. Rejects with `KafkaError`. */
+  async append(batch: Buffer, { signal, join }: AppendOptions): Promise<Appended> {
+    const { log } = this
+    if (batch.length > log.limits.batchBytesMax)
+      throw new KafkaError(
+        Code.MESSAGE_TOO_LARGE,
+        `The batch has ${batch.length} bytes, but max.message.bytes allows ${log.limits.batchBytesMax}`,
+      )
+    const header = checkBatch(batch)
+    const { producerId, producerEpoch, isTransactional } = header
+    const waiting = { producerId, ended: [] as number[] }
+    let number = 0
+    if (isTransactional) this.#waiting.add(waiting)
+    try {
+      if (isTransactional && log.state.checkSequence(header) === undefined) {
+        if (join === undefined)
+          throw new KafkaError(
+            Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            'The request has no transactional id',
+          )
+        const isSame = log.state.producers.get(producerId)?.epoch === producerEpoch
+        number =
+          (isSame ? log.state.open.get(producerId)?.number : undefined) ??
+          (await orAborted(join(header), signal))
+      }
+      if (log.limits.hasEvents && !this.follower.isLevel) await this.follower.catchUp('home', signal)
+      for (
+        let obstacle;
+        (obstacle = this.#obstacle(batch.length, { isTransactional }, signal)) !== undefined;
+      )
+        await obstacle
+      signal.throwIfAborted()
+      const duplicate = log.state.checkSequence(header)
+      if (duplicate !== undefined)
+        return { offset: duplicate.offset, appendTime: log.limits.usesAppendTime ? duplicate.timestamp : -1 }
+      if (waiting.ended.includes(number) || (log.state.open.get(producerId)?.number ?? number) !== number)
+        throw new KafkaError(
+          Code.INVALID_TXN_STATE,
+          "The batch is not part of the producer's open transaction",
+        )
+      return this.#append(batch, header, number)
+    } finally {
+      this.#waiting.delete(waiting)
+    }
+  }
+
+  /** Idempotent. Resolves when the marker is durable, and so are the values that it has released to the stream. */
+  async end(marker: Marker): Promise<void> {
+    const { log } = this
+    const { producerId, number } = marker
+    for (const waiting of this.#waiting) if (waiting.producerId === producerId) waiting.ended.push(number)
+    if (log.state.open.get(producerId)?.number === number) {
+      const body = encodeMarker({ ...marker, timestamp: log.site.host.clock.now() })
+      setBaseOffset(body, log.state.end)
+      log.append({ kind: log.limits.hasEvents ? Kind.held : Kind.whole, count: 1, bytes: body.length, body })
+    }
+    await this.copy()
+  }
+
+  /** Appends the values of all held batches that are stable to the stream. */
+  copy(): Promise<void> {
+    return this.#copying.run()
+  }
+
+  /** What an append must wait for. Throws if waiting would not help. */
+  #obstacle(
+    bytes: number,
+    { isTransactional }: { isTransactional: boolean },
+    signal: AbortSignal,
+  ): Promise<void> | undefined {
+    const { log, follower } = this
+    const { state, site } = log
+    if (follower.isSealed) throw new KafkaError(Code.POLICY_VIOLATION, `The stream of ${log.name} is sealed`)
+    const space = site.store.diskSpace(2 * bytes)
+    if (space === 'wait') return sleep(site.host.clock, POLL_MS, signal)
+    if (space !== 'open')
+      throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'The disk is full. Delete records or topics')
+    if (!log.limits.hasEvents || isTransactional || state.open.size > 0) return undefined
+    if (state.copiedTo < state.end) return orAborted(this.copy(), signal)
+    return follower.home === undefined ? this.#nextHome(signal) : undefined
+  }
+
+  async #nextHome(signal: AbortSignal): Promise<void> {
+    const { log, follower } = this
+    await log.durable()
+    await follower.catchUp('home', signal)
+    if (follower.home !== undefined || follower.isSealed) return
+    await orAborted(follower.refresh.run(), signal)
+    await sleep(log.site.host.clock, 20 * POLL_MS, signal)
+  }
+
+  #append(batch: Buffer, header: BatchHeader, mark: number): Appended {
+    const { log } = this
+    const { state, limits, site } = log
+    const isNew = header.producerId >= 0 && !state.producers.has(header.producerId)
+    const shortage = isNew ? site.store.stateMemory.shortage(log.entries.segment.name) : undefined
+    if (shortage !== undefined) throw new KafkaError(Code.KAFKA_STORAGE_ERROR, shortage)
+    const nowMs = site.host.clock.now()
+    const appendTime = limits.usesAppendTime ? Math.floor(nowMs) : -1
+    setBaseOffset(batch, state.end)
+    if (limits.usesAppendTime) setAppendTime(batch, appendTime)
+    const split = splitBatch(batch)
+    const { skeleton, events, minTimestamp, maxTimestamp: timestamp } = split
+    if (split.hasNullKey && limits.compaction !== undefined)
+      throw new KafkaError(Code.INVALID_RECORD, `${log.topic.name} is compacted, so every record needs a key`)
+    const { before, after } = limits.timestampMs
+    if (!limits.usesAppendTime && (timestamp - nowMs > after || nowMs - minTimestamp > before))
+      throw new KafkaError(
+        Code.INVALID_TIMESTAMP,
+        `A timestamp is more than ${before} ms old or ${after} ms ahead`,
+      )
+
+    const entry = { count: header.count, bytes: batch.length, timestamp, mark, body: batch }
+    if (!limits.hasEvents) return { offset: log.append({ ...entry, kind: Kind.whole }), appendTime }
+    const fits = ENTRY_HEADER_BYTES + (skeleton ?? batch).length + events.length <= APPEND_BYTES_MAX
+    if (header.isTransactional || state.copiedTo < state.end || !fits) {
+      const offset = log.append({ ...entry, kind: Kind.held })
+      if (state.open.size === 0) this.copy().catch((error: unknown) => log.report('copying', error))
+      return { offset, appendTime }
+    }
+    const isSplit = skeleton !== undefined && events.length > 0
+    const stored = isSplit ? { ...entry, kind: Kind.split, body: skeleton } : { ...entry, kind: Kind.whole }
+    return { offset: this.#appendWithEvents(stored, split), appendTime }
+  }
+
+  #appendWithEvents(entry: NewEntry, { events, eventCount }: SplitBatch): number {
+    const { home } = this.follower
+    if (home === undefined || eventCount === 0) return this.log.append(entry)
+    return this.log.append({ ...entry, segment: home.id }, appendOf(home.segment, [events], eventCount))
+  }
+
+  async #copy(): Promise<void> {
+    const { log, follower } = this
+    const { state, site, signal } = log
+    await log.durable()
+    for (const until = log.visible.stable; state.copiedTo < until; ) {
+      const range = { from: state.copiedTo, until, bytesMax: COPY_BYTES, atLeastOne: true }
+      const { entries, batches, end } = await readBatches(log, range)
+      for (const [nth, batch] of batches.entries()) {
+        const { kind, offset, count } = entries[nth]!
+        if (kind !== Kind.held || !state.isCommitted(headerOf(batch))) continue
+        // A sealed stream gets no more events.
+        while (
+          !follower.isSealed &&
+          (follower.home === undefined || site.store.diskSpace(batch.length) !== 'open')
+        )
+          await (follower.home === undefined
+            ? this.#nextHome(signal)
+            : sleep(site.host.clock, 20 * POLL_MS, signal))
+        this.#appendWithEvents({ kind: Kind.copied, mark: offset + count }, splitBatch(batch))
+      }
+      if (state.copiedTo < end) log.append({ kind: Kind.copied, mark: end })
+      await log.durable()
+    }
+  }
+}

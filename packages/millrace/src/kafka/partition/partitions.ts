@@ -1,0 +1,161 @@
+/** The partitions that this node leads. Once opened, a partition stays open and follows its stream. */
+import { orAborted, sleep } from '../../base/waiting.ts'
+import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
+import { parsePartitionSegment, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
+import type { Container } from '../../segment-store/container/container.ts'
+import { isGone, isServed, type Site, unknownTopic } from '../site.ts'
+import { FRESH_MS, Topics } from '../topics.ts'
+import { OrderLog } from './order-log.ts'
+import { Partition } from './partition.ts'
+
+const POLL_MS = 20
+
+export interface PartitionName {
+  readonly scope: string
+  readonly topic: string
+  readonly partition: number
+}
+
+interface OpenTopic {
+  readonly partitions: Map<number, Partition>
+  /** When its configs were last asked for. */
+  askedMs: number
+}
+
+export class Partitions {
+  readonly topics: Topics
+  readonly #site: Site
+  readonly #closing: AbortSignal
+  /** By `scope/topic`. */
+  readonly #open = new Map<string, OpenTopic>()
+  readonly #opening = new Map<string, Promise<Partition>>()
+  /** Order logs on this node that no request has opened. */
+  readonly #unopened = new Set<string>()
+
+  constructor(site: Site, closing: AbortSignal) {
+    this.#site = site
+    this.#closing = closing
+    this.topics = new Topics(site, (topic) => {
+      for (const { log } of this.#open.get(`${topic.scope}/${topic.name}`)?.partitions.values() ?? [])
+        if (log.topic.id === topic.id) log.setTopic(topic)
+    })
+    closing.addEventListener('abort', () => {
+      for (const { log } of this.all()) log.close(notLeader())
+    })
+  }
+
+  /** The owner of this container leads the partition. */
+  containerOf(topic: Topic, partition: number): Container {
+    return this.#site.store.containerOf(partitionSegmentName(topic, topic.partitions[partition]!.home, 'log'))
+  }
+
+  *all(): Generator<Partition> {
+    for (const { partitions } of this.#open.values()) yield* partitions.values()
+  }
+
+  /** The fast path of `open`. */
+  find({ scope, topic, partition }: PartitionName): Partition | undefined {
+    const open = this.#open.get(`${scope}/${topic}`)
+    const found = open?.partitions.get(partition)
+    if (found === undefined || found.log.isOver || !isServed(this.#site.store, found.log.container))
+      return undefined
+    const nowMs = this.#site.host.clock.monotonicMs()
+    if (nowMs - open!.askedMs > FRESH_MS) {
+      open!.askedMs = nowMs
+      this.topics.find(scope, topic).catch(() => undefined)
+    }
+    return found
+  }
+
+  /** Waits while the container is on its way. Rejects with UNKNOWN_TOPIC_OR_PARTITION or NOT_LEADER_OR_FOLLOWER. */
+  async open(name: PartitionName, signal?: AbortSignal): Promise<Partition> {
+    const key = `${name.scope}/${name.topic}/${name.partition}`
+    const found = this.find(name)
+    if (found !== undefined) return found
+    if (!this.#opening.has(key))
+      this.#opening.set(
+        key,
+        this.#load(name).finally(() => this.#opening.delete(key)),
+      )
+    const opening = this.#opening.get(key)!
+    opening.catch(() => undefined)
+    return orAborted(opening, signal)
+  }
+
+  /** Call for each segment of a container that has arrived, so that retention applies without a request. */
+  adopt(segment: string): void {
+    if (segment.endsWith('#kafka.log')) this.#unopened.add(segment)
+  }
+
+  /** Applies retention and compaction to one partition after the other. Never rejects. */
+  async clean(): Promise<void> {
+    for (const segment of this.#unopened)
+      await this.#openLog(segment).then(
+        () => this.#unopened.delete(segment),
+        (error: unknown) =>
+          isKafkaError(error, Code.NOT_LEADER_OR_FOLLOWER) && this.#unopened.delete(segment),
+      )
+    for (const [key, { partitions }] of this.#open) {
+      for (const [partition, { log, cleaner }] of partitions)
+        if (log.isOver) partitions.delete(partition)
+        else if (this.find({ scope: log.topic.scope, topic: log.topic.name, partition }) !== undefined)
+          await cleaner.run().catch((error: unknown) => log.report('cleaning', error))
+      if (partitions.size === 0) this.#open.delete(key)
+    }
+  }
+
+  async #openLog(segment: string): Promise<void> {
+    const { scope = '', stream = '', home } = parsePartitionSegment(segment) ?? {}
+    const [topic] = (await this.#site.topics('describe', { scope, streams: [stream] })).topics
+    const partition = topic?.partitions.findIndex((one) => one.home === home) ?? -1
+    if (partition >= 0) await this.open({ scope, topic: topic!.name, partition })
+  }
+
+  async #load(name: PartitionName): Promise<Partition> {
+    const { scope, topic: topicName, partition: index } = name
+    const site = this.#site
+    const described = (await this.topics.describe(scope, [topicName])).get(topicName)
+    if (described?.partitions[index] === undefined) throw unknownTopic(`${topicName}-${index}`)
+    await this.#untilServed(described, index)
+    const known = this.#open.get(`${scope}/${topicName}`)?.partitions.get(index)
+    if (known?.log.isOver === false) return known
+    const { stream, id } = described
+    const { topic } = await site
+      .topics('open', { scope, stream, id, partition: index })
+      .catch((error: unknown) => {
+        throw isGone(error) ? unknownTopic(`${topicName}-${index}`) : error
+      })
+    await this.#untilServed(topic, index)
+    const partition = new Partition(await OrderLog.load(site, topic, index))
+    const { log } = partition
+    try {
+      await partition.follower.refresh.run()
+      if (this.#closing.aborted) throw notLeader()
+    } catch (error) {
+      log.close(notLeader())
+      throw error
+    }
+    const open = this.#open.get(`${scope}/${topicName}`) ?? {
+      partitions: new Map(),
+      askedMs: site.host.clock.monotonicMs(),
+    }
+    this.#open.set(`${scope}/${topicName}`, open)
+    open.partitions.set(index, partition)
+    partition.copy().catch((error: unknown) => log.report('copying', error))
+    return partition
+  }
+
+  async #untilServed(topic: Topic, index: number): Promise<void> {
+    const { store, host } = this.#site
+    for (let container; !isServed(store, (container = this.containerOf(topic, index))); ) {
+      const { failure } = container
+      if (failure?.code === 'damaged') throw new KafkaError(Code.KAFKA_STORAGE_ERROR, failure.message)
+      if (failure !== undefined && !store.moving.has(container.id)) throw notLeader()
+      await sleep(host.clock, POLL_MS, this.#closing)
+    }
+  }
+}
+
+function notLeader(): KafkaError {
+  return new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'This node does not lead the partition')
+}

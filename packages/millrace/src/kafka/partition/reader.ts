@@ -1,0 +1,191 @@
+/** Turns the entries of a partition back into record batches. */
+import {
+  batchOfEvents,
+  decodeRecords,
+  encodeBatch,
+  EVENT_HEADER_BYTES,
+  headerOf,
+  joinBatch,
+  type KafkaRecord,
+} from '../../protocol/kafka/batch.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { type Entry, Kind, type StoredEntry, TruncatedError } from './entries.ts'
+import type { OrderLog } from './order-log.ts'
+
+/** Pravega's large events may have a gigabyte, but Kafka's clients accept responses of about 100 MB. */
+const EVENT_BYTES_MAX = 64 * 1024 * 1024
+const ATTEMPTS_MAX = 3
+const OMITTED = Buffer.from('millrace-omitted-bytes')
+
+export interface Read {
+  /** Consecutive. The first may begin before the offset that was asked for. */
+  readonly entries: readonly StoredEntry[]
+  /** One for each entry. Where events were truncated, the batch has fewer records than offsets. */
+  readonly batches: readonly Buffer[]
+  readonly isTruncated: boolean
+  readonly bytes: number
+  /** The offset after the last batch. */
+  readonly end: number
+}
+
+/**
+ * Reads whole batches from an offset up to `until`, which must be visible. With `atLeastOne`, the first batch may exceed
+ * `bytesMax`. Throws OFFSET_OUT_OF_RANGE if the offset is before the log start.
+ */
+export async function readBatches(
+  log: OrderLog,
+  range: { from: number; until: number; bytesMax: number; atLeastOne: boolean },
+): Promise<Read> {
+  for (let attempts = 1; ; attempts++)
+    try {
+      const entries = await select(log, range)
+      const { batches, isTruncated } = await batchesOf(log, entries)
+      const last = entries.at(-1)
+      const end = last === undefined ? range.from : last.offset + last.count
+      return {
+        entries,
+        batches,
+        isTruncated,
+        end,
+        bytes: batches.reduce((sum, { length }) => sum + length, 0),
+      }
+    } catch (error) {
+      if (log.isOver) throw log.signal.reason
+      // The cleaner has replaced or removed the entries meanwhile.
+      if (!(error instanceof TruncatedError) || attempts === ATTEMPTS_MAX) throw error
+    }
+}
+
+async function select(log: OrderLog, range: Parameters<typeof readBatches>[1]): Promise<StoredEntry[]> {
+  const { from, until, bytesMax, atLeastOne } = range
+  const { state } = log
+  // Values that are not copied yet outlast the log start.
+  if (from < Math.min(state.start, state.copiedTo))
+    throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} begins at offset ${state.start}`)
+  const entries = from < (state.base?.to ?? 0) ? log.base! : log.entries
+  const selected: StoredEntry[] = []
+  let bytes = 0
+  if (from >= until) return selected
+  reading: for await (const page of entries.pages(entries.positionOf(from)))
+    for (const entry of page) {
+      if (entry.count === 0 || entry.offset + entry.count <= from) continue
+      bytes +=
+        entry.kind === Kind.run || entry.kind === Kind.split
+          ? entry.body.length + entry.length
+          : entry.body.length
+      if (entry.offset >= until || (bytes > bytesMax && (selected.length > 0 || !atLeastOne))) break reading
+      selected.push(entry)
+      if (entry.offset + entry.count >= until) break reading
+    }
+  const last = selected.at(-1)
+  if (last !== undefined) entries.remember(last.offset + last.count, last.end)
+  else if (atLeastOne) throw new TruncatedError(`The order log of ${log.name} lacks offset ${from}`)
+  return selected
+}
+
+async function batchesOf(
+  log: OrderLog,
+  entries: readonly Entry[],
+): Promise<Pick<Read, 'batches' | 'isTruncated'>> {
+  // Neighbouring events are read at once.
+  const spans: { segment: bigint; from: number; to: number; bytes?: Buffer | undefined }[] = []
+  const lastSpans = new Map<bigint, (typeof spans)[number]>()
+  const spanOf = entries.map(({ kind, segment, from, length }) => {
+    if ((kind !== Kind.run && kind !== Kind.split) || length > EVENT_BYTES_MAX) return undefined
+    let span = lastSpans.get(segment)
+    if (span?.to !== from)
+      lastSpans.set(segment, spans[spans.push((span = { segment, from, to: from })) - 1]!)
+    span.to += length
+    return span
+  })
+  await Promise.all(
+    spans.map(async (span) => (span.bytes = await log.source.read(span.segment, span.from, span.to))),
+  )
+  const batches: Buffer[] = []
+  let isTruncated = false
+  for (const [nth, entry] of entries.entries()) {
+    const span = spanOf[nth]
+    const at = entry.from - (span?.from ?? 0)
+    if (span?.bytes !== undefined) batches.push(batchOf(entry, span.bytes.subarray(at, at + entry.length)))
+    else if (span !== undefined) {
+      isTruncated = true
+      batches.push(
+        encodeBatch(await retainedRecords(log, entry), { baseOffset: entry.offset, count: entry.count }),
+      )
+    } else batches.push(entry.body.length > 0 ? entry.body : placeholderOf(entry))
+  }
+  return { batches, isTruncated }
+}
+
+function batchOf({ kind, body, offset, count, atMs }: Entry, events: Buffer): Buffer {
+  return kind === Kind.split ? joinBatch(body, events) : batchOfEvents(events, offset, count, atMs)
+}
+
+function placeholderOf({ kind, offset, count, atMs, length }: Entry): Buffer {
+  const headers = [{ key: OMITTED, value: Buffer.from(String(length - EVENT_HEADER_BYTES)) }]
+  const records = kind === Kind.run ? [{ offset, timestamp: atMs, key: null, value: null, headers }] : []
+  return encodeBatch(records, { baseOffset: offset, count })
+}
+
+/** The records of a run or a split batch whose events are after the stream's head. */
+export async function retainedRecords(log: OrderLog, entry: Entry): Promise<KafkaRecord[]> {
+  const { segment, from, length } = entry
+  const start = Math.max(from, (await log.source.state(segment))?.startOffset ?? Infinity)
+  const events =
+    start < from + length &&
+    length <= EVENT_BYTES_MAX &&
+    (await log.source.read(segment, start, from + length))
+  if (!events) return []
+  if (entry.kind === Kind.split) {
+    let missing = start - from
+    const records = decodeRecords(joinBatch(entry.body, Buffer.concat([Buffer.alloc(missing), events])))
+    while (missing > 0)
+      missing -= (records.shift()!.value?.length ?? -EVENT_HEADER_BYTES) + EVENT_HEADER_BYTES
+    return records
+  }
+  let [count, at] = [0, 0]
+  for (; at + EVENT_HEADER_BYTES <= events.length; count++)
+    at += EVENT_HEADER_BYTES + events.readUInt32BE(at + 4)
+  // A cut inside an event leaves nothing that can be read.
+  if (at !== events.length || count > entry.count) return []
+  return decodeRecords(batchOfEvents(events, entry.offset + entry.count - count, count, entry.atMs))
+}
+
+/** The first record before `until` with this timestamp or a later one. */
+export async function findByTime(
+  log: OrderLog,
+  timestamp: number,
+  until: number,
+): Promise<KafkaRecord | undefined> {
+  const { state } = log
+  if (timestamp > state.timestampMax) return undefined
+  let from = state.start
+  for (const entries of [log.base, log.entries])
+    if (entries !== undefined && entries.segment.durableLength > entries.segment.startOffset) {
+      const position = await entries.positionOfTime(timestamp)
+      for await (const page of entries.pages(position)) {
+        const reached = page.find(({ timestampMax }) => timestampMax >= timestamp)
+        from = Math.max(from, reached?.offset ?? page.at(-1)!.offset)
+        if (reached !== undefined) return scanByTime(log, timestamp, { from, until })
+      }
+    }
+  return undefined
+}
+
+async function scanByTime(
+  log: OrderLog,
+  timestamp: number,
+  range: { from: number; until: number },
+): Promise<KafkaRecord | undefined> {
+  for (let [from, bytesMax] = [range.from, 0]; from < range.until; bytesMax = 1024 * 1024) {
+    const { batches, end } = await readBatches(log, { from, until: range.until, bytesMax, atLeastOne: true })
+    for (const batch of batches.filter((one) => !headerOf(one).isControl)) {
+      const found = decodeRecords(batch).find(
+        (record) => record.offset >= range.from && record.timestamp >= timestamp,
+      )
+      if (found !== undefined) return found
+    }
+    from = end
+  }
+  return undefined
+}

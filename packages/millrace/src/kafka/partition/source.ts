@@ -1,0 +1,125 @@
+/** Reads the segments of a stream. Those on this node are read directly, and others as a client does. */
+import { pause } from '../../base/waiting.ts'
+import { isSegmentError, type SegmentState, unlessMissing } from '../../client/wire/segment-calls.ts'
+import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
+import type { IndexQuery, TimeQuery } from '../../protocol/segment-index.ts'
+import type { Container } from '../../segment-store/container/container.ts'
+import type { ReadRequest } from '../../segment-store/container/reader.ts'
+import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
+import type { Site } from '../site.ts'
+import { readLocal, TruncatedError } from './entries.ts'
+
+/** A node with too many waiting reads answers at once. */
+const POLL_MS = 100
+
+export class Source {
+  readonly #site: Site
+  readonly #stream: StreamName
+  readonly #signal: AbortSignal
+
+  constructor(site: Site, stream: StreamName, signal: AbortSignal) {
+    this.#site = site
+    this.#stream = stream
+    this.#signal = signal
+  }
+
+  nameOf(id: bigint): string {
+    return segmentNameOfId(this.#stream.scope, this.#stream.stream, id)
+  }
+
+  /** What is durable. Undefined if the segment is deleted. */
+  async state(id: bigint): Promise<SegmentState | undefined> {
+    const { name, container } = this.#locate(id)
+    if (container === undefined)
+      return unlessMissing(this.#site.segments.segmentState(name, { signal: this.#signal }))
+    const segment = container.find(name)
+    return (
+      segment && {
+        startOffset: segment.startOffset,
+        writeOffset: segment.durableLength,
+        sealed: segment.durablySealed,
+      }
+    )
+  }
+
+  /** Resolves once the segment has a byte at `offset()`, or is sealed or deleted. It may also resolve earlier. */
+  async untilByteAt(id: bigint, offset: () => number): Promise<void> {
+    const { name, container } = this.#locate(id)
+    const signal = this.#signal
+    if (container === undefined) {
+      const read = this.#site.segments.readSegment(name, { offset: offset(), bytes: 1 }, { signal })
+      if ((await read.catch(() => undefined))?.length !== 1)
+        await pause(this.#site.host.clock, POLL_MS, signal)
+      return
+    }
+    const segment = container.find(name)
+    if (segment === undefined) return
+    const request: ReadRequest = {
+      segment,
+      // A producer's append moves the offset, and so does not end the wait.
+      get offset() {
+        return offset()
+      },
+      isCancelled: () => signal.aborted,
+      capacity: () => 1,
+      capacityGrown: async () => undefined,
+    }
+    const wake = (): void => request.wake?.()
+    signal.addEventListener('abort', wake)
+    try {
+      while (segment.durableLength <= offset() && !segment.durablySealed && !signal.aborted) {
+        const read = await container.read(request)
+        if ('refused' in read) return
+        read.release()
+      }
+    } finally {
+      signal.removeEventListener('abort', wake)
+    }
+  }
+
+  /** The bytes must have been durable. Undefined if the first of them is truncated. */
+  async read(id: bigint, from: number, to: number): Promise<Buffer | undefined> {
+    const { name, container } = this.#locate(id)
+    try {
+      if (container !== undefined) {
+        const segment = container.find(name)
+        return segment && (await readLocal(container, segment, from, to))
+      }
+      const pieces: Buffer[] = []
+      for (let offset = from; offset < to; offset += pieces.at(-1)!.length) {
+        pieces.push(
+          await this.#site.segments.readSegment(
+            name,
+            { offset, bytes: to - offset },
+            { signal: this.#signal },
+          ),
+        )
+        if (pieces.at(-1)!.length === 0) return undefined
+      }
+      return Buffer.concat(pieces, to - from)
+    } catch (error) {
+      if (
+        error instanceof TruncatedError ||
+        isSegmentError(error, 'truncated') ||
+        isSegmentError(error, 'no-such-segment')
+      )
+        return undefined
+      throw error
+    }
+  }
+
+  async ask(id: bigint, query: Exclude<IndexQuery, TimeQuery>): Promise<number | undefined> {
+    const { name, container } = this.#locate(id)
+    if (container === undefined)
+      return unlessMissing(this.#site.segments.ask(name, query, { signal: this.#signal }))
+    const segment = container.find(name)
+    return segment && answerOfIndex(segment, query, container.time)
+  }
+
+  /** `container` is undefined if another node has it. */
+  #locate(id: bigint): { name: string; container: Container | undefined } {
+    const name = this.nameOf(id)
+    const container = this.#site.store.containerOf(name)
+    return { name, container: container.failure?.code === 'moved' ? undefined : container }
+  }
+}

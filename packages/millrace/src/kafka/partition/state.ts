@@ -1,0 +1,220 @@
+/**
+ * A partition's state, without I/O. It follows from the entries of the order log, so it is atomic with the records. One `apply`
+ * serves new entries and replayed ones.
+ */
+import { firstIndexWhere } from '../../base/binary-search.ts'
+import { type BatchHeader, headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
+import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { type Entry, Kind } from './entries.ts'
+
+/** A producer has at most this many requests in flight. */
+const BATCHES_KEPT = 5
+const SEQUENCES = 2 ** 31
+/** Kafka's `producer.id.expiration.ms`. */
+const PRODUCER_MS = 24 * 3_600_000
+const ITEMS_PER_PART = 5000
+
+interface Producer {
+  epoch: number
+  atMs: number
+  /** The last ones, oldest first. */
+  batches: StoredBatch[]
+}
+
+type StoredBatch = readonly [sequence: number, count: number, offset: number, timestamp: number]
+
+export interface OpenTransaction {
+  readonly firstOffset: number
+  /** Given by its coordinator. Only a marker with the same number ends it. */
+  readonly number: number
+}
+
+/** `stableAfter` is the last stable offset after its marker, which ends a search. */
+type Aborted = readonly [producerId: number, firstOffset: number, marker: number, stableAfter: number]
+
+/** How far a segment's events have offsets. */
+export interface Cursor {
+  at: number
+  /** Ranges after `at` that hold the values of batches, ascending. */
+  readonly own: [from: number, to: number][]
+}
+
+/** The compacted records before the offset `to`. */
+export interface Base {
+  readonly slot: 0 | 1
+  readonly to: number
+  /** The order log's `size` at `to`. */
+  readonly size: number
+  /** When its oldest tombstone was first compacted. */
+  readonly tombstoneMs: number | undefined
+}
+
+export class PartitionState {
+  /** The log start offset and the log end offset. */
+  start = 0
+  end = 0
+  /** See `Entry`. */
+  size = 0
+  timestampMax = -1
+  /** The values of all earlier records are in the stream, or never will be. */
+  copiedTo = 0
+  /** Least recently used first. */
+  producers: Map<number, Producer> = new Map()
+  /** By producer, oldest first. */
+  open: Map<number, OpenTransaction> = new Map()
+  aborted: Aborted[] = []
+  cursors: Map<bigint, Cursor> = new Map()
+  /** Every segment that was sealed by `epoch` is finished too. */
+  finished: Map<bigint, true> = new Map()
+  epoch = 0
+
+  // The cleaner changes `start` and the following without an entry, and then writes a snapshot.
+  base: Base | undefined
+  /** Up to where the stream has only events of removed entries. See `TopicCalls.truncate`. */
+  removed: Map<bigint, number> = new Map()
+  /** An earlier `removed` of a compacted topic, which Pravega's readers still get some time for. */
+  aging: { readonly sinceMs: number; readonly removed: Map<bigint, number> } | undefined
+
+  /** The last stable offset. */
+  get stable(): number {
+    for (const { firstOffset } of this.open.values()) return firstOffset
+    return this.end
+  }
+
+  apply(entry: Entry): void {
+    const { kind, offset, count, segment, from, length } = entry
+    this.end = offset + count
+    this.size = entry.size
+    this.timestampMax = entry.timestampMax
+    if (kind === Kind.copied) this.copiedTo = entry.mark
+    else if (kind !== Kind.held && this.copiedTo === offset) this.copiedTo = this.end
+    if (kind === Kind.split || kind === Kind.whole || kind === Kind.held) this.#applyBatch(entry)
+    if (kind === Kind.finished) {
+      this.cursors.delete(segment)
+      this.finished.set(segment, true)
+    } else if (kind === Kind.truncated && count > 0) this.start = this.end
+    else if (kind === Kind.run || kind === Kind.truncated) advance(this.cursorOf(segment), from + length)
+    else if (length > 0) {
+      const cursor = this.cursorOf(segment)
+      const last = cursor.own.at(-1)
+      if (cursor.at === from) cursor.at += length
+      else if (last?.[1] === from) last[1] += length
+      else cursor.own.push([from, from + length])
+    }
+  }
+
+  cursorOf(segment: bigint): Cursor {
+    let cursor = this.cursors.get(segment)
+    if (cursor === undefined) this.cursors.set(segment, (cursor = { at: 0, own: [] }))
+    return cursor
+  }
+
+  /** Returns where a duplicate was stored. Throws if the batch is out of sequence (KIP-98, KIP-360). */
+  checkSequence(header: BatchHeader): { offset: number; timestamp: number } | undefined {
+    const { producerId, producerEpoch, baseSequence, count } = header
+    const producer = this.producers.get(producerId)
+    if (producer === undefined) return undefined
+    if (producerEpoch < producer.epoch)
+      throw new KafkaError(Code.INVALID_PRODUCER_EPOCH, `The producer has epoch ${producer.epoch} now`)
+    const batches = producerEpoch === producer.epoch ? producer.batches : []
+    const same = batches.find((batch) => batch[0] === baseSequence && batch[1] === count)
+    if (same !== undefined) return { offset: same[2], timestamp: same[3] }
+    const [sequence = 0, records = 0] = batches.at(-1) ?? []
+    const expected = (sequence + records) % SEQUENCES
+    if (baseSequence === expected) return undefined
+    throw new KafkaError(
+      Code.OUT_OF_ORDER_SEQUENCE_NUMBER,
+      `Expected sequence ${expected}, not ${baseSequence}`,
+    )
+  }
+
+  /** The aborted transactions that may have records between these offsets. */
+  abortedIn(from: number, to: number): { producerId: number; firstOffset: number; marker: number }[] {
+    const { aborted } = this
+    const found = []
+    for (
+      let nth = firstIndexWhere(aborted.length, (one) => aborted[one]![2] >= from);
+      nth < aborted.length;
+      nth++
+    ) {
+      const [producerId, firstOffset, marker, stableAfter] = aborted[nth]!
+      if (firstOffset < to) found.push({ producerId, firstOffset, marker })
+      if (stableAfter >= to) break
+    }
+    return found
+  }
+
+  /** Whether a stable batch has records that a `read_committed` consumer gets. */
+  isCommitted({ baseOffset, producerId, isControl, isTransactional }: BatchHeader): boolean {
+    if (!isTransactional || isControl) return !isControl
+    return !this.abortedIn(baseOffset, baseOffset + 1).some((one) => one.producerId === producerId)
+  }
+
+  /** Drops idle producers, and transactions of which no record is left. */
+  expire(ageOf: (atMs: number) => number): void {
+    for (const [id, { atMs }] of this.producers) {
+      if (ageOf(atMs) < PRODUCER_MS) break
+      if (!this.open.has(id)) this.producers.delete(id)
+    }
+    const first = Math.min(Math.max(this.start, this.base?.to ?? 0), this.copiedTo)
+    this.aborted.splice(
+      0,
+      firstIndexWhere(this.aborted.length, (nth) => this.aborted[nth]![2] >= first),
+    )
+  }
+
+  /** In parts, because an entry has a limit. */
+  snapshot(): Buffer[] {
+    const producers = [...this.producers]
+    const parts: object[] = [Object.assign({}, this, { producers: [], aborted: [] })]
+    for (const [name, all] of Object.entries({ producers, aborted: this.aborted }))
+      for (let at = 0; at < all.length; at += ITEMS_PER_PART)
+        parts.push({ [name]: all.slice(at, at + ITEMS_PER_PART) })
+    return parts.map((part) => Buffer.from(textOfMessage(part)))
+  }
+
+  restore(part: Buffer): void {
+    const {
+      producers = [],
+      aborted = [],
+      ...rest
+    } = messageOfText(part.toString()) as {
+      producers?: [number, Producer][]
+      aborted?: Aborted[]
+    }
+    Object.assign(this, rest)
+    for (const [id, producer] of producers) this.producers.set(id, producer)
+    this.aborted.push(...aborted)
+  }
+
+  #applyBatch({ body, offset, count, atMs, mark }: Entry): void {
+    const header = headerOf(body)
+    const { producerId, producerEpoch: epoch } = header
+    if (producerId < 0) return
+    const producer = this.producers.get(producerId) ?? { epoch, atMs, batches: [] }
+    // The order needs to be right only within a minute, and most batches can skip this.
+    if (atMs - producer.atMs > 60_000) {
+      this.producers.delete(producerId)
+      producer.atMs = atMs
+    }
+    this.producers.set(producerId, producer)
+    if (epoch > producer.epoch) Object.assign(producer, { epoch, batches: [] })
+    const open = this.open.get(producerId)
+    if (header.isControl) {
+      this.open.delete(producerId)
+      if (!isCommitMarker(body)) this.aborted.push([producerId, open!.firstOffset, offset, this.stable])
+      return
+    }
+    if (producer.batches.push([header.baseSequence, count, offset, header.maxTimestamp]) > BATCHES_KEPT)
+      producer.batches.shift()
+    if (header.isTransactional && open === undefined)
+      this.open.set(producerId, { firstOffset: offset, number: mark })
+  }
+}
+
+function advance(cursor: Cursor, to: number): void {
+  cursor.at = Math.max(cursor.at, to)
+  while (cursor.own.length > 0 && cursor.own[0]![0] <= cursor.at)
+    cursor.at = Math.max(cursor.at, cursor.own.shift()![1])
+}

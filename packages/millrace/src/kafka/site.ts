@@ -1,0 +1,100 @@
+/** What a broker needs from its server, and the helpers that all its parts share. */
+import type { Address, Clock, Host } from '../base/host.ts'
+import { untilAborted } from '../base/waiting.ts'
+import type { SegmentCalls } from '../client/wire/segment-calls.ts'
+import { ControllerError } from '../protocol/controller/service.ts'
+import { Code, KafkaError } from '../protocol/kafka/errors.ts'
+import type { TopicCall } from '../protocol/kafka/topics.ts'
+import type { Container } from '../segment-store/container/container.ts'
+import type { SegmentStore } from '../segment-store/segment-store.ts'
+
+/** Nothing here checks rights. */
+export interface Site {
+  readonly host: Host
+  /** In a cluster, a container of another node has the failure `moved`. */
+  readonly store: SegmentStore
+  /** Reaches the segments of all nodes. */
+  readonly segments: SegmentCalls
+  readonly topics: TopicCall
+  /** Undefined on a single server. */
+  readonly cluster: Cluster | undefined
+  /** Reports work that failed through no fault of a client. */
+  readonly onFailure: (failure: { rpc: string; error: unknown }) => void
+}
+
+export interface BrokerAddress extends Address {
+  readonly id: number
+}
+
+export interface Cluster {
+  /** The nodes that have a Kafka port. */
+  brokers(): BrokerAddress[]
+  /** Undefined while the container has no owner with a Kafka port. */
+  ownerOf(container: number): BrokerAddress | undefined
+  /** Calls `Broker.serve` on the container's owner. Rejects with `ControllerError` `unavailable` if the outcome is unknown. */
+  forward(container: number, request: object, signal: AbortSignal | undefined): Promise<object>
+}
+
+/** Whether this node may answer for the container now. */
+export function isServed(store: SegmentStore, container: Container): boolean {
+  return container.failure === undefined && !store.isStalled && !store.moving.has(container.id)
+}
+
+/** Resolves when all that the container has accepted is durable. Rejects with `code` if it has failed or moved. */
+export function untilDurable(container: Container, code: Code): Promise<void> {
+  return new Promise((resolve, reject) =>
+    container.whenDurable({
+      settle: (failure) =>
+        failure === undefined ? resolve() : reject(new KafkaError(code, failure.message)),
+    }),
+  )
+}
+
+/** Rejects with `code` after the time. The signal that `work` gets aborts then. */
+export async function withTimeout<T>(
+  clock: Clock,
+  { ms, code }: { readonly ms: number; readonly code: Code },
+  work: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const over = new AbortController()
+  const timer = clock.setTimer(ms, () => over.abort(new KafkaError(code, `Not done after ${ms} ms. Retry`)))
+  try {
+    return await untilAborted<T>(
+      (resolve, reject) => void work(over.signal).then(resolve, reject),
+      [over.signal],
+    )
+  } finally {
+    timer.cancel()
+  }
+}
+
+/** Whether the controller has said that the topic or its scope is gone. */
+export function isGone(error: unknown): boolean {
+  return error instanceof ControllerError && error.code === 'not-found'
+}
+
+export function unknownTopic(name: string): KafkaError {
+  return new KafkaError(Code.UNKNOWN_TOPIC_OR_PARTITION, `There is no such topic or partition: ${name}`)
+}
+
+/** Wakes those who wait for the next change of something. */
+export class Changes {
+  readonly #listeners = new Set<() => void>()
+
+  /** The listener is called once. Returns a function that removes it. */
+  once(listener: () => void): () => void {
+    this.#listeners.add(listener)
+    return () => void this.#listeners.delete(listener)
+  }
+
+  next(...signals: readonly (AbortSignal | undefined)[]): Promise<void> {
+    return untilAborted<void>((resolve) => this.once(() => resolve()), signals)
+  }
+
+  notify(): void {
+    if (this.#listeners.size === 0) return
+    const listeners = [...this.#listeners]
+    this.#listeners.clear()
+    for (const listener of listeners) listener()
+  }
+}

@@ -1,0 +1,310 @@
+/**
+ * The transaction coordinator (KIP-98, KIP-360, KIP-890). It stores its decision, sends a marker to each participant, and then
+ * stores that the transaction is complete. After a crash it sends the markers again.
+ *
+ * Each transaction has a number, which participants learn when they join. So a late marker cannot end a later transaction.
+ */
+import type { Host } from '../base/host.ts'
+import { Backoff, orAborted } from '../base/waiting.ts'
+import { Code, KafkaError } from '../protocol/kafka/errors.ts'
+import type { StoreTime } from '../segment-store/store-time.ts'
+import type { Marker } from './partition/partition.ts'
+import type { Shard } from './shards.ts'
+
+/** Kafka's `transaction.max.timeout.ms` and `transactional.id.expiration.ms`. */
+export const TIMEOUT_MS_MAX: number = 15 * 60_000
+const IDLE_MS_MAX = 7 * 24 * 3_600_000
+const EXPIRY_EVERY_MS = 10 * 60_000
+/** The marker of the last transaction needs one more. */
+const EPOCH_MAX = 2 ** 15 - 2
+const PARTICIPANTS_MAX = 10_000
+
+export interface ProducerId {
+  readonly producerId: number
+  readonly producerEpoch: number
+}
+
+/** Names a transactional id, and who calls. `account` is undefined without authentication. */
+export interface Transactional {
+  readonly id: string
+  readonly account: string | undefined
+}
+
+export type Participant = { readonly topic: string; readonly partition: number } | { readonly group: string }
+
+export interface TransactionRecord extends ProducerId {
+  /** The user who first used the id. */
+  readonly account: string | undefined
+  /** What the producer had before the coordinator raised its epoch. It may not have learned of that. */
+  readonly previous: ProducerId | undefined
+  readonly timeoutMs: number
+  /** With Kafka's names. */
+  readonly state: 'Empty' | 'Ongoing' | 'PrepareCommit' | 'PrepareAbort' | 'CompleteCommit' | 'CompleteAbort'
+  readonly number: number
+  readonly participants: readonly Participant[]
+  /** Set while the markers are being sent. */
+  readonly marker: Marker | undefined
+  /** Store time of the last change, or of the start while it is ongoing. */
+  readonly atMs: number
+}
+
+export interface TransactionParts {
+  readonly host: Pick<Host, 'clock' | 'random'>
+  readonly time: Pick<StoreTime, 'now' | 'ageOf'>
+  /** Resolves when the participant has durably ended the transaction, or no longer exists. */
+  send(scope: string, participant: Participant, marker: Marker, signal: AbortSignal): Promise<unknown>
+}
+
+/** Ids are random, so nodes need not agree on them. */
+export function newProducerId({ random }: Pick<Host, 'random'>): ProducerId {
+  return { producerId: (1 + random.integer(31)) * 2 ** 48 + random.integer(2 ** 48), producerEpoch: 0 }
+}
+
+/** The methods reject with `KafkaError`. They first wait until an earlier transaction is complete. */
+export class TransactionCoordinator {
+  readonly #shard: Shard
+  readonly #parts: TransactionParts
+  readonly #records = new Map<string, TransactionRecord>()
+  readonly #ongoing = new Set<string>()
+  readonly #completing = new Map<string, Promise<void>>()
+  #expiredMs = -Infinity
+
+  constructor(shard: Shard, parts: TransactionParts) {
+    this.#shard = shard
+    this.#parts = parts
+    for (const [id, value] of shard.entries()) this.#keep(id, JSON.parse(value) as TransactionRecord)
+  }
+
+  /** Those of other users are left out. */
+  async list(account: string | undefined): Promise<Map<string, TransactionRecord>> {
+    const records = new Map([...this.#records].filter(([, record]) => isOwn(record, account)))
+    await this.#shard.durable()
+    return records
+  }
+
+  async describe({ id, account }: Transactional): Promise<TransactionRecord> {
+    const record = this.#records.get(id)
+    await this.#shard.durable()
+    if (record !== undefined && isOwn(record, account)) return record
+    throw new KafkaError(Code.TRANSACTIONAL_ID_NOT_FOUND, `There is no transactional id ${id}`)
+  }
+
+  /** Fences earlier producers, and aborts their transaction. A producer that passes its id only gets its next epoch. */
+  async initProducer(
+    name: Transactional,
+    timeoutMs: number,
+    present: ProducerId,
+    signal: AbortSignal,
+  ): Promise<ProducerId> {
+    if (timeoutMs <= 0 || timeoutMs > TIMEOUT_MS_MAX)
+      throw new KafkaError(
+        Code.INVALID_TRANSACTION_TIMEOUT,
+        `A transaction's timeout is at most ${TIMEOUT_MS_MAX} ms`,
+      )
+    return this.#change(name, signal, (record) => {
+      this.#shard.requireCapacity({ grows: record === undefined })
+      if (record === undefined) {
+        const empty = {
+          state: 'Empty',
+          number: 0,
+          participants: [],
+          marker: undefined,
+          previous: undefined,
+        } as const
+        return {
+          ...empty,
+          ...newProducerId(this.#parts.host),
+          account: name.account,
+          timeoutMs,
+          atMs: this.#parts.time.now(),
+        }
+      }
+      const isNew = present.producerId < 0
+      if (!isNew && isSame(present, record.previous)) return record
+      if (!isNew && !isSame(present, record)) throw fenced()
+      const next = this.#withNextEpoch(
+        record.state === 'Ongoing' ? this.#decided(record, false) : { ...record, state: 'Empty' },
+      )
+      return {
+        ...next,
+        timeoutMs,
+        account: record.account ?? name.account,
+        previous: isNew ? undefined : next.previous,
+      }
+    })
+  }
+
+  /** Resolves with the transaction's number. Without `mayAdd`, the participants must have been added before. */
+  async join(
+    name: Transactional & ProducerId,
+    { participants, mayAdd }: { readonly participants: readonly Participant[]; readonly mayAdd: boolean },
+    signal?: AbortSignal,
+  ): Promise<number> {
+    const { number } = await this.#change(name, signal, (found) => {
+      const record = current(found, name)
+      const known = new Set(record.participants.map(keyOf))
+      const added = participants.filter((one) => !known.has(keyOf(one)) && known.add(keyOf(one)))
+      if (added.length === 0) return record
+      if (!mayAdd)
+        throw new KafkaError(Code.INVALID_TXN_STATE, 'The producer has not added this to its transaction')
+      if (known.size > PARTICIPANTS_MAX)
+        throw new KafkaError(
+          Code.INVALID_TXN_STATE,
+          `A transaction has at most ${PARTICIPANTS_MAX} partitions and groups`,
+        )
+      this.#shard.requireCapacity({ grows: false })
+      const begun = {
+        state: 'Ongoing',
+        number: record.number + 1,
+        atMs: this.#parts.time.now(),
+        previous: undefined,
+      } as const
+      return {
+        ...record,
+        ...(record.state !== 'Ongoing' && begun),
+        participants: [...record.participants, ...added],
+      }
+    })
+    return number
+  }
+
+  /** Resolves when every participant has its marker. With `raisesEpoch`, each transaction has its own epoch (KIP-890). */
+  end(
+    name: Transactional & ProducerId,
+    { commits, raisesEpoch }: { readonly commits: boolean; readonly raisesEpoch: boolean },
+    signal: AbortSignal,
+  ): Promise<ProducerId> {
+    const outcome = commits ? 'CompleteCommit' : 'CompleteAbort'
+    return this.#change(name, signal, (found) => {
+      if (raisesEpoch && found?.state === outcome && isSame(name, found.previous)) return found
+      const record = current(found, name)
+      const isEmptyAbort = raisesEpoch && !commits
+      if (record.state === 'Ongoing' || isEmptyAbort) {
+        const decided = this.#decided(record, commits)
+        return raisesEpoch ? this.#withNextEpoch(decided) : decided
+      }
+      if (record.state === outcome && !raisesEpoch) return record
+      throw new KafkaError(Code.INVALID_TXN_STATE, `The transaction is in the state ${record.state}`)
+    })
+  }
+
+  /** Call every second. Aborts transactions that have timed out, and forgets idle ids. */
+  expire(): void {
+    const { time, host } = this.#parts
+    for (const id of this.#ongoing) {
+      const record = this.#records.get(id)!
+      if (time.ageOf(record.atMs) > record.timeoutMs)
+        this.#store(id, this.#withNextEpoch(this.#decided(record, false)))
+    }
+    if (host.clock.monotonicMs() - this.#expiredMs < EXPIRY_EVERY_MS) return
+    this.#expiredMs = host.clock.monotonicMs()
+    for (const [id, { atMs, marker }] of this.#records)
+      if (marker === undefined && !this.#ongoing.has(id) && time.ageOf(atMs) > IDLE_MS_MAX) {
+        this.#records.delete(id)
+        this.#shard.write([[id, undefined]])
+      }
+  }
+
+  /** A refusal waits for the disk too, because it may rest on a change that is not durable yet. */
+  async #change(
+    { id, account }: Transactional,
+    signal: AbortSignal | undefined,
+    decide: (record: TransactionRecord | undefined) => TransactionRecord,
+  ): Promise<TransactionRecord> {
+    while (this.#completing.has(id)) await orAborted(this.#completing.get(id)!, signal)
+    signal?.throwIfAborted()
+    const record = this.#records.get(id)
+    try {
+      if (record !== undefined && !isOwn(record, account))
+        throw new KafkaError(
+          Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+          `The transactional id ${id} belongs to another user`,
+        )
+      const next = decide(record)
+      if (next !== record) this.#store(id, next)
+      return next
+    } finally {
+      await orAborted(this.#completing.get(id) ?? this.#shard.durable(), signal)
+    }
+  }
+
+  #decided(record: TransactionRecord, commits: boolean): TransactionRecord {
+    const { producerId, producerEpoch, number } = record
+    const marker = { producerId, producerEpoch, number, commits }
+    return { ...record, state: commits ? 'PrepareCommit' : 'PrepareAbort', marker }
+  }
+
+  /** The marker carries the new epoch, so that partitions refuse the old one. */
+  #withNextEpoch(record: TransactionRecord): TransactionRecord {
+    const { producerId, producerEpoch: epoch, marker } = record
+    return {
+      ...record,
+      ...(epoch < EPOCH_MAX ? { producerEpoch: epoch + 1 } : newProducerId(this.#parts.host)),
+      previous: { producerId, producerEpoch: epoch },
+      marker: marker && { ...marker, producerEpoch: epoch + 1 },
+      atMs: this.#parts.time.now(),
+    }
+  }
+
+  #store(id: string, record: TransactionRecord): void {
+    this.#shard.write([[id, JSON.stringify(record)]])
+    this.#keep(id, record)
+  }
+
+  #keep(id: string, record: TransactionRecord): void {
+    this.#records.set(id, record)
+    if (record.state === 'Ongoing') this.#ongoing.add(id)
+    else this.#ongoing.delete(id)
+    if (record.marker === undefined) return
+    const completing = this.#complete(id, record, record.marker)
+    // It fails only when the shard has ended, and then its next coordinator takes over.
+    completing.catch(() => undefined)
+    this.#completing.set(id, completing)
+  }
+
+  async #complete(id: string, record: TransactionRecord, marker: Marker): Promise<void> {
+    const shard = this.#shard
+    await shard.durable()
+    const send = async (participant: Participant): Promise<void> => {
+      for (const backoff = new Backoff(this.#parts.host); ; await backoff.wait(shard.signal))
+        try {
+          return void (await this.#parts.send(shard.scope, participant, marker, shard.signal))
+        } catch {
+          // The participant is moving, or its node is down.
+        }
+    }
+    await Promise.all(record.participants.map(send))
+    shard.signal.throwIfAborted()
+    const state = marker.commits ? 'CompleteCommit' : 'CompleteAbort'
+    this.#completing.delete(id)
+    this.#store(id, { ...record, state, participants: [], marker: undefined, atMs: this.#parts.time.now() })
+  }
+}
+
+function current(record: TransactionRecord | undefined, producer: ProducerId): TransactionRecord {
+  if (isSame(producer, record)) return record!
+  if (record?.producerId === producer.producerId || isSame(producer, record?.previous)) throw fenced()
+  throw new KafkaError(
+    Code.INVALID_PRODUCER_ID_MAPPING,
+    'The transactional id has another producer id, or has expired',
+  )
+}
+
+function isSame(one: ProducerId, other: ProducerId | undefined): boolean {
+  return one.producerId === other?.producerId && one.producerEpoch === other.producerEpoch
+}
+
+function isOwn(record: TransactionRecord, account: string | undefined): boolean {
+  return record.account === undefined || account === undefined || record.account === account
+}
+
+function keyOf(participant: Participant): string {
+  return 'group' in participant ? `/${participant.group}` : `${participant.topic}/${participant.partition}`
+}
+
+function fenced(): KafkaError {
+  return new KafkaError(
+    Code.PRODUCER_FENCED,
+    'A newer producer has the transactional id, or the transaction has timed out',
+  )
+}

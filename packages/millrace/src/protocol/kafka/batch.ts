@@ -1,0 +1,428 @@
+/**
+ * Record batches of format 2 (KIP-98), and their conversion to and from the events of a stream. See
+ * https://kafka.apache.org/documentation/#recordbatch. Functions that get a client's bytes throw `KafkaError`.
+ */
+import { createCRC32 } from 'hash-wasm'
+import { decompress } from './compression.ts'
+import { Code, KafkaError } from './errors.ts'
+
+export const BATCH_HEADER_BYTES = 61
+/** The type, which is 0, and the length. */
+export const EVENT_HEADER_BYTES = 8
+/** Pravega's readers accept no larger event, unless it was written in parts. */
+const VALUE_BYTES_MAX = 8 * 1024 * 1024
+
+const AT = {
+  length: 8,
+  leaderEpoch: 12,
+  magic: 16,
+  crc: 17,
+  attributes: 21,
+  lastOffsetDelta: 23,
+  baseTimestamp: 27,
+  maxTimestamp: 35,
+  producerId: 43,
+  producerEpoch: 51,
+  baseSequence: 53,
+  records: 57,
+} as const
+const BIT = { codec: 0x07, appendTime: 0x08, transactional: 0x10, control: 0x20 } as const
+
+const crc32c = await createCRC32(0x82f63b78)
+
+export interface BatchHeader {
+  readonly baseOffset: number
+  /** The offsets that the batch covers. After compaction it has fewer records. */
+  readonly count: number
+  readonly isCompressed: boolean
+  readonly isTransactional: boolean
+  readonly isControl: boolean
+  /** -1 if the client has set none. */
+  readonly maxTimestamp: number
+  /** -1 unless the producer is idempotent. */
+  readonly producerId: number
+  readonly producerEpoch: number
+  readonly baseSequence: number
+}
+
+export interface KafkaRecord {
+  readonly offset: number
+  /** In milliseconds since 1970, or -1. */
+  readonly timestamp: number
+  readonly key: Buffer | null
+  readonly value: Buffer | null
+  readonly headers: readonly { readonly key: Buffer; readonly value: Buffer | null }[]
+}
+
+export function headerOf(batch: Buffer): BatchHeader {
+  const attributes = batch.readInt16BE(AT.attributes)
+  return {
+    baseOffset: readLong(batch, 0),
+    count: batch.readInt32BE(AT.lastOffsetDelta) + 1,
+    isCompressed: (attributes & BIT.codec) !== 0,
+    isTransactional: (attributes & BIT.transactional) !== 0,
+    isControl: (attributes & BIT.control) !== 0,
+    maxTimestamp: readLong(batch, AT.maxTimestamp),
+    producerId: readLong(batch, AT.producerId),
+    producerEpoch: batch.readInt16BE(AT.producerEpoch),
+    baseSequence: batch.readInt32BE(AT.baseSequence),
+  }
+}
+
+/** Checks the header and the CRC of what a producer has sent for one partition. */
+export function checkBatch(batch: Buffer): BatchHeader {
+  if (batch.length > AT.magic && batch[AT.magic]! > 2)
+    throw new KafkaError(Code.CORRUPT_MESSAGE, `There is no message format ${batch[AT.magic]}`)
+  if (batch.length < BATCH_HEADER_BYTES || batch.readInt32BE(AT.length) !== batch.length - AT.leaderEpoch)
+    throw invalid('A partition must have exactly one batch in each request')
+  if (batch[AT.magic] !== 2) throw invalid('Only message format 2 is supported')
+  if (crcOf(batch) !== batch.readUInt32BE(AT.crc))
+    throw new KafkaError(Code.CORRUPT_MESSAGE, 'The CRC of the batch is wrong')
+  const header = headerOf(batch)
+  const { baseOffset, count, isControl, isTransactional, producerId, producerEpoch, baseSequence } = header
+  if (baseOffset !== 0 || count < 1 || count !== batch.readInt32BE(AT.records))
+    throw invalid('The offsets of a batch must count its records from 0')
+  if (isControl) throw invalid('Clients cannot write control batches')
+  if (producerId >= 0 ? baseSequence < 0 || producerEpoch < 0 : isTransactional)
+    throw invalid('A producer id, an epoch and a sequence go together, and a transaction needs them')
+  if ((batch.readInt16BE(AT.attributes) & BIT.appendTime) !== 0)
+    throw new KafkaError(Code.INVALID_TIMESTAMP, 'Only the broker can set the append time')
+  return header
+}
+
+/** The CRC does not cover these two fields. Millrace states no leader epochs, because its log is never truncated at the end. */
+export function setBaseOffset(batch: Buffer, offset: number): void {
+  writeLong(batch, offset, 0)
+  batch.writeInt32BE(-1, AT.leaderEpoch)
+}
+
+export function setAppendTime(batch: Buffer, ms: number): void {
+  batch.writeInt16BE(batch.readInt16BE(AT.attributes) | BIT.appendTime, AT.attributes)
+  writeLong(batch, ms, AT.maxTimestamp)
+  batch.writeUInt32BE(crcOf(batch), AT.crc)
+}
+
+/** What `splitBatch` makes of a batch. The buffers are valid only until its next call. */
+export interface SplitBatch {
+  /** Each value that is not null, with its event header. */
+  readonly events: Buffer
+  readonly eventCount: number
+  /** The batch without the bytes of its values. Undefined if it is compressed. */
+  readonly skeleton: Buffer | undefined
+  readonly minTimestamp: number
+  readonly maxTimestamp: number
+  readonly hasNullKey: boolean
+}
+
+/** The store copies an append at once, so most batches can share these. */
+const SCRATCH_BYTES = 2 * 1024 * 1024
+const scratch: Buffer[] = []
+
+function scratchOf(which: number, bytes: number): Buffer {
+  if (bytes > SCRATCH_BYTES) return Buffer.allocUnsafeSlow(bytes)
+  return (scratch[which] ??= Buffer.allocUnsafeSlow(SCRATCH_BYTES))
+}
+
+/** Checks every record of a batch that has passed `checkBatch`, and separates the values. */
+export function splitBatch(batch: Buffer): SplitBatch {
+  const records = new Records(batch)
+  const { input } = records
+  // A record has at least 7 bytes besides its value.
+  const events = scratchOf(0, Math.ceil((input.length * 8) / 7))
+  const skeleton = input === batch ? scratchOf(1, batch.length) : undefined
+  let [eventBytes, eventCount, skeletonBytes, keptFrom] = [0, 0, 0, 0]
+  let [minTimestamp, maxTimestamp, hasNullKey] = [Infinity, -1, false]
+  for (let nth = 0; records.next(); nth++) {
+    const { valueAt, valueLength, timestamp } = records
+    if (records.offsetDelta !== nth) throw invalid('The offsets of a batch must count its records from 0')
+    if (valueLength > VALUE_BYTES_MAX)
+      throw new KafkaError(Code.MESSAGE_TOO_LARGE, `A value has more than ${VALUE_BYTES_MAX} bytes`)
+    if (timestamp < minTimestamp && timestamp !== -1) minTimestamp = timestamp
+    if (timestamp > maxTimestamp) maxTimestamp = timestamp
+    hasNullKey ||= records.keyLength < 0
+    if (valueLength < 0) continue
+    events.writeInt32BE(0, eventBytes)
+    events.writeInt32BE(valueLength, eventBytes + 4)
+    eventBytes = copy(input, valueAt, valueAt + valueLength, events, eventBytes + EVENT_HEADER_BYTES)
+    eventCount++
+    if (skeleton !== undefined) skeletonBytes = copy(input, keptFrom, valueAt, skeleton, skeletonBytes)
+    keptFrom = valueAt + valueLength
+  }
+  return {
+    events: events.subarray(0, eventBytes),
+    eventCount,
+    skeleton: skeleton?.subarray(0, copy(input, keptFrom, input.length, skeleton, skeletonBytes)),
+    minTimestamp,
+    maxTimestamp,
+    hasNullKey,
+  }
+}
+
+/** The inverse of `splitBatch`, byte for byte. */
+export function joinBatch(skeleton: Buffer, events: Buffer): Buffer {
+  const batch = Buffer.allocUnsafe(AT.leaderEpoch + skeleton.readInt32BE(AT.length))
+  const records = new Records(skeleton, { hasValues: false })
+  let [written, keptFrom, eventAt] = [0, 0, 0]
+  while (records.next()) {
+    const { valueAt, valueLength } = records
+    if (valueLength < 0) continue
+    written = copy(skeleton, keptFrom, valueAt, batch, written)
+    keptFrom = valueAt
+    eventAt += EVENT_HEADER_BYTES
+    written = copy(events, eventAt, (eventAt += valueLength), batch, written)
+  }
+  copy(skeleton, keptFrom, skeleton.length, batch, written)
+  return batch
+}
+
+/** An uncompressed batch with one record for each of these whole events. */
+export function batchOfEvents(events: Buffer, baseOffset: number, count: number, timestamp: number): Buffer {
+  // A record takes at most 16 bytes besides its value.
+  const batch = Buffer.allocUnsafe(BATCH_HEADER_BYTES + events.length + 8 * count)
+  let at = BATCH_HEADER_BYTES
+  for (let nth = 0, from = 0; nth < count; nth++) {
+    const length = events.readInt32BE(from + 4)
+    at = writeVarint(batch, 4 + varintBytes(nth) + varintBytes(length) + length, at)
+    // The attributes and the timestamp's delta.
+    at = writeVarint(batch, nth, batch.writeInt16BE(0, at))
+    at = writeVarint(batch, length, writeVarint(batch, -1, at))
+    from += EVENT_HEADER_BYTES
+    at = writeVarint(batch, 0, copy(events, from, (from += length), batch, at))
+  }
+  return withHeader(batch.subarray(0, at), {
+    baseOffset,
+    count,
+    records: count,
+    baseTimestamp: timestamp,
+    maxTimestamp: timestamp,
+  })
+}
+
+/** The buffers are views of the batch, unless it is compressed. */
+export function decodeRecords(batch: Buffer): KafkaRecord[] {
+  const records = new Records(batch)
+  const baseOffset = readLong(batch, 0)
+  const slice = (at: number, length: number): Buffer | null =>
+    length < 0 ? null : records.input.subarray(at, at + length)
+  const decoded: KafkaRecord[] = []
+  for (let headers: number[] = []; records.next(headers); headers = [])
+    decoded.push({
+      offset: baseOffset + records.offsetDelta,
+      timestamp: records.timestamp,
+      key: slice(records.keyAt, records.keyLength),
+      value: slice(records.valueAt, records.valueLength),
+      headers: Array.from({ length: headers.length / 4 }, (_, nth) => ({
+        key: slice(headers[4 * nth]!, headers[4 * nth + 1]!)!,
+        value: slice(headers[4 * nth + 2]!, headers[4 * nth + 3]!),
+      })),
+    })
+  return decoded
+}
+
+type Producer = Pick<
+  BatchHeader,
+  'producerId' | 'producerEpoch' | 'baseSequence' | 'isTransactional' | 'isControl'
+>
+
+/** An uncompressed batch that covers `count` offsets. The records must be among those, and ascending. */
+export function encodeBatch(
+  records: readonly KafkaRecord[],
+  header: Pick<BatchHeader, 'baseOffset' | 'count'> & Partial<Producer>,
+): Buffer {
+  const baseTimestamp = records[0]?.timestamp ?? -1
+  const bytesOf = (field: Buffer | null): number => varintBytes(field?.length ?? -1) + (field?.length ?? 0)
+  const lengths = records.map(({ offset, timestamp, key, value, headers }) =>
+    headers.reduce(
+      (sum, one) => sum + bytesOf(one.key) + bytesOf(one.value),
+      1 +
+        varintBytes(timestamp - baseTimestamp) +
+        varintBytes(offset - header.baseOffset) +
+        bytesOf(key) +
+        bytesOf(value) +
+        varintBytes(headers.length),
+    ),
+  )
+  const batch = Buffer.allocUnsafe(
+    lengths.reduce((sum, one) => sum + varintBytes(one) + one, BATCH_HEADER_BYTES),
+  )
+  let [at, maxTimestamp] = [BATCH_HEADER_BYTES, -1]
+  const write = (field: Buffer | null): void => {
+    at = writeVarint(batch, field?.length ?? -1, at)
+    at += field?.copy(batch, at) ?? 0
+  }
+  for (const [nth, { offset, timestamp, key, value, headers }] of records.entries()) {
+    maxTimestamp = Math.max(maxTimestamp, timestamp)
+    at = batch.writeInt8(0, writeVarint(batch, lengths[nth]!, at))
+    at = writeVarint(batch, offset - header.baseOffset, writeVarint(batch, timestamp - baseTimestamp, at))
+    write(key)
+    write(value)
+    at = writeVarint(batch, headers.length, at)
+    for (const one of headers) [one.key, one.value].forEach(write)
+  }
+  return withHeader(batch, { ...header, records: records.length, baseTimestamp, maxTimestamp })
+}
+
+/** The control batch that ends a transaction in a partition. */
+export function encodeMarker(
+  marker: Pick<BatchHeader, 'producerId' | 'producerEpoch'> & { commits: boolean; timestamp: number },
+): Buffer {
+  const { producerId, producerEpoch, commits, timestamp } = marker
+  const key = Buffer.of(0, 0, 0, commits ? 1 : 0)
+  return encodeBatch([{ offset: 0, timestamp, key, value: Buffer.alloc(6), headers: [] }], {
+    baseOffset: 0,
+    count: 1,
+    producerId,
+    producerEpoch,
+    isTransactional: true,
+    isControl: true,
+  })
+}
+
+export function isCommitMarker(marker: Buffer): boolean {
+  return decodeRecords(marker)[0]!.key![3] === 1
+}
+
+function withHeader(
+  batch: Buffer,
+  header: Pick<BatchHeader, 'baseOffset' | 'count' | 'maxTimestamp'> &
+    Partial<Producer> & { records: number; baseTimestamp: number },
+): Buffer {
+  const { producerId = -1, producerEpoch = -1, baseSequence = -1, isTransactional, isControl } = header
+  setBaseOffset(batch, header.baseOffset)
+  batch.writeInt32BE(batch.length - AT.leaderEpoch, AT.length)
+  batch.writeInt8(2, AT.magic)
+  batch.writeInt16BE((isTransactional ? BIT.transactional : 0) | (isControl ? BIT.control : 0), AT.attributes)
+  batch.writeInt32BE(header.count - 1, AT.lastOffsetDelta)
+  writeLong(batch, header.baseTimestamp, AT.baseTimestamp)
+  writeLong(batch, header.maxTimestamp, AT.maxTimestamp)
+  writeLong(batch, producerId, AT.producerId)
+  batch.writeInt16BE(producerEpoch, AT.producerEpoch)
+  batch.writeInt32BE(baseSequence, AT.baseSequence)
+  batch.writeInt32BE(header.records, AT.records)
+  batch.writeUInt32BE(crcOf(batch), AT.crc)
+  return batch
+}
+
+/** A cursor over the records of a batch, which checks their lengths and allocates nothing. */
+class Records {
+  readonly input: Buffer
+  timestamp = 0
+  offsetDelta = 0
+  keyAt = 0
+  keyLength = 0
+  valueAt = 0
+  valueLength = 0
+  readonly #hasValues: boolean
+  readonly #baseTimestamp: number
+  readonly #appendTime: number | undefined
+  #at: number
+  #left: number
+
+  constructor(batch: Buffer, { hasValues = true } = {}) {
+    const attributes = batch.readInt16BE(AT.attributes)
+    const codec = attributes & BIT.codec
+    this.input = codec === 0 ? batch : decompress(codec, batch.subarray(BATCH_HEADER_BYTES))
+    this.#at = codec === 0 ? BATCH_HEADER_BYTES : 0
+    this.#left = batch.readInt32BE(AT.records)
+    this.#hasValues = hasValues
+    this.#baseTimestamp = readLong(batch, AT.baseTimestamp)
+    this.#appendTime = attributes & BIT.appendTime ? readLong(batch, AT.maxTimestamp) : undefined
+  }
+
+  /** `headers` gets the position and the length of each header's key and value. */
+  next(headers?: number[]): boolean {
+    if (this.#left-- === 0) {
+      if (this.#at === this.input.length) return false
+      throw invalid('A batch has bytes after its last record')
+    }
+    let end = this.#varint()
+    end += this.#at++
+    const timestamp = this.#baseTimestamp + this.#varint()
+    this.timestamp = this.#appendTime ?? timestamp
+    this.offsetDelta = this.#varint()
+    this.keyLength = this.#length()
+    this.keyAt = this.#skip(this.keyLength)
+    this.valueLength = this.#length()
+    this.valueAt = this.#skip(this.#hasValues ? this.valueLength : 0)
+    if (!this.#hasValues && this.valueLength > 0) end -= this.valueLength
+    const count = this.#varint()
+    for (let left = 2 * count; left > 0; left--) {
+      const length = this.#length()
+      if (length < 0 && left % 2 === 0) throw invalid('A header has no key')
+      const at = this.#skip(length)
+      headers?.push(at, length)
+    }
+    if (count < 0 || this.#at !== end || end > this.input.length)
+      throw invalid('The length of a record is wrong')
+    if (!Number.isSafeInteger(timestamp))
+      throw new KafkaError(Code.INVALID_TIMESTAMP, `The timestamp ${timestamp} is out of range`)
+    return true
+  }
+
+  #length(): number {
+    return Math.max(-1, this.#varint())
+  }
+
+  #skip(length: number): number {
+    const at = this.#at
+    if (length > 0) this.#at += length
+    return at
+  }
+
+  /** Zigzag-encoded. */
+  #varint(): number {
+    const { input } = this
+    const first = input[this.#at++]!
+    let value = (first & 0x7f) >>> 1
+    for (let byte = first, factor = 64; !(byte < 0x80); factor *= 128) {
+      if (this.#at >= input.length || factor > 2 ** 62) throw invalid('The length of a record is wrong')
+      byte = input[this.#at++]!
+      value += (byte & 0x7f) * factor
+    }
+    return first & 1 ? -value - 1 : value
+  }
+}
+
+function varintBytes(value: number): number {
+  let bytes = 1
+  for (let limit = 64; value >= limit || value < -limit; limit *= 128) bytes++
+  return bytes
+}
+
+function writeVarint(target: Buffer, value: number, position: number): number {
+  const magnitude = value < 0 ? -value - 1 : value
+  let [at, byte, rest] = [position, ((magnitude % 64) << 1) | (value < 0 ? 1 : 0), Math.floor(magnitude / 64)]
+  for (; rest > 0; rest = Math.floor(rest / 128)) {
+    target[at++] = byte | 0x80
+    byte = rest % 128
+  }
+  target[at] = byte
+  return at + 1
+}
+
+/** Returns the position after the copy. A call into Node costs more than a short loop. */
+function copy(source: Buffer, from: number, to: number, target: Buffer, position: number): number {
+  if (to - from > 48) return position + source.copy(target, position, from, to)
+  let at = position
+  for (let nth = from; nth < to; nth++) target[at++] = source[nth]!
+  return at
+}
+
+function crcOf(batch: Buffer): number {
+  const [a = 0, b = 0, c = 0, d = 0] = crc32c.init().update(batch.subarray(AT.attributes)).digest('binary')
+  return ((a << 24) | (b << 16) | (c << 8) | d) >>> 0
+}
+
+function readLong(bytes: Buffer, at: number): number {
+  return bytes.readInt32BE(at) * 2 ** 32 + bytes.readUInt32BE(at + 4)
+}
+
+function writeLong(bytes: Buffer, value: number, at: number): void {
+  const high = Math.floor(value / 2 ** 32)
+  bytes.writeInt32BE(high, at)
+  bytes.writeUInt32BE(value - high * 2 ** 32, at + 4)
+}
+
+function invalid(message: string): KafkaError {
+  return new KafkaError(Code.INVALID_RECORD, message)
+}

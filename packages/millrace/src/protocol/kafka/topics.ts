@@ -1,0 +1,109 @@
+/** A topic is a stream. These are the names that connect the two, and what a broker asks the controller about topics. */
+import type { KeyRange } from '../key-range.ts'
+import type { StreamName } from '../names.ts'
+
+const TOPIC_NAME = /^(?!\.\.?$)[\w.-]{1,249}$/
+
+/** Says why Kafka does not allow the name. Undefined if it does. */
+export function topicNameProblem(name: string): string | undefined {
+  if (TOPIC_NAME.test(name)) return undefined
+  return `Invalid topic name '${name.slice(0, 250)}': use up to 249 letters, digits, '.', '_' and '-'`
+}
+
+/** Streams have no `_` in their names. Kafka too forbids two topics that differ only in `.` and `_`. */
+export function streamOfTopic(name: string): string {
+  return name.replaceAll('_', '.')
+}
+
+/** A partition's segments besides those of the stream. Compaction alternates between the two bases. */
+export const PARTITION_SEGMENTS = ['log', 'base0', 'base1'] as const
+
+/** `home` is the number of the partition's first home, so the name hashes to the container of all its homes. */
+export function partitionSegmentName(
+  { scope, stream }: StreamName,
+  home: number,
+  which: (typeof PARTITION_SEGMENTS)[number],
+): string {
+  return `${scope}/${stream}/${home}.#epoch.0#kafka.${which}`
+}
+
+/** The inverse of `partitionSegmentName`. Undefined for any other segment. */
+export function parsePartitionSegment(name: string): (StreamName & { readonly home: number }) | undefined {
+  const [, scope, stream, home] = /^([^/]+)\/([^/]+)\/(\d+)\.#epoch\.0#kafka\.\w+$/.exec(name) ?? []
+  return home === undefined ? undefined : { scope: scope!, stream: stream!, home: Number(home) }
+}
+
+/** A range of the stream's keys, from `low` up to the next higher `low`. */
+export interface PartitionRange {
+  readonly low: number
+  /** The number of the segment that began at `low` when the partition was made. */
+  readonly home: number
+  /** Segments of earlier epochs belong to the partition from which this one was split. */
+  readonly sinceEpoch: number
+}
+
+export interface Topic extends StreamName {
+  /** As Kafka's clients know it. */
+  readonly name: string
+  /** Differs from that of every earlier stream of the name. */
+  readonly id: string
+  /** By index. Until a partition is first opened, these follow the stream's segments. */
+  readonly partitions: readonly PartitionRange[]
+  /** The configs that differ from the defaults. `retention.ms` is the stream's retention policy. */
+  readonly configs: Readonly<Record<string, string>>
+}
+
+/** Names one incarnation of a topic. */
+export type TopicKey = Pick<Topic, 'scope' | 'stream' | 'id'>
+
+export interface PartitionSegment extends KeyRange {
+  readonly id: bigint
+  /** The first epoch without it. Undefined for a current segment, also if the stream is sealed. */
+  readonly sealedIn: number | undefined
+  /** Where the stream's head is in it. */
+  readonly startOffset: number
+}
+
+/**
+ * The calls check no rights. They reject with `ControllerError`: `not-found` if there is no such scope or topic, and
+ * `failed-precondition` if the stream refuses a change.
+ */
+export interface TopicCalls {
+  /** Leaves out the streams that do not exist. Without `streams`, it describes all that are not internal. */
+  describe(request: { scope: string; streams?: readonly string[] | undefined }): Promise<{ topics: Topic[] }>
+  /** Creates a stream with one fixed segment for each partition. `topic` is undefined if the stream exists. */
+  create(request: {
+    scope: string
+    name: string
+    partitions: number
+    configs: Topic['configs']
+  }): Promise<{ topic: Topic | undefined }>
+  /** Null removes a config. */
+  configure(
+    request: TopicKey & { changes: Readonly<Record<string, string | null>> },
+  ): Promise<{ topic: Topic }>
+  /** Halves the widest partitions until there are `count`. */
+  addPartitions(request: TopicKey & { count: number }): Promise<{ topic: Topic }>
+  /** Fixes the topic's partitions, and creates this one's order log. */
+  open(request: TopicKey & { partition: number }): Promise<{ topic: Topic }>
+  /** The partition's segments that are not truncated away and were not sealed by `afterEpoch`, oldest first. */
+  segments(
+    request: TopicKey & { partition: number; afterEpoch: number },
+  ): Promise<{ topic: Topic; epoch: number; segments: PartitionSegment[] }>
+  /** Moves the stream's head in these segments, as far as the order of keys allows. -1 is a segment's end. */
+  truncate(request: TopicKey & { offsets: ReadonlyMap<bigint, number> }): Promise<object>
+}
+
+export type TopicCall = <N extends keyof TopicCalls>(
+  name: N,
+  request: Parameters<TopicCalls[N]>[0],
+) => ReturnType<TopicCalls[N]>
+
+export function isCompacted(configs: Topic['configs']): boolean {
+  return configs['cleanup.policy']?.includes('compact') === true
+}
+
+/** Whether retention by time and size applies. */
+export function isDeleting(configs: Topic['configs']): boolean {
+  return configs['cleanup.policy']?.includes('delete') ?? true
+}

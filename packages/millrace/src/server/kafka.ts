@@ -1,0 +1,41 @@
+/** Connects the Kafka broker to its server. Loaded only when it is needed. */
+import { type Address, showAddress } from '../base/host.ts'
+import type { ClusterNode } from '../cluster/node.ts'
+import type { Member } from '../cluster/roster.ts'
+import { Broker } from '../kafka/broker.ts'
+import type { BrokerAddress, Cluster, Site } from '../kafka/site.ts'
+import { javaHashCode } from '../protocol/hash.ts'
+
+export { listenForKafka } from '../kafka/listener.ts'
+
+export function openBroker(
+  site: Omit<Site, 'cluster'>,
+  node: ClusterNode | undefined,
+  /** This node's Kafka port as clients reach it. */
+  own: () => Address | undefined,
+): Broker {
+  return new Broker({ ...site, cluster: node && clusterOf(node, own) })
+}
+
+function clusterOf(node: ClusterNode, own: () => Address | undefined): Cluster {
+  const brokerOf = (member: Member['id']): BrokerAddress | undefined => {
+    const address = member === node.self?.id ? own() : node.peers.stateOf(member)?.kafka
+    // Clients keep state for each id, so a node that restarts at its address should keep its id.
+    return address && { ...address, id: javaHashCode(showAddress(address)) >>> 1 }
+  }
+  return {
+    brokers() {
+      const all = node.roster.members.flatMap(({ id }) => brokerOf(id) ?? [])
+      return [...new Map(all.map((broker) => [broker.id, broker])).values()]
+    },
+    ownerOf: (container) => brokerOf(node.roster.owners[container]!.member),
+    forward: async (container, request, signal) =>
+      (
+        await node.routes.forward(
+          container,
+          (to) => node.peers.call(to, 'broker', { request }, { signal }),
+          signal,
+        )
+      ).response,
+  }
+}
