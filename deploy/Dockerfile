@@ -1,5 +1,6 @@
 # A server in a container, built from this checkout:  docker build -f deploy/Dockerfile -t millrace .
-#   docker run --read-only -v millrace:/data -p 127.0.0.1:9090:9090 -p 127.0.0.1:12345:12345 millrace
+#   docker run --read-only -v millrace:/data -p 127.0.0.1:9090:9090 -p 127.0.0.1:12345:12345 \
+#     -p 127.0.0.1:9092:9092 -e MILLRACE_ADVERTISE=127.0.0.1 millrace
 FROM node:24-slim AS build
 WORKDIR /checkout
 COPY . .
@@ -14,8 +15,8 @@ COPY --from=build /app /app
 RUN mkdir /data && chown node:node /data
 USER node
 VOLUME /data
-ENV MILLRACE_DATA=/data MILLRACE_HOST=0.0.0.0 MILLRACE_HTTP_PORT=10080
-EXPOSE 9090 12345 10080
+ENV MILLRACE_DATA=/data MILLRACE_HOST=0.0.0.0 MILLRACE_HTTP_PORT=10080 MILLRACE_KAFKA_PORT=9092
+EXPOSE 9090 12345 10080 9092
 # `fetch` blocks port 10080. With TLS, the certificate need not be valid for 127.0.0.1, so it is not verified.
 HEALTHCHECK --start-period=5m CMD ["node", "-e", "require(process.env.MILLRACE_TLS_CERT ? 'https' : 'http').get({ host: '127.0.0.1', port: 10080, path: '/healthz', rejectUnauthorized: false }, (r) => process.exit(r.statusCode === 200 ? 0 : 1)).on('error', () => process.exit(1))"]
 ENTRYPOINT ["node", "/app/node_modules/millrace/bin/millrace.js"]

@@ -11,6 +11,7 @@ spec:
   ports:
     - { name: controller, port: 9090 }
     - { name: segment-store, port: 12345 }
+    - { name: kafka, port: 9092 }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -49,6 +50,7 @@ spec:
             - { name: controller, containerPort: 9090 }
             - { name: segment-store, containerPort: 12345 }
             - { name: http, containerPort: 10080 }
+            - { name: kafka, containerPort: 9092 }
           # With TLS, the three probes need "scheme: HTTPS" after their ports.
           # Recovery time grows with the size of the store, so allow up to 10 minutes.
           startupProbe:

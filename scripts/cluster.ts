@@ -12,14 +12,17 @@ const RESTART_MS = 10_000
 const STOP_MS_MAX = 3000
 const UNSHOWN_FIELDS = new Set(['level', 'time', 'msg', 'node'])
 
+interface Ready {
+  readonly controller: string
+  readonly http: string
+  readonly kafka: string
+}
+
 const { values } = parseArgs({
   options: { directory: { type: 'string', default: 'millrace-cluster' }, 'any-ports': { type: 'boolean' } },
 })
 const stopping = new AbortController()
-const running = new Map<
-  string,
-  { readonly child: ChildProcess; ready?: { controller: string; http: string } }
->()
+const running = new Map<string, { readonly child: ChildProcess; ready?: Ready }>()
 const names = ['node1', 'node2', 'node3']
 
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, stop)
@@ -44,6 +47,7 @@ async function keepRunning(name: string, nth: number): Promise<void> {
     'segment-store-port': port(12_345),
     'peer-port': port(12_346),
     'http-port': port(10_080),
+    'kafka-port': port(9092),
     'drain-time': '1s',
   }
   const flags = Object.entries(settings).map(([flag, value]) => `--${flag}=${value}`)
@@ -71,7 +75,7 @@ async function keepRunning(name: string, nth: number): Promise<void> {
 function show(name: string, line: string): void {
   if (stopping.signal.aborted) return
   if (!line.startsWith('{')) return console.log(`[${name}] ${line}`)
-  const entry = JSON.parse(line) as { event?: string; msg?: string; controller: string; http: string }
+  const entry = JSON.parse(line) as Ready & { event?: string; msg?: string }
   if (entry.event === 'ready') {
     running.get(name)!.ready = entry
     if (names.every((one) => running.get(one)?.ready !== undefined)) showHelp()
@@ -91,7 +95,7 @@ function showHelp(): void {
   }))
   console.log(`
 The cluster is ready. Its data is in ${values.directory}.
-${nodes.map(({ name, controller, http, pid }) => `  ${name}  ${controller}  ${http}  pid ${pid}`).join('\n')}
+${nodes.map(({ name, controller, http, kafka, pid }) => `  ${name}  ${controller}  ${http}  Kafka ${kafka}  pid ${pid}`).join('\n')}
 
 In another terminal:
   export MILLRACE_SERVER=tcp://${nodes.map(({ controller }) => controller.slice('tcp://'.length)).join(',')}

@@ -1,6 +1,6 @@
 /** Opens a store in a directory, embedded in the calling process. */
 import { join as joined, resolve } from 'node:path'
-import type { ServerTls } from './base/host.ts'
+import { type ServerTls, showAddress } from './base/host.ts'
 import { parseOrigin } from './base/origin.ts'
 import { archiveUrlOf, LOCAL_BYTES_MIN } from './server/archive-url.ts'
 import { halfOfHeap } from './base/node/heap.ts'
@@ -12,6 +12,7 @@ import type { Store } from './client/store.ts'
 import { invalidArgument, MillraceError, withCallerStack } from './client/errors.ts'
 import { embed, type Embedded } from './embedded.ts'
 import { checkOptions } from './client/options.ts'
+import { userNameProblem } from './protocol/names.ts'
 import { parseTargets, REPORT_INTERVAL_MS, type ReportTarget } from './server/reporters/targets.ts'
 import type { ServerOptions } from './server/server.ts'
 import { mayHaveUsers, lacksUsers } from './server/users.ts'
@@ -38,7 +39,7 @@ export interface OpenOptions {
    */
   readonly join?: boolean | undefined
   /**
-   * Also serves the store over TCP, for `connect` and Pravega's clients. By default no ports are opened. Only the
+   * Also serves the store over TCP, for `connect` and the clients of Pravega and Kafka. By default no ports are opened. Only the
    * directory's owner can listen, so `open` rejects with `locked` if another process owns it.
    */
   readonly listen?: ListenOptions | undefined
@@ -64,6 +65,15 @@ export interface ListenOptions {
   /** Web origins that may call the HTTP API, such as `https://shop.example`. */
   readonly httpOrigins?: readonly string[] | undefined
   /**
+   * The port for Kafka's clients. By default there is none. 0 picks a free port, and makes 0 the default of
+   * `controllerPort` and `segmentStorePort` too, so that tests can run in parallel. See {@link OpenStore.kafkaBrokers}.
+   */
+  readonly kafkaPort?: number | undefined
+  /** The scope whose streams are the topics of Kafka's clients. The default is `default`. */
+  readonly kafkaScope?: string | undefined
+  /** The number of partitions of a new topic, unless its creator chooses: 1 to 1,000. The default is 1. */
+  readonly kafkaPartitions?: number | undefined
+  /**
    * Enables TLS on all ports, so clients use `tls://`. It is called for each connection, which lets you rotate
    * certificates.
    */
@@ -74,6 +84,12 @@ export interface ListenOptions {
    * non-loopback address.
    */
   readonly insecure?: boolean | undefined
+}
+
+/** The store that {@link open} returns. */
+export interface OpenStore extends Store {
+  /** The address of `listen.kafkaPort` as `['HOST:PORT']`, for the `brokers` of a Kafka client. Empty without that port. */
+  readonly kafkaBrokers: string[]
 }
 
 /** Matches `engines` in package.json, which npm only warns about. */
@@ -88,6 +104,7 @@ function checkNode(): void {
   )
 }
 
+const LOOPBACKS: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' }
 const MEMORY_BYTES = 64 * 1024 * 1024
 
 /**
@@ -113,9 +130,13 @@ const MEMORY_BYTES = 64 * 1024 * 1024
  * await orders.write({ customer: 'ada', total: 42 })
  * ```
  */
-export async function open(path: string, options: OpenOptions = {}): Promise<Store> {
-  const { store } = await withCallerStack(openDirectory(path, options))
-  return store
+export async function open(path: string, options: OpenOptions = {}): Promise<OpenStore> {
+  const { store, server } = await withCallerStack(openDirectory(path, options))
+  const kafka = server?.kafkaAddress
+  // A server may listen on all addresses, but a client must connect to one of them.
+  const kafkaBrokers =
+    kafka === undefined ? [] : [showAddress({ ...kafka, host: LOOPBACKS[kafka.host] ?? kafka.host })]
+  return Object.assign(store, { kafkaBrokers })
 }
 
 /** Like `open`, but also exposes the embedded server, for the CLI. */
@@ -212,9 +233,15 @@ async function portsOf(listen: ListenOptions, data: string): Promise<NonNullable
     throw invalidArgument(
       `Refusing to listen on ${host} without authentication. Create a user with \`millrace user add NAME --data ${data}\`, or set \`listen.insecure\` to give every client full access`,
     )
+  const { kafkaPort, kafkaScope: scope = 'default', kafkaPartitions: partitions = 1 } = listen
+  const scopeProblem = userNameProblem('scope', scope)
+  if (scopeProblem !== undefined) throw invalidArgument(`Invalid \`listen.kafkaScope\`: ${scopeProblem}`)
+  if (!Number.isInteger(partitions) || partitions < 1 || partitions > 1000)
+    throw invalidArgument(`\`listen.kafkaPartitions\` must be from 1 to 1000, not '${String(partitions)}'`)
   return {
-    controller: { host, port: listen.controllerPort ?? 9090 },
-    segmentStore: { host, port: listen.segmentStorePort ?? 12_345 },
+    controller: { host, port: listen.controllerPort ?? (kafkaPort === 0 ? 0 : 9090) },
+    segmentStore: { host, port: listen.segmentStorePort ?? (kafkaPort === 0 ? 0 : 12_345) },
+    kafka: kafkaPort === undefined ? undefined : { address: { host, port: kafkaPort }, scope, partitions },
     http:
       httpPort === undefined
         ? undefined
@@ -246,6 +273,9 @@ const LISTEN_OPTIONS = {
   segmentStorePort: true,
   httpPort: true,
   httpOrigins: true,
+  kafkaPort: true,
+  kafkaScope: true,
+  kafkaPartitions: true,
   tls: true,
   insecure: true,
 } as const

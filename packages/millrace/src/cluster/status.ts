@@ -105,6 +105,7 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
       controller: showAddress(controller),
       peer: showAddress(peer),
       http: last?.http,
+      kafka: last?.kafka && showAddress(last.kafka),
       containers: roster.owners.flatMap(({ member }, container) => (member === id ? [container] : [])),
       quarantined: last?.quarantined ?? [],
       clockAheadMs: Math.round(aheadMs),

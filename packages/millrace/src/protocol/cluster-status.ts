@@ -31,6 +31,8 @@ export interface NodeStatus {
   readonly peer: string
   /** The URL of its HTTP port, if it has one. */
   readonly http?: string | undefined
+  /** `HOST:PORT` for Kafka's clients. */
+  readonly kafka?: string | undefined
   readonly containers: readonly number[]
   readonly quarantined: readonly number[]
   /** How far its clock is ahead of that of the node in `seenBy`. */

@@ -25,6 +25,13 @@ export interface ServerConfig extends ClusterConfig {
   readonly httpOrigins: readonly string[]
   /** Undefined: no Kafka port. */
   readonly kafkaPort: number | undefined
+  /** The Kafka port that clients are given. Undefined: `kafkaPort`. */
+  readonly kafkaAdvertisePort: number | undefined
+  /** See `KafkaSettings`. */
+  readonly kafkaScope: string
+  readonly kafkaPartitions: number
+  readonly kafkaAutoCreate: boolean
+  readonly kafkaEvents: boolean
   /** The address of the segment store that clients are given, instead of the host that they connected to. */
   readonly advertise: { readonly host: string; readonly port: number | undefined } | undefined
   /** Undefined: the archive that the store already has, if any. */
@@ -178,6 +185,51 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     help: "port for Kafka's clients; off by default",
     fallback: undefined,
     parse: parsePort,
+  },
+  kafkaAdvertisePort: {
+    flag: '--kafka-advertise-port',
+    env: 'MILLRACE_KAFKA_ADVERTISE_PORT',
+    key: 'kafkaAdvertisePort',
+    argument: 'N',
+    help: 'Kafka port to give to clients, if a port mapping changes it; by default --kafka-port',
+    fallback: undefined,
+    parse: (text) => parseInteger(text, 1, 65_535),
+  },
+  kafkaScope: {
+    flag: '--kafka-scope',
+    env: 'MILLRACE_KAFKA_SCOPE',
+    key: 'kafkaScope',
+    argument: 'SCOPE',
+    help: "scope of the topics and groups of Kafka's clients, unless their user name is SCOPE:USER",
+    fallback: 'default',
+    parse: parseScope,
+  },
+  kafkaPartitions: {
+    flag: '--kafka-partitions',
+    env: 'MILLRACE_KAFKA_PARTITIONS',
+    key: 'kafkaPartitions',
+    argument: 'N',
+    help: 'number of partitions of a new topic, unless its creator chooses',
+    fallback: 1,
+    parse: (text) => parseInteger(text, 1, 1000),
+  },
+  kafkaAutoCreate: {
+    flag: '--kafka-auto-create',
+    env: 'MILLRACE_KAFKA_AUTO_CREATE',
+    key: 'kafkaAutoCreate',
+    argument: 'BOOLEAN',
+    help: 'whether using a missing topic creates it',
+    fallback: true,
+    parse: parseBoolean,
+  },
+  kafkaEvents: {
+    flag: '--kafka-events',
+    env: 'MILLRACE_KAFKA_EVENTS',
+    key: 'kafkaEvents',
+    argument: 'BOOLEAN',
+    help: 'whether the values of a new topic are also events of its stream (the topic config millrace.events)',
+    fallback: true,
+    parse: parseBoolean,
   },
   advertise: {
     flag: '--advertise',
@@ -573,6 +625,11 @@ export function readConfig(sources: {
     httpPort: value('httpPort'),
     httpOrigins: value('httpOrigins'),
     kafkaPort: value('kafkaPort'),
+    kafkaAdvertisePort: value('kafkaAdvertisePort'),
+    kafkaScope: value('kafkaScope'),
+    kafkaPartitions: value('kafkaPartitions'),
+    kafkaAutoCreate: value('kafkaAutoCreate'),
+    kafkaEvents: value('kafkaEvents'),
     advertise: value('advertise'),
     archive: archiveOf(value('archive'), value('data')),
     localSize: value('localSize'),
@@ -753,15 +810,19 @@ function parseRetention(text: string): Retention {
   throw new Error('must be a duration or a size, such as 7d or 10GiB, or one of each, such as 7d,10GiB')
 }
 
+function parseScope(text: string): string {
+  const problem = userNameProblem('scope', text)
+  if (problem !== undefined) throw new Error(problem)
+  return text
+}
+
 function parseScopeSizes(text: string): ReadonlyMap<string, number> {
   const sizes = new Map<string, number>()
   for (const part of text.split(',')) {
     const [scope = '', size = ''] = part.split('=').map((side) => side.trim())
     const bytes = readSizeWithUnit(size)
     if (!(bytes >= 1)) throw new Error(`'${part}' must be a scope and a size, such as logs=50GiB`)
-    const problem = userNameProblem('scope', scope)
-    if (problem !== undefined) throw new Error(problem)
-    if (sizes.has(scope)) throw new Error(`the scope ${scope} is listed twice`)
+    if (sizes.has(parseScope(scope))) throw new Error(`the scope ${scope} is listed twice`)
     sizes.set(scope, bytes)
   }
   return sizes

@@ -44,7 +44,17 @@ test('cluster: a converted store with users is served by a node, which shows its
     await fails(['stream', 'list', '--data', data], 1, /has moved to a cluster/)
 
     await rename(`${data}/users`, users)
-    const nodeFlags = [...flags, '--peer-port', '0', '--http-port', '0', '--node-name', 'one']
+    const nodeFlags = [
+      ...flags,
+      '--peer-port',
+      '0',
+      '--http-port',
+      '0',
+      '--kafka-port',
+      '0',
+      '--node-name',
+      'one',
+    ]
     const refusal = await serveProcess(scratch, nodeFlags).then(({ server }) => server.end('SIGKILL'), String)
     match(String(refusal), /ended with 1: The cluster requires authentication.*\n$/)
     const { server, ready } = await serveProcess(scratch, [...nodeFlags, '--users', users])
@@ -53,7 +63,7 @@ test('cluster: a converted store with users is served by a node, which shows its
     match((await millrace(['read', 'shop/orders', ...as('ada')])).stdout, /tea/)
     match(
       (await millrace(['cluster', 'status', ...as('ada')])).stdout,
-      /^one +active, controller .* 16 .*is healthy/ms,
+      /^one +active, controller .* 16 .* 127\.0\.0\.1:\d+$.*is healthy/ms,
     )
     await fails(['cluster', 'status', '--nodes', '2', ...as('ada')], 1, /has 1 problem/)
     await fails(['cluster', 'status', ...as('ben')], 1, /Permission denied/)

@@ -46,6 +46,7 @@ export function statusCommand(terminal: Terminal): Command {
 
 function showStatus(status: ClusterStatus): string {
   const { nodes, containers, format, archive, backend, seenBy, problems } = status
+  const hasKafka = nodes.some(({ kafka }) => kafka !== undefined)
   const rowOf = ({ name, state, controller, release, formatMax, health, ...node }: NodeStatus): string[] => [
     name,
     name === status.controller ? `${state}, controller` : state,
@@ -55,8 +56,10 @@ function showStatus(status: ClusterStatus): string {
     String(node.containers.length),
     health === undefined ? '-' : `${showBytes(health.bytesPerSecond)}/s`,
     health === undefined ? '-' : showBytes(health.unarchivedBytes),
+    ...(hasKafka ? [node.kafka ?? '-'] : []),
   ]
   const head = ['NODE', 'STATE', 'ADDRESS', 'RELEASE', 'FORMAT', 'CONTAINERS', 'LOAD', 'UNARCHIVED']
+  if (hasKafka) head.push('KAFKA')
   return [
     `${showCount(nodes.length, 'node')}, ${showCount(containers, 'container')}, format ${format}, as seen by ${seenBy}\nArchive ${archive}, journals in ${backend === 'archive' ? 'the archive' : 'BookKeeper'}`,
     showTable([head, ...nodes.map(rowOf)], { right: [4, 5, 6, 7] }),

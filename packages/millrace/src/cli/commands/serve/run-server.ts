@@ -160,7 +160,17 @@ async function start(
       controller: { host, port: config.controllerPort },
       segmentStore: { host, port: config.segmentStorePort },
       http: httpPort === undefined ? undefined : { address: { host, port: httpPort }, origins },
-      kafka: kafkaPort === undefined ? undefined : { address: { host, port: kafkaPort } },
+      kafka:
+        kafkaPort === undefined
+          ? undefined
+          : {
+              address: { host, port: kafkaPort },
+              advertisedPort: config.kafkaAdvertisePort,
+              scope: config.kafkaScope,
+              partitions: config.kafkaPartitions,
+              createsTopics: config.kafkaAutoCreate,
+              hasEvents: config.kafkaEvents,
+            },
       advertise: config.advertise,
       tls,
       logins,

@@ -12,6 +12,7 @@ listens only on loopback. With any other --host it requires authentication, unle
 
 Examples:
   millrace serve
+  millrace serve --http-port 10080 --kafka-port 9092
   millrace serve --data /var/lib/millrace --host 0.0.0.0 --advertise store.example.org
   millrace serve --cluster archive --archive s3://bucket/prefix --host 0.0.0.0 --users /etc/millrace/users
   millrace serve --controller-port 0 --segment-store-port 0 --json
@@ -21,7 +22,7 @@ events survive any shutdown, including a crash.`
 
 export function serveCommand(terminal: Terminal): Command {
   const command = new Command('serve')
-    .description('run a server for Millrace, Pravega and HTTP clients')
+    .description('run a server for Millrace, Pravega, Kafka and HTTP clients')
     .option('--config <file>', 'JSON configuration file (MILLRACE_CONFIG)')
     .option('--json', 'print the startup message as JSON')
     .addHelpText('after', HELP)

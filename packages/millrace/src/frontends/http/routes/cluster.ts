@@ -29,13 +29,14 @@ const NODE = object(
     controller: { ...TEXT, description: '`HOST:PORT` for clients' },
     peer: TEXT,
     http: TEXT,
+    kafka: { ...TEXT, description: "`HOST:PORT` for Kafka's clients" },
     containers: arrayOf(INTEGER),
     quarantined: arrayOf(INTEGER),
     clockAheadMs: INTEGER,
     users: { ...TEXT, description: 'A digest of its users, or `none` without authentication' },
     health: HEALTH,
   },
-  ['http', 'users', 'health'],
+  ['http', 'kafka', 'users', 'health'],
 )
 
 const OF_CLUSTER = {
