@@ -1,6 +1,9 @@
 /** Every API that is served. Only these are advertised. */
 import type { ApiName } from '../../protocol/kafka/codec.ts'
 import { APIS } from '../../protocol/kafka/gen/messages.ts'
+import { CONFIG_APIS } from './admin/configs.ts'
+import { PARTITION_APIS } from './admin/partitions.ts'
+import { TOPIC_APIS } from './admin/topics.ts'
 import type { Handlers, Reply } from './call.ts'
 import { FETCH_APIS } from './fetch.ts'
 import { METADATA_APIS } from './metadata.ts'
@@ -13,6 +16,9 @@ const TRANSACTION_VERSION = { name: 'transaction.version', level: 2 }
 export const HANDLERS: Handlers = {
   ApiVersions: async () => apiVersions(),
   ...METADATA_APIS,
+  ...TOPIC_APIS,
+  ...CONFIG_APIS,
+  ...PARTITION_APIS,
   ...PRODUCE_APIS,
   ...FETCH_APIS,
   ...TRANSACTION_APIS,

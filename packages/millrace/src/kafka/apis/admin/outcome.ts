@@ -1,0 +1,56 @@
+/** Administrative requests name several resources, and each succeeds or fails alone. */
+import { ControllerError } from '../../../protocol/controller/service.ts'
+import type { Permission } from '../../../protocol/access/resources.ts'
+import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import type { Topic } from '../../../protocol/kafka/topics.ts'
+import { unknownTopic } from '../../site.ts'
+import type { Call } from '../call.ts'
+
+/** The controller's refusals. Its other errors may pass. */
+const CODES: Partial<Record<ControllerError['code'], Code>> = {
+  'not-found': Code.UNKNOWN_TOPIC_OR_PARTITION,
+  'invalid-argument': Code.INVALID_REQUEST,
+  'failed-precondition': Code.POLICY_VIOLATION,
+  'resource-exhausted': Code.POLICY_VIOLATION,
+  'permission-denied': Code.TOPIC_AUTHORIZATION_FAILED,
+  unauthenticated: Code.TOPIC_AUTHORIZATION_FAILED,
+}
+
+export interface Outcome {
+  readonly errorCode: Code
+  readonly errorMessage: string | null
+}
+
+/**
+ * Works on one item after the other. `identify` returns the fields by which the response names an item. As in Kafka, an item
+ * that a request names twice gets one INVALID_REQUEST.
+ */
+export async function outcomesOf<Item, Name extends object, Result extends object | void>(
+  call: Call,
+  items: readonly Item[],
+  identify: (item: Item) => Name,
+  work: (item: Item) => Promise<Result>,
+): Promise<(Name & Outcome & Partial<Exclude<Result, void>>)[]> {
+  const outcomes = []
+  for (const [item, ...repeated] of Map.groupBy(items, (one) => JSON.stringify(identify(one))).values()) {
+    let outcome: object
+    try {
+      call.session.signal.throwIfAborted()
+      if (repeated.length > 0) throw new KafkaError(Code.INVALID_REQUEST, 'The request names it twice')
+      outcome = { errorCode: Code.NONE, errorMessage: null, ...(await work(item!)) }
+    } catch (error) {
+      const refusal = error instanceof ControllerError ? CODES[error.code] : undefined
+      outcome = call.failure(error, refusal ?? Code.REQUEST_TIMED_OUT)
+    }
+    outcomes.push({ ...identify(item!), ...outcome } as Name & Outcome & Partial<Exclude<Result, void>>)
+  }
+  return outcomes
+}
+
+/** Checks the caller's right, and asks the controller for the topic as it is now. */
+export async function currentTopic(call: Call, permission: Permission, name: string): Promise<Topic> {
+  call.requireOnTopic(permission, name)
+  const topic = (await call.broker.topics.describe(call.scope, [name])).get(name)
+  if (topic === undefined) throw unknownTopic(name)
+  return topic
+}
