@@ -2,6 +2,7 @@
 import type { Address } from '../base/host.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import type { Identify } from '../protocol/controller/service.ts'
+import type { ScramKeys, ScramMechanism } from './scram.ts'
 
 export type { Identity } from '../protocol/access/identity.ts'
 
@@ -25,6 +26,8 @@ export interface OpenLogins extends Logins {
   refresh(): Promise<void>
   /** The user or API token of this name, as the users file has it now. */
   find(name: string): Login | undefined
+  /** Does not reveal whether the user exists. Absent if no user can have a SCRAM verifier. */
+  scramKeys?(mechanism: ScramMechanism, name: string): ScramKeys
   /** The users of the users file, without API tokens and OIDC groups. */
   users(): readonly Identity[]
   /** Reports a failed login, and throws the error for the client. */

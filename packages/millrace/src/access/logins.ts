@@ -4,8 +4,10 @@ import { ControllerError } from '../protocol/controller/service.ts'
 import type { IdentityProvider, Identity, Login, OpenLogins, Refusal } from './identity.ts'
 import { type BasicCredentials, PasswordChecks } from './password-checks.ts'
 import { NO_PASSWORD } from './password-hash.ts'
+import { SCRAM_MECHANISMS, type ScramKeys, scramKeysOf, type ScramMechanism } from './scram.ts'
 import { digestOfToken, showTokenKey } from './tokens.ts'
 import {
+  anyScramVerifier,
   changedBetween,
   digestOf,
   identityOf,
@@ -132,6 +134,11 @@ class FileLogins implements OpenLogins {
     return { identity: identityOfToken(token, owner), credential: showTokenKey(token.key) }
   }
 
+  scramKeys(mechanism: ScramMechanism, name: string): ScramKeys {
+    const own = this.#users.byName.get(name)?.scram
+    return scramKeysOf(mechanism, name, { own, other: anyScramVerifier(this.#users) })
+  }
+
   users(): readonly Identity[] {
     return [...this.#users.byName.values()].map(identityOf)
   }
@@ -184,14 +191,18 @@ const REFUSALS: { readonly [R in Refusal['reason']]: () => ControllerError } = {
 
 const BEARER = /^bearer +([\w-]+)$/i
 const WEB_TOKEN = /^bearer +([\w-]+\.[\w-]+\.[\w-]+)$/i
-const BASIC = /^basic +((?:[a-z\d+/]{4})*(?:[a-z\d+/]{2,3}={0,2})?)$/i
+const BASIC = /^(basic|scram-sha-256|scram-sha-512) +((?:[a-z\d+/]{4})*(?:[a-z\d+/]{2,3}={0,2})?)$/i
 
-/** Returns undefined if the header is not valid Basic authentication, or is too long. */
+/**
+ * Returns undefined if the header is not valid Basic authentication, or is too long. The Kafka port passes the result of a SCRAM
+ * exchange in the same form, so that any node of a cluster can verify it.
+ */
 function parseBasic(authorization: string): BasicCredentials | undefined {
   if (authorization.length > HEADER_LENGTH_MAX) return undefined
-  const [, encoded] = BASIC.exec(authorization) ?? []
+  const [, scheme, encoded] = BASIC.exec(authorization) ?? []
   if (encoded === undefined) return undefined
   const text = Buffer.from(encoded, 'base64').toString()
   const colon = text.indexOf(':')
-  return colon < 0 ? undefined : { name: text.slice(0, colon), password: text.slice(colon + 1) }
+  const scram = SCRAM_MECHANISMS.find((mechanism) => mechanism === scheme!.toUpperCase())
+  return colon < 0 ? undefined : { name: text.slice(0, colon), password: text.slice(colon + 1), scram }
 }

@@ -8,13 +8,16 @@ import { hash } from 'node:crypto'
 import { addressPrefix } from '../base/address-prefix.ts'
 import type { Address, Host } from '../base/host.ts'
 import { HashQueue, type Outcome } from './hash-queue.ts'
-import { NO_PASSWORD } from './password-hash.ts'
+import { NO_PASSWORD, type PasswordHash } from './password-hash.ts'
 import { RecentKeys } from './recent-keys.ts'
+import { clientKeyHash, type ScramMechanism } from './scram.ts'
 import type { User } from './users.ts'
 
 export interface BasicCredentials {
   readonly name: string
   readonly password: string
+  /** If set, `password` is the ClientKey that a SCRAM exchange has revealed. */
+  readonly scram?: ScramMechanism | undefined
 }
 
 export class PasswordChecks {
@@ -22,7 +25,7 @@ export class PasswordChecks {
   readonly #users: () => ReadonlyMap<string, User>
   /** Random per process, so that a leaked digest is useless for offline guessing. */
   readonly #salt: string
-  /** The digest of each user's last verified password, by user name. */
+  /** The digest of each user's last verified password, by user name and kind. */
   readonly #verified = new Map<string, string>()
   /** Pairs of address prefix and user name with a recent cache miss. */
   readonly #misses: RecentKeys
@@ -44,31 +47,34 @@ export class PasswordChecks {
 
   /** Resolves with the user, or with the reason for refusing. An unknown name is `wrong`, after a dummy hash. */
   async userOf(
-    { name, password }: BasicCredentials,
+    { name, password, scram }: BasicCredentials,
     from: Address | undefined,
     signal?: AbortSignal,
   ): Promise<User | Exclude<Outcome, 'right'>> {
     signal?.throwIfAborted()
-    const stored = this.#users().get(name)?.password ?? NO_PASSWORD
+    const hashOf = (user: User | undefined): PasswordHash =>
+      scram === undefined ? (user?.password ?? NO_PASSWORD) : clientKeyHash(scram, user?.scram)
+    const stored = hashOf(this.#users().get(name))
+    const cacheKey = `${name}:${scram ?? ''}`
     // Includes the stored hash, so that a password change invalidates the cache entry.
     const digest = hash('sha256', `${this.#salt}${stored.text}:${name}:${password}`)
     const prefix = addressPrefix(from)
     const source = `${prefix} ${name}`
     const session = `${from?.host} ${from?.port} ${name}`
     const usesCache = this.#sessions.has(session) || !(this.#misses.has(source) || this.#misses.isFull)
-    if (!usesCache || this.#verified.get(name) !== digest) {
+    if (!usesCache || this.#verified.get(cacheKey) !== digest) {
       // Record the miss before hashing, because a guesser can cancel the call.
       if (stored !== NO_PASSWORD) this.#misses.add(source)
       this.#sessions.delete(session)
       const verify = (): Promise<boolean> => stored.matches(password)
       const outcome = await this.#queue.check({ prefix, session, digest, verify }, signal)
       if (outcome !== 'right') return outcome
-      this.#verified.set(name, digest)
+      this.#verified.set(cacheKey, digest)
       this.#misses.delete(source)
     }
     this.#sessions.add(session)
     // The users file may have changed during the hash.
     const user = this.#users().get(name)
-    return user?.password.text === stored.text ? user : 'wrong'
+    return user !== undefined && hashOf(user).text === stored.text ? user : 'wrong'
   }
 }

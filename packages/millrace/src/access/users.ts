@@ -7,6 +7,7 @@
  *
  * Pravega reads tokens and groups as users whom no password matches. A `write` entry is stored as `RESOURCE=WRITE`:
  * versions without that permission skip an entry that has no comma, but would refuse to start on an unknown permission.
+ * For the same reason, a user's SCRAM verifier is stored as the entry `prn::scram=VERIFIER`.
  */
 import { hash } from 'node:crypto'
 import {
@@ -18,11 +19,14 @@ import {
 import { intersection, union } from '../protocol/access/resources.ts'
 import type { Identity, OidcUser } from './identity.ts'
 import { type PasswordHash, parsePasswordHash } from './password-hash.ts'
+import { parseScramVerifier, type ScramVerifier } from './scram.ts'
 import { parseTokenKey, showTokenKey, type TokenKey } from './tokens.ts'
 
 export interface User {
   readonly name: string
   readonly password: PasswordHash
+  /** Derived from the same password, if the operator has asked for it. */
+  readonly scram?: ScramVerifier | undefined
   readonly access: AccessList
 }
 
@@ -52,6 +56,7 @@ export interface Users {
 
 export const NO_USERS: Users = { byName: new Map(), tokens: new Map(), groups: new Map() }
 const GROUP_KEY = '$group'
+const SCRAM_ENTRY = 'prn::scram='
 
 /** The users file is invalid. The message names the file and line, but never includes part of a hash. */
 export class UsersError extends Error {
@@ -94,7 +99,11 @@ function parseEntry(line: string, refuse: (problem: string) => never): Entry {
     refuse('the second field is not a password hash')
   if (name.trim() === '') refuse('the name is missing')
   const access = parseList(list.join(':'), refuse)
-  if (password !== undefined) return { name, password, access }
+  if (password !== undefined) {
+    const verifier = list.join(':').split(SCRAM_ENTRY)[1]?.split(';')[0]!.trim()
+    if (verifier === undefined) return { name, password, access }
+    return { name, password, access, scram: parseScramVerifier(verifier) ?? refuse('the SCRAM verifier is invalid') }
+  }
   if (key === undefined)
     return name.startsWith('@') ? { name, access } : refuse(`a group name must start with @, as in @${name}`)
   if (ownerOf(name) === undefined) refuse(`a token name must include its owner, as in alice/${name}`)
@@ -119,6 +128,11 @@ function parseList(text: string, refuse: (problem: string) => never): AccessList
 export function ownerOf(token: string): string | undefined {
   const slash = token.lastIndexOf('/')
   return slash < 1 || slash === token.length - 1 ? undefined : token.slice(0, slash)
+}
+
+/** All verifiers of a file share their seed and their number of iterations. */
+export function anyScramVerifier({ byName }: Users): ScramVerifier | undefined {
+  return byName.values().find(({ scram }) => scram !== undefined)?.scram
 }
 
 export function identityOf({ name, access }: User): Identity {
@@ -181,7 +195,9 @@ function linesByName({ byName, tokens, groups }: Users): Map<string, string> {
 function lineOf(entry: Entry): string {
   const stored =
     'key' in entry ? showTokenKey(entry.key) : 'password' in entry ? entry.password.text : GROUP_KEY
-  return `${entry.name}:${stored}:${showAccessList(entry.access).replaceAll(',WRITE', '=WRITE')}`
+  const list = showAccessList(entry.access).replaceAll(',WRITE', '=WRITE')
+  const scram = 'password' in entry && entry.scram !== undefined ? SCRAM_ENTRY + entry.scram.text : ''
+  return `${entry.name}:${stored}:${[list, scram].filter((part) => part !== '').join(';')}`
 }
 
 /** Adds the entry to the file's text, or replaces the entry of the same name. Other lines are preserved. */

@@ -1,7 +1,9 @@
 /** What a front end needs from its server. */
+import type { ScramKeys, ScramMechanism } from '../access/scram.ts'
 import type { AdmissionControl } from '../admission/control.ts'
 import type { Address, Host } from '../base/host.ts'
 import type { ObjectStore } from '../base/object-store.ts'
+import type { AuditedRequest } from '../protocol/access/claims.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import type { Right } from '../protocol/access/resources.ts'
 import type { ArchivedChunk } from '../protocol/archived-chunk.ts'
@@ -18,6 +20,12 @@ export interface Backend {
   readonly controller: ControllerService
   readonly identify: Identify
   readonly requiresLogin: () => boolean
+  /** Does not reveal whether the user exists. Undefined on a server without users. */
+  readonly scramKeys: (mechanism: ScramMechanism, name: string) => ScramKeys | undefined
+  /** The listener gets the principals whose entries have changed. It is also called when authentication is turned on. */
+  readonly watchUsers: (listener: (names: ReadonlySet<string>) => void) => void
+  /** Records an administrative request that has not gone through `controller`. */
+  readonly audit: (caller: Caller, request: Pick<AuditedRequest, 'call' | 'resource' | 'outcome'>) => void
   /**
    * For a request that needs a right without calling the controller or a segment store. Audits a refusal.
    *

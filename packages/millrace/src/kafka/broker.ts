@@ -4,6 +4,7 @@
  */
 import { pause } from '../base/waiting.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
+import { isBrokerSegment } from '../protocol/kafka/topics.ts'
 import type { Container } from '../segment-store/container/container.ts'
 import type { Marker } from './partition/partition.ts'
 import { type PartitionName, Partitions } from './partition/partitions.ts'
@@ -132,7 +133,7 @@ export class Broker {
       if (this.#adopted.has(container) || !isServed(store, container)) continue
       this.#adopted.add(container)
       for (const { name } of container.segments) {
-        if (!name.includes('#kafka.')) continue
+        if (!isBrokerSegment(name)) continue
         this.partitions.adopt(name)
         this.transactions.adopt(name)
       }

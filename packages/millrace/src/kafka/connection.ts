@@ -18,8 +18,10 @@ import { APIS } from '../protocol/kafka/gen/messages.ts'
 import { ProtocolError } from '../protocol/protocol-error.ts'
 import { apiVersions, HANDLERS } from './apis/all.ts'
 import { Call, type Handler, Pipelined, type Reply, type Session } from './apis/call.ts'
+import { Login } from './login.ts'
 
-const REQUEST_BYTES = { min: 10, max: 32 * 1024 * 1024, anonymous: 64 * 1024 }
+/** Before login, the longest request is one with an OIDC token. */
+const REQUEST_BYTES = { min: 10, max: 32 * 1024 * 1024, anonymous: 16 * 1024 }
 /** The memory of a request besides its bytes. */
 const OVERHEAD_BYTES = 1024
 /** The connection stops reading while so many requests wait for their turn. */
@@ -35,6 +37,7 @@ export interface ConnectionParts extends Pick<Session, 'broker' | 'backend' | 's
 
 export class KafkaConnection {
   readonly session: Session
+  readonly login: Login
   readonly #socket: Connection
   readonly #closed = new AbortController()
   readonly #length = Buffer.alloc(4)
@@ -49,6 +52,7 @@ export class KafkaConnection {
   #isBroken = false
   #isCongested = false
   #isPaused = false
+  #isCheckingCertificate = false
 
   constructor(socket: Connection, parts: ConnectionParts) {
     const { broker, backend, settings } = parts
@@ -65,6 +69,7 @@ export class KafkaConnection {
       flow,
       signal: this.#closed.signal,
       address: parts.advertised(socket.local),
+      login: () => this.login,
       scope: settings.scope,
       caller: {
         identity: undefined,
@@ -74,6 +79,7 @@ export class KafkaConnection {
       },
       failedBatches: new Map(),
     }
+    this.login = new Login(this.session, (reason) => this.close(reason))
     socket.start({
       data: (chunk) => this.#onData(chunk),
       drain: () => {
@@ -85,12 +91,22 @@ export class KafkaConnection {
         parts.onClosed(this, reason)
       },
     })
+    if (socket.peer !== undefined) void this.#checkCertificate()
   }
 
   close(reason?: Error): void {
     this.#isBroken = true
     this.#end()
     this.#socket.destroy(reason)
+  }
+
+  /** Reads nothing meanwhile, because the first request may be larger than an anonymous client's. */
+  async #checkCertificate(): Promise<void> {
+    this.#isCheckingCertificate = true
+    this.#regulate()
+    await this.login.useCertificate().catch((error: unknown) => this.#fail(error))
+    this.#isCheckingCertificate = false
+    this.#regulate()
   }
 
   #end(): void {
@@ -127,11 +143,11 @@ export class KafkaConnection {
     const tooMany = flow.isAnonymous && !backend.requiresLogin() ? flow.assign(EVERYONE) : undefined
     const max = flow.isAnonymous ? REQUEST_BYTES.anonymous : REQUEST_BYTES.max
     if (tooMany !== undefined) return this.close(tooMany)
-    if (length < REQUEST_BYTES.min || length > max) {
+    if (length < (this.login.expectsBareMessage ? 1 : REQUEST_BYTES.min) || length > max) {
       const hint =
         this.#length[0] === 0x16
           ? 'The client seems to use TLS, but the server does not'
-          : `The limit is ${max}`
+          : `The limit is ${max}${flow.isAnonymous ? ' until the client has logged in' : ''}`
       return this.close(
         new ProtocolError('malformed', `A Kafka request claims to have ${length} bytes. ${hint}`),
       )
@@ -142,7 +158,7 @@ export class KafkaConnection {
 
   #regulate(): void {
     const { flow, signal } = this.session
-    const mustWait = flow.isBlocked || this.#requests.length >= QUEUED_MAX
+    const mustWait = flow.isBlocked || this.#requests.length >= QUEUED_MAX || this.#isCheckingCertificate
     if (mustWait === this.#isPaused || signal.aborted) return
     this.#isPaused = mustWait
     if (mustWait) this.#socket.pause()
@@ -175,9 +191,11 @@ export class KafkaConnection {
     const { session } = this
     const { clock } = session.broker.site.host
     const startMs = clock.monotonicMs()
+    if (this.login.refusal !== undefined) throw this.login.refusal
+    if (this.login.expectsBareMessage) return this.#authenticateBare(frame)
     const { key, versions } = APIS.ApiVersions
     // A newer client learns from this which versions it can use.
-    if (frame.readInt16BE(0) === key && !includesVersion(versions, frame.readInt16BE(2))) {
+    if (frame.length >= REQUEST_BYTES.min && frame.readInt16BE(0) === key && !includesVersion(versions, frame.readInt16BE(2))) {
       const header = { name: 'ApiVersions', version: 0, correlationId: frame.readInt32BE(4) } as const
       return encodeResponse(header, { ...apiVersions(), errorCode: Code.UNSUPPORTED_VERSION })
     }
@@ -189,6 +207,15 @@ export class KafkaConnection {
     return reply instanceof Pipelined
       ? new Pipelined(reply.response.then((response) => response && encode(response)))
       : encode(reply)
+  }
+
+  /** Such a response has no error code, so a refusal closes the connection. */
+  async #authenticateBare(message: Buffer): Promise<Buffer[]> {
+    const { authBytes } = await this.login.authenticate(message)
+    if (this.login.refusal !== undefined) throw this.login.refusal
+    const frame = Buffer.concat([Buffer.alloc(4), authBytes])
+    frame.writeInt32BE(authBytes.length)
+    return [frame]
   }
 
   #handlerOf({ name }: RequestHeader): Handler<ApiName> {

@@ -46,6 +46,9 @@ export async function listenForKafka(
       if (reason !== undefined) onBroken(showAddress(connection.session.caller.remoteAddress!), reason)
     },
   }
+  backend.watchUsers((names) => {
+    for (const { login } of connections) login.onUsersChanged(names)
+  })
   const listener = await host.network.listen(
     options.address,
     (socket) => connections.add(new KafkaConnection(socket, shared)),

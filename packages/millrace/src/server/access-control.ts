@@ -5,6 +5,7 @@
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { AuditEvent, checkRight } from '../access/guarded-calls.ts'
 import type { OpenLogins } from '../access/identity.ts'
+import type { ScramKeys, ScramMechanism } from '../access/scram.ts'
 import type { Connection, Host, Timer } from '../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../protocol/access/claims.ts'
 import { watchDeletions } from '../protocol/access/deletions.ts'
@@ -82,6 +83,7 @@ export class AccessControl {
   readonly #tokens: TokenCheck
   /** Deduplicates audit lines between checks: a client can truncate a segment 100,000 times a second. */
   readonly #recentChanges = new Set<string>()
+  readonly #userWatchers: ((names: ReadonlySet<string>) => void)[] = []
   #loaded: Loaded | undefined
   #loading: Promise<void> | undefined
   #segmentServer: SegmentServer | undefined
@@ -163,6 +165,25 @@ export class AccessControl {
       'unauthenticated',
       'Authentication required. Send a token, or a user name and password',
     )
+  }
+
+  /** See `Backend.audit`. */
+  audit(
+    { identity, remoteAddress: from }: Pick<CallContext, 'identity' | 'remoteAddress'>,
+    request: Pick<AuditedRequest, 'call' | 'resource' | 'outcome'>,
+  ): void {
+    const account = identity?.account === undefined ? {} : { account: identity.account }
+    if (this.#loaded !== undefined) this.#options.onAudit({ who: identity?.name, ...account, from, ...request })
+  }
+
+  /** See `Backend.scramKeys`. */
+  scramKeys(mechanism: ScramMechanism, name: string): ScramKeys | undefined {
+    return this.#loaded?.logins.scramKeys?.(mechanism, name)
+  }
+
+  /** See `Backend.watchUsers`. */
+  watchUsers(listener: (names: ReadonlySet<string>) => void): void {
+    this.#userWatchers.push(listener)
   }
 
   /** Undefined until authentication is loaded. */
@@ -294,6 +315,7 @@ export class AccessControl {
     this.#wasAuthEnabled = this.#tokens.areNeeded
     const changed = new Set(names)
     this.#options.listeners()?.onRightsChanged(changed)
+    for (const watcher of this.#userWatchers) watcher(changed)
     this.#check(changed)
     this.#announceReaders()
   }
@@ -303,6 +325,7 @@ export class AccessControl {
     if (this.#segmentServer === undefined) return
     this.#options.listeners()?.disconnectCallers()
     this.#segmentServer.disconnectOutside()
+    for (const watcher of this.#userWatchers) watcher(new Set())
   }
 
   #check(changed?: ReadonlySet<string>): void {

@@ -40,6 +40,9 @@ export async function openBackend(parts: {
     controller,
     identify: access?.identify ?? (async () => undefined),
     requiresLogin,
+    scramKeys: (mechanism, name) => access?.scramKeys(mechanism, name),
+    watchUsers: (listener) => access?.watchUsers(listener),
+    audit: (caller, request) => access?.audit(caller, request),
     archive: store.archive && {
       store: store.archive.objects.store,
       chunksOf: async (segment, after, signal) =>

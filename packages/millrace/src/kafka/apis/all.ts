@@ -15,6 +15,8 @@ const TRANSACTION_VERSION = { name: 'transaction.version', level: 2 }
 
 export const HANDLERS: Handlers = {
   ApiVersions: async () => apiVersions(),
+  SaslHandshake: async ({ mechanism }, { session, version }) => session.login().handshake(mechanism, version),
+  SaslAuthenticate: ({ authBytes }, { session }) => session.login().authenticate(authBytes),
   ...METADATA_APIS,
   ...TOPIC_APIS,
   ...CONFIG_APIS,

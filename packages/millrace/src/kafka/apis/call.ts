@@ -11,6 +11,7 @@ import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { streamOfTopic, topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { Broker } from '../broker.ts'
+import type { Login } from '../login.ts'
 import { TruncatedError } from '../partition/entries.ts'
 import { type BrokerAddress, unknownTopic } from '../site.ts'
 
@@ -38,6 +39,8 @@ export interface Session {
   readonly signal: AbortSignal
   /** Where clients reach a single server. */
   readonly address: Address
+  /** Sets `scope` and `caller`. */
+  readonly login: () => Login
   scope: string
   caller: Caller
   /** By `topic/partition`: a batch that has failed here and will be sent again. See produce.ts. */
@@ -100,6 +103,22 @@ export class Call {
       })
     } catch (cause) {
       throw new KafkaError(code, (cause as Error).message, { cause })
+    }
+  }
+
+  /** Records the outcome of an administrative change in the audit log. Check the right first. */
+  async audited<T>(resource: string | undefined, change: () => Promise<T>): Promise<T> {
+    const { backend, caller } = this.session
+    const request = { call: `kafka ${this.api}`, resource: resource ?? '' }
+    try {
+      const result = await change()
+      backend.audit(caller, { ...request, outcome: 'done' })
+      return result
+    } catch (error) {
+      // The change may still complete on a node that has not answered.
+      const isUnknown = error instanceof ControllerError && error.code === 'unavailable'
+      backend.audit(caller, { ...request, outcome: isUnknown ? 'unknown' : 'failed' })
+      throw error
     }
   }
 

@@ -27,6 +27,11 @@ export function partitionSegmentName(
   return `${scope}/${stream}/${home}.#epoch.0#kafka.${which}`
 }
 
+/** Whether the name is reserved for a partition's own segments and the coordinators' tables. Clients cannot reach those. */
+export function isBrokerSegment(name: string): boolean {
+  return name.includes('#kafka.')
+}
+
 /** The inverse of `partitionSegmentName`. Undefined for any other segment. */
 export function parsePartitionSegment(name: string): (StreamName & { readonly home: number }) | undefined {
   const [, scope, stream, home] = /^([^/]+)\/([^/]+)\/(\d+)\.#epoch\.0#kafka\.\w+$/.exec(name) ?? []

@@ -1,12 +1,14 @@
 /**
  * Authorizes the requests of a client outside the process. No such client can reach the system scope, which holds the
- * controller's tables. With authentication enabled, each request must carry a delegation token for what it does.
+ * controller's tables, or the segments in which the Kafka broker keeps offsets, groups and transactions. With
+ * authentication enabled, each request must carry a delegation token for what it does.
  */
 import { showRight } from '../../protocol/access/access-list.ts'
 import type { AuditedRequest, Claim, TokenCheck } from '../../protocol/access/claims.ts'
 import { accountOf, isConcerned } from '../../protocol/access/identity.ts'
 import { EVERYTHING, includes, type Right } from '../../protocol/access/resources.ts'
 import { changesStream, needsToken, rightsOfRequest, segmentsOf } from '../../protocol/access/rights.ts'
+import { isBrokerSegment } from '../../protocol/kafka/topics.ts'
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 
@@ -87,6 +89,11 @@ export class Authorizer {
       const resource = `${EVERYTHING}scope:${SYSTEM_SCOPE}`
       onAudit?.({ ...callerOf(this.#proof), call: message.kind, resource, outcome: 'refused' })
       return refusal(REFUSED, 'The system scope belongs to the server')
+    }
+    const hidden = segmentsOf(message).find(isBrokerSegment)
+    if (hidden !== undefined) {
+      onAudit?.({ ...callerOf(this.#proof), call: message.kind, resource: hidden, outcome: 'refused' })
+      return refusal(REFUSED, "Segments with '#kafka.' in their name belong to the server")
     }
     this.#claim = undefined
     if (this.#isOpen()) return undefined

@@ -2,7 +2,8 @@
 import { Command } from 'commander'
 import { entriesFor, grant, revoke, showGrants, shadowedEntries } from '../../../access/grants.ts'
 import { hashPassword, NO_PASSWORD, parsePasswordHash } from '../../../access/password-hash.ts'
-import { type Entry, ownerOf, withEntry, withoutEntry } from '../../../access/users.ts'
+import { newScramVerifier } from '../../../access/scram.ts'
+import { anyScramVerifier, type Entry, ownerOf, type User, type Users, withEntry, withoutEntry } from '../../../access/users.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
 import { type AccessList, parseAccessList, showAccessList } from '../../../protocol/access/access-list.ts'
 import { ProtocolError } from '../../../protocol/protocol-error.ts'
@@ -43,6 +44,7 @@ interface PasswordOptions extends UsersOptions {
   readonly passwordStdin?: boolean
   readonly generate?: boolean
   readonly certificate?: boolean
+  readonly scram?: boolean
 }
 
 export function userCommand(terminal: Terminal): Command {
@@ -88,6 +90,7 @@ function withPassword(command: Command): Command {
   return command
     .option('--password-stdin', 'read the password from stdin instead of prompting')
     .option('--generate', 'generate a password and print it once')
+    .option('--scram', "also let Kafka clients use the password with SCRAM, which stores a weaker hash of it")
 }
 
 /** OIDC groups are defined by the provider. The users file holds only their permissions. */
@@ -103,11 +106,10 @@ async function add(terminal: Terminal, name: string, options: PasswordOptions): 
     throw new CommandError(Exit.usage, `Invalid user name '${name}'. Use up to 100 letters, digits and ._@-`)
   const before = await readUsers(options)
   if (before?.byName.has(name) === true) throw userExists(name)
-  const { text, made } = await newPassword(terminal, options)
-  const password = parsePasswordHash(text)!
+  const { hashesIn, made } = await newPassword(terminal, name, options)
   await changeUsers(options, (users, file) => {
     if (users.byName.has(name)) throw userExists(name)
-    return withEntry(file, { name, password, access: [] })
+    return withEntry(file, { name, ...hashesIn(users), access: [] })
   })
   if (before === undefined) noteAuthEnabled(terminal, options)
   await printPassword(terminal, options, { user: name, made, done: `Added ${name}` })
@@ -130,33 +132,45 @@ function userExists(name: string): CommandError {
 
 async function replacePassword(terminal: Terminal, name: string, options: PasswordOptions): Promise<void> {
   if ((await readUsers(options))?.byName.has(name) !== true) throw userNotFound(name, options)
-  const { text, made } = await newPassword(terminal, options)
-  const password = parsePasswordHash(text)!
+  const { hashesIn, made } = await newPassword(terminal, name, options)
+  let hadScram = false
   await changeUsers(options, (users, file) => {
     const user = users.byName.get(name)
     if (user === undefined) throw userNotFound(name, options)
-    return withEntry(file, { ...user, password })
+    hadScram = user.scram !== undefined
+    return withEntry(file, { ...user, ...hashesIn(users) })
   })
+  if (hadScram && options.scram !== true)
+    terminal.note(`${name} can no longer use SCRAM. To allow it, set the password again with --scram.`)
   await printPassword(terminal, options, { user: name, made, done: `Changed the password of ${name}` })
 }
 
-/** Returns the hash to store, and the password itself if it was generated. */
+/** Returns the hashes to store in a file, and the password itself if it was generated. */
 async function newPassword(
   terminal: Terminal,
-  { passwordStdin = false, generate = false, certificate = false }: PasswordOptions,
-): Promise<{ text: string; made: string | undefined }> {
+  name: string,
+  { passwordStdin = false, generate = false, certificate = false, scram = false }: PasswordOptions,
+): Promise<{ hashesIn(users: Users): Pick<User, 'password' | 'scram'>; made: string | undefined }> {
   if (Number(passwordStdin) + Number(generate) + Number(certificate) > 1)
     throw new CommandError(
       Exit.usage,
       'Only one of --password-stdin, --generate and --certificate can be used at a time',
     )
-  if (certificate) return { text: NO_PASSWORD.text, made: undefined }
+  if (certificate && scram) throw new CommandError(Exit.usage, '--scram needs a password, so it cannot be used with --certificate')
+  if (certificate) return { hashesIn: () => ({ password: NO_PASSWORD }), made: undefined }
   const made = generate ? nodeRandom.bytes(18).toString('base64url') : undefined
   const question = 'Password: '
   const password = made ?? (await readSecret(terminal, { question, fromInput: passwordStdin }))
   if (made === undefined && !passwordStdin && (await terminal.secret('Confirm password: ')) !== password)
     throw new CommandError(Exit.failed, 'The passwords do not match. Nothing was changed.')
-  return { text: await hashPassword(password, nodeRandom), made }
+  const hash = parsePasswordHash(await hashPassword(password, nodeRandom))!
+  return {
+    hashesIn: (users) => ({
+      password: hash,
+      scram: scram ? newScramVerifier({ name, password }, anyScramVerifier(users), nodeRandom) : undefined,
+    }),
+    made,
+  }
 }
 
 async function printPassword(
