@@ -55,7 +55,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
 /** Third-party packages, and the files that may import them. */
 const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^@grpc\/|^@bufbuild\//, /\/(grpc[a-z-]*|gen\/.*)\.(test\.)?(ts|js)$/],
-  [/^(hash-wasm|snappyjs|re2js)$/, /\/kafka\//],
+  [/^(hash-wasm|re2js)$/, /\/kafka\//],
   [/^pino$/, /^packages\/millrace\/src\/(server|cli)\//],
   [/^commander$/, /^packages\/millrace\/src\/cli\//],
   [/^jose$/, /\/access\/(oidc|issuer-keys)\.ts$/],
@@ -63,7 +63,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^@opentelemetry\//, /^packages\/otlp\//],
   [/^@aws-sdk\//, /^packages\/s3\/|^interop\//],
   [/^rolldown$/, /^scripts\/(build|web-bundle)\.ts$/],
-  [/^fast-check$/, /\.test\.ts$|\/testing\//],
+  [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/testing\//],
 ]
 const NODE_ANYWHERE = /^node:(async_hooks|buffer|zlib|test|assert(\/strict)?)$/
 /** Passwords and tokens need it, and nothing in it depends on the machine. */

@@ -41,7 +41,12 @@ export function parseScramVerifier(text: string): ScramVerifier | undefined {
   const [, iterations, seed, ...keys] = VERIFIER.exec(text) ?? []
   if (seed === undefined) return undefined
   const [sha256, sha512] = keys.map((key) => Buffer.from(key, 'base64url')) as [Buffer, Buffer]
-  return { text, iterations: Number(iterations), seed, keys: { 'SCRAM-SHA-256': sha256, 'SCRAM-SHA-512': sha512 } }
+  return {
+    text,
+    iterations: Number(iterations),
+    seed,
+    keys: { 'SCRAM-SHA-256': sha256, 'SCRAM-SHA-512': sha512 },
+  }
 }
 
 /** `other` is any verifier that the file already has. It blocks for tens of milliseconds. */
@@ -68,7 +73,12 @@ export function scramKeysOf(
   const { bytes } = HASHES[mechanism]
   const { seed = '', iterations = ITERATIONS } = own ?? other ?? {}
   const keys = own?.keys[mechanism] ?? Buffer.alloc(2 * bytes)
-  return { salt: saltOf(seed, name), iterations, storedKey: keys.subarray(0, bytes), serverKey: keys.subarray(bytes) }
+  return {
+    salt: saltOf(seed, name),
+    iterations,
+    storedKey: keys.subarray(0, bytes),
+    serverKey: keys.subarray(bytes),
+  }
 }
 
 /** Recovers ClientKey from a proof, without checking it. `signature` proves to the client that the server has the verifier. */
@@ -93,7 +103,10 @@ export function clientKeyHash(mechanism: ScramMechanism, verifier: ScramVerifier
     text: `${mechanism} ${verifier.text}`,
     async matches(clientKey) {
       const storedKey = hash(algorithm, Buffer.from(clientKey, 'base64'), 'buffer')
-      return timingSafeEqual(storedKey, verifier.keys[mechanism].subarray(0, bytes)) || NO_PASSWORD.matches(clientKey)
+      return (
+        timingSafeEqual(storedKey, verifier.keys[mechanism].subarray(0, bytes)) ||
+        NO_PASSWORD.matches(clientKey)
+      )
     },
   }
 }

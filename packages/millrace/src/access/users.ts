@@ -102,7 +102,12 @@ function parseEntry(line: string, refuse: (problem: string) => never): Entry {
   if (password !== undefined) {
     const verifier = list.join(':').split(SCRAM_ENTRY)[1]?.split(';')[0]!.trim()
     if (verifier === undefined) return { name, password, access }
-    return { name, password, access, scram: parseScramVerifier(verifier) ?? refuse('the SCRAM verifier is invalid') }
+    return {
+      name,
+      password,
+      access,
+      scram: parseScramVerifier(verifier) ?? refuse('the SCRAM verifier is invalid'),
+    }
   }
   if (key === undefined)
     return name.startsWith('@') ? { name, access } : refuse(`a group name must start with @, as in @${name}`)

@@ -195,7 +195,11 @@ export class KafkaConnection {
     if (this.login.expectsBareMessage) return this.#authenticateBare(frame)
     const { key, versions } = APIS.ApiVersions
     // A newer client learns from this which versions it can use.
-    if (frame.length >= REQUEST_BYTES.min && frame.readInt16BE(0) === key && !includesVersion(versions, frame.readInt16BE(2))) {
+    if (
+      frame.length >= REQUEST_BYTES.min &&
+      frame.readInt16BE(0) === key &&
+      !includesVersion(versions, frame.readInt16BE(2))
+    ) {
       const header = { name: 'ApiVersions', version: 0, correlationId: frame.readInt32BE(4) } as const
       return encodeResponse(header, { ...apiVersions(), errorCode: Code.UNSUPPORTED_VERSION })
     }

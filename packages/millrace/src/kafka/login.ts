@@ -46,13 +46,18 @@ export class Login {
   handshake(mechanism: string, version: number): Reply<'SaslHandshake'> {
     const { backend } = this.#session
     // In SCRAM the server too must prove that it knows the password.
-    const mechanisms = [...MECHANISMS.keys()].filter((name) => backend.requiresLogin() || !name.startsWith('SCRAM'))
+    const mechanisms = [...MECHANISMS.keys()].filter(
+      (name) => backend.requiresLogin() || !name.startsWith('SCRAM'),
+    )
     const refuse = (code: Code, message: string): Reply<'SaslHandshake'> => ({
       errorCode: this.#refuse(new KafkaError(code, message)),
       mechanisms,
     })
     if (!mechanisms.includes(mechanism))
-      return refuse(Code.UNSUPPORTED_SASL_MECHANISM, `The SASL mechanism must be one of ${mechanisms.join(', ')}`)
+      return refuse(
+        Code.UNSUPPORTED_SASL_MECHANISM,
+        `The SASL mechanism must be one of ${mechanisms.join(', ')}`,
+      )
     if (this.#exchange !== undefined || mechanism !== (this.#mechanism.used ?? mechanism))
       return refuse(Code.ILLEGAL_SASL_STATE, 'The client has already chosen a SASL mechanism')
     this.#mechanism.next = mechanism

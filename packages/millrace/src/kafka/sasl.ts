@@ -65,7 +65,8 @@ function* scram(mechanism: ScramMechanism, { backend }: Context): Exchange {
   if (keys === undefined) throw refused('The server has no users, so it cannot serve SCRAM. Use PLAIN')
   const nonce = clientNonce + backend.host.random.bytes(18).toString('hex')
   const challenge = `r=${nonce},s=${keys.salt.toString('base64')},i=${keys.iterations}`
-  const [, final, binding, echoed, proof] = /^(c=([^,]*),r=([^,]*)(?:,.*)?),p=([^,]*)$/.exec(yield challenge) ?? []
+  const [, final, binding, echoed, proof] =
+    /^(c=([^,]*),r=([^,]*)(?:,.*)?),p=([^,]*)$/.exec(yield challenge) ?? []
   // Before version 2.6.1, librdkafka repeats its own nonce in front of ours.
   if (binding !== Buffer.from(gs2).toString('base64') || (echoed !== nonce && echoed !== clientNonce + nonce))
     throw malformed(mechanism)

@@ -173,7 +173,8 @@ export class AccessControl {
     request: Pick<AuditedRequest, 'call' | 'resource' | 'outcome'>,
   ): void {
     const account = identity?.account === undefined ? {} : { account: identity.account }
-    if (this.#loaded !== undefined) this.#options.onAudit({ who: identity?.name, ...account, from, ...request })
+    if (this.#loaded !== undefined)
+      this.#options.onAudit({ who: identity?.name, ...account, from, ...request })
   }
 
   /** See `Backend.scramKeys`. */

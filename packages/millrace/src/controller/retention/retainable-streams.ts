@@ -5,6 +5,7 @@ import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
 import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { RetentionType } from '../../protocol/controller/messages.ts'
+import { isDeleting } from '../../protocol/kafka/topics.ts'
 import { isInternalName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/state-changes.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
@@ -109,6 +110,7 @@ export function retainableStreams(
             if (
               !isInternalName(stream) &&
               !record.settings.tags.includes(STATE_TAG) &&
+              isDeleting(record.topic?.configs ?? {}) &&
               canBeTruncated(record)
             )
               found.push(new RetainedStream(controlled, { open, stream, record }))

@@ -1,4 +1,5 @@
 /** The APIs of producers towards their transaction coordinator. */
+import { scopeResource } from '../../protocol/access/resources.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { unknownTopic, withTimeout } from '../site.ts'
 import {
@@ -78,7 +79,8 @@ export const TRANSACTION_APIS: Handlers = {
   async ListTransactions({ stateFilters, producerIdFilters, durationFilter }, call) {
     const { transactions, site } = call.broker
     try {
-      const lists = await Promise.all(transactions.all(call.scope).map((own) => own.list(call.account)))
+      const coordinators = call.may('describe', scopeResource(call.scope)) ? transactions.all(call.scope) : []
+      const lists = await Promise.all(coordinators.map((own) => own.list(call.account)))
       const listed = lists
         .flatMap((records) => [...records])
         .filter(
@@ -145,14 +147,16 @@ export function add(
 }
 
 function coordinate<T>(
-  { broker, scope, account }: Call,
+  call: Call,
   id: string,
   work: (coordinator: TransactionCoordinator, name: Transactional, signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
+  const { broker, scope, account } = call
   return withTimeout(
     broker.site.host.clock,
     { ms: WAIT_MS, code: Code.CONCURRENT_TRANSACTIONS },
     async (signal) => {
+      call.require('describe', scopeResource(scope), Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
       if (id === '' || id.length > 1000)
         throw new KafkaError(Code.INVALID_REQUEST, 'A transactional id has 1 to 1,000 characters')
       return work(broker.transactions.of(scope, id), { id, account }, signal)

@@ -16,6 +16,7 @@ import {
 } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
+import { Changes } from '../site.ts'
 import { Cleaner } from './cleaner.ts'
 import { appendOf, ENTRY_HEADER_BYTES, Kind } from './entries.ts'
 import { Follower } from './follower.ts'
@@ -25,6 +26,30 @@ import { readBatches } from './reader.ts'
 const COPY_BYTES = 4 * 1024 * 1024
 /** Waits for the log's next file, or for a scale to finish. */
 const POLL_MS = 5
+
+/**
+ * Admission control sees only a request's bytes, and those can decompress to 30,000 times as many. So the partitions of a broker
+ * count their decompressed values until these are durable, and wait before they decompress more.
+ */
+export class Decompressed {
+  static readonly #BYTES_MAX = 32 * 1024 * 1024
+  readonly #released = new Changes()
+  #bytes = 0
+
+  /** Undefined if there is room for another batch. */
+  obstacle(signal: AbortSignal): Promise<void> | undefined {
+    return this.#bytes < Decompressed.#BYTES_MAX ? undefined : this.#released.next(signal)
+  }
+
+  hold(bytes: number, until: Promise<unknown>): void {
+    const release = (): void => {
+      this.#bytes -= bytes
+      this.#released.notify()
+    }
+    this.#bytes += bytes
+    until.then(release, release)
+  }
+}
 
 export interface Appended {
   readonly offset: number
@@ -55,8 +80,11 @@ export class Partition {
   /** Transactional batches that are waiting. A marker may overtake them. */
   readonly #waiting = new Set<{ readonly producerId: number; readonly ended: number[] }>()
 
-  constructor(log: OrderLog) {
+  readonly #decompressed: Decompressed
+
+  constructor(log: OrderLog, decompressed: Decompressed) {
     this.log = log
+    this.#decompressed = decompressed
     this.follower = new Follower(log)
     this.cleaner = new Cleaner(log)
   }
@@ -87,10 +115,7 @@ export class Partition {
           (await orAborted(join(header), signal))
       }
       if (log.limits.hasEvents && !this.follower.isLevel) await this.follower.catchUp('home', signal)
-      for (
-        let obstacle;
-        (obstacle = this.#obstacle(batch.length, { isTransactional }, signal)) !== undefined;
-      )
+      for (let obstacle; (obstacle = this.#obstacle(batch.length, header, signal)) !== undefined; )
         await obstacle
       signal.throwIfAborted()
       const duplicate = log.state.checkSequence(header)
@@ -128,7 +153,7 @@ export class Partition {
   /** What an append must wait for. Throws if waiting would not help. */
   #obstacle(
     bytes: number,
-    { isTransactional }: { isTransactional: boolean },
+    { isTransactional, isCompressed }: BatchHeader,
     signal: AbortSignal,
   ): Promise<void> | undefined {
     const { log, follower } = this
@@ -140,7 +165,8 @@ export class Partition {
       throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'The disk is full. Delete records or topics')
     if (!log.limits.hasEvents || isTransactional || state.open.size > 0) return undefined
     if (state.copiedTo < state.end) return orAborted(this.copy(), signal)
-    return follower.home === undefined ? this.#nextHome(signal) : undefined
+    if (follower.home === undefined) return this.#nextHome(signal)
+    return isCompressed ? this.#decompressed.obstacle(signal) : undefined
   }
 
   async #nextHome(signal: AbortSignal): Promise<void> {
@@ -186,15 +212,25 @@ export class Partition {
     return { offset: this.#appendWithEvents(stored, split), appendTime }
   }
 
-  #appendWithEvents(entry: NewEntry, { events, eventCount }: SplitBatch): number {
+  #appendWithEvents(entry: NewEntry, { events, eventCount, skeleton }: SplitBatch): number {
     const { home } = this.follower
     if (home === undefined || eventCount === 0) return this.log.append(entry)
-    return this.log.append({ ...entry, segment: home.id }, appendOf(home.segment, [events], eventCount))
+    const offset = this.log.append(
+      { ...entry, segment: home.id },
+      appendOf(home.segment, [events], eventCount),
+    )
+    if (skeleton === undefined) this.#decompressed.hold(events.length, this.log.durable())
+    return offset
   }
 
   async #copy(): Promise<void> {
     const { log, follower } = this
     const { state, site, signal } = log
+    const obstacleOf = (batch: Buffer): Promise<void> | undefined => {
+      if (follower.home === undefined) return this.#nextHome(signal)
+      if (site.store.diskSpace(batch.length) !== 'open') return sleep(site.host.clock, 20 * POLL_MS, signal)
+      return headerOf(batch).isCompressed ? this.#decompressed.obstacle(signal) : undefined
+    }
     await log.durable()
     for (const until = log.visible.stable; state.copiedTo < until; ) {
       const range = { from: state.copiedTo, until, bytesMax: COPY_BYTES, atLeastOne: true }
@@ -203,13 +239,8 @@ export class Partition {
         const { kind, offset, count } = entries[nth]!
         if (kind !== Kind.held || !state.isCommitted(headerOf(batch))) continue
         // A sealed stream gets no more events.
-        while (
-          !follower.isSealed &&
-          (follower.home === undefined || site.store.diskSpace(batch.length) !== 'open')
-        )
-          await (follower.home === undefined
-            ? this.#nextHome(signal)
-            : sleep(site.host.clock, 20 * POLL_MS, signal))
+        for (let obstacle; !follower.isSealed && (obstacle = obstacleOf(batch)) !== undefined; )
+          await obstacle
         this.#appendWithEvents({ kind: Kind.copied, mark: offset + count }, splitBatch(batch))
       }
       if (state.copiedTo < end) log.append({ kind: Kind.copied, mark: end })

@@ -6,7 +6,7 @@ import type { Container } from '../../segment-store/container/container.ts'
 import { isGone, isServed, type Site, unknownTopic } from '../site.ts'
 import { FRESH_MS, Topics } from '../topics.ts'
 import { OrderLog } from './order-log.ts'
-import { Partition } from './partition.ts'
+import { Decompressed, Partition } from './partition.ts'
 
 const POLL_MS = 20
 
@@ -31,6 +31,7 @@ export class Partitions {
   readonly #opening = new Map<string, Promise<Partition>>()
   /** Order logs on this node that no request has opened. */
   readonly #unopened = new Set<string>()
+  readonly #decompressed = new Decompressed()
 
   constructor(site: Site, closing: AbortSignal) {
     this.#site = site
@@ -126,7 +127,7 @@ export class Partitions {
         throw isGone(error) ? unknownTopic(`${topicName}-${index}`) : error
       })
     await this.#untilServed(topic, index)
-    const partition = new Partition(await OrderLog.load(site, topic, index))
+    const partition = new Partition(await OrderLog.load(site, topic, index), this.#decompressed)
     const { log } = partition
     try {
       await partition.follower.refresh.run()

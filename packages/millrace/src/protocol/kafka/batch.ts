@@ -11,6 +11,8 @@ export const BATCH_HEADER_BYTES = 61
 export const EVENT_HEADER_BYTES = 8
 /** Pravega's readers accept no larger event, unless it was written in parts. */
 const VALUE_BYTES_MAX = 8 * 1024 * 1024
+/** A record or a header can take a few bits when compressed, and hundreds of bytes when decoded. */
+const ELEMENTS_MAX = 250_000
 
 const AT = {
   length: 8,
@@ -137,6 +139,11 @@ export function splitBatch(batch: Buffer): SplitBatch {
     if (records.offsetDelta !== nth) throw invalid('The offsets of a batch must count its records from 0')
     if (valueLength > VALUE_BYTES_MAX)
       throw new KafkaError(Code.MESSAGE_TOO_LARGE, `A value has more than ${VALUE_BYTES_MAX} bytes`)
+    if (records.elements > ELEMENTS_MAX)
+      throw new KafkaError(
+        Code.MESSAGE_TOO_LARGE,
+        `A batch has more than ${ELEMENTS_MAX} records and headers`,
+      )
     if (timestamp < minTimestamp && timestamp !== -1) minTimestamp = timestamp
     if (timestamp > maxTimestamp) maxTimestamp = timestamp
     hasNullKey ||= records.keyLength < 0
@@ -317,6 +324,8 @@ class Records {
   readonly #appendTime: number | undefined
   #at: number
   #left: number
+  /** The records and headers so far. */
+  elements = 0
 
   constructor(batch: Buffer, { hasValues = true } = {}) {
     const attributes = batch.readInt16BE(AT.attributes)
@@ -346,6 +355,7 @@ class Records {
     this.valueAt = this.#skip(this.#hasValues ? this.valueLength : 0)
     if (!this.#hasValues && this.valueLength > 0) end -= this.valueLength
     const count = this.#varint()
+    this.elements += 1 + count
     for (let left = 2 * count; left > 0; left--) {
       const length = this.#length()
       if (length < 0 && left % 2 === 0) throw invalid('A header has no key')

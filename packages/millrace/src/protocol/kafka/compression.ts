@@ -1,13 +1,12 @@
 /** Decompresses the records of a batch, with a bound on the output. Millrace never compresses them. */
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
-// @ts-expect-error The package has no types.
-import snappy from 'snappyjs'
 import { Code, KafkaError } from './errors.ts'
 
 /** The values of one batch are one append. */
 export const RECORDS_BYTES_MAX: number = 12 * 1024 * 1024
 
-const { uncompress } = snappy as { uncompress: (block: Buffer, bytesMax: number) => Uint8Array }
+/** zlib's code for output beyond the limit. */
+const TOO_LARGE = 'ERR_BUFFER_TOO_LARGE'
 /** Java wraps Snappy's blocks in the framing of snappy-java. Other clients send one bare block. */
 const SNAPPY_JAVA = Buffer.from('\x82SNAPPY\0', 'latin1')
 const LZ4_MAGIC = 0x184d2204
@@ -30,7 +29,7 @@ export function decompress(codec: number, input: Buffer): Buffer {
   } catch (cause) {
     const { code, message } = cause as Error & { code?: unknown }
     // Java's producer splits the batch when it gets this code.
-    if (code === 'ERR_BUFFER_TOO_LARGE' || message.includes('too big'))
+    if (code === TOO_LARGE)
       throw new KafkaError(
         Code.MESSAGE_TOO_LARGE,
         `A batch decompresses to more than ${RECORDS_BYTES_MAX} bytes`,
@@ -39,15 +38,78 @@ export function decompress(codec: number, input: Buffer): Buffer {
   }
 }
 
+/** The output of Snappy and LZ4, which both consist of literals and of matches in the earlier output. */
+class Output {
+  length = 0
+  readonly #input: Buffer
+  #bytes: Buffer
+
+  constructor(input: Buffer) {
+    this.#input = input
+    this.#bytes = Buffer.allocUnsafe(Math.min(4 * input.length, RECORDS_BYTES_MAX))
+  }
+
+  /** Copies from the input at `at`, but not beyond `end`. Returns the position after them. */
+  literals(at: number, length: number, end: number): number {
+    if (at + length > end) throw new Error('Literals exceed their block')
+    const [input, to] = [this.#input, this.length]
+    const bytes = this.#extend(length)
+    if (length > 32) input.copy(bytes, to, at, at + length)
+    else for (let nth = 0; nth < length; nth++) bytes[to + nth] = input[at + nth]!
+    return at + length
+  }
+
+  /** A match may overlap its own output. */
+  match(distance: number, length: number): void {
+    const from = this.length
+    if (distance === 0 || distance > from) throw new Error('A match is out of range')
+    const bytes = this.#extend(length)
+    for (let to = from; to < from + length; to++) bytes[to] = bytes[to - distance]!
+  }
+
+  finish(): Buffer {
+    return this.#bytes.subarray(0, this.length)
+  }
+
+  #extend(length: number): Buffer {
+    const needed = this.length + length
+    if (needed > this.#bytes.length) {
+      if (needed > RECORDS_BYTES_MAX) throw Object.assign(new Error('Too large'), { code: TOO_LARGE })
+      const larger = Buffer.allocUnsafe(Math.min(2 * needed, RECORDS_BYTES_MAX))
+      this.#bytes.copy(larger, 0, 0, this.length)
+      this.#bytes = larger
+    }
+    this.length = needed
+    return this.#bytes
+  }
+}
+
+/**
+ * See https://github.com/google/snappy/blob/main/format_description.txt. The package snappyjs is not safe for a client's bytes: it
+ * loops forever on a literal whose length is negative as an int32.
+ */
 function unsnappy(input: Buffer): Buffer {
-  const blocks: Uint8Array[] = []
-  let left = RECORDS_BYTES_MAX
-  const add = (block: Buffer): void => void (left -= blocks[blocks.push(uncompress(block, left)) - 1]!.length)
-  if (!input.subarray(0, SNAPPY_JAVA.length).equals(SNAPPY_JAVA)) add(input)
-  else
-    for (let at = SNAPPY_JAVA.length + 8; at < input.length; )
-      add(input.subarray(at + 4, (at += 4 + input.readUInt32BE(at))))
-  return Buffer.concat(blocks)
+  const output = new Output(input)
+  const isFramed = input.subarray(0, SNAPPY_JAVA.length).equals(SNAPPY_JAVA)
+  for (let at = isFramed ? SNAPPY_JAVA.length + 8 : 0; at < input.length; ) {
+    const end = isFramed ? input.readUInt32BE(at) + (at += 4) : input.length
+    if (end > input.length) throw new Error('A block exceeds the frame')
+    let expected = output.length
+    for (let byte = 0x80, factor = 1; byte >= 0x80; factor *= 128)
+      expected += ((byte = input.readUInt8(at++)) & 0x7f) * factor
+    while (at < end) {
+      const tag = input[at++]!
+      const [kind, high] = [tag & 3, tag >> 2]
+      const width = kind === 0 ? Math.max(0, high - 59) : kind === 3 ? 4 : kind
+      const operand = width === 0 ? high : input.readUIntLE(at, width)
+      at += width
+      if (kind === 0) at = output.literals(at, operand + 1, end)
+      else if (kind === 1) output.match(((high >> 3) << 8) | operand, (high & 7) + 4)
+      else output.match(operand, high + 1)
+    }
+    if (at !== end || output.length !== expected) throw new Error('The length of a block is wrong')
+  }
+  return output.finish()
 }
 
 /** See https://github.com/lz4/lz4/blob/dev/doc/lz4_Frame_format.md. The batch's CRC already covers what its checksums do. */
@@ -55,45 +117,25 @@ function unlz4(input: Buffer): Buffer {
   const flags = input.readUInt8(4)
   if (input.readUInt32LE(0) !== LZ4_MAGIC || (flags & 0xc1) !== 0x40)
     throw new Error('It is not an LZ4 frame')
-  let output = Buffer.allocUnsafe(Math.min(4 * input.length, RECORDS_BYTES_MAX))
-  let written = 0
+  const output = new Output(input)
   let at = flags & 0x08 ? 15 : 7
-  const reserve = (bytes: number): void => {
-    if (written + bytes <= output.length) return
-    if (written + bytes > RECORDS_BYTES_MAX) throw new Error('The output is too big')
-    const larger = Buffer.allocUnsafe(Math.min(2 * (written + bytes), RECORDS_BYTES_MAX))
-    output.copy(larger, 0, 0, written)
-    output = larger
-  }
   const lengthOf = (nibble: number): number => {
     let length = nibble
     for (let byte = nibble === 15 ? 255 : 0; byte === 255; length += byte) byte = input.readUInt8(at++)
     return length
   }
-  const copyLiterals = (length: number, end: number): void => {
-    if (at + length > end) throw new Error('Literals exceed their block')
-    reserve(length)
-    if (length > 32) input.copy(output, written, at, at + length)
-    else for (let nth = 0; nth < length; nth++) output[written + nth] = input[at + nth]!
-    written += length
-    at += length
-  }
   for (let header; (header = input.readUInt32LE(at)) !== 0; at += flags & 0x10 ? 4 : 0) {
     const end = (at += 4) + (header & 0x7fffffff)
     if (end > input.length) throw new Error('A block exceeds the frame')
-    if (header >= 2 ** 31) copyLiterals(end - at, end)
+    if (header >= 2 ** 31) at = output.literals(at, end - at, end)
     while (at < end) {
       const token = input[at++]!
-      copyLiterals(lengthOf(token >> 4), end)
+      const literals = lengthOf(token >> 4)
+      at = output.literals(at, literals, end)
       if (at === end) break
-      const distance = input.readUInt16LE((at += 2) - 2)
-      const length = 4 + lengthOf(token & 15)
-      if (distance === 0 || distance > written || at > end) throw new Error('A match is out of range')
-      reserve(length)
-      // A match may overlap its own output.
-      for (const until = written + length; written < until; written++)
-        output[written] = output[written - distance]!
+      output.match(input.readUInt16LE((at += 2) - 2), 4 + lengthOf(token & 15))
+      if (at > end) throw new Error('A match exceeds its block')
     }
   }
-  return output.subarray(0, written)
+  return output.finish()
 }

@@ -3,7 +3,15 @@ import { Command } from 'commander'
 import { entriesFor, grant, revoke, showGrants, shadowedEntries } from '../../../access/grants.ts'
 import { hashPassword, NO_PASSWORD, parsePasswordHash } from '../../../access/password-hash.ts'
 import { newScramVerifier } from '../../../access/scram.ts'
-import { anyScramVerifier, type Entry, ownerOf, type User, type Users, withEntry, withoutEntry } from '../../../access/users.ts'
+import {
+  anyScramVerifier,
+  type Entry,
+  ownerOf,
+  type User,
+  type Users,
+  withEntry,
+  withoutEntry,
+} from '../../../access/users.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
 import { type AccessList, parseAccessList, showAccessList } from '../../../protocol/access/access-list.ts'
 import { ProtocolError } from '../../../protocol/protocol-error.ts'
@@ -90,7 +98,7 @@ function withPassword(command: Command): Command {
   return command
     .option('--password-stdin', 'read the password from stdin instead of prompting')
     .option('--generate', 'generate a password and print it once')
-    .option('--scram', "also let Kafka clients use the password with SCRAM, which stores a weaker hash of it")
+    .option('--scram', 'also let Kafka clients use the password with SCRAM, which stores a weaker hash of it')
 }
 
 /** OIDC groups are defined by the provider. The users file holds only their permissions. */
@@ -156,7 +164,8 @@ async function newPassword(
       Exit.usage,
       'Only one of --password-stdin, --generate and --certificate can be used at a time',
     )
-  if (certificate && scram) throw new CommandError(Exit.usage, '--scram needs a password, so it cannot be used with --certificate')
+  if (certificate && scram)
+    throw new CommandError(Exit.usage, '--scram needs a password, so it cannot be used with --certificate')
   if (certificate) return { hashesIn: () => ({ password: NO_PASSWORD }), made: undefined }
   const made = generate ? nodeRandom.bytes(18).toString('base64url') : undefined
   const question = 'Password: '
