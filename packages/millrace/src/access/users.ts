@@ -137,7 +137,7 @@ export function ownerOf(token: string): string | undefined {
 
 /** All verifiers of a file share their seed and their number of iterations. */
 export function anyScramVerifier({ byName }: Users): ScramVerifier | undefined {
-  return byName.values().find(({ scram }) => scram !== undefined)?.scram
+  return [...byName.values()].find(({ scram }) => scram !== undefined)?.scram
 }
 
 export function identityOf({ name, access }: User): Identity {
