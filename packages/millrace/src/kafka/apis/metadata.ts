@@ -35,12 +35,15 @@ export const METADATA_APIS: Handlers = {
       return created ?? (await broker.topics.find(scope, name)) ?? Promise.reject(collision(name))
     }
     const topics: TopicReply[] = isAll ? visible.map((topic) => replyOf(call, topic)) : []
+    const answered = new Set<string>()
     for (const { name, topicId } of asked ?? [])
       try {
         const byId = topicId === NO_UUID ? undefined : visible.find(({ id }) => id === topicId)
         if (name === null && byId === undefined)
           throw new KafkaError(Code.UNKNOWN_TOPIC_ID, 'No topic has the id')
-        topics.push(replyOf(call, byId ?? (await describe(name!))))
+        const topic = byId ?? (await describe(name!))
+        if (!answered.has(topic.id)) topics.push(replyOf(call, topic))
+        answered.add(topic.id)
       } catch (error) {
         topics.push({ name, topicId, errorCode: call.failure(error, Code.LEADER_NOT_AVAILABLE).errorCode })
       }
@@ -74,14 +77,17 @@ export async function createTopic(
   call.require('update', scopeResource(scope), Code.TOPIC_AUTHORIZATION_FAILED)
   const defaults = session.settings.hasEvents ? {} : { 'millrace.events': 'false' }
   const request = { scope, name, partitions, configs: { ...defaults, ...configs } }
-  const { topic } = await broker.site.topics('create', request).catch(async (error: unknown) => {
+  const inNewScope = async (error: unknown): Promise<{ topic: Topic | undefined }> => {
     if (!isGone(error)) throw error
     await session.backend.controller.createScope({ scope }, session.caller).catch((cause: unknown) => {
       if (!(cause instanceof ControllerError) || cause.code !== 'permission-denied') throw cause
       throw new KafkaError(Code.TOPIC_AUTHORIZATION_FAILED, `There is no scope ${scope}. ${cause.message}`)
     })
     return broker.site.topics('create', request)
-  })
+  }
+  const { topic } = await call.audited(call.topicResource(name), () =>
+    broker.site.topics('create', request).catch(inNewScope),
+  )
   return topic && broker.topics.learn(topic)
 }
 

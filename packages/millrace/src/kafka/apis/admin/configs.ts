@@ -34,8 +34,8 @@ export interface DescribedConfig {
 export const CONFIG_APIS: Handlers = {
   async DescribeConfigs({ resources, includeSynonyms }, call) {
     const results = []
-    // Unlike a change, a question may be repeated.
-    for (const resource of resources)
+    // Unlike a change, a question may be repeated. It gets one answer, which can be a thousand times as large.
+    for (const resource of new Map(resources.map((one) => [JSON.stringify(one), one])).values())
       results.push(
         ...(await outcomesOf(call, [resource], nameOf, async ({ configurationKeys: keys }) => {
           const all = await describe(call, resource)
@@ -162,7 +162,10 @@ async function alter(
   // Only the differences, so that a concurrent change of other configs stays.
   const names = Object.keys({ ...present, ...wanted }).filter((name) => wanted[name] !== present[name])
   const changes = Object.fromEntries(names.map((name) => [name, wanted[name] ?? null]))
-  call.broker.topics.learn((await call.broker.site.topics('configure', { scope, stream, id, changes })).topic)
+  const { topic } = await call.audited(call.topicResource(resourceName), () =>
+    call.broker.site.topics('configure', { scope, stream, id, changes }),
+  )
+  call.broker.topics.learn(topic)
 }
 
 function nameOf({ resourceType, resourceName }: Resource): Resource {

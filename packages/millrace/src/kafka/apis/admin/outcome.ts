@@ -16,6 +16,9 @@ const CODES: Partial<Record<ControllerError['code'], Code>> = {
   unauthenticated: Code.TOPIC_AUTHORIZATION_FAILED,
 }
 
+/** Kafka's limit on the changes of one request. The outcome of an item can be a thousand times as large as the item. */
+const ITEMS_MAX = 10_000
+
 export interface Outcome {
   readonly errorCode: Code
   readonly errorMessage: string | null
@@ -36,6 +39,8 @@ export async function outcomesOf<Item, Name extends object, Result extends objec
     let outcome: object
     try {
       call.session.signal.throwIfAborted()
+      if (items.length > ITEMS_MAX)
+        throw new KafkaError(Code.POLICY_VIOLATION, `A request can change at most ${ITEMS_MAX} resources`)
       if (repeated.length > 0) throw new KafkaError(Code.INVALID_REQUEST, 'The request names it twice')
       outcome = { errorCode: Code.NONE, errorMessage: null, ...(await work(item!)) }
     } catch (error) {

@@ -24,7 +24,10 @@ export const PARTITION_APIS: Handlers = {
       const offset = asked === HIGH_WATERMARK ? log.visible.end : asked
       if (offset < 0 || offset > log.visible.end)
         throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} ends at offset ${log.visible.end}`)
-      await orAborted(cleaner.trim(offset), signal)
+      await orAborted(
+        call.audited(call.topicResource(topic), () => cleaner.trim(offset)),
+        signal,
+      )
       return { lowWatermark: log.state.start }
     }
     const replies = []

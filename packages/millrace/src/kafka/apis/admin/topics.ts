@@ -95,7 +95,9 @@ export const TOPIC_APIS: Handlers = {
           `The request adds ${added} partitions, but has ${assignments.length} assignments`,
         )
       if (validateOnly) return
-      const { topic } = await call.broker.site.topics('addPartitions', { scope, stream, id, count })
+      const { topic } = await call.audited(call.topicResource(name), () =>
+        call.broker.site.topics('addPartitions', { scope, stream, id, count }),
+      )
       call.broker.topics.learn(topic)
     })
     return { results }
