@@ -269,6 +269,7 @@ function topicOf({ scope, stream }: StreamName, record: StreamRecord): Topic {
     stream,
     name: record.topic?.name ?? stream,
     id: idOf({ scope, stream }, record),
+    isUsed: record.topic !== undefined,
     partitions: record.topic?.layout?.partitions ?? partitionsOf(record),
     configs: configsOf(record),
   }

@@ -8,9 +8,11 @@ import { isBrokerSegment } from '../protocol/kafka/topics.ts'
 import type { Container } from '../segment-store/container/container.ts'
 import type { Marker } from './partition/partition.ts'
 import { type PartitionName, Partitions } from './partition/partitions.ts'
+import { type RecordCalls, recordCalls } from './partition/records.ts'
 import { Shards } from './shards.ts'
 import { isServed, type Site } from './site.ts'
 import type { Topics } from './topics.ts'
+import { PortTraffic } from './traffic.ts'
 import {
   type Participant,
   type ProducerId,
@@ -23,7 +25,7 @@ const TICK_MS = 1000
 const CLEAN_MS = 15_000
 
 /** What brokers ask each other. A field may be added but never changed, and no field can hold bytes. */
-export interface BrokerCalls {
+export interface BrokerCalls extends RecordCalls {
   /** See `TransactionCoordinator.join`. */
   joinTransaction(
     request: Transactional &
@@ -40,6 +42,7 @@ export class Broker {
   readonly topics: Topics
   readonly partitions: Partitions
   readonly transactions: Shards<TransactionCoordinator>
+  readonly traffic: PortTraffic = new PortTraffic()
   readonly #closing = new AbortController()
   /** The containers whose segments this broker has looked through. */
   readonly #adopted = new WeakSet<Container>()
@@ -99,6 +102,8 @@ export class Broker {
   }
 
   readonly #calls: BrokerCalls = {
+    ...recordCalls(() => this),
+
     joinTransaction: async (request) => ({
       number: await this.transactions.of(request.scope, request.id).join(request, request),
     }),

@@ -207,10 +207,11 @@ export class KafkaConnection {
     const replying = this.#handlerOf(header)(request as never, new Call(session, header))
     session.flow.spend(clock.monotonicMs() - startMs)
     const reply = await replying
-    const encode = (response: Reply<ApiName>): Buffer[] => encodeResponse(header, response)
-    return reply instanceof Pipelined
-      ? new Pipelined(reply.response.then((response) => response && encode(response)))
-      : encode(reply)
+    const encode = (response: Reply<ApiName> | undefined): Buffer[] => {
+      session.broker.traffic.answered(header.name, response, clock.monotonicMs() - startMs)
+      return response === undefined ? [] : encodeResponse(header, response)
+    }
+    return reply instanceof Pipelined ? new Pipelined(reply.response.then(encode)) : encode(reply)
   }
 
   /** Such a response has no error code, so a refusal closes the connection. */

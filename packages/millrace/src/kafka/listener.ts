@@ -18,6 +18,12 @@ export interface KafkaListener {
   close(): Promise<void>
 }
 
+/** With the defaults. */
+export function settingsOf(options: Partial<KafkaOptions> = {}): KafkaSettings {
+  const { scope = 'default', createsTopics = true, partitions = 1, hasEvents = true } = options
+  return { scope, createsTopics, partitions, hasEvents }
+}
+
 export async function listenForKafka(
   options: KafkaOptions,
   parts: {
@@ -31,18 +37,18 @@ export async function listenForKafka(
   },
 ): Promise<KafkaListener> {
   const { host, broker, backend, tls, advertisedHost, onBroken } = parts
-  const { scope = 'default', createsTopics = true, partitions = 1, hasEvents = true } = options
   const connections = new Set<KafkaConnection>()
   const shared: ConnectionParts = {
     broker,
     backend,
-    settings: { scope, createsTopics, partitions, hasEvents },
+    settings: settingsOf(options),
     advertised: (local) => ({
       host: advertisedHost ?? local.host.replace(/^::ffff:(?=\d+\.)/, ''),
       port: options.advertisedPort ?? local.port,
     }),
     onClosed(connection, reason) {
       connections.delete(connection)
+      broker.traffic.connections--
       if (reason !== undefined) onBroken(showAddress(connection.session.caller.remoteAddress!), reason)
     },
   }
@@ -51,7 +57,10 @@ export async function listenForKafka(
   })
   const listener = await host.network.listen(
     options.address,
-    (socket) => connections.add(new KafkaConnection(socket, shared)),
+    (socket) => {
+      broker.traffic.connections++
+      connections.add(new KafkaConnection(socket, shared))
+    },
     {
       tls,
       guard: backend.admission.guard,

@@ -5,15 +5,17 @@ import type { Member } from '../cluster/roster.ts'
 import { Broker } from '../kafka/broker.ts'
 import type { BrokerAddress, Cluster, Site } from '../kafka/site.ts'
 import { javaHashCode } from '../protocol/hash.ts'
+import { CRC_LOADED } from '../protocol/kafka/batch.ts'
 
 export { listenForKafka } from '../kafka/listener.ts'
 
-export function openBroker(
+export async function openBroker(
   site: Omit<Site, 'cluster'>,
   node: ClusterNode | undefined,
   /** This node's Kafka port as clients reach it. */
   own: () => Address | undefined,
-): Broker {
+): Promise<Broker> {
+  await CRC_LOADED
   return new Broker({ ...site, cluster: node && clusterOf(node, own) })
 }
 

@@ -1,9 +1,10 @@
 /** Fetch and ListOffsets. There are no fetch sessions: clients then send full requests (KIP-227). */
-import { orAborted, untilAborted } from '../../base/waiting.ts'
+import { untilAborted } from '../../base/waiting.ts'
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Partition } from '../partition/partition.ts'
-import { findByTime, readBatches } from '../partition/reader.ts'
+import { readBatches } from '../partition/reader.ts'
+import { offsetAt } from '../partition/records.ts'
 import { withTimeout } from '../site.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
@@ -13,7 +14,6 @@ const RESPONSE_BYTES = { max: 8 * 1024 * 1024, short: 64 * 1024 }
 const WAIT_MS_MAX = 60_000
 /** How long a request waits for a partition that is moving or catching up. */
 const OPEN_MS = 10_000
-const TIMESTAMP = { latest: -1, earliest: -2, max: -3 }
 
 type PartitionReply = NonNullable<NonNullable<Reply<'Fetch'>['responses']>[number]['partitions']>[number]
 
@@ -129,29 +129,6 @@ export const FETCH_APIS: Handlers = {
   },
 }
 
-/** `timestamp` is as in ListOffsets. The offset is -1 if no record is that late. */
-export async function offsetAt(
-  { log, follower, cleaner }: Partition,
-  timestamp: number,
-  { isCommitted, signal }: { readonly isCommitted: boolean; readonly signal: AbortSignal },
-): Promise<{ offset: number; timestamp: number }> {
-  if (timestamp !== TIMESTAMP.latest) await orAborted(cleaner.trim(), signal)
-  if (timestamp !== TIMESTAMP.earliest) await follower.catchUp('all', signal)
-  const { start } = log.state
-  await log.durable()
-  const until = Math.max(start, isCommitted ? log.visible.stable : log.visible.end)
-  if (timestamp === TIMESTAMP.earliest) return { offset: start, timestamp: -1 }
-  if (timestamp === TIMESTAMP.latest) return { offset: until, timestamp: -1 }
-  if (timestamp < TIMESTAMP.max)
-    throw new KafkaError(Code.UNSUPPORTED_VERSION, `There is no timestamp ${timestamp}`)
-  const record = await findByTime(
-    log,
-    timestamp === TIMESTAMP.max ? log.state.timestampMax : timestamp,
-    until,
-  )
-  return { offset: record?.offset ?? -1, timestamp: record?.timestamp ?? -1 }
-}
-
 /** Whether `readInto` would find records or an error. */
 function hasNews({ partition, next, error }: Fetch, isCommitted: boolean): boolean {
   if (partition === undefined || error !== undefined) return false
@@ -187,6 +164,7 @@ async function readInto(
     // The stream's head has moved, and the log start may have to follow it.
     if (read.isTruncated) await cleaner.trim().then(requireInRange)
     for (const batch of read.batches) fetch.batches.push(batch)
+    fetch.partition!.traffic.read(read.batches)
     fetch.next = read.end
     fetch.bytesLeft -= read.bytes
     return read.bytes

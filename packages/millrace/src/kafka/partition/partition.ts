@@ -17,6 +17,7 @@ import {
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import { Changes } from '../site.ts'
+import { TopicTraffic } from '../traffic.ts'
 import { Cleaner } from './cleaner.ts'
 import { appendOf, ENTRY_HEADER_BYTES, Kind } from './entries.ts'
 import { Follower } from './follower.ts'
@@ -76,6 +77,8 @@ export class Partition {
   readonly log: OrderLog
   readonly follower: Follower
   readonly cleaner: Cleaner
+  /** `Partitions` replaces it with that of the topic. */
+  traffic: TopicTraffic = new TopicTraffic()
   readonly #copying = new CoalescedRuns(() => this.#copy())
   /** Transactional batches that are waiting. A marker may overtake them. */
   readonly #waiting = new Set<{ readonly producerId: number; readonly ended: number[] }>()
@@ -126,7 +129,9 @@ export class Partition {
           Code.INVALID_TXN_STATE,
           "The batch is not part of the producer's open transaction",
         )
-      return this.#append(batch, header, number)
+      const appended = this.#append(batch, header, number)
+      this.traffic.written(header.count, batch.length)
+      return appended
     } finally {
       this.#waiting.delete(waiting)
     }

@@ -5,6 +5,7 @@ import { parsePartitionSegment, partitionSegmentName, type Topic } from '../../p
 import type { Container } from '../../segment-store/container/container.ts'
 import { isGone, isServed, type Site, unknownTopic } from '../site.ts'
 import { FRESH_MS, Topics } from '../topics.ts'
+import { TopicTraffic } from '../traffic.ts'
 import { OrderLog } from './order-log.ts'
 import { Decompressed, Partition } from './partition.ts'
 
@@ -18,6 +19,7 @@ export interface PartitionName {
 
 interface OpenTopic {
   readonly partitions: Map<number, Partition>
+  readonly traffic: TopicTraffic
   /** When its configs were last asked for. */
   askedMs: number
 }
@@ -52,6 +54,11 @@ export class Partitions {
 
   *all(): Generator<Partition> {
     for (const { partitions } of this.#open.values()) yield* partitions.values()
+  }
+
+  /** By `scope/topic`. */
+  traffic(): [topic: string, traffic: TopicTraffic][] {
+    return Array.from(this.#open, ([topic, { traffic }]) => [topic, traffic])
   }
 
   /** The fast path of `open`. */
@@ -138,10 +145,12 @@ export class Partitions {
     }
     const open = this.#open.get(`${scope}/${topicName}`) ?? {
       partitions: new Map(),
+      traffic: new TopicTraffic(),
       askedMs: site.host.clock.monotonicMs(),
     }
     this.#open.set(`${scope}/${topicName}`, open)
     open.partitions.set(index, partition)
+    partition.traffic = open.traffic
     partition.copy().catch((error: unknown) => log.report('copying', error))
     return partition
   }

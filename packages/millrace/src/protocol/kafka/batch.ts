@@ -2,7 +2,7 @@
  * Record batches of format 2 (KIP-98), and their conversion to and from the events of a stream. See
  * https://kafka.apache.org/documentation/#recordbatch. Functions that get a client's bytes throw `KafkaError`.
  */
-import { createCRC32 } from 'hash-wasm'
+import { createCRC32, type IHasher } from 'hash-wasm'
 import { decompress } from './compression.ts'
 import { Code, KafkaError } from './errors.ts'
 
@@ -30,7 +30,9 @@ const AT = {
 } as const
 const BIT = { codec: 0x07, appendTime: 0x08, transactional: 0x10, control: 0x20 } as const
 
-const crc32c = await createCRC32(0x82f63b78)
+let crc32c: IHasher
+/** Await it before the first call that makes or checks a batch. The CommonJS build cannot have a top-level await. */
+export const CRC_LOADED: Promise<void> = createCRC32(0x82f63b78).then((hasher) => void (crc32c = hasher))
 
 export interface BatchHeader {
   readonly baseOffset: number

@@ -52,6 +52,8 @@ export interface Topic extends StreamName {
   readonly name: string
   /** Differs from that of every earlier stream of the name. */
   readonly id: string
+  /** False for a stream that nothing has used as a topic yet. */
+  readonly isUsed: boolean
   /** By index. Until a partition is first opened, these follow the stream's segments. */
   readonly partitions: readonly PartitionRange[]
   /** The configs that differ from the defaults. `retention.ms` is the stream's retention policy. */

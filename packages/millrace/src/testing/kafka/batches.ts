@@ -3,6 +3,7 @@ import { gzipSync } from 'node:zlib'
 import { createCRC32 } from 'hash-wasm'
 import {
   BATCH_HEADER_BYTES,
+  CRC_LOADED,
   decodeRecords,
   encodeBatch,
   headerOf,
@@ -11,6 +12,7 @@ import {
 import type { ResponseOf } from '../../protocol/kafka/codec.ts'
 
 const crc32c = await createCRC32(0x82f63b78)
+await CRC_LOADED
 
 /** A string is a value without a key. */
 export type NewRecord =

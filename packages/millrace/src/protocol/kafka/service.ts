@@ -1,0 +1,107 @@
+/** Topics and Kafka's groups, as the HTTP API and the command line use them. */
+import type { KafkaRecord } from './batch.ts'
+
+/**
+ * Metadata key: `getControllerServerList` also makes a call of `CommandCalls`, and returns `{ result }` as JSON in `kafka`. The value
+ * is `{ name, request }` as JSON in base64url.
+ */
+export const KAFKA_CALL = 'millrace-kafka-call'
+
+export interface TopicName {
+  readonly scope: string
+  readonly topic: string
+}
+
+export interface PartitionOffsets {
+  readonly partition: number
+  /** The log start offset. */
+  readonly start: number
+  /** The last stable offset: where the oldest open transaction begins, or else `end`. */
+  readonly stable: number
+  /** The offset that the next record gets. */
+  readonly end: number
+}
+
+export interface TopicInfo {
+  readonly topic: string
+  /** `scope/stream` */
+  readonly stream: string
+  readonly id: string
+  /** Those that differ from the defaults. */
+  readonly configs: Readonly<Record<string, string>>
+  readonly partitions: readonly PartitionOffsets[]
+}
+
+export interface NewRecord extends Pick<KafkaRecord, 'key' | 'value' | 'headers'> {
+  /** Default: now. */
+  readonly timestamp?: number | undefined
+  /** Default: by the key, as Kafka's Java client chooses. */
+  readonly partition?: number | undefined
+}
+
+/** A time means the first record with this timestamp or a later one, or else the tail. */
+export type From = number | 'head' | 'tail' | { readonly ms: number }
+
+export interface Records {
+  /** Only committed ones. Each batch is decoded when the iteration reaches it. */
+  readonly records: Iterable<KafkaRecord>
+  /** The offset to read from after all of them. */
+  readonly next: number
+  readonly stable: number
+}
+
+export interface GroupName {
+  readonly scope: string
+  readonly group: string
+}
+
+export interface GroupOffset {
+  readonly topic: string
+  readonly partition: number
+  readonly offset: number
+  /** Absent if the partition's leader has not answered. */
+  readonly end?: number
+  /** `end - offset`, as Kafka's tools count it. */
+  readonly lag?: number
+}
+
+export interface GroupInfo {
+  /** `scope/group` */
+  readonly group: string
+  /** `classic`, or `consumer` for KIP-848. */
+  readonly type: string
+  /** With Kafka's names, such as `Stable` and `Empty`. */
+  readonly state: string
+  readonly members: readonly {
+    readonly id: string
+    readonly instanceId?: string | undefined
+    readonly clientId: string
+    readonly host: string
+    readonly assignment: readonly { readonly topic: string; readonly partitions: readonly number[] }[]
+  }[]
+  /** The committed offsets of the topics that the caller may see. */
+  readonly offsets: readonly GroupOffset[]
+}
+
+/** The calls whose requests and results are JSON. */
+export interface CommandCalls {
+  /** Undefined if the stream is not used as a topic. Unlike `describeTopic`, it never makes it one. */
+  topicOfStream(name: { scope: string; stream: string }): Promise<TopicInfo | undefined>
+  /** The sorted ids of the groups that the caller may see. */
+  listGroups(request: { scope: string }): Promise<string[]>
+  /** Undefined if there is no such group. */
+  describeGroup(name: GroupName): Promise<GroupInfo | undefined>
+  /** False if there is no such group. A group with members is refused. */
+  deleteGroup(name: GroupName): Promise<boolean>
+}
+
+/** Acts with the rights of one caller, on any node. The calls reject with `MillraceError` or `ControllerError`. */
+export interface TopicService extends CommandCalls {
+  describeTopic(name: TopicName): Promise<TopicInfo>
+  /** Resolves when the records are durable. The records of each partition are stored together or not at all. */
+  append(name: TopicName, records: readonly NewRecord[]): Promise<{ partition: number; offset: number }[]>
+  /** Reads about `bytesMax` of batches. If there are none, it waits up to `waitMs`. */
+  read(
+    request: TopicName & { partition: number; from: From; bytesMax: number; waitMs: number },
+  ): Promise<Records>
+}
