@@ -2,15 +2,20 @@
  * The Kafka broker of one node, without its port: the partitions that it leads, and the groups and transactions that it
  * coordinates. Nothing here checks rights.
  */
+import { mapInParallel } from '../base/queues.ts'
 import { pause } from '../base/waiting.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import { isBrokerSegment } from '../protocol/kafka/topics.ts'
 import type { Container } from '../segment-store/container/container.ts'
+import { GroupCoordinator, type GroupSummary } from './groups/coordinator.ts'
+import type { MemberDescription } from './groups/membership.ts'
+import type { Commit } from './groups/offsets.ts'
+import { Subscriptions } from './groups/subscriptions.ts'
 import type { Marker } from './partition/partition.ts'
 import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
 import { Shards } from './shards.ts'
-import { isServed, type Site } from './site.ts'
+import { isServed, type Site, withTimeout } from './site.ts'
 import type { Topics } from './topics.ts'
 import { PortTraffic } from './traffic.ts'
 import {
@@ -20,9 +25,32 @@ import {
   TransactionCoordinator,
 } from './transactions.ts'
 
+export { groupResource } from './groups/names.ts'
+
 const TICK_MS = 1000
 /** Kafka's `log.cleaner.backoff.ms`. */
 const CLEAN_MS = 15_000
+/** Kafka's `offsets.retention.check.interval.ms`. */
+const CLEAN_GROUPS_MS = 10 * 60_000
+/** Limits for the end offsets of a group's partitions. The first use of a long stream can take much longer. */
+const END_OFFSETS = { waitMs: 2000, concurrency: 64 }
+
+export interface GroupOffset extends Pick<Commit, 'topic' | 'partition' | 'offset' | 'metadata'> {
+  /** The offset of the partition's next record. Undefined, like `lag`, if its leader has not answered in time. */
+  readonly endOffset: number | undefined
+  readonly lag: number | undefined
+}
+
+export interface GroupDescription extends GroupSummary {
+  readonly members: readonly MemberDescription[]
+  /** The committed offsets, ordered by topic and partition. */
+  readonly offsets: readonly GroupOffset[]
+}
+
+interface GroupName {
+  readonly scope: string
+  readonly id: string
+}
 
 /** What brokers ask each other. A field may be added but never changed, and no field can hold bytes. */
 export interface BrokerCalls extends RecordCalls {
@@ -32,6 +60,11 @@ export interface BrokerCalls extends RecordCalls {
       ProducerId & { scope: string; participants: readonly Participant[]; mayAdd: boolean },
   ): Promise<{ number: number }>
   endInPartition(request: PartitionName & { marker: Marker }): Promise<object>
+  endInGroup(request: GroupName & { marker: Marker }): Promise<object>
+  endOffset(request: PartitionName): Promise<{ offset: number }>
+  listGroups(request: { scope: string; container: number }): Promise<{ groups: GroupSummary[] }>
+  describeGroup(request: GroupName): Promise<Omit<GroupDescription, 'offsets'> & { commits: Commit[] }>
+  deleteGroup(request: GroupName): Promise<object>
 }
 
 type RequestOf<N extends keyof BrokerCalls> = Parameters<BrokerCalls[N]>[0]
@@ -41,6 +74,8 @@ export class Broker {
   readonly site: Site
   readonly topics: Topics
   readonly partitions: Partitions
+  readonly groups: Shards<GroupCoordinator>
+  readonly subscriptions: Subscriptions
   readonly transactions: Shards<TransactionCoordinator>
   readonly traffic: PortTraffic = new PortTraffic()
   readonly #closing = new AbortController()
@@ -52,6 +87,9 @@ export class Broker {
     this.site = site
     this.partitions = new Partitions(site, this.#closing.signal)
     this.topics = this.partitions.topics
+    const parts = { host, time: store.time, topics: this.topics }
+    this.groups = new Shards(site, 'groups', (shard) => new GroupCoordinator(shard, parts))
+    this.subscriptions = new Subscriptions(this.topics, host.clock)
     const send = this.#sendMarker.bind(this)
     this.transactions = new Shards(
       site,
@@ -61,6 +99,10 @@ export class Broker {
     this.#tick()
     void this.#every(TICK_MS, async () => this.#tick())
     void this.#every(CLEAN_MS, () => this.partitions.clean())
+    void this.#every(CLEAN_GROUPS_MS, async () => {
+      // It fails only while the controller is unavailable, and the next run makes up for that.
+      for (const coordinator of this.groups.all()) await coordinator.clean().catch(() => undefined)
+    })
   }
 
   /** Calls the broker that has the container, once. Rejects with `KafkaError`, or with `ControllerError` if no node answers. */
@@ -96,8 +138,58 @@ export class Broker {
     return (await this.call(container, 'joinTransaction', request, signal)).number
   }
 
+  /** The scope's groups on all nodes, ordered by id. Rejects like `call`. */
+  async listGroups(scope: string): Promise<GroupSummary[]> {
+    const lists = await Promise.all(
+      Array.from(this.groups.containersOf(scope), (container) =>
+        this.call(container, 'listGroups', { scope, container }),
+      ),
+    )
+    return lists.flatMap(({ groups }) => groups).toSorted((a, b) => (a.id < b.id ? -1 : 1))
+  }
+
+  /** The groups of all scopes that this node coordinates. It only reads memory. */
+  localGroups(): (GroupSummary & { readonly scope: string })[] {
+    return this.groups
+      .all()
+      .flatMap((own) => own.summaries().map((group) => ({ ...group, scope: own.scope })))
+  }
+
+  /** Rejects with GROUP_ID_NOT_FOUND, or like `call`. */
+  async describeGroup(scope: string, id: string): Promise<GroupDescription> {
+    const { commits, ...group } = await this.call(this.groups.containerOf(scope, id), 'describeGroup', {
+      scope,
+      id,
+    })
+    const ordered = commits.toSorted((a, b) =>
+      a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1,
+    )
+    const offsets = await mapInParallel(
+      ordered,
+      END_OFFSETS.concurrency,
+      async ({ topic, partition, offset, metadata }) => {
+        const end = await this.#callLeader('endOffset', { scope, topic, partition }).catch(() => undefined)
+        return {
+          topic,
+          partition,
+          offset,
+          metadata,
+          endOffset: end?.offset,
+          lag: end && Math.max(0, end.offset - offset),
+        }
+      },
+    )
+    return { ...group, offsets }
+  }
+
+  /** Deletes its offsets too. Rejects with GROUP_ID_NOT_FOUND or NON_EMPTY_GROUP, or like `call`. */
+  async deleteGroup(scope: string, id: string): Promise<void> {
+    await this.call(this.groups.containerOf(scope, id), 'deleteGroup', { scope, id })
+  }
+
   close(): void {
     this.#closing.abort(new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'The server is stopping'))
+    this.groups.close()
     this.transactions.close()
   }
 
@@ -116,6 +208,57 @@ export class Broker {
       }
       return {}
     },
+
+    endInGroup: async ({ scope, id, marker }) => {
+      await this.groups.of(scope, id).endTransaction(id, marker)
+      return {}
+    },
+
+    endOffset: (name) =>
+      withTimeout(
+        this.site.host.clock,
+        { ms: END_OFFSETS.waitMs, code: Code.OFFSET_NOT_AVAILABLE },
+        async (signal) => {
+          const { log, follower } = await this.partitions.open(name, signal)
+          await follower.catchUp('all', signal)
+          await log.durable()
+          return { offset: log.visible.end }
+        },
+      ),
+
+    listGroups: async ({ scope, container }) => ({
+      groups: (await Promise.all(this.groups.within(scope, container).map((own) => own.list()))).flat(),
+    }),
+
+    describeGroup: async ({ scope, id }) => {
+      const coordinator = this.groups.of(scope, id)
+      const group = await coordinator.inspect(id, (one) => ({
+        id,
+        ...one.summary(),
+        members: one.describeMembers(),
+      }))
+      return {
+        ...group,
+        commits: (await coordinator.offsets(id)).filter(({ transaction }) => transaction === undefined),
+      }
+    },
+
+    deleteGroup: async ({ scope, id }) => {
+      await this.groups.of(scope, id).delete(id)
+      return {}
+    },
+  }
+
+  /** Like `call`, to the partition's leader. Resolves with undefined if there is no such partition. */
+  async #callLeader<N extends keyof BrokerCalls>(
+    name: N,
+    request: RequestOf<N> & PartitionName,
+    signal?: AbortSignal,
+  ): Promise<Awaited<ReturnType<BrokerCalls[N]>> | undefined> {
+    const { scope, partition } = request
+    const topic = await this.topics.find(scope, request.topic, partition)
+    if (topic?.partitions[partition] === undefined) return undefined
+    return this.call(this.partitions.containerOf(topic, partition).id, name, request, signal)
   }
 
   async #sendMarker(
@@ -124,12 +267,10 @@ export class Broker {
     marker: Marker,
     signal: AbortSignal,
   ): Promise<void> {
-    if ('group' in participant) return
-    const { topic: name, partition } = participant
-    const topic = await this.topics.find(scope, name, partition)
-    if (topic?.partitions[partition] === undefined) return
-    const { id } = this.partitions.containerOf(topic, partition)
-    await this.call(id, 'endInPartition', { scope, ...participant, marker }, signal)
+    if ('group' in participant) {
+      const id = participant.group
+      await this.call(this.groups.containerOf(scope, id), 'endInGroup', { scope, id, marker }, signal)
+    } else await this.#callLeader('endInPartition', { scope, ...participant, marker }, signal)
   }
 
   #tick(): void {
@@ -140,9 +281,12 @@ export class Broker {
       for (const { name } of container.segments) {
         if (!isBrokerSegment(name)) continue
         this.partitions.adopt(name)
+        this.groups.adopt(name)
         this.transactions.adopt(name)
       }
     }
+    this.groups.dropEnded()
+    for (const coordinator of this.groups.all()) coordinator.expireMembers()
     this.transactions.dropEnded()
     for (const coordinator of this.transactions.all()) coordinator.expire()
   }

@@ -6,6 +6,7 @@ import { javaHashCode } from '../protocol/hash.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import { LONG_MIN } from '../protocol/wire/commands.ts'
 import type { Container } from '../segment-store/container/container.ts'
+import { APPEND_BYTES_MAX } from '../segment-store/limits.ts'
 import type { Segment } from '../segment-store/state/segment.ts'
 import { isServed, type Site, untilDurable } from './site.ts'
 
@@ -55,7 +56,7 @@ export class Shard {
 
   /** Stores all changes or none, which may have 16 MiB together. Undefined removes a key. It never throws: `durable` does. */
   write(changes: Iterable<readonly [key: string, value: string | undefined]>): void {
-    if (this.isOver) return
+    if (this.isOver || this.signal.aborted) return
     const [container, name] = [this.#container, this.#name]
     if (this.#table === undefined) container.submit({ kind: 'create', name, type: 'table', attributes: [] })
     this.#table = container.find(name)
@@ -68,6 +69,10 @@ export class Shard {
     const entries = all.flatMap((one) =>
       one.value === undefined ? [] : [{ ...one, value: Buffer.from(one.value) }],
     )
+    const bytes =
+      all.reduce((sum, { key }) => sum + key.length, 0) +
+      entries.reduce((sum, { value }) => sum + value.length, 0)
+    if (bytes > APPEND_BYTES_MAX) return this.close()
     const refusal = container.submitTogether([
       ...(keys.length > 0 ? [{ kind: 'table-remove', name, keys, tableOffset: -1 } as const] : []),
       ...(entries.length > 0 ? [{ kind: 'table-put', name, entries, tableOffset: -1 } as const] : []),
@@ -114,14 +119,22 @@ export class Shards<Coordinator> {
   /** The coordinators on this node that have stored something in the scope, or in any. */
   all(scope?: string): Coordinator[] {
     const { store } = this.#site
-    const names =
-      scope === undefined
-        ? [...this.#loaded.keys()]
-        : Array.from({ length: SHARDS }, (_, nth) => scope + this.#infix + nth)
+    const names = scope === undefined ? [...this.#loaded.keys()] : this.#tablesOf(scope)
     return names.flatMap((name) => {
       const container = store.containerOf(name)
       return isServed(store, container) && container.find(name) !== undefined ? [this.#open(name)] : []
     })
+  }
+
+  /** The containers of the scope's tables, on all nodes. */
+  containersOf(scope: string): Set<number> {
+    return new Set(this.#tablesOf(scope).map((name) => this.#site.store.containerOf(name).id))
+  }
+
+  /** The scope's coordinators in one container. Throws NOT_COORDINATOR unless this node has it. */
+  within(scope: string, container: number): Coordinator[] {
+    const names = this.#tablesOf(scope).filter((name) => this.#site.store.containerOf(name).id === container)
+    return names.map((name) => this.#open(name))
   }
 
   /** Call for each segment of a container that has arrived, so that timeouts run without a request. */
@@ -153,6 +166,10 @@ export class Shards<Coordinator> {
     const coordinator = this.#load(shard)
     this.#loaded.set(name, { shard, coordinator })
     return coordinator
+  }
+
+  #tablesOf(scope: string): string[] {
+    return Array.from({ length: SHARDS }, (_, nth) => scope + this.#infix + nth)
   }
 
   #tableOf(scope: string, id: string): string {

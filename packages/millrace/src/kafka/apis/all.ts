@@ -6,7 +6,9 @@ import { PARTITION_APIS } from './admin/partitions.ts'
 import { TOPIC_APIS } from './admin/topics.ts'
 import type { Handlers, Reply } from './call.ts'
 import { FETCH_APIS } from './fetch.ts'
+import { GROUP_APIS } from './groups.ts'
 import { METADATA_APIS } from './metadata.ts'
+import { OFFSET_APIS } from './offsets.ts'
 import { PRODUCE_APIS } from './produce.ts'
 import { TRANSACTION_APIS } from './transactions.ts'
 
@@ -23,6 +25,8 @@ export const HANDLERS: Handlers = {
   ...PARTITION_APIS,
   ...PRODUCE_APIS,
   ...FETCH_APIS,
+  ...GROUP_APIS,
+  ...OFFSET_APIS,
   ...TRANSACTION_APIS,
 }
 

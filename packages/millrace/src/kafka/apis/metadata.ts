@@ -7,7 +7,8 @@ import { type Topic, topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { isGone, unknownTopic } from '../site.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
-const COORDINATOR_TYPES = ['group', 'transaction'] as const
+/** By FindCoordinator's key type. */
+const COORDINATORS = ['groups', 'transactions'] as const
 
 type TopicReply = NonNullable<Reply<'Metadata'>['topics']>[number]
 
@@ -59,8 +60,9 @@ export const METADATA_APIS: Handlers = {
   async FindCoordinator({ key, keyType, coordinatorKeys }, call) {
     const find = (id: string): Reply<'FindCoordinator'> & { key: string } => {
       const none = { key: id, nodeId: -1, port: -1 }
-      if (COORDINATOR_TYPES[keyType] !== 'transaction') return { ...none, errorCode: Code.INVALID_REQUEST }
-      const owner = call.ownerOf(call.broker.transactions.containerOf(call.scope, id))
+      const kind = COORDINATORS[keyType]
+      if (kind === undefined) return { ...none, errorCode: Code.INVALID_REQUEST }
+      const owner = call.ownerOf(call.broker[kind].containerOf(call.scope, id))
       if (owner === undefined) return { ...none, errorCode: Code.COORDINATOR_NOT_AVAILABLE }
       return { key: id, nodeId: owner.id, host: owner.host, port: owner.port, errorMessage: null }
     }

@@ -1,0 +1,349 @@
+/**
+ * The group coordinator of one table. The table has an entry for each group, each member and each offset. A key is the JSON of
+ * `[group id, kind, name]`. Heartbeats are not stored: sessions begin again when the table is loaded.
+ */
+import type { Host } from '../../base/host.ts'
+import { orAborted } from '../../base/waiting.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import type { StoreTime } from '../../segment-store/store-time.ts'
+import type { Marker } from '../partition/partition.ts'
+import type { Shard } from '../shards.ts'
+import type { Topics } from '../topics.ts'
+import {
+  ClassicGroup,
+  type ClassicRecord,
+  type Join,
+  type Joined,
+  type Sync,
+  type Synced,
+} from './classic.ts'
+import {
+  type Beat,
+  ConsumerGroup,
+  type ConsumerRecord,
+  EPOCH,
+  type Heartbeat,
+  type Subscription,
+} from './consumer.ts'
+import {
+  type Claim,
+  isOutsider,
+  type MemberName,
+  type Membership,
+  type MembershipParts,
+  type MembershipSummary,
+  unknownMember,
+} from './membership.ts'
+import { checkGroupId } from './names.ts'
+import { type Commit, type OffsetRecord, Offsets, type Transaction } from './offsets.ts'
+
+/** Kafka's `offsets.retention.minutes`. */
+export const RETENTION_MS: number = 7 * 24 * 3_600_000
+/** How long a group without members and offsets is still listed. */
+const UNUSED_MS = 10 * 60_000
+/** So many fit into one table write, also with the longest ids and metadata. */
+const OFFSETS_PER_WRITE = 400
+
+export interface GroupSummary extends MembershipSummary {
+  readonly id: string
+}
+
+export interface GroupParts {
+  readonly host: Pick<Host, 'clock' | 'random'>
+  readonly time: Pick<StoreTime, 'now' | 'ageOf'>
+  readonly topics: Pick<Topics, 'describe'>
+}
+
+/** `atMs` is the store time of the last change. For an empty group, that is when its last member left. */
+type GroupRecord = (ClassicRecord | ConsumerRecord) & { readonly atMs: number }
+type Kind = 'group' | 'member' | 'offset'
+type Protocol<M> = new (parts: MembershipParts<object, object>) => M
+
+interface Group {
+  membership: Membership
+  readonly offsets: Offsets
+  atMs: number
+}
+
+/** The methods reject with `KafkaError`. They settle only when all that they have changed or seen is durable. */
+export class GroupCoordinator {
+  readonly scope: string
+  readonly #shard: Shard
+  readonly #parts: GroupParts
+  readonly #groups = new Map<string, Group>()
+  /** Commits that are joining their transaction. A marker may overtake them. */
+  readonly #joining = new Set<{ readonly producerId: number; readonly ended: number[] }>()
+
+  constructor(shard: Shard, parts: GroupParts) {
+    this.scope = shard.scope
+    this.#shard = shard
+    this.#parts = parts
+    const entries = Array.from(shard.entries(), ([key, value]) => {
+      const [id, kind] = JSON.parse(key) as [string, Kind]
+      return { id, kind, record: JSON.parse(value) as never }
+    })
+    for (const [id, own] of Map.groupBy(entries, (entry) => entry.id)) {
+      const recordsOf = (kind: Kind): never[] =>
+        own.filter((one) => one.kind === kind).map(({ record }) => record)
+      const [record] = recordsOf('group') as GroupRecord[]
+      const membership =
+        record?.type === 'consumer'
+          ? new ConsumerGroup(this.#partsOf(id), record, recordsOf('member'))
+          : new ClassicGroup(this.#partsOf(id), record, recordsOf('member'))
+      this.#groups.set(id, {
+        membership,
+        offsets: this.#offsetsOf(id, recordsOf('offset')),
+        atMs: record?.atMs ?? 0,
+      })
+    }
+  }
+
+  /** May show changes that are not durable yet. */
+  summaries(): GroupSummary[] {
+    return Array.from(this.#groups, ([id, { membership }]) => ({ id, ...membership.summary() }))
+  }
+
+  list(): Promise<GroupSummary[]> {
+    return this.#durably(() => this.summaries())
+  }
+
+  /** Rejects with GROUP_ID_NOT_FOUND. */
+  inspect<T>(id: string, read: (membership: Membership) => T): Promise<T> {
+    return this.#durably(() => read(this.#existing(id).membership))
+  }
+
+  join(id: string, request: Join, signal: AbortSignal): Promise<Joined> {
+    return this.#durably(() => {
+      const joining = this.#enter(id, ClassicGroup, (group) => group.join(request))
+      return orAborted(joining, signal, this.#shard.signal)
+    })
+  }
+
+  sync(id: string, request: Sync, signal: AbortSignal): Promise<Synced> {
+    return this.#durably(() =>
+      orAborted(this.#using(id, ClassicGroup).sync(request), signal, this.#shard.signal),
+    )
+  }
+
+  heartbeat(id: string, claim: Claim): Promise<void> {
+    return this.#durably(() => this.#using(id, ClassicGroup).heartbeat(claim))
+  }
+
+  leave(id: string, name: MemberName): Promise<void> {
+    return this.#durably(() => {
+      if (!this.#groups.has(id)) throw unknownMember()
+      this.#existing(id).membership.leave(name)
+    })
+  }
+
+  /** What a member of KIP-848 has last subscribed to. */
+  subscriptionOf(id: string, memberId: string): Subscription | undefined {
+    const membership = this.#groups.get(id)?.membership
+    return membership instanceof ConsumerGroup ? membership.subscriptionOf(memberId) : undefined
+  }
+
+  consumerHeartbeat(id: string, request: Heartbeat): Promise<Beat> {
+    return this.#durably(() =>
+      request.epoch === EPOCH.join
+        ? this.#enter(id, ConsumerGroup, (group) => group.heartbeat(request))
+        : this.#using(id, ConsumerGroup).heartbeat(request),
+    )
+  }
+
+  /** Takes effect before it returns, so that commits keep their order. */
+  commit(id: string, claim: Claim, commits: readonly Commit[], transaction?: Transaction): Promise<void> {
+    return this.#durably(() => {
+      if (!this.#groups.has(id) && claim.generation >= 0)
+        throw new KafkaError(Code.ILLEGAL_GENERATION, `There is no group ${id}. Join it again`)
+      const group = this.#groups.get(id) ?? this.#newGroup(id)
+      group.membership.checkCommit(claim, { isTransactional: transaction !== undefined })
+      this.#shard.requireCapacity({ grows: !commits.every((commit) => group.offsets.has(commit)) })
+      this.#groups.set(id, group)
+      group.offsets.commit(commits, this.#parts.time.now(), transaction)
+    })
+  }
+
+  /** `join` adds the group to the producer's transaction, and resolves with the transaction's number. */
+  async commitInTransaction(
+    id: string,
+    claim: Claim,
+    commits: readonly Commit[],
+    { producerId, join }: { readonly producerId: number; readonly join: () => Promise<number> },
+  ): Promise<void> {
+    const joining = { producerId, ended: [] as number[] }
+    this.#joining.add(joining)
+    try {
+      const number = await join()
+      if (joining.ended.includes(number))
+        throw new KafkaError(Code.INVALID_TXN_STATE, 'The transaction has ended')
+      await this.commit(id, claim, commits, { producerId, number })
+    } finally {
+      this.#joining.delete(joining)
+    }
+  }
+
+  /** Idempotent. */
+  endTransaction(id: string, marker: Marker): Promise<void> {
+    for (const { producerId, ended } of this.#joining)
+      if (producerId === marker.producerId) ended.push(marker.number)
+    return this.#durably(() => this.#groups.get(id)?.offsets.end(marker))
+  }
+
+  /** Includes the offsets of open transactions. Empty for an unknown group. A member of KIP-848 passes its claim. */
+  async offsets(id: string, claim?: Claim): Promise<OffsetRecord[]> {
+    await this.#forgetDeletedTopics(this.#groups.has(id) ? [this.#existing(id)] : [])
+    return this.#durably(() => {
+      const { membership, offsets } = this.#groups.get(id) ?? {}
+      if (membership instanceof ConsumerGroup && claim !== undefined && !isOutsider(claim))
+        membership.checkCommit(claim, { isTransactional: false })
+      return offsets?.all() ?? []
+    })
+  }
+
+  /** Resolves with the topics that members subscribe to. Their offsets stay (KIP-496). */
+  deleteOffsets(
+    id: string,
+    partitions: readonly Pick<Commit, 'topic' | 'partition'>[],
+  ): Promise<ReadonlySet<string>> {
+    return this.#durably(() => {
+      const { membership, offsets } = this.#existing(id)
+      const subscribed = membership.subscribedTopics()
+      if (subscribed === undefined) throw notEmpty(id)
+      const asked = new Set(partitions.map(({ topic, partition }) => `${topic}/${partition}`))
+      offsets.remove(({ topic, partition }) => !subscribed.has(topic) && asked.has(`${topic}/${partition}`))
+      return subscribed
+    })
+  }
+
+  /** Rejects with GROUP_ID_NOT_FOUND or NON_EMPTY_GROUP. */
+  delete(id: string): Promise<void> {
+    return this.#durably(() => {
+      if (this.#existing(id).membership.summary().memberCount > 0) throw notEmpty(id)
+      this.#delete(id)
+    })
+  }
+
+  /** Call every second. */
+  expireMembers(): void {
+    for (const { membership } of this.#groups.values()) membership.expire()
+  }
+
+  /** Removes the offsets that have expired (KIP-211) or whose topic is gone, and then the groups that have nothing left. */
+  async clean(): Promise<void> {
+    const { time } = this.#parts
+    await this.#forgetDeletedTopics([...this.#groups.values()])
+    for (const [id, { membership, offsets, atMs }] of this.#groups) {
+      const isEmpty = membership.summary().memberCount === 0
+      const subscribed = membership.subscribedTopics()
+      if (subscribed === undefined) continue
+      offsets.remove(
+        (record) =>
+          record.transaction === undefined &&
+          !subscribed.has(record.topic) &&
+          time.ageOf(Math.max(record.atMs, isEmpty ? atMs : 0)) > RETENTION_MS,
+      )
+      if (isEmpty && offsets.all().length === 0 && time.ageOf(atMs) > UNUSED_MS) this.#delete(id)
+    }
+  }
+
+  /** A refusal waits for the disk too, because it may rest on a change that is not durable yet. */
+  async #durably<T>(work: () => T | Promise<T>): Promise<T> {
+    try {
+      return await work()
+    } finally {
+      await this.#shard.durable()
+    }
+  }
+
+  /** Lets a member join. If it succeeds, that creates the group, or changes the protocol of an empty one. */
+  #enter<M extends Membership, T>(id: string, protocol: Protocol<M>, join: (membership: M) => T): T {
+    this.#shard.requireCapacity({ grows: !this.#groups.has(id) })
+    const group = this.#groups.get(id) ?? this.#newGroup(id)
+    const { type, memberCount } = group.membership.summary()
+    if (!(group.membership instanceof protocol) && memberCount > 0)
+      throw new KafkaError(
+        Code.INCONSISTENT_GROUP_PROTOCOL,
+        `The members of ${id} use group.protocol=${type}. Stop all of them before you change the protocol`,
+      )
+    const membership =
+      group.membership instanceof protocol ? group.membership : new protocol(this.#partsOf(id))
+    const joined = join(membership)
+    group.membership = membership
+    this.#groups.set(id, group)
+    return joined
+  }
+
+  #using<M extends Membership>(id: string, protocol: Protocol<M>): M {
+    const membership = this.#groups.get(id)?.membership
+    if (membership instanceof protocol) return membership
+    throw unknownMember()
+  }
+
+  #existing(id: string): Group {
+    const group = this.#groups.get(id)
+    if (group === undefined) throw new KafkaError(Code.GROUP_ID_NOT_FOUND, `There is no group ${id}`)
+    return group
+  }
+
+  #newGroup(id: string): Group {
+    checkGroupId(id)
+    return {
+      membership: new ClassicGroup(this.#partsOf(id)),
+      offsets: this.#offsetsOf(id, []),
+      atMs: this.#parts.time.now(),
+    }
+  }
+
+  #delete(id: string): void {
+    this.#existing(id).offsets.remove(() => true)
+    this.#groups.delete(id)
+    this.#shard.write([entryOf(id, 'group', '', undefined)])
+  }
+
+  /** Only ids from before the question count, because a topic may be created while the controller answers. */
+  async #forgetDeletedTopics(groups: readonly Group[]): Promise<void> {
+    const gone = new Map(
+      groups.flatMap(({ offsets }) => offsets.all().map(({ topicId, topic }) => [topicId, topic] as const)),
+    )
+    for (const { id } of (await this.#parts.topics.describe(this.scope, [...gone.values()])).values())
+      gone.delete(id)
+    if (gone.size > 0) for (const { offsets } of groups) offsets.remove(({ topicId }) => gone.has(topicId))
+  }
+
+  #partsOf(id: string): MembershipParts<object, object> {
+    const { host, time } = this.#parts
+    const save: MembershipParts<object, object>['save'] = (record, members) => {
+      const atMs = time.now()
+      if (this.#groups.has(id)) this.#existing(id).atMs = atMs
+      this.#shard.write([
+        entryOf(id, 'group', '', { ...record, atMs }),
+        ...members.map(([memberId, member]) => entryOf(id, 'member', memberId, member)),
+      ])
+    }
+    return { clock: host.clock, random: host.random, save }
+  }
+
+  #offsetsOf(id: string, records: readonly OffsetRecord[]): Offsets {
+    return new Offsets((changes) => {
+      for (let at = 0; at < changes.length; at += OFFSETS_PER_WRITE)
+        this.#shard.write(
+          changes
+            .slice(at, at + OFFSETS_PER_WRITE)
+            .map(([key, record]) => entryOf(id, 'offset', key, record)),
+        )
+    }, records)
+  }
+}
+
+function entryOf(
+  id: string,
+  kind: Kind,
+  name: string,
+  record: object | undefined,
+): [string, string | undefined] {
+  return [JSON.stringify([id, kind, name]), record && JSON.stringify(record)]
+}
+
+function notEmpty(id: string): KafkaError {
+  return new KafkaError(Code.NON_EMPTY_GROUP, `The group ${id} has members. Stop them first`)
+}

@@ -1,0 +1,93 @@
+/** The committed offsets of one group, and those that wait for the end of a transaction. */
+import type { Marker } from '../partition/partition.ts'
+
+export interface Commit {
+  readonly topic: string
+  /** Tells the topic from a later one of the same name. */
+  readonly topicId: string
+  readonly partition: number
+  readonly offset: number
+  readonly leaderEpoch: number
+  readonly metadata: string
+}
+
+export type Transaction = Pick<Marker, 'producerId' | 'number'>
+
+export interface OffsetRecord extends Commit {
+  /** Store time. */
+  readonly atMs: number
+  /** Counts the group's commits. A transaction that ends late does not overwrite a later commit. */
+  readonly order: number
+  /** Set until the transaction has committed. */
+  readonly transaction?: Transaction | undefined
+}
+
+/** Undefined removes the key. The changes are stored in their order. */
+export type SaveOffsets = (
+  changes: readonly (readonly [key: string, record: OffsetRecord | undefined])[],
+) => void
+
+export class Offsets {
+  readonly #save: SaveOffsets
+  readonly #committed = new Map<string, OffsetRecord>()
+  readonly #pending = new Map<string, OffsetRecord>()
+  #order = 0
+
+  constructor(save: SaveOffsets, records: readonly OffsetRecord[]) {
+    this.#save = save
+    for (const record of records) {
+      this.#mapOf(record).set(keyOf(record), record)
+      this.#order = Math.max(this.#order, record.order)
+    }
+  }
+
+  /** Committed and pending ones. */
+  all(): OffsetRecord[] {
+    return [...this.#committed.values(), ...this.#pending.values()]
+  }
+
+  has(commit: Commit): boolean {
+    return this.#committed.has(keyOf(commit))
+  }
+
+  commit(commits: readonly Commit[], atMs: number, transaction?: Transaction): void {
+    const order = ++this.#order
+    this.#change(
+      commits.map((commit) => ({ ...commit, atMs, order, transaction })),
+      [],
+    )
+  }
+
+  /** Idempotent. */
+  end({ producerId, number, commits }: Marker): void {
+    const ended = [...this.#pending.values()].filter(
+      ({ transaction }) => transaction!.producerId === producerId && transaction!.number === number,
+    )
+    const committed = (commits ? ended : [])
+      .map((record) => ({ ...record, transaction: undefined }))
+      .filter((record) => record.order > (this.#committed.get(keyOf(record))?.order ?? 0))
+    this.#change(committed, ended)
+  }
+
+  remove(isGone: (record: OffsetRecord) => boolean): void {
+    this.#change([], this.all().filter(isGone))
+  }
+
+  /** Additions come first. If a crash cuts off the rest, the marker is sent again and completes the change. */
+  #change(added: readonly OffsetRecord[], removed: readonly OffsetRecord[]): void {
+    for (const record of added) this.#mapOf(record).set(keyOf(record), record)
+    for (const record of removed) this.#mapOf(record).delete(keyOf(record))
+    this.#save([
+      ...added.map((record) => [keyOf(record), record] as const),
+      ...removed.map((record) => [keyOf(record), undefined] as const),
+    ])
+  }
+
+  #mapOf({ transaction }: OffsetRecord): Map<string, OffsetRecord> {
+    return transaction === undefined ? this.#committed : this.#pending
+  }
+}
+
+function keyOf({ topic, partition, transaction }: Commit & Pick<OffsetRecord, 'transaction'>): string {
+  return `${topic}/${partition}${transaction === undefined ? '' : `/${transaction.producerId}`}`
+}
