@@ -169,7 +169,7 @@ export const GROUP_APIS: Handlers = {
     results: await Promise.all(
       groupsNames.map(async (groupId) => ({
         groupId,
-        errorCode: await codeOf(call, () => coordinatorOf(call, 'read', groupId).delete(groupId)),
+        errorCode: await codeOf(call, () => coordinatorOf(call, 'update', groupId).delete(groupId)),
       })),
     ),
   }),
@@ -222,7 +222,8 @@ function describe<T>(
       const resource = groupResource(call.scope, groupId)
       const operations =
         (call.may('describe', resource) ? OPERATIONS.describe : 0) |
-        (call.may('read', resource) ? OPERATIONS.read | OPERATIONS.delete : 0)
+        (call.may('read', resource) ? OPERATIONS.read : 0) |
+        (call.may('update', resource) ? OPERATIONS.delete : 0)
       const described = await orFailure(call, {}, () =>
         coordinatorOf(call, 'describe', groupId).inspect(groupId, read),
       )
