@@ -10,10 +10,15 @@ export interface DeploymentOptions {
   /** More options of `millrace serve`. */
   readonly args?: readonly string[]
   readonly env?: Readonly<Record<string, string>>
+  /** Gives each process a Kafka port. */
+  readonly kafka?: boolean
 }
 
 export interface Deployment extends AsyncDisposable {
   readonly uri: string
+  /** Kafka's `bootstrap.servers`, if the option `kafka` is set. */
+  readonly brokers: string
+  readonly cluster?: Cluster
   /** The current processes. */
   servers(): readonly { readonly server: ServerProcess; readonly data: string }[]
   /** Kills every process with SIGKILL, and starts it at the same address. Nodes get empty disks. */
@@ -36,10 +41,12 @@ export function deploy(options: DeploymentOptions): Promise<Deployment> {
 async function deployServer({
   directory,
   archive,
-  args = [],
+  args: more = [],
   env = {},
+  kafka = false,
 }: DeploymentOptions): Promise<Deployment> {
-  const [controllerPort = 0, segmentStorePort = 0] = await freePorts(2)
+  const [controllerPort = 0, segmentStorePort = 0, kafkaPort = 0] = await freePorts(3)
+  const args = kafka ? [...more, '--kafka-port', `${kafkaPort}`] : more
   const options = { data: join(directory, 'data'), controllerPort, segmentStorePort, args, env }
   // The store remembers its archive, so a restart needs no flag.
   let server = new ServerProcess(
@@ -47,6 +54,7 @@ async function deployServer({
   )
   return {
     uri: await server.ready,
+    brokers: `127.0.0.1:${kafkaPort}`,
     servers: () => [{ server, data: options.data }],
     async crash() {
       await server.child.kill()
@@ -59,16 +67,19 @@ async function deployServer({
 }
 
 async function deployCluster(options: DeploymentOptions, servers: Storage): Promise<Deployment> {
-  const { directory, archive, args = [], env } = options
+  const { directory, archive, args = [], env, kafka = false } = options
   const settings = servers.settingsFor(directory, archive)
   const cluster = await Cluster.start({
     directory,
     // Clients have left when a case stops its nodes.
     args: [...settings.args, '--drain-time', '0s', ...args],
     env: { ...settings.env, ...env },
+    kafka,
   })
   return {
     uri: cluster.uri,
+    brokers: cluster.nodes.map(({ host, ports }) => `${host}:${ports.kafka}`).join(','),
+    cluster,
     servers: () => cluster.nodes,
     async crash() {
       await cluster.kill()

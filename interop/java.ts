@@ -52,15 +52,18 @@ interface JavaOptions extends Pick<ChildOptions, 'env' | 'onLine' | 'onErrorLine
   /** For latency measurements: the serial collector needs less memory, but pauses for 100 ms and more. */
   readonly shortPauses?: boolean
   readonly heapGiB?: number
+  /** The directory of another Maven project. */
+  readonly project?: string
 }
 
+/** `main` is a class of the package `millrace.interop`, or a qualified name. */
 export function startJava(
   main: string,
   args: readonly string[],
-  { shortPauses = false, heapGiB = 1, ...options }: JavaOptions = {},
+  { shortPauses = false, heapGiB = 1, project = PROJECT, ...options }: JavaOptions = {},
 ): Child {
   const collector = shortPauses ? '-XX:+UseG1GC' : '-XX:+UseSerialGC'
-  const classpath = `${join(PROJECT, 'target/classes')}:${join(PROJECT, 'target/lib')}/*`
+  const classpath = `${join(project, 'target/classes')}:${join(project, 'target/lib')}/*`
   return new Child({
     name: main,
     command: 'java',
@@ -71,7 +74,7 @@ export function startJava(
       CLIENT_THREADS,
       '-cp',
       classpath,
-      `millrace.interop.${main}`,
+      main.includes('.') ? main : `millrace.interop.${main}`,
       ...args,
     ],
     ...options,

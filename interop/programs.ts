@@ -1,7 +1,7 @@
 /** Installs the programs that tests run against: by package name, without root, into a directory that git ignores. */
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { delimiter, join } from 'node:path'
+import { delimiter, join, relative } from 'node:path'
 import { Child } from './child.ts'
 
 const INSTALLED = join(import.meta.dirname, 'target/programs')
@@ -45,6 +45,36 @@ export async function needProgram(name: string, sources: Sources): Promise<strin
     }
   }
   throw new Error(`Cannot install ${name}. Put it on the PATH, or fix one of these:\n${failures.join('\n')}`)
+}
+
+/** Installs the `requirements.txt` of a directory into its `target/venv`, unless that is up to date. */
+export function needPythonPackages(project: string): Promise<void> {
+  return installOnce(project, 'requirements.txt', 'target/venv', async () => {
+    await run('python3', ['-m', 'venv', 'target/venv'], project)
+    const pip = ['-m', 'pip', 'install', '-q', '--only-binary', ':all:', '-r', 'requirements.txt']
+    await run(join(project, 'target/venv/bin/python'), pip, project)
+  })
+}
+
+/** Installs the dependencies in the `package.json` of a directory, unless they are up to date. */
+export function needNodePackages(project: string): Promise<void> {
+  const args = ['install', '--prefix', '.', '--no-package-lock', '--ignore-scripts', '--no-audit']
+  return installOnce(project, 'package.json', 'node_modules', () => run('npm', args, project))
+}
+
+async function installOnce(
+  project: string,
+  list: string,
+  into: string,
+  install: () => Promise<void>,
+): Promise<void> {
+  const wanted = readFileSync(join(project, list), 'utf8')
+  const stamp = join(project, into, 'installed')
+  if (existsSync(stamp) && readFileSync(stamp, 'utf8') === wanted) return
+  console.log(`installing ${relative('.', join(project, list))}`)
+  rmSync(join(project, into), { recursive: true, force: true })
+  await install()
+  writeFileSync(stamp, wanted)
 }
 
 function* installersOf(sources: Sources, home: string): Generator<[tool: string, () => Promise<void>]> {

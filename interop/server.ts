@@ -33,6 +33,8 @@ export class ServerProcess {
   readonly child: Child
   /** Resolves with the URI of the controller. Rejects if the server ends first. */
   readonly ready: Promise<string>
+  /** The URL of the HTTP port, once the server is ready and if it has one. */
+  http: string | undefined
 
   constructor(options: ServerOptions) {
     const {
@@ -52,7 +54,10 @@ export class ServerProcess {
     const [command = process.execPath, ...start] = [...launcher, process.execPath, ...script]
     const args = [...start, '--data', data, ...ports, '--json', ...more]
     this.child = new Child({ name, command, args, env, onLine: onLog, onErrorLine: onLog })
-    this.ready = this.child.event('ready', READY_MS_MAX).then(({ controller }) => String(controller))
+    this.ready = this.child.event('ready', READY_MS_MAX).then(({ controller, http }) => {
+      this.http = http as string | undefined
+      return String(controller)
+    })
     // A caller that kills the server while it starts does not await `ready`.
     this.ready.catch(() => undefined)
   }

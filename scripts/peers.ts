@@ -9,6 +9,13 @@ import { needHadoop } from '../interop/hadoop/cluster.ts'
 import { needS3a } from '../interop/hadoop/jobs.ts'
 import { needSchemathesis } from '../interop/http/schemathesis.ts'
 import { needJava } from '../interop/java.ts'
+import {
+  needFranzGo,
+  needKafkaJava,
+  needKafkaNode,
+  needKafkaPython,
+  needKcat,
+} from '../interop/kafka/clients.ts'
 import { needCollector, needPromtool, needStatsdExporter } from '../interop/monitoring/programs.ts'
 import { needPython } from '../interop/python.ts'
 import { needRust } from '../interop/rust.ts'
@@ -20,6 +27,11 @@ export type PeerName =
   | 'chromium'
   | 'hadoop-s3a'
   | 'hadoop'
+  | 'kafka-go'
+  | 'kafka-java'
+  | 'kafka-node'
+  | 'kafka-python'
+  | 'kcat'
   | 'minio'
   | 'nftables'
   | 'rclone'
@@ -37,6 +49,11 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   chromium: { needs: 'Chromium on the PATH, or apt-get', install: async () => void needChromium() },
   'hadoop-s3a': { needs: 'JDK 11 or newer, Maven, 1.3 GB of disk', install: needS3a },
   hadoop: { needs: 'JDK 11 or newer, Maven', install: needHadoop },
+  'kafka-go': { needs: 'Go 1.26 or newer', install: needFranzGo },
+  'kafka-java': { needs: 'JDK 17 or newer, Maven', install: needKafkaJava },
+  'kafka-node': { needs: 'npm', install: needKafkaNode },
+  'kafka-python': { needs: 'Python 3.10 or newer', install: needKafkaPython },
+  kcat: { needs: 'micromamba, or kcat on the PATH', install: needKcat },
   minio: { needs: 'micromamba, or minio and mc on the PATH', install: () => needMinio().then(needMc) },
   nftables: { needs: 'apt-get, or nft and ip on the PATH', install: needNetworkTools },
   rclone: { needs: 'micromamba', install: needRclone },

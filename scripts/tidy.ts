@@ -56,6 +56,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
 const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^@grpc\/|^@bufbuild\//, /\/(grpc[a-z-]*|gen\/.*)\.(test\.)?(ts|js)$/],
   [/^(hash-wasm|re2js)$/, /\/kafka\//],
+  [/^(kafkajs|@platformatic\/kafka)$/, /^interop\/kafka\/node\//],
   [/^pino$/, /^packages\/millrace\/src\/(server|cli)\//],
   [/^commander$/, /^packages\/millrace\/src\/cli\//],
   [/^jose$/, /\/access\/(oidc|issuer-keys)\.ts$/],

@@ -19,6 +19,8 @@ export interface ClusterOptions {
   /** Options of `millrace serve`, among them `--cluster` and `--archive`. */
   readonly args: readonly string[]
   readonly env?: Readonly<Record<string, string>> | undefined
+  /** Gives each node a Kafka port. */
+  readonly kafka?: boolean
   /** For each node, its IP address and the command that runs a program there. Default: loopback. */
   readonly machines?: readonly { readonly host: string; readonly launcher: readonly string[] }[]
   /** Called with each line of a node's log. */
@@ -29,24 +31,34 @@ export interface ClusterOptions {
 export class Node {
   readonly name: string
   readonly host: string
-  readonly ports: { readonly controller: number; readonly store: number; readonly peer: number }
+  readonly ports: {
+    readonly controller: number
+    readonly store: number
+    readonly peer: number
+    readonly kafka: number
+  }
   server!: ServerProcess
   data!: string
   readonly #options: ClusterOptions
   readonly #launcher: readonly string[] | undefined
 
-  constructor(options: ClusterOptions, index: number, [controller = 0, store = 0, peer = 0]: number[]) {
+  constructor(
+    options: ClusterOptions,
+    index: number,
+    [controller = 0, store = 0, peer = 0, kafka = 0]: number[],
+  ) {
     this.name = `node-${index + 1}`
     this.host = options.machines?.[index]?.host ?? '127.0.0.1'
-    this.ports = { controller, store, peer }
+    this.ports = { controller, store, peer, kafka }
     this.#options = options
     this.#launcher = options.machines?.[index]?.launcher
   }
 
   /** Resolves with the URI of its controller port. */
   start(): Promise<string> {
-    const { directory, args, env, onLog } = this.#options
+    const { directory, args, env, kafka, onLog } = this.#options
     const own = ['--node-name', this.name, '--host', this.host, '--peer-port', `${this.ports.peer}`]
+    if (kafka === true) own.push('--kafka-port', `${this.ports.kafka}`)
     this.data = mkdtempSync(join(directory, `${this.name}-`))
     this.server = new ServerProcess({
       name: this.name,
@@ -68,9 +80,9 @@ export class Cluster implements AsyncDisposable {
   uri = ''
 
   static async start(options: ClusterOptions): Promise<Cluster> {
-    const ports = await freePorts(3 * NODES)
+    const ports = await freePorts(4 * NODES)
     const cluster = new Cluster(
-      Array.from({ length: NODES }, (_, n) => new Node(options, n, ports.slice(3 * n))),
+      Array.from({ length: NODES }, (_, n) => new Node(options, n, ports.slice(4 * n))),
     )
     try {
       await cluster.startAll()

@@ -1,0 +1,132 @@
+/** One stream through Kafka's, Pravega's and our own protocols, while it splits and merges. */
+import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { needJava } from '../java.ts'
+import { decodeNumbered, encodeNumbered, keyName, type NumberedEvent, sizedStream } from '../numbered.ts'
+import { JavaPeer } from '../peer.ts'
+import { CODECS, type Consumed, JAVA, type KafkaRecord, Program } from './clients.ts'
+import { type KafkaCase, onServer, type Scene, SCOPE, until } from './scene.ts'
+
+const topic = 'orders'
+const KEYS = 20
+const BYTES = 100
+/** Even numbers, since no segment may span the border of the two partitions. */
+const SCALES = [4, 8, 6, 2, 10, 4]
+
+export const mixedCases: readonly KafkaCase[] = [
+  {
+    name: "mixed: a Kafka group reads what Pravega's client, our client, HTTP and Kafka write during scales",
+    run: () => onServer({ [topic]: 2 }, toKafka, ['--http-port', '0']),
+  },
+  {
+    name: "mixed: Pravega's reader gets what Kafka's producers wrote, and nothing aborted",
+    run: () => onServer({ [topic]: 2 }, fromKafka),
+  },
+]
+
+/** An event for each key. */
+function roundOf(writer: number, sequence: number): NumberedEvent[] {
+  return Array.from({ length: KEYS }, (_, key) => ({ writer, key, sequence }))
+}
+
+function recordOf(event: NumberedEvent): KafkaRecord {
+  const value = encodeNumbered(event, BYTES).toString('latin1')
+  return { partition: event.key % 2, timestamp: Date.now(), key: keyName(event.key), value, headers: {} }
+}
+
+function expectInOrder(events: readonly NumberedEvent[], count: number): void {
+  for (const [name, ofKey] of Map.groupBy(events, ({ writer, key }) => `writer ${writer}, key ${key}`))
+    for (const [due, { sequence }] of ofKey.entries())
+      assert.equal(sequence, due, `${name}: ${sequence} instead of ${due}`)
+  assert.equal(events.length, count)
+}
+
+async function withPravega({ server }: Scene): Promise<JavaPeer & AsyncDisposable> {
+  await needJava()
+  const peer = new JavaPeer(server.uri)
+  return Object.assign(peer, { [Symbol.asyncDispose]: () => peer.kill() })
+}
+
+async function toKafka(scene: Scene): Promise<void> {
+  await using pravega = await withPravega(scene)
+  await using kafka = await Program.start(JAVA, scene.brokers)
+  const stream = sizedStream(scene.store, `${SCOPE}/${topic}`)
+  const url = `${scene.server.servers()[0]!.server.http}/api/streams/${SCOPE}/${topic}/events?encoding=base64`
+  const writers: ((round: NumberedEvent[]) => Promise<unknown>)[] = [
+    (round) => stream.writeAll(round.map((event) => ({ ...event, bytes: BYTES }))),
+    (round) => kafka.write('producer', topic, round.map(recordOf)),
+    async (round) => {
+      const lines = round.map((event) => ({
+        key: keyName(event.key),
+        base64: encodeNumbered(event, BYTES).toString('base64'),
+      }))
+      const body = lines.map((line) => `${JSON.stringify(line)}\n`).join('')
+      const response = await fetch(url, {
+        method: 'POST',
+        headers: { 'content-type': 'application/x-ndjson' },
+        body,
+      })
+      assert(response.ok, await response.text())
+    },
+  ]
+  await kafka.call('producer', { name: 'producer' })
+  const members = [await kafka.consume({ topic, group: 'all' }), await kafka.consume({ topic, group: 'all' })]
+  const read = (): Consumed[] => members.flatMap((member) => member.records())
+  const events = (): NumberedEvent[] =>
+    read()
+      .toSorted((a, b) => a.offset - b.offset)
+      .map(({ value }) => decodeNumbered(Buffer.from(value!, 'latin1')))
+
+  let count = 200 * KEYS
+  let isScaling = true
+  const scale = async (): Promise<void> => {
+    await until("Pravega's client writes", () => events().some(({ writer }) => writer === writers.length))
+    for (const to of SCALES) {
+      assert.equal((await stream.scale(to)).segments.length, to)
+      await sleep(500)
+    }
+    isScaling = false
+  }
+  await Promise.all([
+    pravega.command('write', SCOPE, topic, writers.length, KEYS, count, BYTES, 6000),
+    scale(),
+    ...writers.map(async (write, writer) => {
+      for (let sequence = 0; isScaling; sequence++, count += KEYS)
+        await Promise.all([write(roundOf(writer, sequence)), sleep(50)])
+    }),
+  ])
+  await until('the group has read everything', () => read().length >= count)
+  expectInOrder(events(), count)
+  for (const records of Map.groupBy(read(), ({ partition }) => partition).values())
+    assert.equal(Math.max(...records.map(({ offset }) => offset)), records.length - 1, 'offsets have no gaps')
+}
+
+async function fromKafka(scene: Scene): Promise<void> {
+  await using pravega = await withPravega(scene)
+  await using kafka = await Program.start(JAVA, scene.brokers)
+  const stream = sizedStream(scene.store, `${SCOPE}/${topic}`)
+  await kafka.call('producer', { name: 'atomic', transactionalId: 'atomic', codec: 'lz4' })
+  for (const [sequence, codec] of CODECS.entries()) {
+    await kafka.call('producer', { name: codec, codec })
+    const plain = roundOf(0, sequence).map(recordOf)
+    await kafka.write(codec, topic, [...plain, { ...plain[0]!, value: null }])
+    for (const [end, writer] of [
+      ['abort', 2],
+      ['commit', 1],
+    ] as const) {
+      await kafka.call('begin', { name: 'atomic' })
+      await kafka.write('atomic', topic, roundOf(writer, sequence).map(recordOf))
+      if (end === 'commit') await stream.scale(SCALES[sequence]!)
+      await kafka.call(end, { name: 'atomic' })
+    }
+  }
+  const count = 2 * CODECS.length * KEYS
+  await pravega.command('group', SCOPE, 'readers', topic)
+  const events = await pravega.events('read', SCOPE, 'readers', 'reader', count)
+  assert(
+    events.every(({ writer }) => writer !== 2),
+    'no aborted record is read',
+  )
+  expectInOrder(events, count)
+  assert.equal((await pravega.events('batch', SCOPE, topic)).length, count)
+}
