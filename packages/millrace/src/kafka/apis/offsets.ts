@@ -178,17 +178,18 @@ async function fetchOffsets(
   const claim = { generation, memberId: memberId ?? '', instanceId: null }
   const records = await coordinatorOf(call, 'describe', groupId).offsets(groupId, claim)
   const byPartition = Map.groupBy(records, ({ topic, partition }) => `${topic}/${partition}`)
-  const visible = records.filter(
-    ({ topic, transaction }) => transaction === undefined && call.may('describe', call.topicResource(topic)),
-  )
   const asked =
     named ??
-    Array.from(
-      Map.groupBy(visible, ({ topic }) => topic),
-      ([name, some]) => ({ name, partitionIndexes: some.map(({ partition }) => partition) }),
-    )
+    records
+      .filter(
+        ({ topic, transaction }) =>
+          transaction === undefined && call.may('describe', call.topicResource(topic)),
+      )
+      .map(({ topic, partition }) => ({ name: topic, partitionIndexes: [partition] }))
   const topics = []
-  for (const { name, partitionIndexes } of asked) {
+  for (const [name, some] of Map.groupBy(asked, (one) => one.name)) {
+    // A repeated partition is answered once, because its metadata may be a thousand times as long as its index.
+    const partitionIndexes = [...new Set(some.flatMap((one) => one.partitionIndexes))]
     const refusal = await codeOf(call, () => call.requireOnTopic('describe', name))
     const partitions = partitionIndexes.map((partitionIndex) => {
       const found = byPartition.get(`${name}/${partitionIndex}`) ?? []
