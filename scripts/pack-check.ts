@@ -181,10 +181,13 @@ async function runOn(node: string, directory: string): Promise<void> {
     )
   checkTestStore(node, directory)
   checkRequire(node, directory)
+  checkKafka(node, directory)
   const page = run(node, ['--input-type=module', '--eval', WEB_PROGRAM], { cwd: directory })
   expect(page.trim(), 'default/orders', 'output of millrace/web')
   await checkCommands(node, directory)
-  console.log(`ok   Node ${version}: imports, the README's program twice, a test store, serve, write, read`)
+  console.log(
+    `ok   Node ${version}: imports, the README's program twice, a test store, Kafka, serve, write, read`,
+  )
 }
 
 /** A program that embeds a store must not load the dependencies of the server and the command line. */
@@ -211,6 +214,25 @@ function checkRequire(node: string, directory: string): void {
   const program = `import('millrace').then(({ open }) => console.log(open === require('millrace').open))`
   const isSame = run(node, ['--input-type=commonjs', '--eval', program], { cwd: directory }).trim()
   expect(isSame, 'true', 'identity of the required and the imported package')
+}
+
+/** The broker and its dependencies are loaded on demand, in both builds. */
+function checkKafka(node: string, directory: string): void {
+  const program = (folder: string): string => `(async () => {
+    const { open } = require('./node_modules/millrace/${folder}/index.js')
+    const { Kafka } = require(${JSON.stringify(join(ROOT, 'node_modules/kafkajs'))})
+    const store = await open(require('node:fs').mkdtempSync('kafka-'), { listen: { kafkaPort: 0 } })
+    const producer = new Kafka({ brokers: store.kafkaBrokers, logLevel: 0 }).producer()
+    await producer.connect()
+    await producer.send({ topic: 'orders', messages: [{ value: '42' }] })
+    await producer.disconnect()
+    for await (const { value } of store.stream('orders', { key: null }).read({ until: 'tail' })) console.log(value)
+    await store.close()
+  })()`
+  for (const folder of ['dist', 'dist/cjs']) {
+    const args = ['--no-warnings', '--input-type=commonjs', '--eval', program(folder)]
+    expect(run(node, args, { cwd: directory }).trim(), '42', `event from Kafka's producer, with ${folder}`)
+  }
 }
 
 function checkTestStore(node: string, directory: string): void {

@@ -65,6 +65,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^@aws-sdk\//, /^packages\/s3\/|^interop\//],
   [/^rolldown$/, /^scripts\/(build|web-bundle)\.ts$/],
   [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/testing\//],
+  [/^kafkajs$/, /\.test\.ts$|^interop\//],
 ]
 const NODE_ANYWHERE = /^node:(async_hooks|buffer|zlib|test|assert(\/strict)?)$/
 /** Passwords and tokens need it, and nothing in it depends on the machine. */

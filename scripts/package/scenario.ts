@@ -38,7 +38,7 @@ async function embedded(data: string): Promise<void> {
 }
 
 async function listening(data: string): Promise<void> {
-  const opening = open(data, { listen: { controllerPort: 0, segmentStorePort: 0 } })
+  const opening = open(data, { listen: { kafkaPort: 0 } })
   if ('bun' in process.versions || 'deno' in process.versions)
     await rejects(opening, { code: 'unsupported', message: /^A Millrace server needs Node; on (Bun|Deno),/ })
   else await (await opening).close()

@@ -2,7 +2,7 @@
 import { type NamedThing, type ScopedName, userNameProblem } from '../protocol/names.ts'
 import { CommandError, Exit } from './exit.ts'
 
-const DEFAULT_SCOPE = 'default'
+export const DEFAULT_SCOPE = 'default'
 
 /** Accepts internal names, too, so that users can inspect internal streams. */
 export function parseName(text: string): ScopedName {

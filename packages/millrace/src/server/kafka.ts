@@ -7,7 +7,9 @@ import type { BrokerAddress, Cluster, Site } from '../kafka/site.ts'
 import { javaHashCode } from '../protocol/hash.ts'
 import { CRC_LOADED } from '../protocol/kafka/batch.ts'
 
-export { listenForKafka } from '../kafka/listener.ts'
+export { figuresOf } from '../kafka/figures.ts'
+export { listenForKafka, settingsOf } from '../kafka/listener.ts'
+export { topicService } from '../kafka/service.ts'
 
 export async function openBroker(
   site: Omit<Site, 'cluster'>,

@@ -28,6 +28,8 @@ export interface Server extends Measures {
   readonly kafkaAddress: Address | undefined
   /** Topics, groups and transactions as Kafka has them. Without a Kafka port, it is loaded by the first call. */
   broker(): Promise<Broker>
+  /** Undefined until something needs the broker. */
+  loadedBroker(): Promise<Broker> | undefined
   readonly connections: number
   /** Counts the exports of metrics since the start, by receiver. */
   exportCounts(): readonly ExportCounts[]

@@ -27,6 +27,7 @@ import type { ArchiveOptions } from '../segment-store/archive/archive.ts'
 import { openSegmentStore, type SegmentStoreOptions } from '../segment-store/open-store.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import { type SegmentServer, startSegmentServer } from '../segment-store/wire/segment-server.ts'
+import { withKafkaCalls } from './kafka-calls.ts'
 import { withClusterStatus } from './cluster-status.ts'
 import { closeController, type ControllerSettings, siteOf, startController } from './controller.ts'
 import { EventCounts, type ServerEvent } from './events.ts'
@@ -34,6 +35,8 @@ import { type Listeners, type ListenersOptions, openListeners } from './listener
 import { shareFiles } from './held-files.ts'
 import type { AccessControl, LoginSource } from './access-control.ts'
 import type { HttpOptions } from '../frontends/http/context.ts'
+import type { Caller } from '../frontends/backend.ts'
+import type { TopicService } from '../protocol/kafka/service.ts'
 import type { Broker } from '../kafka/broker.ts'
 import type { KafkaListener, KafkaOptions } from '../kafka/listener.ts'
 import type { HttpServer } from '../frontends/http/http-server.ts'
@@ -299,6 +302,17 @@ async function start(options: ServerOptions): Promise<Server> {
         if (closed !== undefined) throw new ControllerError('unavailable', 'The server is stopping')
         return openBroker({ host, store, segments, topics: control.topics, onFailure }, node, kafkaAddress)
       })())
+    /** Without `guard`, the caller has all rights. */
+    const topicsOf = async (caller: Caller, guard: AccessControl | undefined): Promise<TopicService> => {
+      const { topicService, settingsOf } = kafkaModule ?? (await import('./kafka.ts'))
+      const backend = {
+        controller: forNetwork,
+        requiresLogin: () => guard?.requiresLogin() ?? false,
+        audit: (...call: Parameters<AccessControl['audit']>) => guard?.audit(...call),
+        authorize: (...call: Parameters<AccessControl['authorize']>) => guard?.authorize(...call),
+      }
+      return topicService(await loadBroker(), { backend, caller, settings: settingsOf(listen?.kafka) })
+    }
     const fixedState = node && {
       hasTls: listen!.tls !== undefined,
       settings: {
@@ -335,19 +349,23 @@ async function start(options: ServerOptions): Promise<Server> {
     closing.push(() =>
       own === undefined ? node!.close() : closeController({ clock: host.clock, store, segments, ...own }),
     )
-    const local = await startLocalServer({ host, service: forLocal, address: CONTROLLER_ADDRESS })
+    const forCommands = withKafkaCalls(forLocal, (caller) => topicsOf(caller, undefined))
+    const local = await startLocalServer({ host, service: forCommands, address: CONTROLLER_ADDRESS })
     closing.push(() => local.close())
     // A failed store no longer answers.
     await Promise.race([own?.controller.catchUp(), storeFailed.promise])
     localListeners?.serve({
-      controller: forLocal,
+      controller: forCommands,
       takeConnection: (connection) => segmentServer.take(connection),
     })
     access?.watch(segmentServer)
     const acls = store.archive?.acls
     if (acls !== undefined) access?.watchReaders((readersOf) => acls.follow(readersOf))
     listeners?.serve({
-      controller: node === undefined ? forNetwork : withClusterStatus(forNetwork, node, access),
+      controller: withKafkaCalls(
+        node === undefined ? forNetwork : withClusterStatus(forNetwork, node, access),
+        (caller) => topicsOf(caller, access),
+      ),
       takeConnection: (connection) => (access ?? segmentServer).take(connection),
     })
     const backend = await frontends?.openBackend({
@@ -393,6 +411,7 @@ async function start(options: ServerOptions): Promise<Server> {
       httpAddress: () => http?.address,
       kafkaAddress: kafka?.address,
       broker: loadBroker,
+      loadedBroker: () => broker,
       exportCounts: () => reporters?.counts ?? [],
       close,
     })
@@ -407,7 +426,8 @@ async function start(options: ServerOptions): Promise<Server> {
         cluster: node?.status.bind(node),
         requests: metrics.requests,
       }
-      http = await frontends.startHttpServer({ ...listen.http, tls: listen.tls, backend, monitoring })
+      const topics = (caller: Caller): Promise<TopicService> => topicsOf(caller, access)
+      http = await frontends.startHttpServer({ ...listen.http, tls: listen.tls, backend, monitoring, topics })
     }
     if (reporting !== undefined && receivers !== undefined)
       reporters = new reporting.Reporters({
@@ -493,6 +513,7 @@ function serverOf(parts: {
   httpAddress: () => Address | undefined
   kafkaAddress: Address | undefined
   broker: Server['broker']
+  loadedBroker: Server['loadedBroker']
   exportCounts: Server['exportCounts']
   close: () => Promise<void>
 }): Server {
@@ -509,6 +530,7 @@ function serverOf(parts: {
     segmentStoreAddress: listeners?.segmentStoreAddress,
     kafkaAddress: parts.kafkaAddress,
     broker: parts.broker,
+    loadedBroker: parts.loadedBroker,
     get httpAddress(): Address | undefined {
       return parts.httpAddress()
     },

@@ -1,4 +1,4 @@
-/** `millrace group`: reader groups, including those of Java clients. */
+/** `millrace group`: reader groups, including those of Java clients, and the groups of Kafka's clients. */
 import { Command, Option } from 'commander'
 import type { Lag } from '../../client/group/lag.ts'
 import { type Position, writtenPosition } from '../../client/read/positions.ts'
@@ -9,8 +9,16 @@ import {
   type ReaderGroupConfiguration,
 } from '../../protocol/controller/messages.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
-import { groupOfStream, isInternalName, type ScopedName, scopedName } from '../../protocol/names.ts'
+import type { GroupInfo } from '../../protocol/kafka/service.ts'
+import {
+  groupOfStream,
+  isInternalName,
+  type ScopedName,
+  scopedName,
+  userNameProblem,
+} from '../../protocol/names.ts'
 import { CommandError, Exit } from '../exit.ts'
+import { callKafka, parseGroupName, showGroup } from './kafka.ts'
 import { scopesOf, streamNames } from './listing.ts'
 import { parseName, parseNewName } from '../names.ts'
 import { handle } from './raw-events.ts'
@@ -34,12 +42,20 @@ interface CreateOptions extends VerbOptions {
   readonly keeps?: Kept
 }
 
+interface KindOptions extends VerbOptions {
+  readonly kafka?: boolean
+}
+
+const KAFKA_ONLY = "a group of Kafka's clients, even if a reader group has the same name"
+
 interface ResetOptions extends VerbOptions {
   readonly to: Position
 }
 
 export function groupCommand(terminal: Terminal): Command {
-  const command = new Command('group').description('create, list, describe, reset and delete reader groups')
+  const command = new Command('group').description(
+    'create, list, describe, reset and delete reader groups; list, describe and delete Kafka groups',
+  )
   addVerb(command, 'create', [GROUP, '<stream>'], 'create a group that reads a stream')
     .option('--from <position>', `start position: ${POSITIONS} (default: head)`, parsePosition)
     .addOption(
@@ -53,19 +69,20 @@ export function groupCommand(terminal: Terminal): Command {
     .action((name: string, stream: string, options: CreateOptions) =>
       create(terminal, { name, stream }, options),
     )
-  addVerb(command, 'list', ['[scope]'], 'list the groups in a scope, or in all scopes').action(
-    (scope: string | undefined, options: VerbOptions) => list(terminal, scope, options),
-  )
-  addVerb(command, 'describe', [GROUP], "show a group's streams, lag and readers").action(
-    (name: string, options: VerbOptions) => describe(terminal, name, options),
-  )
+  addVerb(command, 'list', ['[scope]'], 'list the groups in a scope, or in all scopes')
+    .option('--kafka', "only the groups of Kafka's clients")
+    .action((scope: string | undefined, options: KindOptions) => list(terminal, scope, options))
+  addVerb(command, 'describe', [GROUP], "show a group's streams, lag and readers")
+    .option('--kafka', KAFKA_ONLY)
+    .action((name: string, options: KindOptions) => describe(terminal, name, options))
   addVerb(command, 'reset', [GROUP], 'move a group to another position')
     .requiredOption('--to <position>', POSITIONS, parsePosition)
     .option('--yes', 'skip the confirmation prompt')
     .action((name: string, options: ResetOptions) => reset(terminal, name, options))
   addVerb(command, 'delete', [GROUP], 'delete a group and its position')
     .option('--yes', 'skip the confirmation prompt')
-    .action((name: string, options: VerbOptions) => remove(terminal, name, options))
+    .option('--kafka', KAFKA_ONLY)
+    .action((name: string, options: KindOptions) => remove(terminal, name, options))
   return command
 }
 
@@ -100,15 +117,19 @@ async function exists(controller: ControllerService, { scope, name }: ScopedName
   return status === ReaderGroupConfigResponse.SUCCESS
 }
 
-async function list(terminal: Terminal, only: string | undefined, options: VerbOptions): Promise<void> {
+async function list(terminal: Terminal, only: string | undefined, options: KindOptions): Promise<void> {
   await withController(options, async (controller) => {
     for await (const scope of scopesOf(controller, only)) {
       if (only === undefined && isInternalName(scope)) continue
-      for await (const streams of streamNames(controller, { scope })) {
+      for await (const streams of options.kafka === true ? [] : streamNames(controller, { scope })) {
         const names = streams.map(groupOfStream).filter((group) => group !== undefined)
         const groups = names.map((name) => scopedName(scope, name))
         await terminal.names(options, 'group', groups)
         if (terminal.outputClosed.aborted) return
+      }
+      for (const id of (await callKafka(controller, 'listGroups', { scope })) ?? []) {
+        const group = scopedName(scope, id)
+        await terminal.result(options, { group, kafka: true }, group)
       }
     }
   })
@@ -139,7 +160,22 @@ async function reset(terminal: Terminal, text: string, options: ResetOptions): P
   await terminal.result(options, { group, reset: true }, `Reset the group ${group}`)
 }
 
-async function describe(terminal: Terminal, text: string, options: VerbOptions): Promise<void> {
+/** Undefined if the name means a reader group, or nothing. */
+async function kafkaGroup(text: string, options: KindOptions): Promise<GroupInfo | undefined> {
+  const name = parseGroupName(text)
+  const { scope, group } = name
+  const mayBeReaderGroup = options.kafka !== true && userNameProblem('reader group', group) === undefined
+  return withController(options, async (controller) => {
+    if (mayBeReaderGroup && (await exists(controller, { scope, name: group }))) return undefined
+    const info = await callKafka(controller, 'describeGroup', name)
+    if (info !== undefined || options.kafka !== true) return info
+    throw new CommandError(Exit.notFound, `There is no Kafka group ${scopedName(scope, group)}`)
+  })
+}
+
+async function describe(terminal: Terminal, text: string, options: KindOptions): Promise<void> {
+  const kafka = await kafkaGroup(text, options)
+  if (kafka !== undefined) return terminal.result(options, { ...kafka, kafka: true }, showGroup(kafka))
   const { scope, name } = parseName(text)
   const config = await withController(options, (controller) => configOf(controller, { scope, name }))
   const streams = streamsOf(config)
@@ -193,7 +229,14 @@ async function configOf(
   return response.config
 }
 
-async function remove(terminal: Terminal, text: string, options: VerbOptions): Promise<void> {
+async function remove(terminal: Terminal, text: string, options: KindOptions): Promise<void> {
+  const kafka = await kafkaGroup(text, options)
+  if (kafka !== undefined) {
+    const { group } = kafka
+    await terminal.confirm(`Delete the Kafka group ${group} and its offsets?`, options.yes === true)
+    await withController(options, (controller) => callKafka(controller, 'deleteGroup', parseGroupName(text)))
+    return terminal.result(options, { group, kafka: true, deleted: true }, `Deleted the Kafka group ${group}`)
+  }
   const { scope, name } = parseName(text)
   const group = scopedName(scope, name)
   await withController(options, async (controller) => {

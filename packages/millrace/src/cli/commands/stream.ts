@@ -9,6 +9,7 @@ import { isInternalName, scopedName, showSegmentId } from '../../protocol/names.
 import { parseStreamCut } from '../../protocol/stream-cut.ts'
 import { showEpochs } from './epochs.ts'
 import { CommandError, Exit } from '../exit.ts'
+import { callKafka, showTopic } from './kafka.ts'
 import { scopesOf, streamNames } from './listing.ts'
 import { parseName, parseNewName } from '../names.ts'
 import {
@@ -194,12 +195,21 @@ async function describe(terminal: Terminal, text: string, options: DescribeOptio
   const info = await withStore(options, (store) => handle(store, stream).info())
   const count = options.epochs === true ? EPOCHS_SHOWN : options.epochs
   const { epoch: current } = info.topology
-  const epochs =
-    count === undefined
-      ? undefined
-      : await withController(options, (controller) => lastEpochs(controller, name, { current, count }))
-  if (epochs === undefined) return terminal.result(options, info, showInfo(info))
-  await terminal.result(options, { ...info, epochs }, `${showInfo(info)}\n${showEpochs(epochs)}`)
+  const { epochs, topic } = await withController(options, async (controller) => ({
+    epochs: count === undefined ? undefined : await lastEpochs(controller, name, { current, count }),
+    topic: await callKafka(controller, 'topicOfStream', { scope: name.scope, stream: name.name }).catch(
+      (error: Error) => {
+        terminal.note(`Cannot show the partitions of ${stream}: ${error.message}`)
+        return undefined
+      },
+    ),
+  }))
+  const parts = [showInfo(info), topic && showTopic(topic), epochs && showEpochs(epochs)]
+  await terminal.result(
+    options,
+    { ...info, topic, epochs },
+    parts.filter((part) => part !== undefined).join('\n'),
+  )
 }
 
 async function update(terminal: Terminal, name: string, options: Options): Promise<void> {

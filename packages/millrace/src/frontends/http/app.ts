@@ -20,6 +20,7 @@ import { scopeRoutes } from './routes/scopes.ts'
 import { streamRoutes } from './routes/streams.ts'
 import { tableRoutes } from './routes/tables.ts'
 import { tokenRoutes } from './routes/tokens.ts'
+import { topicRoutes } from './routes/topics.ts'
 import { transactionRoutes } from './routes/transactions.ts'
 
 const ROUTES: readonly ((app: FastifyInstance, context: RouteContext) => void)[] = [
@@ -30,6 +31,7 @@ const ROUTES: readonly ((app: FastifyInstance, context: RouteContext) => void)[]
   groupRoutes,
   transactionRoutes,
   tableRoutes,
+  topicRoutes,
   monitoringRoutes,
   clusterRoutes,
   tokenRoutes,

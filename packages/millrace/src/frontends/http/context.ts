@@ -3,6 +3,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
 import type { Address, ServerTls } from '../../base/host.ts'
 import type { ClusterStatus } from '../../protocol/cluster-status.ts'
+import type { TopicService } from '../../protocol/kafka/service.ts'
 import type { Backend, Caller } from '../backend.ts'
 import type { Session } from '../sessions.ts'
 
@@ -12,6 +13,8 @@ export const IDLE_MS = 75_000
 export interface HttpOptions {
   readonly backend: Backend
   readonly monitoring: Monitoring
+  /** The first call loads the Kafka broker. */
+  readonly topics: (caller: Caller) => Promise<TopicService>
   readonly address: Address
   /** Web origins that may call the API, such as `https://shop.example`. The server's own origin always may. */
   readonly origins: readonly string[]

@@ -84,6 +84,8 @@ export interface ServerResponse {
   readonly nodeURI: readonly NodeUri[]
   /** See `CLUSTER_STATUS`. */
   readonly clusterStatus?: string
+  /** See `KAFKA_CALL`. */
+  readonly kafka?: string
 }
 
 // Streams

@@ -60,9 +60,9 @@ export interface GroupOffset {
   readonly partition: number
   readonly offset: number
   /** Absent if the partition's leader has not answered. */
-  readonly end?: number
+  readonly end?: number | undefined
   /** `end - offset`, as Kafka's tools count it. */
-  readonly lag?: number
+  readonly lag?: number | undefined
 }
 
 export interface GroupInfo {

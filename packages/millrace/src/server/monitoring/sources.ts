@@ -1,6 +1,7 @@
 /** What the table of metrics reads its values from. It is gathered once per collection. */
 import { X509Certificate } from 'node:crypto'
 import type { AdmissionControl } from '../../admission/control.ts'
+import type { KafkaFigures } from '../../kafka/figures.ts'
 import { visitInSlices } from '../../base/slices.ts'
 import { parentSegmentName, parseScopedName, userStreamOf } from '../../protocol/names.ts'
 import { showUuid } from '../../protocol/uuid.ts'
@@ -33,6 +34,8 @@ export interface Sources {
   readonly readers: readonly Labeled<ReaderFigures>[]
   readonly writers: readonly Labeled<Readonly<WriterCounts>>[]
   readonly routes: readonly RouteCounts[]
+  /** Undefined until the broker is loaded. */
+  readonly kafka: KafkaFigures | undefined
 }
 
 export interface StreamFigures extends Readonly<StreamSize>, Readonly<Traffic> {
@@ -71,6 +74,7 @@ export async function sourcesOf(parts: {
     readers,
     writers,
     routes: parts.requests.all(),
+    kafka: await kafkaFiguresOf(server),
   }
 }
 
@@ -122,6 +126,11 @@ function streamsOf({ store }: Server, survey: Survey, inFlight: InFlight): Label
   if (hasOthers || Object.values(traffic.others).some((count) => count > 0))
     all.push([OTHER, figures(others, traffic.others)])
   return all
+}
+
+async function kafkaFiguresOf(server: Server): Promise<KafkaFigures | undefined> {
+  const broker = await server.loadedBroker()?.catch(() => undefined)
+  return broker && (await import('../kafka.ts')).figuresOf(broker)
 }
 
 function expiryOf(server: Server): number | undefined {

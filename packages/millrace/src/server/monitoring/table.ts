@@ -71,6 +71,12 @@ const STATUS = per(['method', 'status', 'route'], (s) =>
     [...byStatus].map(([status, count]) => [[method, String(status), route], count] as const),
   ),
 )
+const KAFKA = per([], ({ kafka }) => (kafka === undefined ? [] : [[[], kafka]]))
+const KAFKA_API = per(['api'], (s) => s.kafka?.apis ?? [])
+const KAFKA_ERROR = per(['error', 'api'], (s) => s.kafka?.errors ?? [])
+const KAFKA_TOPIC = per(['scope', 'topic'], (s) => s.kafka?.topics ?? [])
+const KAFKA_GROUP = per(['scope', 'group'], (s) => s.kafka?.members ?? [])
+const KAFKA_LAG = per(['scope', 'topic', 'group'], (s) => s.kafka?.lags ?? [])
 const RECEIVER = per(['receiver'], (s) =>
   s.server.exportCounts().map((counts) => [[counts.receiver], counts]),
 )
@@ -207,6 +213,18 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
   HTTP: [
     counter('http_requests_total', STATUS, 'Finished HTTP requests; the status is 499 if the client left before the response', (count) => count),
     histogram('http_request_duration_seconds', ROUTE, 'Time until the response is sent, except for server-sent events', (r) => r.durations),
+  ],
+  Kafka: [
+    gauge('kafka_connections', KAFKA, "Connections of Kafka's clients", (k) => k.connections),
+    counter('kafka_requests_total', KAFKA_API, 'Requests that were answered, or stored without an acknowledgement', (durations) => durations.count),
+    histogram('kafka_request_duration_seconds', KAFKA_API, 'Time until the response is ready, including the waits of Fetch, JoinGroup and SyncGroup', (durations) => durations),
+    counter('kafka_errors_total', KAFKA_ERROR, "Error codes in responses, by Kafka's name; each partition or group of a response counts", (count) => count),
+    counter('kafka_written_records_total', KAFKA_TOPIC, "Records written by Kafka's producers and over HTTP", (t) => t.writtenRecords),
+    counter('kafka_written_bytes_total', KAFKA_TOPIC, 'Bytes of their batches, as compressed by the producer', (t) => t.writtenBytes),
+    counter('kafka_read_records_total', KAFKA_TOPIC, "Offsets in the batches read by Kafka's consumers and over HTTP", (t) => t.readRecords),
+    counter('kafka_read_bytes_total', KAFKA_TOPIC, 'Bytes of those batches', (t) => t.readBytes),
+    gauge('kafka_group_members', KAFKA_GROUP, 'Members of the group', (count) => count),
+    gauge('kafka_group_lag_records', KAFKA_LAG, 'End offset minus committed offset, summed over the partitions that have a committed offset', (lag) => lag),
   ],
   Reporters: [
     counter('sent_exports_total', RECEIVER, 'Exports of metrics that were sent (--report)', (r) => r.sent),

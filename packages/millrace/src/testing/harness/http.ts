@@ -9,6 +9,7 @@ import type { ServerTls } from '../../base/host.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import type { Problem } from '../../frontends/http/problems.ts'
+import type { KafkaOptions } from '../../kafka/listener.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
 import { userLine } from './users.ts'
 
@@ -19,6 +20,8 @@ export interface HttpTestOptions
   extends Pick<ServerOptions, 'maxConnections' | 'memoryBytes' | 'retention' | 'history' | 'archive'> {
   /** Enables authentication. */
   readonly users?: Users
+  /** Also opens a Kafka port. */
+  readonly kafka?: Partial<KafkaOptions>
   readonly origins?: readonly string[]
   readonly tls?: () => ServerTls
 }
@@ -45,7 +48,7 @@ export interface ServedHttp {
 
 /** The server closes when the test ends. The test fails if a request has failed through the server's fault. */
 export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): Promise<ServedHttp> {
-  const { users, origins = [], tls, ...limits } = options
+  const { users, origins = [], tls, kafka, ...limits } = options
   const data = await mkdtemp(join(tmpdir(), 'millrace-http-'))
   const [host, file] = [nodeHost(), join(data, 'users')]
   const writeUsers = async (all: Users): Promise<void> => {
@@ -68,6 +71,7 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
       segmentStore: address,
       transport: 'local',
       http: { address, origins },
+      kafka: kafka && { address, ...kafka },
       tls,
       logins: { open: async (given) => (logins = await openLogins({ host, file, ...given })) },
     },

@@ -10,7 +10,7 @@ import {
   parseScopedName,
   scopedName,
 } from '../../../protocol/names.ts'
-import { NAME, object, response, SCOPE, type Schema, TEXT } from '../openapi.ts'
+import { EXPECTED, NAME, object, response, SCOPE, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 
 export { TEXT }
@@ -23,7 +23,17 @@ type Properties = Readonly<Record<string, Schema>>
 export const arrayOf = (items: Schema): Schema => ({ type: 'array', items })
 export const optional = (properties: Properties): Schema => object(properties, Object.keys(properties))
 
-type Parameter = 'scope' | 'stream' | 'group' | 'reader' | 'table' | 'key' | 'transaction'
+type Parameter =
+  | 'scope'
+  | 'stream'
+  | 'group'
+  | 'reader'
+  | 'table'
+  | 'key'
+  | 'transaction'
+  | 'topic'
+  | 'partition'
+  | 'groupId'
 
 const PARAMETERS: Readonly<Record<Parameter, Schema>> = {
   scope: SCOPE,
@@ -33,6 +43,13 @@ const PARAMETERS: Readonly<Record<Parameter, Schema>> = {
   table: NAME,
   key: { type: 'string', minLength: 1, maxLength: 1024, description: 'Up to 1,024 bytes of UTF-8' },
   transaction: { type: 'string', format: 'uuid' },
+  topic: {
+    type: 'string',
+    pattern: '^[A-Za-z0-9._-]{1,249}$',
+    [EXPECTED]: "a name of up to 249 ASCII letters, digits, '.', '_' and '-'",
+  },
+  partition: COUNT,
+  groupId: { type: 'string', minLength: 1, maxLength: 1024, description: "Kafka's `group.id`" },
 }
 
 export type Params = Readonly<Record<Parameter, string>>

@@ -311,6 +311,13 @@ export declare type ServerResponse = Message<"io.pravega.controller.stream.api.g
    * @generated from field: string clusterStatus = 1000;
    */
   clusterStatus: string;
+
+  /**
+   * Millrace only: the result of a call about Kafka's topics or groups as JSON, if the call's metadata has one.
+   *
+   * @generated from field: string kafka = 1001;
+   */
+  kafka: string;
 };
 
 /**

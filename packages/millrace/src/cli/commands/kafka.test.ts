@@ -1,0 +1,68 @@
+import { deepStrictEqual, doesNotMatch, match, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { Kafka, logLevel } from 'kafkajs'
+import { showAddress } from '../../base/host.ts'
+import { openDirectory } from '../../open.ts'
+import { inDirectory, millrace } from '../../testing/harness/command-line.ts'
+
+test("group, stream: the commands show a Kafka consumer's group and topic, over the network and with --data", () =>
+  inDirectory(async (data) => {
+    const embedded = await openDirectory(data, {
+      listen: { kafkaPort: 0, kafkaScope: 'shop', kafkaPartitions: 2 },
+    })
+    await using store = embedded.store
+    const { kafkaAddress, controllerAddress } = embedded.server!
+    const server = ['--server', `tcp://${showAddress(controllerAddress!)}`]
+    const run = async (...args: string[]): Promise<string> => (await millrace([...args, ...server])).stdout
+
+    await store.stream('shop/plain', { key: null }).write(1)
+    await run('group', 'create', 'shop/readers', 'shop/plain')
+    doesNotMatch(await run('stream', 'describe', 'shop/plain'), /PARTITION/)
+
+    const kafka = new Kafka({
+      clientId: 'till',
+      brokers: [showAddress(kafkaAddress!)],
+      logLevel: logLevel.NOTHING,
+    })
+    const [producer, consumer] = [
+      kafka.producer(),
+      kafka.consumer({ groupId: 'my_group', maxWaitTimeInMs: 50 }),
+    ]
+    try {
+      await producer.connect()
+      await producer.send({
+        topic: 'my_orders',
+        messages: ['a', 'b', 'c'].map((value) => ({ value, partition: 1 })),
+      })
+      await consumer.subscribe({ topic: 'my_orders' })
+      await consumer.run({ autoCommit: false, eachMessage: async () => undefined })
+      await consumer.commitOffsets([{ topic: 'my_orders', partition: 1, offset: '1' }])
+
+      match(
+        await run('stream', 'describe', 'shop/my.orders'),
+        /Kafka topic my_orders\n.*\n +0 +0 +0\n +1 +0 +3\n/,
+      )
+      strictEqual(await run('group', 'list'), 'shop/readers\nshop/my_group\n')
+      deepStrictEqual(JSON.parse(await run('group', 'list', '--kafka', '--json')), {
+        group: 'shop/my_group',
+        kafka: true,
+      })
+      const described = await run('group', 'describe', 'shop/my_group')
+      match(
+        described,
+        /state +Stable\n +lag +2 offsets\n.*\n +my_orders +1 +1 +3 +2 +till-.*\n.*\n +till-\S+ +till +\S+ +my_orders:0,1\n/,
+      )
+      strictEqual((await millrace(['group', 'describe', 'shop/my_group', '--data', data])).stdout, described)
+      const refused = await millrace(['group', 'delete', 'shop/my_group', '--yes', ...server])
+      strictEqual(refused.status, 1)
+      match(refused.stderr, /member/)
+    } finally {
+      await Promise.all([producer.disconnect(), consumer.disconnect()])
+    }
+    match(await run('group', 'delete', 'shop/my_group', '--yes'), /^Deleted the Kafka group/)
+    strictEqual(await run('group', 'list', '--kafka'), '')
+    match(
+      (await millrace(['group', 'describe', 'shop/readers', '--kafka', ...server])).stderr,
+      /no Kafka group/,
+    )
+  }))

@@ -1,0 +1,75 @@
+/** What `millrace group` and `millrace stream` show of Kafka's groups and topics. */
+import type { ControllerService } from '../../protocol/controller/service.ts'
+import {
+  type CommandCalls,
+  type GroupInfo,
+  type GroupName,
+  KAFKA_CALL,
+  type TopicInfo,
+} from '../../protocol/kafka/service.ts'
+import { DEFAULT_SCOPE } from '../names.ts'
+import { showCount, showNumber, showTable } from '../show.ts'
+
+/** Resolves with undefined if the server is Pravega's. */
+export async function callKafka<N extends keyof CommandCalls>(
+  controller: ControllerService,
+  name: N,
+  request: Parameters<CommandCalls[N]>[0],
+): Promise<Awaited<ReturnType<CommandCalls[N]>> | undefined> {
+  const metadata = { [KAFKA_CALL]: Buffer.from(JSON.stringify({ name, request })).toString('base64url') }
+  const { kafka } = await controller.getControllerServerList({}, { metadata })
+  return (JSON.parse(kafka || '{}') as { result?: Awaited<ReturnType<CommandCalls[N]>> }).result
+}
+
+/** A group's id may have any character, so only the first slash ends the scope. */
+export function parseGroupName(text: string): GroupName {
+  const at = text.indexOf('/')
+  return { scope: at < 0 ? DEFAULT_SCOPE : text.slice(0, at), group: text.slice(at + 1) }
+}
+
+export function showGroup({ group, type, state, members, offsets }: GroupInfo): string {
+  const owners = new Map(
+    members.flatMap(({ id, assignment }) =>
+      assignment.flatMap(({ topic, partitions }) =>
+        partitions.map((one) => [`${topic}/${one}`, id] as const),
+      ),
+    ),
+  )
+  const known = (value: number | undefined): string => (value === undefined ? '-' : showNumber(value))
+  const total = offsets.reduce((sum, { lag = 0 }) => sum + lag, 0)
+  const isPartial = offsets.some(({ lag }) => lag === undefined)
+  const facts = [
+    ['type', `Kafka group, ${type} protocol`],
+    ['state', state],
+    ['lag', `${isPartial ? 'at least ' : ''}${showCount(total, 'offset')}`],
+  ]
+  const offsetRows = offsets.map(({ topic, partition, offset, end, lag }) => [
+    topic,
+    ...[partition, offset, end, lag].map(known),
+    owners.get(`${topic}/${partition}`) ?? '-',
+  ])
+  const memberRows = members.map(({ id, clientId, host, assignment }) => [
+    id,
+    clientId,
+    host,
+    assignment.map(({ topic, partitions }) => `${topic}:${partitions.join(',')}`).join(' ') || '-',
+  ])
+  const table = (head: string[], rows: string[][], right: number[] = []): string[] =>
+    rows.length === 0 ? [] : [showTable([head, ...rows], { indent: '  ', right })]
+  return [
+    group,
+    showTable(facts, { indent: '  ' }),
+    ...table(['TOPIC', 'PARTITION', 'OFFSET', 'END', 'LAG', 'MEMBER'], offsetRows, [1, 2, 3, 4]),
+    ...table(['MEMBER', 'CLIENT', 'HOST', 'PARTITIONS'], memberRows),
+  ].join('\n')
+}
+
+export function showTopic({ topic, configs, partitions }: TopicInfo): string {
+  const settings = Object.entries(configs).map(([name, value]) => `, ${name}=${value}`)
+  const rows = partitions.map(({ partition, start, end }) => [partition, start, end].map(showNumber))
+  const table = showTable([['PARTITION', 'START OFFSET', 'END OFFSET'], ...rows], {
+    indent: '  ',
+    right: [0, 1, 2],
+  })
+  return `  Kafka topic ${topic}${settings.join('')}\n${table}`
+}

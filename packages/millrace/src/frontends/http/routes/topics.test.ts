@@ -1,0 +1,197 @@
+import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { succeeded, KafkaClient } from '../../../testing/kafka/client.ts'
+import { batchOf } from '../../../testing/kafka/batches.ts'
+import { answer, refusal, type ServedHttp, serveHttp } from '../../../testing/harness/http.ts'
+import type { GroupInfo, TopicInfo } from '../../../protocol/kafka/service.ts'
+
+const TOPIC = '/api/topics/default/orders'
+const FIRST = `${TOPIC}/partitions/0/records`
+
+interface Page {
+  readonly records: readonly Readonly<Record<string, unknown>>[]
+  readonly next: number
+  readonly stable: number
+}
+
+const valuesOf = ({ records }: Page): unknown[] => records.map(({ value }) => value)
+const connect = ({ server }: ServedHttp): Promise<KafkaClient> =>
+  KafkaClient.connect(server.host, server.kafkaAddress!)
+
+test('http topics: without a Kafka port, records keep their parts, and their values are events', async (t) => {
+  const { call, store } = await serveHttp(t)
+  await refusal(call(TOPIC), 404)
+  const whole = {
+    key: 'ada',
+    value: { total: 1 },
+    headers: [
+      { key: 'a', value: 'x' },
+      { key: 'a', value: null },
+    ],
+    timestamp: 1000,
+  }
+  const tombstone = { key: 'bob', value: null, headers: [], timestamp: 2000 }
+  deepStrictEqual(await answer(call(`${TOPIC}/records`, { json: { records: [whole, tombstone] } })), {
+    offsets: [
+      { partition: 0, offset: 0 },
+      { partition: 0, offset: 1 },
+    ],
+  })
+  const orders = store.stream('orders', { key: null })
+  await orders.write({ total: 2 })
+
+  const all = await answer<Page>(call(FIRST))
+  deepStrictEqual(all.records.slice(0, 2), [
+    { offset: 0, ...whole },
+    { offset: 1, ...tombstone },
+  ])
+  deepStrictEqual((await answer<TopicInfo>(call(TOPIC))).partitions, [
+    { partition: 0, start: 0, stable: 3, end: 3 },
+  ])
+  const one = await answer<Page>(call(`${FIRST}?from=1&limit=1`))
+  deepStrictEqual([valuesOf(one), one.next], [[null], 2])
+  deepStrictEqual(valuesOf(await answer(call(`${FIRST}?from=1970-01-01T00:00:01.5Z`))), [null, { total: 2 }])
+  deepStrictEqual(await answer(call(`${FIRST}?from=tail`)), { records: [], next: 3, stable: 3 })
+  const events = []
+  for await (const { value } of orders.read({ until: 'tail' })) events.push(value)
+  deepStrictEqual(events, [{ total: 1 }, { total: 2 }])
+
+  const waiting = answer<Page>(call(`${FIRST}?from=3&waitMs=60000`))
+  await answer(call(TOPIC))
+  await orders.write('late')
+  deepStrictEqual(valuesOf(await waiting), ['late'])
+
+  await refusal(call(`${FIRST}?from=5`), 400)
+  await refusal(call(`${TOPIC}/partitions/1/records`), 404)
+  await orders.truncate('tail')
+  await refusal(call(`${FIRST}?from=0`), 410)
+})
+
+test('http topics: a record that the encoding cannot show names its own, and long numbers keep their digits', async (t) => {
+  const { call } = await serveHttp(t)
+  const post = (query: string, body: string): Promise<Response> =>
+    call(`${TOPIC}/records${query}`, {
+      method: 'POST',
+      body,
+      headers: { 'content-type': 'application/json' },
+    })
+  await answer(
+    post(
+      '',
+      '{"records":[{"value":{"id":12345678901234567891}},{"value":"/w==","key":"YQ==","encoding":"base64"}]}',
+    ),
+  )
+  await answer(post('?encoding=text', '{"records":[{"value":"tea"},{"value":"null"}]}'))
+  const shown = async (query: string): Promise<unknown[]> =>
+    (await answer<Page>(call(`${FIRST}${query}`))).records.map(({ key, value, encoding }) => [
+      key,
+      value,
+      encoding,
+    ])
+  deepStrictEqual(await shown('?from=1'), [
+    ['YQ==', '/w==', 'base64'],
+    [null, 'tea', 'text'],
+    [null, 'null', 'text'],
+  ])
+  deepStrictEqual(await shown('?encoding=text&limit=1'), [[null, '{"id":12345678901234567891}', undefined]])
+  deepStrictEqual(await shown('?encoding=base64&from=3'), [[null, btoa('null'), undefined]])
+
+  await refusal(post('?encoding=base64', '{"records":[{"value":"YQ=="},{"value":"a b"}]}'), 400)
+  await refusal(post('?encoding=text', '{"records":[{"value":1}]}'), 400)
+  await refusal(post('', `{"records":[{"value":${'['.repeat(200_000)}${']'.repeat(200_000)}}]}`), 400)
+  await refusal(post('', `{"records":[{"value":"${'x'.repeat(2_000_000)}"}]}`), 413)
+  await refusal(post('', '{"records":[{"value":1},{"value":2,"partition":1}]}'), 404)
+  strictEqual((await answer<Page>(call(FIRST))).stable, 4)
+})
+
+test("http topics: Kafka's clients share the records, and only committed ones are read", async (t) => {
+  const served = await serveHttp(t, { kafka: { partitions: 4 } })
+  const { call } = served
+  const records = [
+    { key: 'foobar', value: 'by key' },
+    { key: 'foobar', value: 'named', partition: 0 },
+  ]
+  deepStrictEqual(await answer(call(`${TOPIC}/records?encoding=text`, { json: { records } })), {
+    offsets: [
+      { partition: 2, offset: 0 },
+      { partition: 0, offset: 0 },
+    ],
+  })
+  const kafka = await connect(served)
+  deepStrictEqual(await kafka.values({ topic: 'orders', partition: 2 }), ['by key'])
+
+  const transactionalId = 'cashier'
+  const start = { transactionalId, transactionTimeoutMs: 60_000, producerId: -1, producerEpoch: -1 }
+  let { producerId, producerEpoch } = succeeded(await kafka.request('InitProducerId', 5, start))
+  const read = (): Promise<Page> => answer(call(`${FIRST}?from=1&encoding=text`))
+  for (const committed of [false, true]) {
+    const batch = batchOf([`${committed}`], {
+      producerId,
+      producerEpoch,
+      baseSequence: 0,
+      isTransactional: true,
+      gzip: true,
+    })
+    succeeded(await kafka.produce('orders', batch, { transactionalId }))
+    deepStrictEqual(valuesOf(await read()), [])
+    ;({ producerId, producerEpoch } = succeeded(
+      await kafka.request('EndTxn', 5, { transactionalId, producerId, producerEpoch, committed }),
+    ))
+  }
+  deepStrictEqual(valuesOf(await answer(call(`${FIRST}?from=1&encoding=text&waitMs=60000`))), ['true'])
+
+  await kafka.fetch('missing', 0)
+  const metrics = await (await call('/metrics')).text()
+  for (const line of [
+    'kafka_connections 1',
+    'kafka_requests_total{api="Produce"} 2',
+    'kafka_errors_total{error="UNKNOWN_TOPIC_OR_PARTITION",api="Fetch"} 1',
+    'kafka_written_records_total{scope="default",topic="orders"} 4',
+    'kafka_read_records_total{scope="default",topic="orders"} 2',
+  ])
+    ok(metrics.includes(`\nmillrace_${line}\n`), line)
+  match(metrics, /^millrace_stream_written_events_total\{scope="default",stream="orders"\} [23]$/m)
+})
+
+test("http topics: a Kafka group's offsets and lag are in the API and the metrics, until it is deleted", async (t) => {
+  const served = await serveHttp(t, { kafka: {} })
+  const { call } = served
+  await answer(call(`${TOPIC}/records`, { json: { records: [{ value: 1 }, { value: 2 }, { value: 3 }] } }))
+  const kafka = await connect(served)
+  const topics = [{ name: 'orders', partitions: [{ partitionIndex: 0, committedOffset: 1 }] }]
+  await kafka.request('OffsetCommit', 8, { groupId: 'eu/billing_1', generationIdOrMemberEpoch: -1, topics })
+
+  const group = '/api/kafka-groups/default/eu%2Fbilling_1'
+  deepStrictEqual(await answer(call('/api/kafka-groups/default')), {
+    items: [{ group: 'default/eu/billing_1' }],
+  })
+  const { state, offsets } = await answer<GroupInfo>(call(group))
+  deepStrictEqual([state, offsets], ['Empty', [{ topic: 'orders', partition: 0, offset: 1, end: 3, lag: 2 }]])
+  const lag = 'millrace_kafka_group_lag_records{scope="default",topic="orders",group="eu/billing_1"} 2\n'
+  ok((await (await call('/metrics')).text()).includes(lag))
+  await answer(call(group, { method: 'DELETE' }))
+  await refusal(call(group), 404)
+  await refusal(call(group, { method: 'DELETE' }), 404)
+})
+
+test('http topics: each route needs its right', async (t) => {
+  const stream = 'prn::/scope:default/stream:orders'
+  const users = {
+    admin: 'prn::*,READ_UPDATE',
+    reader: `${stream},READ`,
+    writer: `${stream},WRITE`,
+    other: 'prn::/scope:other,READ',
+  }
+  const { call } = await serveHttp(t, { users })
+  const json = { records: [{ value: 1 }] }
+  await refusal(call(`${TOPIC}/records`, { json, as: 'writer' }), 403)
+  await answer(call(`${TOPIC}/records`, { json, as: 'admin' }))
+  const statuses = (path: string, init = {}): Promise<number[]> =>
+    Promise.all(['reader', 'writer', 'other'].map(async (as) => (await call(path, { ...init, as })).status))
+  deepStrictEqual(await statuses(TOPIC), [200, 200, 403])
+  deepStrictEqual(await statuses(`${TOPIC}/records`, { json }), [403, 200, 403])
+  deepStrictEqual(await statuses(FIRST), [200, 403, 403])
+  deepStrictEqual(await statuses('/api/kafka-groups/default/billing'), [403, 403, 403])
+  deepStrictEqual(await statuses('/api/kafka-groups/default/billing', { method: 'DELETE' }), [403, 403, 403])
+  await refusal(call(FIRST), 401)
+})

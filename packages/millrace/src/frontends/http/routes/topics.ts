@@ -1,0 +1,347 @@
+/** `/api/topics`: a stream as Kafka has it, with whole records and offsets. `/api/kafka-groups`: Kafka's groups. */
+import { isUtf8 } from 'node:buffer'
+import type { FastifyInstance, FastifyRequest } from 'fastify'
+import { oneLineJson, withoutByteOrderMark } from '../../../base/text.ts'
+import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
+import type { From, NewRecord } from '../../../protocol/kafka/service.ts'
+import { parseJson, readBody } from '../bodies.ts'
+import { type RouteContext, signalOf, transportOf } from '../context.ts'
+import { EXPECTED, object, type Schema } from '../openapi.ts'
+import { HttpError } from '../problems.ts'
+import {
+  type AddRoute,
+  arrayOf,
+  asJson,
+  BOOLEAN,
+  COUNT,
+  ok,
+  optional,
+  page,
+  pageOf,
+  type Paging,
+  paging,
+  routesOf,
+  TEXT,
+} from './resources.ts'
+
+const BODY_BYTES_MAX = 16 * 1024 * 1024
+const RECORDS_MAX = 10_000
+/** A client that is over its share of the memory gets short responses. */
+const READ_BYTES = { max: 1024 * 1024, short: 64 * 1024 }
+/** A longer wait is repeated, so that it notices a client that has left or has lost its rights. */
+const WAIT_STEP_MS = 1000
+
+const ENCODINGS = ['json', 'text', 'base64'] as const
+type Encoding = (typeof ENCODINGS)[number]
+
+interface RecordJson extends Pick<NewRecord, 'partition' | 'timestamp'> {
+  readonly key?: string | null
+  readonly value: unknown
+  readonly headers?: readonly { readonly key: string; readonly value: string | null }[]
+  readonly encoding?: Encoding
+}
+
+const ENCODING: Schema = {
+  enum: ENCODINGS,
+  description:
+    'With `json` the value is any JSON, and with `text` a string. With `base64` the key, the value and the values of headers are base64',
+}
+const FIELD: Schema = { type: ['string', 'null'] }
+const RECORD = {
+  key: FIELD,
+  value: { description: 'Null is a tombstone' },
+  headers: arrayOf(object({ key: TEXT, value: FIELD })),
+  timestamp: {
+    type: 'integer',
+    minimum: -1,
+    maximum: Number.MAX_SAFE_INTEGER,
+    description: 'In milliseconds since 1970',
+  },
+  encoding: { ...ENCODING, description: "Replaces the query's encoding for this record" },
+}
+
+export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
+  const route = routesOf(app, 'topics')
+  const { backend, topics, closing } = context
+  app.removeAllContentTypeParsers()
+  app.addContentTypeParser('application/json', async (request: FastifyRequest) =>
+    parseExactly(await readBody(request)),
+  )
+  app.addHook('onRoute', (added) => void (added.bodyLimit = BODY_BYTES_MAX))
+  addGroups(route, context)
+
+  route(
+    'GET /api/topics/:scope/:topic',
+    {
+      operationId: 'describeTopic',
+      summary: "Get a topic's partitions and their offsets",
+      description: 'The first use of a stream as a topic fixes its partitions.',
+      response: ok('The topic', {
+        topic: TEXT,
+        stream: TEXT,
+        id: TEXT,
+        configs: {
+          type: 'object',
+          additionalProperties: TEXT,
+          description: 'Those that differ from the defaults',
+        },
+        partitions: arrayOf(
+          object({
+            partition: COUNT,
+            start: { ...COUNT, description: 'The log start offset' },
+            stable: { ...COUNT, description: 'Where the oldest open transaction begins, or else `end`' },
+            end: { ...COUNT, description: 'The offset that the next record gets' },
+          }),
+        ),
+      }),
+    },
+    async ({ caller, params }) => (await topics(caller)).describeTopic(params),
+  )
+
+  route<{ records: readonly RecordJson[] }, { encoding: Encoding }>(
+    'POST /api/topics/:scope/:topic/records',
+    {
+      operationId: 'writeRecords',
+      summary: 'Write records, with keys, headers and timestamps',
+      description:
+        "Responds when the records are durable, and creates a missing topic. A record without a partition goes where Kafka's Java " +
+        'client would put its key. The records of one partition are stored together or not at all.',
+      querystring: optional({ encoding: { ...ENCODING, default: 'json' } }),
+      body: object({
+        records: {
+          ...arrayOf(
+            object({ ...RECORD, partition: COUNT }, ['key', 'headers', 'timestamp', 'encoding', 'partition']),
+          ),
+          maxItems: RECORDS_MAX,
+        },
+      }),
+      response: ok('In the order of the records', {
+        offsets: arrayOf(object({ partition: COUNT, offset: COUNT })),
+      }),
+    },
+    async ({ caller, params, query, body }) => {
+      const records = body.records.map((record, nth) =>
+        recordOf(record, record.encoding ?? query.encoding, nth),
+      )
+      return { offsets: await (await topics(caller)).append(params, records) }
+    },
+  )
+
+  route<undefined, { from: string; limit: number; waitMs: number; encoding: Encoding }>(
+    'GET /api/topics/:scope/:topic/partitions/:partition/records',
+    {
+      operationId: 'readRecords',
+      summary: 'Read the committed records of a partition',
+      description: 'A record that the encoding cannot show has its own `encoding`.',
+      querystring: optional({
+        from: {
+          type: 'string',
+          pattern: '^(head|tail|[0-9]{1,15}|[0-9]{4}-.*)$',
+          [EXPECTED]: "'head', 'tail', an offset, or a time such as 2026-12-17T12:00:00Z",
+          default: 'head',
+        },
+        limit: { type: 'integer', minimum: 1, maximum: RECORDS_MAX, default: 500 },
+        waitMs: {
+          type: 'integer',
+          minimum: 0,
+          maximum: 60_000,
+          default: 0,
+          description: 'How long to wait if there are no records',
+        },
+        encoding: { ...ENCODING, default: 'json' },
+      }),
+      response: ok('Offsets may have gaps, from transactions and compaction', {
+        records: arrayOf(object({ offset: COUNT, ...RECORD }, ['encoding'])),
+        next: { ...COUNT, description: 'Pass it as `from` to continue' },
+        stable: { ...COUNT, description: 'The reader is at the tail when `next` has reached this offset' },
+      }),
+    },
+    async (request, reply) => {
+      const {
+        params: { scope, topic, partition },
+        query,
+        caller,
+      } = request
+      const { flow } = transportOf(request)
+      const { clock } = backend.host
+      const signal = signalOf(reply)
+      const untilMs = clock.monotonicMs() + query.waitMs
+      for (let [from, identity] = [fromOf(query.from), caller.identity]; ; ) {
+        const waitMs = Math.min(untilMs - clock.monotonicMs(), WAIT_STEP_MS)
+        const bytesMax = flow.hasCapacity('session') ? READ_BYTES.max : READ_BYTES.short
+        const service = await topics({ ...caller, identity })
+        const { records, next, stable } = await service.read({
+          scope,
+          topic,
+          partition: Number(partition),
+          from,
+          bytesMax,
+          waitMs,
+        })
+        const startMs = clock.monotonicMs()
+        const { texts, rest = next } = showRecords(records, { ...query, bytesMax })
+        flow.spend(clock.monotonicMs() - startMs)
+        if (texts.length > 0 || closing.aborted || (next >= stable && clock.monotonicMs() >= untilMs))
+          return asJson(reply, `{"records":[${texts.join(',')}],"next":${rest},"stable":${stable}}`)
+        signal.throwIfAborted()
+        from = next
+        identity = await backend.identify(caller.authorization, caller.remoteAddress, caller.peer)
+      }
+    },
+  )
+}
+
+function addGroups(route: AddRoute, { topics }: RouteContext): void {
+  const notFound = (scope: string, group: string): HttpError =>
+    new HttpError(404, `There is no Kafka group ${scope}/${group}`, 'group-not-found')
+
+  route<undefined, Paging>(
+    'GET /api/kafka-groups/:scope',
+    {
+      operationId: 'listKafkaGroups',
+      summary: "List the groups of Kafka's clients in a scope",
+      querystring: optional(paging(TEXT)),
+      response: page('Sorted by id', object({ group: TEXT })),
+    },
+    async ({ caller, params: { scope }, query: { after } }, reply) => {
+      const ids = await (await topics(caller)).listGroups({ scope })
+      return pageOf(
+        reply,
+        ids.filter((id) => after === undefined || id > after),
+        (id) => ({ json: JSON.stringify({ group: `${scope}/${id}` }), cursor: id }),
+      )
+    },
+  )
+
+  route(
+    'GET /api/kafka-groups/:scope/:groupId',
+    {
+      operationId: 'describeKafkaGroup',
+      summary: 'Get the members, offsets and lag of a Kafka group',
+      response: ok('A partition whose leader does not answer has no `end` and no `lag`', {
+        group: TEXT,
+        type: { enum: ['classic', 'consumer'] },
+        state: TEXT,
+        members: arrayOf(
+          object(
+            {
+              id: TEXT,
+              instanceId: TEXT,
+              clientId: TEXT,
+              host: TEXT,
+              assignment: arrayOf(object({ topic: TEXT, partitions: arrayOf(COUNT) })),
+            },
+            ['instanceId'],
+          ),
+        ),
+        offsets: arrayOf(
+          object({ topic: TEXT, partition: COUNT, offset: { type: 'integer' }, end: COUNT, lag: COUNT }, [
+            'end',
+            'lag',
+          ]),
+        ),
+      }),
+    },
+    async ({ caller, params: { scope, groupId: group } }) =>
+      (await (await topics(caller)).describeGroup({ scope, group })) ??
+      Promise.reject(notFound(scope, group)),
+  )
+
+  route(
+    'DELETE /api/kafka-groups/:scope/:groupId',
+    {
+      operationId: 'deleteKafkaGroup',
+      summary: 'Delete a Kafka group without members, and its offsets',
+      response: ok('Deleted', { group: TEXT, deleted: BOOLEAN }),
+    },
+    async ({ caller, params: { scope, groupId: group } }) => {
+      if (!(await (await topics(caller)).deleteGroup({ scope, group }))) throw notFound(scope, group)
+      return { group: `${scope}/${group}`, deleted: true }
+    },
+  )
+}
+
+function fromOf(text: string): From {
+  if (text === 'head' || text === 'tail') return text
+  if (/^\d+$/.test(text)) return Number(text)
+  // A URL turns the unescaped plus sign of a time zone into a space.
+  const ms = Date.parse(text.replaceAll(' ', '+'))
+  if (Number.isNaN(ms))
+    throw new HttpError(400, 'from is not a valid time. Use one such as 2026-12-17T12:00:00Z')
+  return { ms }
+}
+
+/** Numbers with more digits than a double holds keep them. The reviver is slow, so most bodies go without it. */
+function parseExactly(body: Buffer): unknown {
+  const parsed = parseJson(body, 'The body')
+  const text = withoutByteOrderMark(body.toString())
+  if (!/\d{16}/.test(text)) return parsed
+  const { rawJSON } = JSON as unknown as { rawJSON: (source: string) => unknown }
+  const exact = (_key: string, value: unknown, context?: { source: string }): unknown =>
+    typeof value === 'number' && /\d{16}/.test(context!.source) ? rawJSON(context!.source) : value
+  return unlessTooDeep(() => JSON.parse(text, exact))
+}
+
+function unlessTooDeep<T>(convert: () => T): T {
+  try {
+    return convert()
+  } catch (error) {
+    throw error instanceof RangeError ? new HttpError(400, 'The body is nested too deeply') : error
+  }
+}
+
+function recordOf(record: RecordJson, encoding: Encoding, nth: number): NewRecord {
+  const { key = null, value, headers = [], partition, timestamp } = record
+  const bytesOf = (field: unknown, name: string): Buffer | null => {
+    if (field === null) return null
+    const bytes = typeof field === 'string' && Buffer.from(field, encoding === 'base64' ? 'base64' : 'utf8')
+    // Node skips invalid characters instead of failing.
+    if (bytes && (encoding !== 'base64' || bytes.toString('base64') === field)) return bytes
+    const expected = encoding === 'base64' ? 'padded base64' : 'a string'
+    throw new HttpError(400, `Nothing was stored. The ${name} of record ${nth} must be ${expected} or null`)
+  }
+  return {
+    key: bytesOf(key, 'key'),
+    value: bytesOf(
+      encoding === 'json' && value !== null ? unlessTooDeep(() => JSON.stringify(value)) : value,
+      'value',
+    ),
+    headers: headers.map((one) => ({ key: Buffer.from(one.key), value: bytesOf(one.value, 'header') })),
+    partition,
+    timestamp,
+  }
+}
+
+/** `rest` is the offset of the first record that did not fit. */
+function showRecords(
+  records: Iterable<KafkaRecord>,
+  { limit, bytesMax, encoding }: { limit: number; bytesMax: number; encoding: Encoding },
+): { texts: string[]; rest?: number } {
+  const texts: string[] = []
+  let length = 0
+  for (const record of records) {
+    if (texts.length === limit || length >= bytesMax) return { texts, rest: record.offset }
+    texts.push(showRecord(record, encoding))
+    length += texts.at(-1)!.length
+  }
+  return { texts }
+}
+
+function showRecord({ offset, timestamp, key, value, headers }: KafkaRecord, wanted: Encoding): string {
+  const isText =
+    wanted !== 'base64' &&
+    [key, value, ...headers.map((one) => one.value)].every((field) => field === null || isUtf8(field))
+  const json = isText && wanted === 'json' && value !== null ? oneLineJson(value.toString()) : undefined
+  // The JSON `null` would look like a tombstone.
+  const isJson = isText && wanted === 'json' && (value === null || (json ?? 'null') !== 'null')
+  const encoding = isJson ? 'json' : isText ? 'text' : 'base64'
+  const show = (field: Buffer | null): string | null => field?.toString(isText ? 'utf8' : 'base64') ?? null
+  const others = JSON.stringify({
+    offset,
+    timestamp,
+    key: show(key),
+    headers: headers.map((one) => ({ key: one.key.toString(), value: show(one.value) })),
+    encoding: encoding === wanted ? undefined : encoding,
+  })
+  return `${others.slice(0, -1)},"value":${isJson ? (json ?? 'null') : JSON.stringify(show(value))}}`
+}

@@ -1,0 +1,251 @@
+/** Implements `TopicService`. It checks the same rights as Kafka's APIs, and calls the leaders and coordinators on all nodes. */
+import { mapInParallel } from '../base/queues.ts'
+import { type ErrorCode, MillraceError } from '../client/errors.ts'
+import type { Backend, Caller } from '../frontends/backend.ts'
+import { includes, type Permission, scopeResource, streamResource } from '../protocol/access/resources.ts'
+import { decodeRecords, encodeBatch, type KafkaRecord } from '../protocol/kafka/batch.ts'
+import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
+import { partitionOfKey } from '../protocol/kafka/partitioner.ts'
+import type {
+  GroupInfo,
+  GroupName,
+  NewRecord,
+  Records,
+  TopicInfo,
+  TopicName,
+  TopicService,
+} from '../protocol/kafka/service.ts'
+import { streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
+import type { KafkaSettings } from './apis/call.ts'
+import { collision } from './apis/metadata.ts'
+import type { Broker } from './broker.ts'
+import { groupResource } from './groups/names.ts'
+import { limitsOf } from './partition/limits.ts'
+import { isGone, unknownTopic } from './site.ts'
+
+const CALLS_AT_ONCE = 32
+
+/** Any other code means that a retry can succeed. */
+const ERROR_CODES: Readonly<Partial<Record<Code, ErrorCode>>> = {
+  [Code.UNKNOWN_TOPIC_OR_PARTITION]: 'stream-not-found',
+  [Code.OFFSET_OUT_OF_RANGE]: 'not-retained',
+  [Code.MESSAGE_TOO_LARGE]: 'event-too-large',
+  [Code.POLICY_VIOLATION]: 'stream-sealed',
+  [Code.NON_EMPTY_GROUP]: 'conflict',
+  [Code.CORRUPT_MESSAGE]: 'decode',
+  [Code.INVALID_RECORD]: 'invalid-argument',
+  [Code.INVALID_REQUEST]: 'invalid-argument',
+  [Code.INVALID_TIMESTAMP]: 'invalid-argument',
+  [Code.INVALID_TOPIC_EXCEPTION]: 'invalid-argument',
+  [Code.INVALID_GROUP_ID]: 'invalid-argument',
+}
+
+export interface Client {
+  readonly backend: Pick<Backend, 'authorize' | 'audit' | 'requiresLogin' | 'controller'>
+  readonly caller: Caller
+  readonly settings: KafkaSettings
+}
+
+export function topicService(broker: Broker, client: Client): TopicService {
+  const service = new Service(broker, client)
+  return {
+    topicOfStream: (name) => service.topicOfStream(name).catch(translate),
+    describeTopic: (name) => service.describeTopic(name).catch(translate),
+    append: (name, records) => service.append(name, records).catch(translate),
+    read: (request) => service.read(request).catch(translate),
+    listGroups: (request) => service.listGroups(request).catch(translate),
+    describeGroup: (name) => service.describeGroup(name).catch(translate),
+    deleteGroup: (name) => service.deleteGroup(name).catch(translate),
+  }
+}
+
+class Service implements TopicService {
+  readonly #broker: Broker
+  readonly #client: Client
+
+  constructor(broker: Broker, client: Client) {
+    this.#broker = broker
+    this.#client = client
+  }
+
+  async topicOfStream({ scope, stream }: { scope: string; stream: string }): Promise<TopicInfo | undefined> {
+    this.#require('describeTopic', 'describe', streamResource(scope, stream))
+    const [topic] = (await this.#broker.site.topics('describe', { scope, streams: [stream] })).topics
+    return topic?.isUsed === true ? this.#infoOf(topic) : undefined
+  }
+
+  async describeTopic(name: TopicName): Promise<TopicInfo> {
+    this.#require('describeTopic', 'describe', topicResource(name))
+    const topic = (await this.#broker.topics.describe(name.scope, [name.topic])).get(name.topic)
+    if (topic === undefined) throw unknownTopic(name.topic)
+    return this.#infoOf(topic)
+  }
+
+  async append(
+    name: TopicName,
+    records: readonly NewRecord[],
+  ): Promise<{ partition: number; offset: number }[]> {
+    const broker = this.#broker
+    const { clock, random } = broker.site.host
+    this.#require('writeRecords', 'write', topicResource(name))
+    const highest = records.reduce((max, { partition = 0 }) => Math.max(max, partition), 0)
+    const topic = (await broker.topics.find(name.scope, name.topic, highest)) ?? (await this.#create(name))
+    const count = topic.partitions.length
+    if (highest >= count) throw unknownTopic(`${name.topic}-${highest}`)
+
+    const [nowMs, forKeyless] = [Math.floor(clock.now()), random.integer(count)]
+    const byPartition = new Map<number, KafkaRecord[]>()
+    const places = records.map(({ key, value, headers, timestamp = nowMs, partition: named }) => {
+      const partition = named ?? (key === null ? forKeyless : partitionOfKey(key, count))
+      if (!byPartition.has(partition)) byPartition.set(partition, [])
+      const batch = byPartition.get(partition)!
+      return { partition, offset: batch.push({ offset: batch.length, key, value, headers, timestamp }) - 1 }
+    })
+    const batches = Array.from(byPartition, ([partition, some]) => ({
+      partition,
+      batch: encodeBatch(some, { baseOffset: 0, count: some.length }),
+    }))
+    // The leaders check this too, but by then other partitions may have stored their records.
+    const { batchBytesMax, compaction } = limitsOf(topic)
+    if (batches.some(({ batch }) => batch.length > batchBytesMax))
+      throw new KafkaError(
+        Code.MESSAGE_TOO_LARGE,
+        `Nothing was stored. The records of one partition may have ${batchBytesMax} bytes (max.message.bytes). Send less at a time`,
+      )
+    if (compaction !== undefined && records.some(({ key }) => key === null))
+      throw new KafkaError(
+        Code.INVALID_RECORD,
+        `Nothing was stored. ${name.topic} is compacted, so every record needs a key`,
+      )
+
+    const bases = new Map<number, number>()
+    const outcomes = await Promise.allSettled(
+      batches.map(async ({ partition, batch }) => {
+        const request = { scope: name.scope, topic: name.topic, partition, batch: batch.toString('base64') }
+        const { id } = broker.partitions.containerOf(topic, partition)
+        bases.set(partition, (await broker.call(id, 'appendBatch', request)).offset)
+      }),
+    )
+    const failed = outcomes.find((outcome) => outcome.status === 'rejected')
+    if (failed === undefined)
+      return places.map(({ partition, offset }) => ({ partition, offset: bases.get(partition)! + offset }))
+    const error = failed.reason as Error
+    if (bases.size === 0) throw error
+    const message = `${error.message}. The records of these partitions were stored: ${[...bases.keys()].join(', ')}`
+    const written = places.filter(({ partition }) => bases.has(partition)).length
+    throw new MillraceError(codeOf(error), message, { written, cause: error })
+  }
+
+  async read(request: Parameters<TopicService['read']>[0]): Promise<Records> {
+    const broker = this.#broker
+    this.#require('readRecords', 'read', topicResource(request))
+    const topic = await broker.topics.find(request.scope, request.topic, request.partition)
+    if (topic?.partitions[request.partition] === undefined)
+      throw unknownTopic(`${request.topic}-${request.partition}`)
+    const { id } = broker.partitions.containerOf(topic, request.partition)
+    const { batches, from, next, stable } = await broker.call(id, 'readCommitted', request)
+    function* records(): Generator<KafkaRecord> {
+      for (const batch of batches)
+        yield* decodeRecords(Buffer.from(batch, 'base64')).filter(({ offset }) => offset >= from)
+    }
+    return { records: records(), next, stable }
+  }
+
+  async listGroups({ scope }: { scope: string }): Promise<string[]> {
+    this.#require('listKafkaGroups', 'describe', scopeResource(scope))
+    const groups = await this.#broker.listGroups(scope)
+    return groups.map(({ id }) => id).filter((id) => this.#may('describe', groupResource(scope, id)))
+  }
+
+  async describeGroup({ scope, group }: GroupName): Promise<GroupInfo | undefined> {
+    this.#require('describeKafkaGroup', 'describe', groupResource(scope, group))
+    const found = await this.#broker.describeGroup(scope, group).catch(unlessNoGroup)
+    if (found === undefined) return undefined
+    const isVisible = ({ topic }: { topic: string }): boolean =>
+      this.#may('describe', topicResource({ scope, topic }))
+    return {
+      group: `${scope}/${group}`,
+      type: found.type,
+      state: found.state,
+      members: found.members.map(({ memberId, instanceId, clientId, clientHost, assignments }) => ({
+        id: memberId,
+        instanceId: instanceId ?? undefined,
+        clientId,
+        host: clientHost.replace(/^\//, ''),
+        assignment: assignments.filter(isVisible),
+      })),
+      offsets: found.offsets
+        .filter(isVisible)
+        .map(({ topic, partition, offset, endOffset: end, lag }) => ({ topic, partition, offset, end, lag })),
+    }
+  }
+
+  async deleteGroup({ scope, group }: GroupName): Promise<boolean> {
+    const { backend, caller } = this.#client
+    const [call, resource] = ['deleteKafkaGroup', groupResource(scope, group)]
+    this.#require(call, 'update', resource)
+    const isDeleted = await this.#broker.deleteGroup(scope, group).then(() => true, unlessNoGroup)
+    if (isDeleted) backend.audit(caller, { call, resource: resource!, outcome: 'done' })
+    return isDeleted ?? false
+  }
+
+  async #infoOf(topic: Topic): Promise<TopicInfo> {
+    const { scope, stream, name, id, configs } = topic
+    const partitions = await mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, (partition) =>
+      this.#broker.call(this.#broker.partitions.containerOf(topic, partition).id, 'offsetsOf', {
+        scope,
+        topic: name,
+        partition,
+      }),
+    )
+    return { topic: name, stream: `${scope}/${stream}`, id, configs, partitions }
+  }
+
+  async #create({ scope, topic: name }: TopicName): Promise<Topic> {
+    const { backend, caller, settings } = this.#client
+    const { site, topics } = this.#broker
+    if (!settings.createsTopics) throw unknownTopic(name)
+    this.#require('writeRecords', 'update', scopeResource(scope))
+    const configs = settings.hasEvents ? {} : { 'millrace.events': 'false' }
+    const request = { scope, name, partitions: settings.partitions, configs }
+    const { topic } = await site.topics('create', request).catch(async (error: unknown) => {
+      if (!isGone(error)) throw error
+      await backend.controller.createScope({ scope }, caller)
+      return site.topics('create', request)
+    })
+    const resource = topicResource({ scope, topic: name })!
+    if (topic !== undefined) backend.audit(caller, { call: 'createTopic', resource, outcome: 'done' })
+    return (await topics.find(scope, name)) ?? Promise.reject(collision(name))
+  }
+
+  #may(permission: Permission, resource: string | undefined): boolean {
+    const { backend, caller } = this.#client
+    if (!backend.requiresLogin()) return true
+    return resource !== undefined && includes(caller.identity?.permissionOn(resource), permission)
+  }
+
+  /** `resource` is undefined for a name that nothing can have. */
+  #require(call: string, permission: Permission, resource: string | undefined): void {
+    const { backend, caller } = this.#client
+    if (resource === undefined) throw new KafkaError(Code.INVALID_REQUEST, 'The name is not valid')
+    backend.authorize(caller, call, { permission, resource })
+  }
+}
+
+function topicResource({ scope, topic }: TopicName): string | undefined {
+  return topicNameProblem(topic) === undefined ? streamResource(scope, streamOfTopic(topic)) : undefined
+}
+
+function unlessNoGroup(error: unknown): undefined {
+  if (!isKafkaError(error, Code.GROUP_ID_NOT_FOUND)) throw error
+}
+
+function codeOf(error: Error): ErrorCode {
+  return (error instanceof KafkaError ? ERROR_CODES[error.code] : undefined) ?? 'unavailable'
+}
+
+function translate(error: unknown): never {
+  throw error instanceof KafkaError
+    ? new MillraceError(codeOf(error), error.message, { cause: error })
+    : error
+}
