@@ -246,8 +246,11 @@ export class ClassicGroup implements Membership {
   }
 
   describeMembers(): MemberDescription[] {
-    return this.members().map(({ metadata: _, assignment, ...member }) => ({
-      ...member,
+    return this.members().map(({ memberId, instanceId, clientId, clientHost, assignment }) => ({
+      memberId,
+      instanceId,
+      clientId,
+      clientHost,
       assignments: this.#record.protocolType === 'consumer' ? partitionsOfAssignment(assignment) : [],
     }))
   }

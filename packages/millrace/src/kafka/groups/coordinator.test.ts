@@ -13,7 +13,7 @@ const JOIN = { groupId: 'g', sessionTimeoutMs: 60_000, protocolType: 'connect', 
 const BEAT = { groupId: 'g', memberId: 'm', rebalanceTimeoutMs: 60_000, topicPartitions: [] }
 
 function offsetOf(committedOffset: number, name = 't') {
-  return { groupId: 'g', topics: [{ name, partitions: [{ committedOffset }] }] }
+  return { groupId: 'g', topics: [{ name, partitions: [{ partitionIndex: 0, committedOffset }] }] }
 }
 
 async function commit({ client }: SimBroker, offset: number, topic?: string): Promise<number> {
