@@ -169,7 +169,10 @@ export const GROUP_APIS: Handlers = {
     results: await Promise.all(
       groupsNames.map(async (groupId) => ({
         groupId,
-        errorCode: await codeOf(call, () => coordinatorOf(call, 'update', groupId).delete(groupId)),
+        errorCode: await codeOf(call, () => {
+          const coordinator = coordinatorOf(call, 'update', groupId)
+          return call.audited(groupResource(call.scope, groupId), () => coordinator.delete(groupId))
+        }),
       })),
     ),
   }),

@@ -2,6 +2,7 @@
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Claim } from '../groups/membership.ts'
+import { groupResource } from '../groups/names.ts'
 import type { Commit } from '../groups/offsets.ts'
 import { unknownTopic, withTimeout } from '../site.ts'
 import { type Call, type Handlers, Pipelined } from './call.ts'
@@ -97,7 +98,9 @@ export const OFFSET_APIS: Handlers = {
     orFailure(call, {}, async () => {
       const coordinator = coordinatorOf(call, 'read', groupId)
       const { accepted, reply } = await checkPartitions(call, topics, (partition) => partition)
-      const subscribed = await coordinator.deleteOffsets(groupId, accepted)
+      const subscribed = await call.audited(groupResource(call.scope, groupId), () =>
+        coordinator.deleteOffsets(groupId, accepted),
+      )
       return reply((topic) => (subscribed.has(topic) ? Code.GROUP_SUBSCRIBED_TO_TOPIC : Code.NONE))
     }),
 }

@@ -2,6 +2,7 @@ import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { memoryNetwork } from '../../base/memory-network.ts'
 import { nodeHost } from '../../base/node/host.ts'
+import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { type AnyMessage, type CommandKind, COMMANDS, LONG_MIN } from '../../protocol/wire/commands.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
@@ -78,6 +79,26 @@ test('authorizer: no request from outside the process reaches a table of the con
   strictEqual(entryCount, 1)
   // It would count as the server's own, which no limit stops.
   await outside.call(request('create-table-segment', { segment: '_system' }), 'auth-token-check-failed')
+})
+
+test("authorizer: no request from outside the process reaches the Kafka broker's segments, even without users", async (t) => {
+  const { outside } = await serve(t)
+  const home = 'shop/orders/0.#epoch.0'
+  const hidden = [
+    ...PARTITION_SEGMENTS.map((which) => partitionSegmentName({ scope: 'shop', stream: 'orders' }, 0, which)),
+    'shop/#kafka.groups.3',
+    'shop/#kafka.transactions.3',
+  ]
+  for (const segment of hidden)
+    for (const kind of requests) {
+      const uses = kind.startsWith('merge')
+        ? [
+            { target: home, source: segment, sources: [segment] },
+            { target: segment, source: home, sources: [home] },
+          ]
+        : [{ segment, parentSegment: segment }]
+      for (const names of uses) await outside.call(request(kind, names), 'auth-token-check-failed')
+    }
 })
 
 const CLAIMS: Readonly<Record<string, Claim>> = {

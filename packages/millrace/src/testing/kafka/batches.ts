@@ -113,6 +113,6 @@ export function recordsOf(
   return { records, next }
 }
 
-function crcOf(batch: Buffer): Uint8Array {
+export function crcOf(batch: Buffer): Uint8Array {
   return crc32c.init().update(batch.subarray(21)).digest('binary')
 }

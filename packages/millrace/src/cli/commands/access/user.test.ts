@@ -110,6 +110,25 @@ test(
 )
 
 test(
+  'user: stores a SCRAM verifier only if asked, as an entry that earlier versions skip',
+  inFolder(async (run, file) => {
+    const seeds = async (): Promise<string[]> =>
+      (await readFile(file, 'utf8')).match(/(?<=prn::scram=16384\$)[^$]+/g) ?? []
+    equal((await run('user add reports --certificate --scram')).status, 2)
+    await run('user add alice --password-stdin --scram', { input: 'secret\n' })
+    await run('user add bob --generate')
+    await run('user grant alice read shop/orders')
+    const [seed] = await seeds()
+    match(await readFile(file, 'utf8'), /^alice:.*,READ;prn::scram=[^,;]+\nbob:[^;]+$/)
+    equal(await whoIs(file, basic('alice', 'secret'), 'prn::/scope:shop'), 'alice read')
+    await run('user password bob --generate --scram')
+    deepEqual(await seeds(), [seed, seed])
+    match((await run('user password alice --generate')).stderr, /alice can no longer use SCRAM/)
+    deepEqual(await seeds(), [seed])
+  }),
+)
+
+test(
   'user: an OIDC group is created by its first grant, and cannot log in',
   inFolder(async (run, file) => {
     const granted = await run('user grant @billing read shop/orders')

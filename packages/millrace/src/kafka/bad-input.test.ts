@@ -1,0 +1,194 @@
+import { deepStrictEqual, equal, ok, rejects } from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { type ApiName, decodeResponse } from '../protocol/kafka/codec.ts'
+import { Code } from '../protocol/kafka/errors.ts'
+import { batchOf } from '../testing/kafka/batches.ts'
+import { changed, compressed, COMPRESSORS } from '../testing/kafka/compressors.ts'
+import { messagesOf } from '../testing/kafka/messages.ts'
+import { KAFKA_ADDRESS, type SimBroker, withBroker } from '../testing/kafka/sim-broker.ts'
+import { sized } from '../testing/size.ts'
+import { HANDLERS } from './apis/all.ts'
+
+const MIB = 1024 * 1024
+const ZSTD = 4
+
+/** Sends bytes on a new connection, and reports what has happened a second later. */
+async function sendRaw({ world }: SimBroker, hex: string): Promise<{ received: Buffer; isClosed: boolean }> {
+  const socket = await world.node('client').host.network.connect(KAFKA_ADDRESS)
+  const outcome = { received: Buffer.of(), isClosed: false }
+  socket.start({
+    data: (chunk) => (outcome.received = Buffer.concat([outcome.received, chunk])),
+    closed: () => (outcome.isClosed = true),
+  })
+  socket.write(Buffer.from(hex, 'hex'))
+  await world.sleep(1000)
+  const result = { ...outcome }
+  socket.destroy()
+  return result
+}
+
+async function requireNothingHeld({ world, server }: SimBroker): Promise<void> {
+  await world.sleep(120_000)
+  const { receive, inFlight, reply } = server.admission.stats()
+  deepStrictEqual({ receive, inFlight, reply }, { receive: 0, inFlight: 0, reply: 0 })
+}
+
+test(
+  'kafka bad input: a malformed frame closes only its own connection, without a response',
+  withBroker(async (broker) => {
+    await broker.client.request('ApiVersions', 3, {})
+    const frames = {
+      'negative length': 'ffffffff',
+      'no header': '00000000',
+      '2 GiB': '7fffffff',
+      HTTP: Buffer.from('POST / HTTP/1.1\r\n\r\n').toString('hex'),
+      TLS: '1603010200010001fc0303',
+      'unknown key': '0000000a03e7000000000007ffff',
+      'unknown version': '0000000a0003006300000007ffff',
+      'Produce v0': '0000000a0000000000000007ffff',
+      '2^31 topics': '0000000e0003000100000007ffff7fffffff',
+      'long name': '000000110003000100000007ffff000000017fff61',
+    }
+    for (const [what, hex] of Object.entries(frames))
+      deepStrictEqual(await sendRaw(broker, hex), { received: Buffer.of(), isClosed: true }, what)
+    // The client leaves in the middle of a request of 31 MiB.
+    equal((await sendRaw(broker, '01f000000000')).isClosed, false)
+    await requireNothingHeld(broker)
+    equal((await broker.client.request('ApiVersions', 3, {})).errorCode, Code.NONE)
+  }),
+)
+
+test(
+  'kafka bad input: an ApiVersions from the future is answered in version 0',
+  withBroker(async (broker) => {
+    const { received, isClosed } = await sendRaw(broker, '0000000c0012006300000007ffffabcd')
+    const { errorCode, apiKeys } = decodeResponse('ApiVersions', 0, received.subarray(4))
+    deepStrictEqual(
+      [errorCode, apiKeys.length, isClosed],
+      [Code.UNSUPPORTED_VERSION, Object.keys(HANDLERS).length, false],
+    )
+  }),
+)
+
+test(
+  'kafka bad input: a bad batch stores nothing, and does not affect the other partitions of its request',
+  withBroker(async (broker) => {
+    const { client } = broker
+    await broker.createTopic('orders', 2)
+    const good = batchOf(['one', 'two', 'three'])
+    const lastIsCut = changed(good.subarray(0, -2))
+    const bomb = batchOf(Array.from({ length: 13 }, () => ({ value: Buffer.alloc(MIB) })))
+    const bad: (readonly [Buffer | null, Code])[] = [
+      [null, Code.INVALID_RECORD],
+      [Buffer.from(good).fill(7, good.length - 1), Code.CORRUPT_MESSAGE],
+      [lastIsCut, Code.INVALID_RECORD],
+      [batchOf([{ value: Buffer.alloc(2 * MIB) }]), Code.MESSAGE_TOO_LARGE],
+      ...[...COMPRESSORS.keys()].flatMap((codec) => [
+        [compressed(lastIsCut, codec), Code.INVALID_RECORD] as const,
+        [compressed(good, codec, Buffer.from('not compressed')), Code.INVALID_RECORD] as const,
+        [compressed(bomb, codec), Code.MESSAGE_TOO_LARGE] as const,
+      ]),
+    ]
+    for (const [records, code] of bad) {
+      const partitionData = [
+        { index: 0, records },
+        { index: 1, records: batchOf(['kept']) },
+      ]
+      const { responses } = await client.request('Produce', 9, {
+        acks: -1,
+        topicData: [{ name: 'orders', partitionData }],
+      })
+      deepStrictEqual(
+        responses[0]!.partitionResponses.map(({ errorCode }) => errorCode),
+        [code, Code.NONE],
+      )
+    }
+    deepStrictEqual(await client.values('orders'), [])
+    equal(
+      (await broker.store.stream('default/orders', { key: null }).info()).bytes,
+      bad.length * (8 + 'kept'.length),
+    )
+    equal((await client.produce('orders', good)).baseOffset, 0)
+
+    client.send('Produce', 9, {
+      acks: 0,
+      topicData: [{ name: 'orders', partitionData: [{ records: lastIsCut }] }],
+    })
+    await rejects(client.request('ApiVersions', 3, {}), { code: 'closed' })
+  }),
+)
+
+test(
+  'kafka bad input: a small request that decompresses to much is stored a part at a time',
+  withBroker(async (broker) => {
+    const { client, server, world } = broker
+    await broker.createTopic('orders')
+    const records = compressed(batchOf([{ value: Buffer.alloc(4 * MIB) }]), ZSTD)
+    const partitionData = Array.from({ length: 16 }, () => ({ index: 0, records }))
+    let [peak, isDone] = [0, false]
+    const producing = client
+      .request('Produce', 9, { acks: -1, timeoutMs: 30_000, topicData: [{ name: 'orders', partitionData }] })
+      .finally(() => (isDone = true))
+    for (; !isDone; await world.sleep(0.1)) peak = Math.max(peak, server.store.inFlightBytes)
+    ok(peak > 4 * MIB && peak < 40 * MIB, `${peak} bytes were in flight`)
+    ok((await producing).responses[0]!.partitionResponses.every(({ errorCode }) => errorCode === Code.NONE))
+  }),
+)
+
+test(
+  'kafka bad input: repeating a name does not multiply the response',
+  withBroker(async (broker) => {
+    const { client } = broker
+    await broker.createTopic('orders', 8)
+    const many = <T>(one: T): T[] => Array<T>(1000).fill(one)
+    const topics = many({ name: 'orders', partitionIndexes: [0, 0] })
+    const lists = [
+      (await client.request('OffsetFetch', 5, { groupId: 'billing', topics })).topics.flatMap(
+        ({ partitions }) => partitions,
+      ),
+      (await client.request('DescribeGroups', 5, { groups: many('billing') })).groups,
+      (await client.request('Metadata', 9, { topics: many({ name: 'orders' }) })).topics,
+      (
+        await client.request('DescribeConfigs', 4, {
+          resources: many({ resourceType: 2, resourceName: 'orders' }),
+        })
+      ).results,
+      (await client.request('DescribeTransactions', 0, { transactionalIds: many('till') })).transactionStates,
+    ]
+    deepStrictEqual(
+      lists.map(({ length }) => length),
+      lists.map(() => 1),
+    )
+  }),
+)
+
+test(
+  'kafka bad input: random requests of every API cause no failure of the server, and leave no memory held',
+  withBroker(async (broker) => {
+    const { world } = broker
+    const apis = (Object.keys(HANDLERS) as ApiName[]).filter((name) => !name.startsWith('Sasl'))
+    await broker.createTopic('orders', 2)
+    await broker.client.produce('orders', ['one'])
+    const names = ['orders', 'carts', 'consumer', 'retention.ms', '1']
+    let client = broker.client
+    for (const { name, version, message } of fc.sample(messagesOf(apis, 'request', names), {
+      numRuns: sized(300, 20_000),
+      seed: 1,
+    })) {
+      if (client.isClosed) client = await broker.connect()
+      // A join may wait for other members, and a Produce may have no response.
+      const waited = world.sleep(2000).then(() => 'waited')
+      if (
+        (await Promise.race([client.request(name, version, message).catch(() => undefined), waited])) !==
+        'waited'
+      )
+        continue
+      client.close()
+      await client.closed
+    }
+    client.close()
+    await world.sleep(3_600_000)
+    await requireNothingHeld(broker)
+  }),
+)
