@@ -69,7 +69,7 @@ export class KafkaConnection {
       flow,
       signal: this.#closed.signal,
       address: parts.advertised(socket.local),
-      login: () => this.login,
+      sasl: () => this.login,
       scope: settings.scope,
       caller: {
         identity: undefined,

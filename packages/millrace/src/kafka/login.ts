@@ -8,7 +8,7 @@ import { accountOf, type Identity, isConcerned } from '../protocol/access/identi
 import { ControllerError } from '../protocol/controller/service.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import { userNameProblem } from '../protocol/names.ts'
-import type { Reply, Session } from './apis/call.ts'
+import type { Reply, Sasl, Session } from './apis/call.ts'
 import { type Claim, type Exchange, MECHANISMS, refused } from './sasl.ts'
 
 /** A client has this long to read why it was refused. */
@@ -16,7 +16,7 @@ const REFUSAL_MS = 1000
 /** Credentials expire by the wall clock, which can jump. */
 const EXPIRY_CHECK_MS = 60_000
 
-export class Login {
+export class Login implements Sasl {
   /** After SaslHandshake v0, the messages of the exchange have no Kafka header. */
   expectsBareMessage = false
   /** Set once the client has been refused. No further request may be served. */

@@ -17,8 +17,8 @@ const TRANSACTION_VERSION = { name: 'transaction.version', level: 2 }
 
 export const HANDLERS: Handlers = {
   ApiVersions: async () => apiVersions(),
-  SaslHandshake: async ({ mechanism }, { session, version }) => session.login().handshake(mechanism, version),
-  SaslAuthenticate: ({ authBytes }, { session }) => session.login().authenticate(authBytes),
+  SaslHandshake: async ({ mechanism }, { session, version }) => session.sasl().handshake(mechanism, version),
+  SaslAuthenticate: ({ authBytes }, { session }) => session.sasl().authenticate(authBytes),
   ...METADATA_APIS,
   ...TOPIC_APIS,
   ...CONFIG_APIS,

@@ -11,7 +11,6 @@ import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { streamOfTopic, topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { Broker } from '../broker.ts'
-import type { Login } from '../login.ts'
 import { TruncatedError } from '../partition/entries.ts'
 import { type BrokerAddress, unknownTopic } from '../site.ts'
 
@@ -29,6 +28,12 @@ export interface KafkaSettings {
   readonly hasEvents: boolean
 }
 
+/** See `Login`. */
+export interface Sasl {
+  handshake(mechanism: string, version: number): Reply<'SaslHandshake'>
+  authenticate(message: Buffer): Promise<Reply<'SaslAuthenticate'>>
+}
+
 /** What lasts as long as a connection. */
 export interface Session {
   readonly broker: Broker
@@ -40,7 +45,7 @@ export interface Session {
   /** Where clients reach a single server. */
   readonly address: Address
   /** Sets `scope` and `caller`. */
-  readonly login: () => Login
+  readonly sasl: () => Sasl
   scope: string
   caller: Caller
   /** By `topic/partition`: a batch that has failed here and will be sent again. See produce.ts. */
