@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Child } from './child.ts'
 
-const MILLRACE = join(import.meta.dirname, '../packages/millrace/bin/millrace.js')
+export const MILLRACE: string = join(import.meta.dirname, '../packages/millrace/bin/millrace.js')
 const READY_MS_MAX = 60_000
 
 export interface ServerOptions {

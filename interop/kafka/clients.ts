@@ -74,7 +74,7 @@ export interface Client {
   /** Whether its program has the command `offset`. */
   readonly sendsOffsets: boolean
   /** Installs the client if necessary. Resolves with a function that starts its program. */
-  prepare(): Promise<(args: readonly string[], options: Pick<ChildOptions, 'onLine'>) => Child>
+  prepare(): Promise<(args: readonly string[], options: Pick<ChildOptions, 'onLine' | 'env'>) => Child>
 }
 
 const JAVA_PROJECT = join(import.meta.dirname, 'java')
@@ -93,7 +93,7 @@ export const needKcat = (): Promise<string> => needProgram('kcat', { conda: ['ka
 export function startKafkaJava(
   main: string,
   args: readonly string[],
-  options: Pick<ChildOptions, 'onLine'> = {},
+  options: Pick<ChildOptions, 'onLine' | 'env'> = {},
 ): Child {
   return startJava(main, args, { ...options, project: JAVA_PROJECT })
 }
