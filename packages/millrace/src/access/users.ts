@@ -141,7 +141,11 @@ export function anyScramVerifier({ byName }: Users): ScramVerifier | undefined {
 }
 
 export function identityOf({ name, access }: User): Identity {
-  return { name, permissionOn: (resource) => permissionOn(access, resource) }
+  return {
+    name,
+    patterns: () => patternsOf(access),
+    permissionOn: (resource) => permissionOn(access, resource),
+  }
 }
 
 /** A token has the intersection of its own permissions and its owner's. */
@@ -152,9 +156,14 @@ export function identityOfToken({ name, key, access }: Token, owner: User): Iden
     // A replaced token has the same name.
     variant: key.digest,
     untilMs: key.untilMs,
+    patterns: () => patternsOf(access, owner.access),
     permissionOn: (resource) =>
       intersection(permissionOn(access, resource), permissionOn(owner.access, resource)),
   }
+}
+
+function patternsOf(...lists: readonly AccessList[]): string[] {
+  return lists.flat().map(({ pattern }) => pattern)
 }
 
 const NO_GROUP_KNOWN = "none of the token's groups has any permissions"
@@ -172,6 +181,7 @@ export function identityOfOidcUser({ name, subject, groups, untilMs }: OidcUser,
     variant: JSON.stringify(groups),
     untilMs,
     hint: lists.length > 0 ? undefined : groups.length > 0 ? NO_GROUP_KNOWN : NO_GROUPS,
+    patterns: () => patternsOf(...lists),
     permissionOn: (resource) =>
       lists.map((access) => permissionOn(access, resource)).reduce(union, undefined),
   }

@@ -238,16 +238,15 @@ export function topicCalls(parts: TopicParts): TopicCalls {
       }),
 
     async truncate({ offsets, ...key }) {
-      await change(key, (record) =>
-        record.state.kind === 'sealed'
-          ? { record }
-          : changeStream(record, {
-              kind: 'truncate',
-              cut: advanced(record, offsets),
-              inUseSince: parts.inUseSince(key),
-            }),
-      )
-      return {}
+      let isDone = true
+      await change(key, (record) => {
+        if (record.state.kind === 'sealed') return { record }
+        const [head, cut] = [cutOf(headOf(record)), advanced(record, offsets)]
+        isDone = [...offsets.keys()].every((id) => cut.has(id) || isBeforeHead(record, id))
+        if ([...cut].every(([id, offset]) => head.get(id) === offset)) return { record }
+        return changeStream(record, { kind: 'truncate', cut, inUseSince: parts.inUseSince(key) })
+      })
+      return { isDone }
     },
   }
 }
@@ -329,14 +328,16 @@ function retainedPart(head: Frontier, segment: StreamSegment): PartitionSegment 
   return startOffset === END ? undefined : { id, low, high, sealedIn, startOffset }
 }
 
+function isBeforeHead(record: StreamRecord, id: bigint, head = headOf(record)): boolean {
+  const segment = findSegment(record, id)
+  return segment === undefined || retainedPart(head, segment) === undefined
+}
+
 /** The head, moved to the offsets. A segment joins the cut once all its predecessors are at their ends. */
 function advanced(record: StreamRecord, offsets: ReadonlyMap<bigint, number>): Map<bigint, number> {
   const head = headOf(record)
   const cut = new Map(cutOf(head))
-  const isPassed = (id: bigint): boolean => {
-    const segment = findSegment(record, id)
-    return cut.get(id) === -1 || segment === undefined || retainedPart(head, segment) === undefined
-  }
+  const isPassed = (id: bigint): boolean => cut.get(id) === -1 || isBeforeHead(record, id, head)
   // The iteration also visits the entries that it adds.
   for (const [id, present] of cut) {
     const wanted = present === -1 ? -1 : (offsets.get(id) ?? 0)

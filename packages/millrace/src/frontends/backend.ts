@@ -40,6 +40,8 @@ export interface Backend {
         chunksOf(segment: string, after: number, signal: AbortSignal): Promise<readonly ArchivedChunk[]>
       }
     | undefined
+  /** The users of the users file, without API tokens and OIDC groups. It checks no rights. */
+  readonly users: () => readonly Identity[]
   /** Reports a request that failed through no fault of the client. */
   readonly onFailure: (failure: { rpc: string; error: unknown }) => void
 }

@@ -257,6 +257,11 @@ export class AccessControl {
     this.#announceReaders()
   }
 
+  /** See `Backend.users`. */
+  users(): ReturnType<OpenLogins['users']> {
+    return this.#loaded?.logins.users() ?? []
+  }
+
   #announceReaders(): void {
     const logins = this.#loaded?.logins
     if (this.#onReaders === undefined || logins?.isAuthEnabled !== true) return

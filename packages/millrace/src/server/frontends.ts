@@ -43,6 +43,7 @@ export async function openBackend(parts: {
     scramKeys: (mechanism, name) => access?.scramKeys(mechanism, name),
     watchUsers: (listener) => access?.watchUsers(listener),
     audit: (caller, request) => access?.audit(caller, request),
+    users: () => access?.users() ?? [],
     archive: store.archive && {
       store: store.archive.objects.store,
       chunksOf: async (segment, after, signal) =>

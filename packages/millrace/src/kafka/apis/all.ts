@@ -1,6 +1,7 @@
 /** Every API that is served. Only these are advertised. */
 import type { ApiName } from '../../protocol/kafka/codec.ts'
 import { APIS } from '../../protocol/kafka/gen/messages.ts'
+import { ACL_APIS } from './admin/acls.ts'
 import { CONFIG_APIS } from './admin/configs.ts'
 import { PARTITION_APIS } from './admin/partitions.ts'
 import { TOPIC_APIS } from './admin/topics.ts'
@@ -22,6 +23,7 @@ export const HANDLERS: Handlers = {
   ...METADATA_APIS,
   ...TOPIC_APIS,
   ...CONFIG_APIS,
+  ...ACL_APIS,
   ...PARTITION_APIS,
   ...PRODUCE_APIS,
   ...FETCH_APIS,

@@ -5,6 +5,7 @@ import { NO_UUID } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { type Topic, topicNameProblem } from '../../protocol/kafka/topics.ts'
 import { isGone, unknownTopic } from '../site.ts'
+import { clusterOperations, topicOperations } from './admin/acls.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
 /** By FindCoordinator's key type. */
@@ -13,7 +14,8 @@ const COORDINATORS = ['groups', 'transactions'] as const
 type TopicReply = NonNullable<Reply<'Metadata'>['topics']>[number]
 
 export const METADATA_APIS: Handlers = {
-  async Metadata({ topics: asked, allowAutoTopicCreation }, call) {
+  async Metadata(request, call) {
+    const { topics: asked, allowAutoTopicCreation } = request
     const { broker, scope, session } = call
     const isAll = asked === null || (asked.length === 0 && call.version === 0)
     const names =
@@ -35,7 +37,13 @@ export const METADATA_APIS: Handlers = {
       const created = await createTopic(call, { name, partitions: session.settings.partitions, configs: {} })
       return created ?? (await broker.topics.find(scope, name)) ?? Promise.reject(collision(name))
     }
-    const topics: TopicReply[] = isAll ? visible.map((topic) => replyOf(call, topic)) : []
+    const reply = (topic: Topic): TopicReply => ({
+      ...replyOf(call, topic),
+      topicAuthorizedOperations: request.includeTopicAuthorizedOperations
+        ? topicOperations(call, topic.name)
+        : undefined,
+    })
+    const topics = isAll ? visible.map(reply) : []
     const answered = new Set<string>()
     for (const { name, topicId } of asked ?? [])
       try {
@@ -43,18 +51,18 @@ export const METADATA_APIS: Handlers = {
         if (name === null && byId === undefined)
           throw new KafkaError(Code.UNKNOWN_TOPIC_ID, 'No topic has the id')
         const topic = byId ?? (await describe(name!))
-        if (!answered.has(topic.id)) topics.push(replyOf(call, topic))
+        if (!answered.has(topic.id)) topics.push(reply(topic))
         answered.add(topic.id)
       } catch (error) {
         topics.push({ name, topicId, errorCode: call.failure(error, Code.LEADER_NOT_AVAILABLE).errorCode })
       }
     const brokers = call.brokers().map(({ id: nodeId, host, port }) => ({ nodeId, host, port }))
-    return { ...clusterOf(call), brokers, topics }
+    return { ...clusterOf(call, request), brokers, topics }
   },
 
-  async DescribeCluster({ endpointType }, call) {
+  async DescribeCluster(request, call) {
     const brokers = call.brokers().map(({ id: brokerId, host, port }) => ({ brokerId, host, port }))
-    return { ...clusterOf(call), brokers, endpointType }
+    return { ...clusterOf(call, request), brokers, endpointType: request.endpointType }
   },
 
   async FindCoordinator({ key, keyType, coordinatorKeys }, call) {
@@ -101,9 +109,18 @@ export function collision(name: string): KafkaError {
 }
 
 /** Any broker serves the administrative requests that clients send to the controller. */
-function clusterOf(call: Call): { clusterId: string; controllerId: number } {
+function clusterOf(
+  call: Call,
+  request: { readonly includeClusterAuthorizedOperations: boolean },
+): { clusterId: string; controllerId: number; clusterAuthorizedOperations: number | undefined } {
   const clusterId = Buffer.from(call.broker.site.store.publicId.slice(0, 16)).toString('base64url')
-  return { clusterId, controllerId: call.ownerOf(0)?.id ?? call.brokers()[0]?.id ?? -1 }
+  return {
+    clusterId,
+    controllerId: call.ownerOf(0)?.id ?? call.brokers()[0]?.id ?? -1,
+    clusterAuthorizedOperations: request.includeClusterAuthorizedOperations
+      ? clusterOperations(call)
+      : undefined,
+  }
 }
 
 /** The store decides how many copies there are, so each partition has one replica. */

@@ -4,9 +4,9 @@
  */
 import { Mutex } from '../../base/mutex.ts'
 import { nextLoopIteration } from '../../base/waiting.ts'
-import { decodeRecords, encodeBatch, headerOf, type KafkaRecord } from '../../protocol/kafka/batch.ts'
-import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
-import { type Entry, type EntryLog, Kind } from './entries.ts'
+import { decodeRecords, headerOf, type KafkaRecord } from '../../protocol/kafka/batch.ts'
+import { BaseWriter } from './base-writer.ts'
+import { batchBytesOf, type Entry, type EntryLog, Kind } from './entries.ts'
 import type { Limits } from './limits.ts'
 import type { OrderLog } from './order-log.ts'
 import { readBatches, retainedRecords } from './reader.ts'
@@ -14,7 +14,6 @@ import { readBatches, retainedRecords } from './reader.ts'
 /** The memory for the keys of one compaction. More keys take several. */
 const KEYS_BYTES_MAX = 32 * 1024 * 1024
 const KEY_BYTES = 80
-const BATCH_BYTES = 64 * 1024
 const READ_BYTES = 1024 * 1024
 
 interface Cut {
@@ -28,8 +27,12 @@ export class Cleaner {
   readonly #turns = new Mutex()
   /** The log start that is stored, and the offset before which the entries are removed. */
   #trimmed: { readonly start: number; readonly until: number }
-  /** The first entry that was last found to have its events. */
-  #oldest: Pick<Entry, 'offset' | 'segment' | 'from'> | undefined
+  /** The first entry that was last found to have events in the stream. No entry before `position` has any. */
+  #oldest: { readonly position: number } & Partial<Pick<Entry, 'offset' | 'segment' | 'from'>> = {
+    position: 0,
+  }
+  /** The last entry that was found to be older than `min.compaction.lag.ms`. */
+  #aged = { end: 0, size: 0 }
 
   constructor(log: OrderLog) {
     this.#log = log
@@ -48,17 +51,38 @@ export class Cleaner {
     log.chargeProducers()
     await this.trim()
     const { compaction } = log.limits
-    if (compaction !== undefined && !log.site.store.isDiskFull && (await this.#isDue(compaction)))
-      await this.#compact(compaction)
+    const mayCompact = compaction !== undefined && !log.site.store.isDiskFull
+    if (mayCompact && (await this.#turns.run(() => this.#isDue(compaction)))) await this.#compact(compaction)
     await this.#turns.run(() => this.#truncateStream())
+  }
+
+  /** About the bytes of the batches that are retained. */
+  size(): Promise<number> {
+    const { entries, state } = this.#log
+    return this.#turns.run(async () => {
+      for await (const page of entries.pages(entries.segment.startOffset)) {
+        const first = page.find(({ count }) => count > 0)
+        if (first !== undefined) return this.#baseBytes + state.size - first.size + batchBytesOf(first)
+      }
+      return this.#baseBytes
+    })
+  }
+
+  get #baseBytes(): number {
+    const { length = 0, startOffset = 0 } = this.#log.base?.segment ?? {}
+    return length - startOffset
   }
 
   async #trim(offset: number): Promise<void> {
     const log = this.#log
     const { state } = log
     state.start = Math.max(state.start, offset)
-    for (const entries of [log.base, log.entries])
-      if (entries !== undefined && !(await this.#expire(entries))) break
+    if (log.limits.isDeleting) {
+      // The stream's own policy expires events, and it may wait for reader groups.
+      const hasEvents = log.limits.hasEvents && (await this.#followHead())
+      if (log.base === undefined || (await this.#expire(log.base, { byAge: true })))
+        await this.#expire(log.entries, { byAge: !hasEvents })
+    }
     const until = Math.min(state.start, state.copiedTo, log.visible.stable)
     if (state.start === this.#trimmed.start && until === this.#trimmed.until) return
     const trimmed = { start: state.start, until }
@@ -67,46 +91,61 @@ export class Cleaner {
     this.#trimmed = trimmed
   }
 
-  /** Raises the log start past the entries that have expired. Returns whether all have. */
-  async #expire(entries: EntryLog): Promise<boolean> {
+  /**
+   * Raises the log start past the entries whose events are truncated. An entry without events goes when the next one with events
+   * does. Returns whether the stream may still have events of the partition.
+   */
+  async #followHead(): Promise<boolean> {
     const log = this.#log
-    const { state, limits, container } = log
-    const { retention } = limits
-    const isBase = entries === log.base
+    const { state, entries } = log
     const heads = new Map<bigint, number>()
     const headOf = async (segment: bigint): Promise<number> => {
       if (!heads.has(segment)) heads.set(segment, (await log.source.state(segment))?.startOffset ?? Infinity)
       return heads.get(segment)!
     }
-    if (!limits.isDeleting) return false
+    // An idle partition then reads nothing, although its oldest entries may be in the archive.
+    const oldest = this.#oldest
+    const isKnown =
+      oldest.segment !== undefined && oldest.offset! >= Math.max(state.start, state.base?.to ?? 0)
+    if (isKnown && (await headOf(oldest.segment)) <= oldest.from!) return true
+    for await (const page of entries.pages(Math.max(oldest.position, entries.positionOf(state.start)))) {
+      for (const entry of page) {
+        const { kind, offset, segment, from, length, position } = entry
+        const end = kind === Kind.copied ? entry.mark : offset + entry.count
+        if (length === 0 || end <= state.start) continue
+        if (end > log.visible.stable) return true
+        const head = await headOf(segment)
+        if (head >= from + length) {
+          state.start = Math.max(state.start, end)
+          continue
+        }
+        if (head > from && (kind === Kind.run || kind === Kind.split))
+          state.start = Math.max(state.start, (await retainedRecords(log, entry))[0]?.offset ?? end)
+        this.#oldest = { position, offset: end - 1, segment, from: Math.max(from, head) }
+        return true
+      }
+      this.#oldest = { position: page.at(-1)!.end }
+    }
+    return false
+  }
+
+  /** Raises the log start past the entries that exceed a limit of retention. Returns whether all do. */
+  async #expire(entries: EntryLog, { byAge }: { readonly byAge: boolean }): Promise<boolean> {
+    const log = this.#log
+    const { state, container } = log
+    const { bytes, ms } = log.limits.retention
+    if (bytes === Infinity && (ms === Infinity || !byAge)) return false
     for await (const page of entries.pages(entries.positionOf(state.start)))
       for (const entry of page) {
-        const { kind, segment, from, length } = entry
-        const end = kind === Kind.copied ? entry.mark : entry.offset + entry.count
-        if (end <= state.start || (entry.count === 0 && length === 0)) continue
-        if (end > log.visible.stable) return false
-        const bytesAfter = isBase
-          ? state.size - state.base!.size + entries.segment.length - entry.end
-          : state.size - entry.size
-        const goesByAge = isBase || !limits.hasEvents
-        if (
-          (entry.count > 0 && bytesAfter >= Math.max(retention.bytes, 1)) ||
-          (goesByAge && container.time.ageOf(entry.atMs) > retention.ms) ||
-          (length > 0 && (await headOf(segment)) >= from + length)
-        )
-          state.start = Math.max(state.start, end)
-        else if (length > 0) {
-          if (heads.get(segment)! > from && (kind === Kind.run || kind === Kind.split))
-            state.start = Math.max(state.start, (await retainedRecords(log, entry))[0]?.offset ?? end)
-          this.#oldest = { offset: entry.offset, segment, from }
-          return false
-        } else {
-          // An entry without events goes when the next one with events does.
-          const oldest = this.#oldest
-          const isKept =
-            oldest !== undefined && oldest.offset >= end && (await headOf(oldest.segment)) <= oldest.from
-          if (goesByAge || isKept) return false
-        }
+        const end = entry.offset + entry.count
+        if (entry.count === 0 || end <= state.start) continue
+        const bytesAfter =
+          entries === log.base
+            ? state.size - state.base!.size + entries.segment.length - entry.end
+            : state.size - entry.size
+        const isOver = bytesAfter >= Math.max(bytes, 1) || (byAge && container.time.ageOf(entry.atMs) > ms)
+        if (!isOver || end > log.visible.stable) return false
+        state.start = end
       }
     return true
   }
@@ -150,8 +189,8 @@ export class Cleaner {
     }
     if (state.aging === undefined || container.time.ageOf(state.aging.sinceMs) < waitMs) return
     const { scope, stream, id } = topic
-    await log.site.topics('truncate', { scope, stream, id, offsets: state.aging.removed })
-    state.aging = undefined
+    const { isDone } = await log.site.topics('truncate', { scope, stream, id, offsets: state.aging.removed })
+    if (isDone) state.aging = undefined
   }
 
   async #isDue({
@@ -161,17 +200,35 @@ export class Cleaner {
     tombstoneMs,
   }: NonNullable<Limits['compaction']>): Promise<boolean> {
     const log = this.#log
-    const { state, container } = log
+    const { state, container, entries } = log
     const { base } = state
-    if (base?.tombstoneMs !== undefined && container.time.ageOf(base.tombstoneMs) > tombstoneMs) return true
     const [from, until] = this.#dirtyRange()
-    const [first] = (await readBatches(log, { from, until, bytesMax: 0, atLeastOne: true })).entries
-    if (first === undefined) return false
-    const ageMs = container.time.ageOf(first.atMs)
-    const dirty = state.size - (base?.size ?? 0)
-    const clean = log.base === undefined ? 0 : log.base.segment.length - log.base.segment.startOffset
-    const isWorthIt = dirty >= dirtyRatio * (dirty + clean) && (dirty >= segment.bytes || ageMs >= segment.ms)
-    return ageMs >= lagMs.min && (isWorthIt || ageMs >= lagMs.max)
+    if (from > until) return false
+    if (base?.tombstoneMs !== undefined && container.time.ageOf(base.tombstoneMs) > tombstoneMs) return true
+    if (from === until) return false
+    for await (const page of entries.pages(entries.segment.startOffset)) {
+      const first = page.find(({ offset, count }) => offset + count > from)
+      if (first === undefined) continue
+      const ageMs = container.time.ageOf(first.atMs)
+      if (ageMs < lagMs.min) return false
+      const before = first.size - batchBytesOf(first)
+      const hasRolled = state.size - before >= segment.bytes || ageMs >= segment.ms
+      const dirty = (await this.#sizeAtAge(lagMs.min)) - before
+      return ageMs >= lagMs.max || (hasRolled && dirty >= dirtyRatio * (dirty + this.#baseBytes))
+    }
+    return false
+  }
+
+  /** The `size` of the last entry of that age. Counting younger ones as dirty would rewrite the base in every round. */
+  async #sizeAtAge(ms: number): Promise<number> {
+    const { entries, container, state } = this.#log
+    if (ms === 0) return state.size
+    for await (const page of entries.pages(Math.max(this.#aged.end, entries.segment.startOffset)))
+      for (const { count, atMs, end, size } of page) {
+        if (count > 0 && container.time.ageOf(atMs) < ms) return this.#aged.size
+        this.#aged = { end, size }
+      }
+    return this.#aged.size
   }
 
   #dirtyRange(): [from: number, until: number] {
@@ -204,9 +261,9 @@ export class Cleaner {
       const survives = ({ key, value, offset }: KafkaRecord): boolean =>
         key === null ||
         ((latest.get(key.toString('latin1')) ?? offset) === offset && (value !== null || keepsTombstones))
-      await writer.add(entry, records.filter(survives), sinceMs)
+      await writer.add(records.filter(survives), { atMs: entry.atMs, sinceMs })
     }
-    await writer.flush()
+    await writer.flush(to)
     await log.durable()
 
     await this.#turns.run(async () => {
@@ -223,11 +280,11 @@ export class Cleaner {
     const log = this.#log
     const { state } = log
     for (let from = first; (from = Math.max(from, state.start)) < until; ) {
-      const { entries, batches, end } = await readBatches(log, {
-        from,
-        until,
-        bytesMax: READ_BYTES,
-        atLeastOne: true,
+      const range = { from, until, bytesMax: READ_BYTES, atLeastOne: true }
+      const { entries, batches, end } = await readBatches(log, range).catch((error: unknown) => {
+        // DeleteRecords has overtaken the read.
+        if (log.isOver || state.start <= range.from) throw error
+        return { entries: [], batches: [], end: state.start }
       })
       for (const [nth, batch] of batches.entries()) {
         const records = state.isCommitted(headerOf(batch)) ? decodeRecords(batch) : []
@@ -236,96 +293,5 @@ export class Cleaner {
       from = end
       await nextLoopIteration(log.site.host.clock)
     }
-  }
-}
-
-/**
- * Writes surviving records as batches without producers. Together the batches cover every offset, so that a consumer's position
- * reaches the end even if the last records are gone.
- */
-class BaseWriter {
-  readonly entries: EntryLog
-  /** See `Base`. */
-  tombstoneMs: number | undefined
-  readonly #log: OrderLog
-  #written = 0
-  #timestampMax = -1
-  #pending:
-    | {
-        offset: number
-        end: number
-        records: KafkaRecord[]
-        bytes: number
-        firstMs: number
-        atMs: number
-        mark: number
-      }
-    | undefined
-
-  constructor(log: OrderLog, slot: 0 | 1) {
-    const { container } = log
-    const name = log.nameOf(`base${slot}`)
-    if (log.isOver) throw log.signal.reason
-    // An interrupted compaction leaves it behind.
-    container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
-    container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
-    this.#log = log
-    this.entries = log.openBase(slot)
-  }
-
-  /** `sinceMs` is when the records were first compacted. A batch has one such time for all its tombstones. */
-  async add({ offset, count, atMs }: Entry, records: readonly KafkaRecord[], sinceMs: number): Promise<void> {
-    const mark = records.some(({ key, value }) => key !== null && value === null) ? sinceMs : 0
-    const last = this.#pending
-    const isApart =
-      last !== undefined &&
-      records.length > 0 &&
-      (last.bytes >= BATCH_BYTES ||
-        (mark > 0 && last.mark > 0 && mark !== last.mark) ||
-        atMs - last.firstMs > this.#log.limits.retention.ms / 10)
-    if (isApart || offset + count - (last?.offset ?? offset) > 2 ** 30) await this.flush()
-    const pending = (this.#pending ??= { offset, end: 0, records: [], bytes: 0, firstMs: atMs, atMs, mark })
-    Object.assign(pending, {
-      end: offset + count,
-      atMs: Math.max(pending.atMs, atMs),
-      mark: pending.mark || mark,
-    })
-    for (const { offset: own, timestamp, key, value, headers } of records) {
-      // A view would keep all that was read with it.
-      const copy = (bytes: Buffer | null): Buffer | null => {
-        pending.bytes += 8 + (bytes?.length ?? 0)
-        return bytes && Buffer.from(bytes)
-      }
-      const copies = headers.map((one) => ({ key: copy(one.key)!, value: copy(one.value) }))
-      pending.records.push({ offset: own, timestamp, key: copy(key), value: copy(value), headers: copies })
-    }
-  }
-
-  async flush(): Promise<void> {
-    if (this.#pending === undefined) return
-    const { offset, end, records, atMs, mark } = this.#pending
-    const { container, site } = this.#log
-    const body = encodeBatch(records, { baseOffset: offset, count: end - offset })
-    this.#pending = undefined
-    this.#timestampMax = Math.max(this.#timestampMax, headerOf(body).maxTimestamp)
-    if (mark > 0) this.tombstoneMs = Math.min(this.tombstoneMs ?? mark, mark)
-    const about = {
-      kind: Kind.whole,
-      offset,
-      count: end - offset,
-      timestampMax: this.#timestampMax,
-      atMs,
-      mark,
-      body,
-    }
-    const request = this.entries.requestFor(
-      { ...about, size: 0, segment: 0n, from: 0, length: 0, isAhead: false },
-      end - this.#written,
-    )
-    if (request.length > APPEND_BYTES_MAX || site.store.isDiskFull || 'refused' in container.submit(request))
-      throw new Error(`Cannot store a compacted batch of ${request.length} bytes`)
-    this.#written = end
-    const { length, durableLength } = this.entries.segment
-    if (length - durableLength > 4 * READ_BYTES) await this.#log.durable()
   }
 }

@@ -60,6 +60,11 @@ const CURSORS_MAX = 32
 /** The bytes were truncated or deleted while they were needed. */
 export class TruncatedError extends Error {}
 
+/** About the size of the batch that a consumer gets for an entry with offsets. */
+export function batchBytesOf({ kind, body, length }: Entry): number {
+  return body.length + (kind === Kind.run || kind === Kind.split ? length : 0)
+}
+
 export function appendOf(segment: Segment, data: readonly Buffer[], eventCount: number): AppendRequest {
   const last = Number(attributeOf(segment, WRITER) ?? LONG_MIN)
   const length = data.reduce((sum, piece) => sum + piece.length, 0)
@@ -112,8 +117,7 @@ export class EntryLog {
     this.segment = segment
   }
 
-  /** `offsets` exceeds the entry's count if offsets before it are missing from this log. */
-  requestFor(entry: Entry, offsets: number = entry.count): AppendRequest {
+  requestFor(entry: Entry): AppendRequest {
     const head = Buffer.allocUnsafe(ENTRY_HEADER_BYTES)
     head.writeInt32BE(0, 0)
     head.writeInt32BE(ENTRY_HEADER_BYTES - 8 + entry.body.length, 4)
@@ -127,7 +131,7 @@ export class EntryLog {
     head.writeDoubleBE(entry.from, 49)
     head.writeUInt32BE(entry.length, 57)
     head.writeUIntBE(entry.mark, 61, 6)
-    return appendOf(this.segment, entry.body.length === 0 ? [head] : [head, entry.body], offsets)
+    return appendOf(this.segment, entry.body.length === 0 ? [head] : [head, entry.body], entry.count)
   }
 
   /** A position at or before the entry with this offset. */

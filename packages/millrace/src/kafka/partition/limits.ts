@@ -50,7 +50,7 @@ export function limitsOf({ configs }: Pick<Topic, 'configs'>): Limits {
   const compaction = {
     dirtyRatio: number('min.cleanable.dirty.ratio'),
     lagMs: { min: number('min.compaction.lag.ms'), max: number('max.compaction.lag.ms') },
-    segment: { bytes: Math.min(number('segment.bytes'), 1024 * 1024), ms: number('segment.ms') },
+    segment: { bytes: number('segment.bytes'), ms: number('segment.ms') },
     tombstoneMs: number('delete.retention.ms'),
   }
   return {

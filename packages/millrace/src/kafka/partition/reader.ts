@@ -9,7 +9,7 @@ import {
   type KafkaRecord,
 } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
-import { type Entry, Kind, type StoredEntry, TruncatedError } from './entries.ts'
+import { batchBytesOf, type Entry, Kind, type StoredEntry, TruncatedError } from './entries.ts'
 import type { OrderLog } from './order-log.ts'
 
 /** Pravega's large events may have a gigabyte, but Kafka's clients accept responses of about 100 MB. */
@@ -69,10 +69,7 @@ async function select(log: OrderLog, range: Parameters<typeof readBatches>[1]): 
   reading: for await (const page of entries.pages(entries.positionOf(from)))
     for (const entry of page) {
       if (entry.count === 0 || entry.offset + entry.count <= from) continue
-      bytes +=
-        entry.kind === Kind.run || entry.kind === Kind.split
-          ? entry.body.length + entry.length
-          : entry.body.length
+      bytes += batchBytesOf(entry)
       if (entry.offset >= until || (bytes > bytesMax && (selected.length > 0 || !atLeastOne))) break reading
       selected.push(entry)
       if (entry.offset + entry.count >= until) break reading

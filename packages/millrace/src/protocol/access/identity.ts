@@ -19,6 +19,8 @@ export interface Identity {
   readonly isStreamToken?: boolean | undefined
   /** Explains, for error messages, why the caller has few or no permissions. */
   readonly hint?: string | undefined
+  /** The patterns of the access lists that `permissionOn` consults, for listings of rights. */
+  readonly patterns?: (() => readonly string[]) | undefined
   /** A token has the intersection of its own permissions and its owner's. */
   permissionOn(resource: string): Permission | undefined
 }

@@ -97,8 +97,11 @@ export interface TopicCalls {
   segments(
     request: TopicKey & { partition: number; afterEpoch: number },
   ): Promise<{ topic: Topic; epoch: number; segments: PartitionSegment[] }>
-  /** Moves the stream's head in these segments, as far as the order of keys allows. -1 is a segment's end. */
-  truncate(request: TopicKey & { offsets: ReadonlyMap<bigint, number> }): Promise<object>
+  /**
+   * Moves the stream's head in these segments. -1 is a segment's end. `isDone` is false if one of them has a predecessor that
+   * still has events, such as those of the partition from which this one was split.
+   */
+  truncate(request: TopicKey & { offsets: ReadonlyMap<bigint, number> }): Promise<{ isDone: boolean }>
 }
 
 export type TopicCall = <N extends keyof TopicCalls>(

@@ -6,6 +6,8 @@ import type { Handlers } from '../call.ts'
 
 const HIGH_WATERMARK = -1
 const WAIT_MS = { min: 1000, max: 60_000 }
+/** Partitions have no directories, and the server's paths are not a client's business. */
+const LOG_DIR = '/millrace'
 
 export const PARTITION_APIS: Handlers = {
   async DeleteRecords({ topics, timeoutMs }, call) {
@@ -45,4 +47,63 @@ export const PARTITION_APIS: Handlers = {
     }
     return { topics: replies }
   },
+
+  /** Lists the partitions that this broker leads and that Kafka's clients have used. It opens none, as that reads the stream. */
+  async DescribeLogDirs({ topics: asked }, call) {
+    const wanted = asked && new Map(asked.map(({ topic, partitions }) => [topic, new Set(partitions)]))
+    const listed = [...call.broker.partitions.all()].filter(
+      ({ log: { topic, index, isOver } }) =>
+        !isOver &&
+        topic.scope === call.scope &&
+        (wanted === null || wanted.get(topic.name)?.has(index) === true) &&
+        call.may('describe', call.topicResource(topic.name)),
+    )
+    const topics = []
+    for (const [name, some] of Map.groupBy(listed, ({ log }) => log.topic.name)) {
+      const sizes = some.map(({ log, cleaner }) =>
+        cleaner.size().then(
+          (partitionSize) => [{ partitionIndex: log.index, partitionSize }],
+          (error: unknown) => (log.report('measuring', error), []),
+        ),
+      )
+      topics.push({ name, partitions: (await Promise.all(sizes)).flat() })
+    }
+    return { results: [{ logDir: LOG_DIR, topics }] }
+  },
+
+  /** KIP-664. */
+  async DescribeProducers({ topics }, call) {
+    const { broker, scope } = call
+    const timeout = { ms: WAIT_MS.max, code: Code.REQUEST_TIMED_OUT }
+    const describe = async (topic: string, partition: number, signal: AbortSignal) => {
+      call.requireOnTopic('read', topic)
+      const { state } = (await broker.partitions.open({ scope, topic, partition }, signal)).log
+      const activeProducers = Array.from(state.producers, ([producerId, { epoch, batches, atMs }]) => {
+        const [sequence = 0, count = 0, , timestamp] = batches.at(-1) ?? []
+        return {
+          producerId,
+          producerEpoch: epoch,
+          lastSequence: (sequence + count - 1) % 2 ** 31,
+          lastTimestamp: timestamp ?? Math.floor(broker.site.store.time.toWall(atMs)),
+          coordinatorEpoch: -1,
+          currentTxnStartOffset: state.open.get(producerId)?.firstOffset ?? -1,
+        }
+      })
+      return { activeProducers, errorMessage: null }
+    }
+    const replies = []
+    for (const { name, partitionIndexes } of topics) {
+      const described = partitionIndexes.map(async (partitionIndex) => ({
+        partitionIndex,
+        ...(await withTimeout(broker.site.host.clock, timeout, (signal) =>
+          describe(name, partitionIndex, signal),
+        ).catch((error: unknown) => call.failure(error, Code.NOT_LEADER_OR_FOLLOWER))),
+      }))
+      replies.push({ name, partitions: await Promise.all(described) })
+    }
+    return { topics: replies }
+  },
+
+  /** There never are any, because a partition moves with its container and no data is copied. */
+  ListPartitionReassignments: async () => ({ errorMessage: null, topics: [] }),
 }

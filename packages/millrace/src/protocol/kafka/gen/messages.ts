@@ -734,6 +734,31 @@ export type AlterConfigsResponse = {
   }[]
 }
 
+export type DescribeLogDirsRequest = {
+  readonly topics: readonly {
+    readonly topic: string
+    readonly partitions: readonly number[]
+  }[] | null
+}
+
+export type DescribeLogDirsResponse = {
+  readonly throttleTimeMs: number
+  readonly errorCode: number
+  readonly results: readonly {
+    readonly errorCode: number
+    readonly logDir: string
+    readonly topics: readonly {
+      readonly name: string
+      readonly partitions: readonly {
+        readonly partitionIndex: number
+        readonly partitionSize: number
+        readonly offsetLag: number
+        readonly isFutureKey: boolean
+      }[]
+    }[]
+  }[]
+}
+
 export type SaslAuthenticateRequest = {
   readonly authBytes: Buffer
 }
@@ -801,6 +826,29 @@ export type IncrementalAlterConfigsResponse = {
   }[]
 }
 
+export type ListPartitionReassignmentsRequest = {
+  readonly timeoutMs: number
+  readonly topics: readonly {
+    readonly name: string
+    readonly partitionIndexes: readonly number[]
+  }[] | null
+}
+
+export type ListPartitionReassignmentsResponse = {
+  readonly throttleTimeMs: number
+  readonly errorCode: number
+  readonly errorMessage: string | null
+  readonly topics: readonly {
+    readonly name: string
+    readonly partitions: readonly {
+      readonly partitionIndex: number
+      readonly replicas: readonly number[]
+      readonly addingReplicas: readonly number[]
+      readonly removingReplicas: readonly number[]
+    }[]
+  }[]
+}
+
 export type OffsetDeleteRequest = {
   readonly groupId: string
   readonly topics: readonly {
@@ -842,6 +890,33 @@ export type DescribeClusterResponse = {
     readonly rack: string | null
   }[]
   readonly clusterAuthorizedOperations: number
+}
+
+export type DescribeProducersRequest = {
+  readonly topics: readonly {
+    readonly name: string
+    readonly partitionIndexes: readonly number[]
+  }[]
+}
+
+export type DescribeProducersResponse = {
+  readonly throttleTimeMs: number
+  readonly topics: readonly {
+    readonly name: string
+    readonly partitions: readonly {
+      readonly partitionIndex: number
+      readonly errorCode: number
+      readonly errorMessage: string | null
+      readonly activeProducers: readonly {
+        readonly producerId: number
+        readonly producerEpoch: number
+        readonly lastSequence: number
+        readonly lastTimestamp: number
+        readonly coordinatorEpoch: number
+        readonly currentTxnStartOffset: number
+      }[]
+    }[]
+  }[]
 }
 
 export type DescribeTransactionsRequest = {
@@ -986,12 +1061,15 @@ export interface Apis {
   readonly DeleteAcls: { readonly request: DeleteAclsRequest; readonly response: DeleteAclsResponse }
   readonly DescribeConfigs: { readonly request: DescribeConfigsRequest; readonly response: DescribeConfigsResponse }
   readonly AlterConfigs: { readonly request: AlterConfigsRequest; readonly response: AlterConfigsResponse }
+  readonly DescribeLogDirs: { readonly request: DescribeLogDirsRequest; readonly response: DescribeLogDirsResponse }
   readonly SaslAuthenticate: { readonly request: SaslAuthenticateRequest; readonly response: SaslAuthenticateResponse }
   readonly CreatePartitions: { readonly request: CreatePartitionsRequest; readonly response: CreatePartitionsResponse }
   readonly DeleteGroups: { readonly request: DeleteGroupsRequest; readonly response: DeleteGroupsResponse }
   readonly IncrementalAlterConfigs: { readonly request: IncrementalAlterConfigsRequest; readonly response: IncrementalAlterConfigsResponse }
+  readonly ListPartitionReassignments: { readonly request: ListPartitionReassignmentsRequest; readonly response: ListPartitionReassignmentsResponse }
   readonly OffsetDelete: { readonly request: OffsetDeleteRequest; readonly response: OffsetDeleteResponse }
   readonly DescribeCluster: { readonly request: DescribeClusterRequest; readonly response: DescribeClusterResponse }
+  readonly DescribeProducers: { readonly request: DescribeProducersRequest; readonly response: DescribeProducersResponse }
   readonly DescribeTransactions: { readonly request: DescribeTransactionsRequest; readonly response: DescribeTransactionsResponse }
   readonly ListTransactions: { readonly request: ListTransactionsRequest; readonly response: ListTransactionsResponse }
   readonly ConsumerGroupHeartbeat: { readonly request: ConsumerGroupHeartbeatRequest; readonly response: ConsumerGroupHeartbeatResponse }
@@ -1648,6 +1726,28 @@ AlterConfigs: { key: 33, versions: [0,2], flexibleFrom: 2, request: [
     { name: "resourceName", versions: [0,2], type: "string" },
   ] },
 ] },
+DescribeLogDirs: { key: 35, versions: [1,3], flexibleFrom: 2, request: [
+  { name: "topics", versions: [1,3], isArray: true, nullable: [1,3], type: [
+    { name: "topic", versions: [1,3], type: "string" },
+    { name: "partitions", versions: [1,3], isArray: true, type: "int32" },
+  ] },
+], response: [
+  { name: "throttleTimeMs", versions: [1,3], type: "int32" },
+  { name: "errorCode", versions: [3,3], type: "int16" },
+  { name: "results", versions: [1,3], isArray: true, type: [
+    { name: "errorCode", versions: [1,3], type: "int16" },
+    { name: "logDir", versions: [1,3], type: "string" },
+    { name: "topics", versions: [1,3], isArray: true, type: [
+      { name: "name", versions: [1,3], type: "string" },
+      { name: "partitions", versions: [1,3], isArray: true, type: [
+        { name: "partitionIndex", versions: [1,3], type: "int32" },
+        { name: "partitionSize", versions: [1,3], type: "int64" },
+        { name: "offsetLag", versions: [1,3], type: "int64" },
+        { name: "isFutureKey", versions: [1,3], type: "bool" },
+      ] },
+    ] },
+  ] },
+] },
 SaslAuthenticate: { key: 36, versions: [0,2], flexibleFrom: 2, request: [
   { name: "authBytes", versions: [0,2], type: "bytes" },
 ], response: [
@@ -1703,6 +1803,26 @@ IncrementalAlterConfigs: { key: 44, versions: [0,1], flexibleFrom: 1, request: [
     { name: "resourceName", versions: [0,1], type: "string" },
   ] },
 ] },
+ListPartitionReassignments: { key: 46, versions: [0,0], flexibleFrom: 0, request: [
+  { name: "timeoutMs", versions: [0,0], default: 60000, type: "int32" },
+  { name: "topics", versions: [0,0], isArray: true, nullable: [0,0], default: null, type: [
+    { name: "name", versions: [0,0], type: "string" },
+    { name: "partitionIndexes", versions: [0,0], isArray: true, type: "int32" },
+  ] },
+], response: [
+  { name: "throttleTimeMs", versions: [0,0], type: "int32" },
+  { name: "errorCode", versions: [0,0], type: "int16" },
+  { name: "errorMessage", versions: [0,0], nullable: [0,0], type: "string" },
+  { name: "topics", versions: [0,0], isArray: true, type: [
+    { name: "name", versions: [0,0], type: "string" },
+    { name: "partitions", versions: [0,0], isArray: true, type: [
+      { name: "partitionIndex", versions: [0,0], type: "int32" },
+      { name: "replicas", versions: [0,0], isArray: true, type: "int32" },
+      { name: "addingReplicas", versions: [0,0], isArray: true, type: "int32" },
+      { name: "removingReplicas", versions: [0,0], isArray: true, type: "int32" },
+    ] },
+  ] },
+] },
 OffsetDelete: { key: 47, versions: [0,0], flexibleFrom: Infinity, request: [
   { name: "groupId", versions: [0,0], type: "string" },
   { name: "topics", versions: [0,0], isArray: true, type: [
@@ -1739,6 +1859,30 @@ DescribeCluster: { key: 60, versions: [0,1], flexibleFrom: 0, request: [
     { name: "rack", versions: [0,1], nullable: [0,1], default: null, type: "string" },
   ] },
   { name: "clusterAuthorizedOperations", versions: [0,1], default: -2147483648, type: "int32" },
+] },
+DescribeProducers: { key: 61, versions: [0,0], flexibleFrom: 0, request: [
+  { name: "topics", versions: [0,0], isArray: true, type: [
+    { name: "name", versions: [0,0], type: "string" },
+    { name: "partitionIndexes", versions: [0,0], isArray: true, type: "int32" },
+  ] },
+], response: [
+  { name: "throttleTimeMs", versions: [0,0], type: "int32" },
+  { name: "topics", versions: [0,0], isArray: true, type: [
+    { name: "name", versions: [0,0], type: "string" },
+    { name: "partitions", versions: [0,0], isArray: true, type: [
+      { name: "partitionIndex", versions: [0,0], type: "int32" },
+      { name: "errorCode", versions: [0,0], type: "int16" },
+      { name: "errorMessage", versions: [0,0], nullable: [0,0], default: null, type: "string" },
+      { name: "activeProducers", versions: [0,0], isArray: true, type: [
+        { name: "producerId", versions: [0,0], type: "int64" },
+        { name: "producerEpoch", versions: [0,0], type: "int32" },
+        { name: "lastSequence", versions: [0,0], default: -1, type: "int32" },
+        { name: "lastTimestamp", versions: [0,0], default: -1, type: "int64" },
+        { name: "coordinatorEpoch", versions: [0,0], type: "int32" },
+        { name: "currentTxnStartOffset", versions: [0,0], default: -1, type: "int64" },
+      ] },
+    ] },
+  ] },
 ] },
 DescribeTransactions: { key: 65, versions: [0,0], flexibleFrom: 0, request: [
   { name: "transactionalIds", versions: [0,0], isArray: true, type: "string" },

@@ -1,0 +1,455 @@
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Stream } from '../../client/stream.ts'
+import { Code } from '../../protocol/kafka/errors.ts'
+import { batchOf, type NewRecord } from '../../testing/kafka/batches.ts'
+import { type FetchOptions, succeeded, type Where } from '../../testing/kafka/client.ts'
+import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
+import { sized } from '../../testing/size.ts'
+import { range, URL } from '../../testing/stores/archived-store.ts'
+
+const MINUTE = 60_000
+/** The cleaner has run when this time has passed. */
+const ROUND = 20_000
+const COMPACT = { 'cleanup.policy': 'compact', 'segment.ms': '1', 'min.cleanable.dirty.ratio': '0' }
+const TEXT = {
+  encode: (text: string) => Buffer.from(text),
+  decode: (bytes: Uint8Array) => Buffer.from(bytes).toString(),
+}
+const COMMITTED = { isCommitted: true }
+
+/** `a=1` is a key and a value, `a=` is a tombstone, and `1` is a value without a key. */
+function recordsOf(texts: string): NewRecord[] {
+  return texts.split(' ').map((text) => {
+    const [key, value] = text.split('=') as [string, string?]
+    return value === undefined ? key : { key, value: value || null }
+  })
+}
+
+async function produce({ client }: SimBroker, texts: string, where: Where = 't'): Promise<number> {
+  return succeeded(await client.produce(where, recordsOf(texts))).baseOffset
+}
+
+/** Each record as `offset:` and its text. */
+async function contents({ client }: SimBroker, options?: FetchOptions): Promise<string> {
+  const all = await client.readAll('t', options)
+  return all
+    .map(({ offset, key, value }) => `${offset}:${key === null ? '' : `${key}=`}${value ?? ''}`)
+    .join(' ')
+}
+
+async function bounds({ client }: SimBroker, where: Where = 't'): Promise<number[]> {
+  return [await client.offsetAt(where, -2), await client.offsetAt(where, -1)]
+}
+
+function streamOf({ store }: SimBroker): Stream<string> {
+  return store.stream('default/t', { codec: TEXT, key: (value) => value, create: false })
+}
+
+async function events(broker: SimBroker): Promise<string> {
+  const values = []
+  for await (const { value } of streamOf(broker).read({ until: 'tail' })) values.push(value)
+  return values.toSorted().join(' ')
+}
+
+async function deleteRecords({ client }: SimBroker, offset: number, partitionIndex = 0): Promise<number> {
+  const asked = { topics: [{ name: 't', partitions: [{ partitionIndex, offset }] }], timeoutMs: 5000 }
+  const { errorCode, lowWatermark } = (await client.request('DeleteRecords', 2, asked)).topics[0]!
+    .partitions[0]!
+  return errorCode === 0 ? lowWatermark : -errorCode
+}
+
+/** Produces in a new transaction. Resolves with the function that ends it. */
+async function begin(broker: SimBroker, transactionalId: string, texts: string) {
+  const asked = { transactionalId, transactionTimeoutMs: 15 * MINUTE }
+  const { producerId, producerEpoch } = succeeded(await broker.client.request('InitProducerId', 5, asked))
+  const producer = { transactionalId, producerId, producerEpoch }
+  const batch = batchOf(recordsOf(texts), { ...producer, baseSequence: 0, isTransactional: true })
+  succeeded(await broker.client.produce('t', batch, producer))
+  return async (committed: boolean): Promise<void> => {
+    succeeded(await broker.client.request('EndTxn', 5, { ...producer, committed }))
+    await broker.world.sleep(100)
+  }
+}
+
+/** The segments of the topic in the store, with the bytes that each retains. */
+function segmentsOf({ server }: SimBroker): { name: string; bytes: number }[] {
+  return server.store.containers
+    .flatMap(({ segments }) => [...segments])
+    .filter(({ name }) => name.startsWith('default/t/'))
+    .map(({ name, length, startOffset }) => ({ name, bytes: length - startOffset }))
+}
+
+function storedBytes(broker: SimBroker): number {
+  return segmentsOf(broker).reduce((sum, { bytes }) => sum + bytes, 0)
+}
+
+for (const hasEvents of [true, false]) {
+  const configs = { 'millrace.events': String(hasEvents) }
+  const variant = hasEvents ? '' : ', without events'
+
+  test(
+    `retention: retention.ms removes old records, also after a restart without any request${variant}`,
+    withBroker(async (broker) => {
+      await broker.createTopic('t', 1, { ...configs, 'retention.ms': String(2 * MINUTE) })
+      await produce(broker, `a=${'x'.repeat(50_000)} b=2`)
+      await broker.world.sleep(1.5 * MINUTE)
+      await produce(broker, 'c=3')
+      deepStrictEqual(await bounds(broker), [0, 3])
+      await broker.restart()
+      await broker.world.sleep(1.25 * MINUTE)
+      ok(storedBytes(broker) < 5000)
+      strictEqual(await contents(broker), '2:c=3')
+      strictEqual((await broker.client.fetch('t', 1)).errorCode, Code.OFFSET_OUT_OF_RANGE)
+      // These have no events that the stream's policy could remove.
+      await produce(broker, 'd=')
+      await (await begin(broker, 'one', 'e=5'))(false)
+      await broker.world.sleep(3 * MINUTE)
+      deepStrictEqual(await bounds(broker), [6, 6])
+      await broker.restart()
+      strictEqual(await produce(broker, 'f=6'), 6)
+    }),
+  )
+
+  test(
+    `retention: retention.bytes keeps that much of each partition, and frees the rest${variant}`,
+    withBroker(async (broker) => {
+      await broker.createTopic('t', 2, { ...configs, 'retention.bytes': '30000' })
+      const second = { topic: 't', partition: 1 }
+      for (let nth = 0; nth < 20; nth++) await produce(broker, 'x'.repeat(10_000))
+      await produce(broker, 'small', second)
+      await broker.world.sleep(ROUND)
+      ok(storedBytes(broker) < 35_000)
+      deepStrictEqual(await bounds(broker), [17, 20])
+      deepStrictEqual(await broker.client.values(second), ['small'])
+      const { results } = await broker.client.request('DescribeLogDirs', 3, { topics: null })
+      const sizes = results[0]!.topics[0]!.partitions.map(({ partitionSize }) =>
+        Math.round(partitionSize / 1000),
+      )
+      deepStrictEqual(sizes, [30, 0])
+    }),
+  )
+
+  test(
+    `compaction: each key keeps its last record and that keeps its offset, round after round${variant}`,
+    withBroker(async (broker) => {
+      await broker.createTopic('t', 1, { ...configs, ...COMPACT, 'delete.retention.ms': String(2 * MINUTE) })
+      await produce(broker, 'a=1 b=1 a=2')
+      succeeded(await broker.client.produce('t', batchOf(recordsOf('c=1 b=2 d=1'), { gzip: true })))
+      await broker.world.sleep(ROUND)
+      strictEqual(await contents(broker), '2:a=2 3:c=1 4:b=2 5:d=1')
+      await produce(broker, 'c=2 a= d=2')
+      strictEqual(await contents(broker), '2:a=2 3:c=1 4:b=2 5:d=1 6:c=2 7:a= 8:d=2')
+      await broker.world.sleep(ROUND)
+      await broker.restart()
+      strictEqual(await contents(broker), '4:b=2 6:c=2 7:a= 8:d=2')
+      await produce(broker, 'd=')
+      await broker.world.sleep(MINUTE)
+      strictEqual(await contents(broker), '4:b=2 6:c=2 7:a= 9:d=')
+      strictEqual(await events(broker), hasEvents ? '1 1 1 1 2 2 2 2' : '')
+      await broker.world.sleep(4 * MINUTE)
+      strictEqual(await contents(broker), '4:b=2 6:c=2')
+      deepStrictEqual(await bounds(broker), [0, 10])
+      const { records, next } = await broker.client.fetch('t', 7)
+      deepStrictEqual([records, next], [[], 10])
+      strictEqual(await events(broker), '')
+      strictEqual(segmentsOf(broker).filter(({ name }) => name.includes('.base')).length, 1)
+    }),
+  )
+
+  test(
+    `compaction: aborted records go, and nothing from an open transaction on is touched${variant}`,
+    withBroker(async (broker) => {
+      await broker.createTopic('t', 1, { ...configs, ...COMPACT })
+      await produce(broker, 'a=1 b=1 c=1 d=1')
+      await (await begin(broker, 'one', 'a=2'))(true)
+      const endAborted = await begin(broker, 'two', 'b=aborted')
+      const endOpen = await begin(broker, 'three', 'c=2')
+      await endAborted(false)
+      await produce(broker, 'd=2')
+      await broker.world.sleep(ROUND)
+      await broker.restart()
+      strictEqual(await contents(broker, COMMITTED), '1:b=1 2:c=1 3:d=1 4:a=2')
+      strictEqual(await contents(broker), '1:b=1 2:c=1 3:d=1 4:a=2 7:c=2 9:d=2')
+      await endOpen(true)
+      await broker.world.sleep(ROUND)
+      for (const options of [COMMITTED, {}])
+        strictEqual(await contents(broker, options), '1:b=1 4:a=2 7:c=2 9:d=2')
+      strictEqual(await events(broker), hasEvents ? '1 1 1 1 2 2 2' : '')
+    }),
+  )
+}
+
+test(
+  "retention: DeleteRecords moves the log start at once, and the stream's head by whole batches",
+  withBroker(async (broker) => {
+    await broker.createTopic('t')
+    for (const texts of ['a b', 'c d', 'e f']) await produce(broker, texts)
+    strictEqual(await deleteRecords(broker, 7), -Code.OFFSET_OUT_OF_RANGE)
+    strictEqual(await deleteRecords(broker, 3), 3)
+    strictEqual(await deleteRecords(broker, 1), 3)
+    await broker.restart()
+    strictEqual(await contents(broker), '3:d 4:e 5:f')
+    await broker.world.sleep(ROUND)
+    strictEqual(await events(broker), 'c d e f')
+    strictEqual(await deleteRecords(broker, -1), 6)
+    await broker.world.sleep(ROUND)
+    strictEqual(await events(broker), '')
+    strictEqual(await produce(broker, 'g'), 6)
+  }),
+)
+
+test(
+  'retention: records that are deleted in an open transaction still reach the stream at its commit, and then go',
+  withBroker(async (broker) => {
+    await broker.createTopic('t')
+    const end = await begin(broker, 'one', 'a b')
+    await produce(broker, 'c')
+    strictEqual(await deleteRecords(broker, 1), 1)
+    await broker.world.sleep(ROUND)
+    await end(true)
+    strictEqual(await contents(broker, COMMITTED), '1:b 2:c')
+    strictEqual(await events(broker), 'a b c')
+    await deleteRecords(broker, -1)
+    await broker.world.sleep(ROUND)
+    strictEqual(await events(broker), '')
+  }),
+)
+
+test(
+  "retention: DeleteRecords moves the stream's head across splits, merges and new partitions",
+  withBroker(async (broker) => {
+    await broker.createTopic('t')
+    const stream = streamOf(broker)
+    for (const [segments, values] of [
+      [3, 'a b c d'],
+      [1, 'e f g h'],
+      [1, 'i j k l'],
+    ] as const) {
+      await stream.writeAll(values.split(' '))
+      await bounds(broker)
+      await stream.scale(segments)
+    }
+    strictEqual(await deleteRecords(broker, 8), 8)
+    await broker.world.sleep(ROUND)
+    strictEqual(await events(broker), 'i j k l')
+
+    await broker.client.request('CreatePartitions', 3, {
+      topics: [{ name: 't', count: 2, assignments: null }],
+    })
+    await produce(broker, 'm', { topic: 't', partition: 1 })
+    await produce(broker, 'n')
+    // The older segment, which partition 0 still needs, holds the head back.
+    strictEqual(await deleteRecords(broker, -1, 1), 1)
+    await broker.world.sleep(ROUND)
+    strictEqual(await events(broker), 'i j k l m n')
+    strictEqual(await deleteRecords(broker, 12), 12)
+    await broker.world.sleep(2 * ROUND)
+    strictEqual(await events(broker), 'n')
+    strictEqual(await contents(broker), '12:n')
+  }),
+)
+
+test(
+  "retention: a stream's truncation moves the log start, also to the middle of a batch",
+  withBroker(async (broker) => {
+    await broker.createTopic('t')
+    const stream = streamOf(broker)
+    await stream.writeAll(['a', 'b'])
+    await produce(broker, 'c d e')
+    await stream.write('f')
+    await bounds(broker)
+    for (const [start, rest] of [
+      [1, '1:b 2:c 3:d 4:e 5:f'],
+      [3, '3:d 4:e 5:f'],
+      [4, '4:e 5:f'],
+      [6, ''],
+    ] as const) {
+      const reader = stream.read({ until: 'tail' })
+      for await (const { value } of reader) if (value === 'abcdef'[start - 1]) break
+      await stream.truncate(reader.cut())
+      strictEqual((await broker.client.fetch('t', start - 1)).errorCode, Code.OFFSET_OUT_OF_RANGE)
+      strictEqual(await contents(broker), rest)
+    }
+    await broker.restart()
+    deepStrictEqual(await bounds(broker), [6, 6])
+  }),
+)
+
+test(
+  'compaction: it waits for segment.ms, min.compaction.lag.ms and min.cleanable.dirty.ratio, up to max.compaction.lag.ms',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, {
+      'cleanup.policy': 'compact',
+      'segment.ms': String(2 * MINUTE),
+      'min.compaction.lag.ms': String(MINUTE),
+      'max.compaction.lag.ms': String(4 * MINUTE),
+    })
+    const offsets = async (): Promise<number[]> =>
+      (await broker.client.readAll('t')).map(({ offset }) => offset)
+    await produce(broker, `a=1 a=2 large=${'x'.repeat(10_000)}`)
+    await broker.world.sleep(1.5 * MINUTE)
+    await produce(broker, 'a=3 a=4')
+    deepStrictEqual(await offsets(), [0, 1, 2, 3, 4])
+    await broker.world.sleep(3 * MINUTE)
+    deepStrictEqual(await offsets(), [1, 2, 3, 4])
+    await broker.world.sleep(1.5 * MINUTE)
+    deepStrictEqual(await offsets(), [2, 4])
+    strictEqual(await deleteRecords(broker, 3), -Code.POLICY_VIOLATION)
+  }),
+)
+
+test(
+  "compaction: headers, timestamps, producers' sequences and events of other protocols survive",
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, { ...COMPACT, 'delete.retention.ms': '0' })
+    const kept = { key: 'a', value: '2', timestamp: 2000, headers: { trace: '7' } }
+    const batch = batchOf([{ ...kept, value: '1' }, kept], {
+      producerId: 7,
+      producerEpoch: 0,
+      baseSequence: 0,
+    })
+    succeeded(await broker.client.produce('t', batch))
+    await streamOf(broker).writeAll(['same', 'same'])
+    await broker.world.sleep(ROUND)
+    await broker.restart()
+    strictEqual(await events(broker), '')
+    strictEqual(succeeded(await broker.client.produce('t', batch)).baseOffset, 0)
+    strictEqual(await contents(broker), '1:a=2 2:same 3:same')
+    deepStrictEqual((await broker.client.readAll('t'))[0], { offset: 1, ...kept })
+  }),
+)
+
+test(
+  'compaction: with compact,delete, a key that is not written again expires although others are',
+  withBroker(async (broker) => {
+    const configs = { ...COMPACT, 'cleanup.policy': 'compact,delete', 'retention.ms': String(3 * MINUTE) }
+    await broker.createTopic('t', 1, configs)
+    await produce(broker, 'old=1')
+    for (let nth = 1; nth <= 16; nth++) {
+      await produce(broker, `busy=${nth}`)
+      await broker.world.sleep(15_000)
+      if (nth === 10) strictEqual(await contents(broker), '0:old=1 10:busy=10')
+    }
+    strictEqual(await contents(broker), '16:busy=16')
+    await produce(broker, 'a=1 b=1')
+    await broker.world.sleep(ROUND)
+    strictEqual(await deleteRecords(broker, 18), 18)
+    await produce(broker, 'c=1')
+    await broker.world.sleep(ROUND)
+    strictEqual(await contents(broker), '18:b=1 19:c=1')
+    await broker.world.sleep(4 * MINUTE)
+    deepStrictEqual(await bounds(broker), [20, 20])
+    strictEqual(await events(broker), '')
+  }),
+)
+
+/** Each key is written twice. The record at offset n has the timestamp n. */
+async function fill({ client }: SimBroker, keys: number): Promise<void> {
+  for (let first = 0; first < 2 * keys; first += 50) {
+    const records = range(first, first + 50).map((n) => ({
+      key: `k${n >> 1}`,
+      value: Buffer.alloc(5000, n),
+      timestamp: n,
+    }))
+    succeeded(await client.produce('t', records))
+  }
+}
+
+test(
+  'compaction: a large base is read from any offset and any time',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, { ...COMPACT, 'delete.retention.ms': '0' })
+    await fill(broker, 500)
+    await broker.world.sleep(ROUND)
+    ok(storedBytes(broker) < 2_600_000)
+    await broker.restart()
+    succeeded(await broker.client.produce('t', [{ key: 'new', value: '1', timestamp: 5000 }]))
+    for (const at of [998, 0, 421, 422, 850, 13, 1000]) {
+      const next = Math.min(at | 1, 1000)
+      strictEqual((await broker.client.fetch('t', at, { maxBytes: 1 })).records[0]?.offset, next)
+      strictEqual(await broker.client.offsetAt('t', at), next)
+    }
+    strictEqual(await broker.client.offsetAt('t', 5001), -1)
+  }),
+)
+
+test(
+  'compaction: a compressed batch may hold more than one append can',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, { ...COMPACT, 'millrace.events': 'false' })
+    const records = range(0, 18).map((n) => ({ key: `k${n % 17}`, value: Buffer.alloc(1_000_000) }))
+    succeeded(await broker.client.produce('t', batchOf(records, { gzip: true })))
+    await broker.world.sleep(ROUND)
+    strictEqual((await broker.client.fetch('t', 0, { maxBytes: 1 })).records[0]?.offset, 1)
+  }),
+)
+
+test('compaction: a power cut or a deletion at any point of it loses nothing and leaves nothing', async () => {
+  for (const delayMs of sized([0, 2, 6], range(0, 30)))
+    await withBroker(async (broker) => {
+      await broker.createTopic('t', 1, { ...COMPACT, 'delete.retention.ms': '0' })
+      const untilCompacting = async (): Promise<void> => {
+        const partition = await (await broker.server.broker()).partitions.open({
+          scope: 'default',
+          topic: 't',
+          partition: 0,
+        })
+        const next = partition.log.nameOf(partition.log.state.base?.slot === 0 ? 'base1' : 'base0')
+        void partition.cleaner.run().catch(() => undefined)
+        while (!segmentsOf(broker).some(({ name }) => name === next)) await broker.world.sleep(0.1)
+        await broker.world.sleep(delayMs / 2)
+      }
+      for (const round of [1, 2]) {
+        await fill(broker, 25)
+        await broker.world.sleep(5)
+        await untilCompacting()
+        await broker.restart()
+        const expected = range(0, 25).map((key) => 50 * (round - 1) + 2 * key + 1)
+        const offsets = async (): Promise<number[]> =>
+          (await broker.client.readAll('t')).map(({ offset }) => offset)
+        const found = new Set(await offsets())
+        ok(expected.every((offset) => found.has(offset)))
+        await broker.world.sleep(ROUND)
+        deepStrictEqual(await offsets(), expected)
+        ok(storedBytes(broker) < 130_000)
+      }
+      await fill(broker, 25)
+      await broker.world.sleep(5)
+      await untilCompacting()
+      await streamOf(broker).delete()
+      await broker.world.sleep(ROUND)
+      deepStrictEqual(segmentsOf(broker), [])
+    })()
+})
+
+for (const [what, remove] of Object.entries({
+  topic: (broker) => broker.client.request('DeleteTopics', 5, { topicNames: ['t'] }),
+  stream: (broker) => streamOf(broker).delete(),
+  scope: (broker) => broker.server.connectController().deleteScopeRecursive({ scope: 'default' }),
+} satisfies Record<string, (broker: SimBroker) => Promise<unknown>>))
+  test(
+    `deletion: deleting the ${what} leaves nothing of the topic in the store or the archive`,
+    withBroker(
+      async (broker) => {
+        const isArchived = (text: string): boolean =>
+          [...broker.world.bucket(URL).objects.values()].some((content) => content.includes(text))
+        await broker.createTopic('t', 2, COMPACT)
+        await streamOf(broker).update({ tiering: { archiveAfterMs: 0 } })
+        await produce(broker, 'compacted-key=secret-value')
+        await broker.world.sleep(ROUND)
+        await begin(broker, 'one', 'uncommitted-key=1')
+        await broker.world.sleep(2 * MINUTE)
+        const texts = ['compacted-key', 'secret-value', 'uncommitted-key']
+        deepStrictEqual(texts.filter(isArchived), texts)
+        await remove(broker)
+        deepStrictEqual(segmentsOf(broker), [])
+        await broker.world.sleep(20 * MINUTE)
+        deepStrictEqual(segmentsOf(broker), [])
+        deepStrictEqual(texts.filter(isArchived), [])
+        await broker.createTopic('t')
+        strictEqual(await produce(broker, 'a'), 0)
+      },
+      { archive: { url: URL } },
+    ),
+  )
