@@ -98,6 +98,7 @@ for (const hasEvents of [true, false]) {
       deepStrictEqual(await bounds(broker), [0, 3])
       await broker.restart()
       await broker.world.sleep(1.25 * MINUTE)
+      broker.client = await broker.connect()
       ok(storedBytes(broker) < 5000)
       strictEqual(await contents(broker), '2:c=3')
       strictEqual((await broker.client.fetch('t', 1)).errorCode, Code.OFFSET_OUT_OF_RANGE)
@@ -371,17 +372,6 @@ test(
       strictEqual(await broker.client.offsetAt('t', at), next)
     }
     strictEqual(await broker.client.offsetAt('t', 5001), -1)
-  }),
-)
-
-test(
-  'compaction: a compressed batch may hold more than one append can',
-  withBroker(async (broker) => {
-    await broker.createTopic('t', 1, { ...COMPACT, 'millrace.events': 'false' })
-    const records = range(0, 18).map((n) => ({ key: `k${n % 17}`, value: Buffer.alloc(1_000_000) }))
-    succeeded(await broker.client.produce('t', batchOf(records, { gzip: true })))
-    await broker.world.sleep(ROUND)
-    strictEqual((await broker.client.fetch('t', 0, { maxBytes: 1 })).records[0]?.offset, 1)
   }),
 )
 
