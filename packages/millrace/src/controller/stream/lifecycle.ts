@@ -186,7 +186,7 @@ export type StreamWork =
   | SegmentWork
   | { readonly kind: 'create-mark' | 'delete-mark' | 'attach-subscribers' | 'detach-subscribers' }
   | { readonly kind: 'move-subscribers'; readonly subscribers: readonly Subscriber[] }
-  | { readonly kind: 'delete-partition'; readonly home: number }
+  | { readonly kind: 'delete-partition' | 'set-partition-tiering'; readonly home: number }
   | { readonly kind: 'remove-pages'; readonly pages: readonly string[] }
   /** `nextNumber` is for the first segment of the next stream of this name. */
   | { readonly kind: 'put-tombstone'; readonly nextNumber: number }
@@ -273,7 +273,10 @@ export function changeStream(record: StreamRecord, event: StreamEvent): StreamCh
 export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[] {
   const { state, subscribers } = record
   if (subscribers !== undefined) return [[{ kind: 'move-subscribers', subscribers }]]
-  if (record.isTieringPending) return [each('set-tiering', retainedSegments(record))]
+  if (record.isTieringPending)
+    return [
+      [...each('set-tiering', retainedSegments(record)), ...eachPartition('set-partition-tiering', record)],
+    ]
   switch (state.kind) {
     case 'active':
     case 'sealed':
@@ -321,9 +324,7 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
         // The tombstone comes first: once a segment is deleted, a later incarnation must not reuse its number.
         [{ kind: 'put-tombstone', nextNumber: nextSegmentNumber(record) }],
         [{ kind: 'detach-subscribers' }, ...(record.hasMark ? [{ kind: 'delete-mark' } as const] : [])],
-        (record.topic?.layout?.partitions ?? []).map(
-          ({ home }) => ({ kind: 'delete-partition', home }) as const,
-        ),
+        eachPartition('delete-partition', record),
         each('delete-segment', [...everySegment(record)]),
       ]
     default:
@@ -397,6 +398,13 @@ function each(
   segments: readonly StreamSegment[],
 ): readonly StreamWork[] {
   return segments.map(({ id }) => ({ kind, id }))
+}
+
+function eachPartition(
+  kind: 'delete-partition' | 'set-partition-tiering',
+  { topic }: StreamRecord,
+): readonly StreamWork[] {
+  return (topic?.layout?.partitions ?? []).map(({ home }) => ({ kind, home }))
 }
 
 /** Segments that are open in the previous epoch but not in this one. */

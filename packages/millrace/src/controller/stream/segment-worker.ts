@@ -57,14 +57,15 @@ export class SegmentWorker {
   }
 
   /** The order log goes first, because a broker creates a base only while that exists. */
-  async deletePartition(stream: StreamName, home: number): Promise<void> {
-    for (const which of PARTITION_SEGMENTS)
-      await this.#segments
-        .deleteSegment(partitionSegmentName(stream, home, which))
-        .catch((error: unknown) => {
-          // A corrupt container must not block the deletion of the stream.
-          if (!isSegmentError(error, 'data-loss')) throw error
-        })
+  deletePartition(stream: StreamName, home: number): Promise<void> {
+    return eachOfPartition(stream, home, (name) => this.#segments.deleteSegment(name))
+  }
+
+  /** A later base gets the policy of the order log. */
+  setPartitionTiering(stream: StreamName, { tiering }: SegmentSettings, home: number): Promise<void> {
+    return eachOfPartition(stream, home, (name) =>
+      unlessMissing(this.#segments.setTiering(name, attributesOf(tiering))),
+    )
   }
 
   async merge(stream: StreamName, { from, id, transactions }: Merge): Promise<void> {
@@ -172,6 +173,18 @@ export function attributesOf({
   keepLocalMs = LONG_MIN,
 }: TieringPolicy = {}): WireTiering {
   return { archiveAfter: archiveAfterMs, keepLocal: keepLocalMs }
+}
+
+/** A corrupt container must not block the change of the stream. */
+async function eachOfPartition(
+  stream: StreamName,
+  home: number,
+  change: (name: string) => Promise<unknown>,
+): Promise<void> {
+  for (const which of PARTITION_SEGMENTS)
+    await change(partitionSegmentName(stream, home, which)).catch((error: unknown) => {
+      if (!isSegmentError(error, 'data-loss')) throw error
+    })
 }
 
 /** Names of the segments that collect the events of transactions for one segment of the stream. */

@@ -625,6 +625,8 @@ export class Streams {
         return
       case 'delete-partition':
         return this.#segments.deletePartition(key, work.home)
+      case 'set-partition-tiering':
+        return this.#segments.setPartitionTiering(key, record.settings, work.home)
       case 'remove-pages':
         return this.#records.removePages(key, work.pages)
       case 'put-tombstone':

@@ -413,33 +413,35 @@ test('compaction: a power cut or a deletion at any point of it loses nothing and
     })()
 })
 
-for (const [what, remove] of Object.entries({
-  topic: (broker) => broker.client.request('DeleteTopics', 5, { topicNames: ['t'] }),
-  stream: (broker) => streamOf(broker).delete(),
-  scope: (broker) => broker.server.connectController().deleteScopeRecursive({ scope: 'default' }),
-} satisfies Record<string, (broker: SimBroker) => Promise<unknown>>))
-  test(
-    `deletion: deleting the ${what} leaves nothing of the topic in the store or the archive`,
-    withBroker(
-      async (broker) => {
-        const isArchived = (text: string): boolean =>
-          [...broker.world.bucket(URL).objects.values()].some((content) => content.includes(text))
+test(
+  'deletion: deleting a topic, its stream or its scope leaves nothing of it in the store or the archive',
+  withBroker(
+    async (broker) => {
+      const objects = (): Buffer[] => [...broker.world.bucket(URL).objects.values()]
+      const archived = (): string[] =>
+        ['compacted-key', 'secret-value', 'uncommitted-key'].filter((text) =>
+          objects().some((one) => one.includes(text)),
+        )
+      for (const [nth, remove] of [
+        () => broker.client.request('DeleteTopics', 5, { topicNames: ['t'] }),
+        () => streamOf(broker).delete(),
+        () => broker.server.connectController().deleteScopeRecursive({ scope: 'default' }),
+      ].entries()) {
         await broker.createTopic('t', 2, COMPACT)
-        await streamOf(broker).update({ tiering: { archiveAfterMs: 0 } })
-        await produce(broker, 'compacted-key=secret-value')
+        strictEqual(await produce(broker, 'compacted-key=secret-value'), 0)
         await broker.world.sleep(ROUND)
-        await begin(broker, 'one', 'uncommitted-key=1')
-        await broker.world.sleep(2 * MINUTE)
-        const texts = ['compacted-key', 'secret-value', 'uncommitted-key']
-        deepStrictEqual(texts.filter(isArchived), texts)
-        await remove(broker)
+        await begin(broker, `producer-${nth}`, 'uncommitted-key=1')
+        // The policy also applies to the order log and the base, which exist already.
+        await streamOf(broker).update({ tiering: { archiveAfterMs: 0 } })
+        await broker.world.sleep(MINUTE)
+        strictEqual(archived().length, 3)
+        await remove()
         deepStrictEqual(segmentsOf(broker), [])
-        await broker.world.sleep(20 * MINUTE)
-        deepStrictEqual(segmentsOf(broker), [])
-        deepStrictEqual(texts.filter(isArchived), [])
-        await broker.createTopic('t')
-        strictEqual(await produce(broker, 'a'), 0)
-      },
-      { archive: { url: URL } },
-    ),
-  )
+      }
+      // The archive keeps unused chunks for an hour.
+      await broker.world.sleep(65 * MINUTE)
+      deepStrictEqual([segmentsOf(broker), archived()], [[], []])
+    },
+    { archive: { url: URL } },
+  ),
+)

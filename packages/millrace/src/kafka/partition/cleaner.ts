@@ -181,16 +181,19 @@ export class Cleaner {
     const log = this.#log
     const { state, container, limits, topic } = log
     const waitMs = limits.compaction?.tombstoneMs ?? 0
-    if (state.aging === undefined && state.removed.size > 0) {
-      state.aging = { sinceMs: container.time.now(), removed: state.removed }
-      state.removed = new Map()
-      log.snapshot()
-      await log.durable()
-    }
-    if (state.aging === undefined || container.time.ageOf(state.aging.sinceMs) < waitMs) return
     const { scope, stream, id } = topic
-    const { isDone } = await log.site.topics('truncate', { scope, stream, id, offsets: state.aging.removed })
-    if (isDone) state.aging = undefined
+    while (state.aging !== undefined || state.removed.size > 0) {
+      if (state.aging === undefined) {
+        state.aging = { sinceMs: container.time.now(), removed: state.removed }
+        state.removed = new Map()
+        log.snapshot()
+        await log.durable()
+      }
+      const { sinceMs, removed: offsets } = state.aging
+      if (container.time.ageOf(sinceMs) < waitMs) return
+      if (!(await log.site.topics('truncate', { scope, stream, id, offsets })).isDone) return
+      state.aging = undefined
+    }
   }
 
   async #isDue({
