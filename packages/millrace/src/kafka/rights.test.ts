@@ -45,6 +45,12 @@ const ROWS: { readonly [N in ApiName]?: Row<N> } = {
   CreateTopics: [{ scope: 'update' }, { topics: [{ name: 'new', numPartitions: 1, replicationFactor: 1 }] }],
   CreatePartitions: [{ topic: 'update' }, { topics: [{ name, count: 2, assignments: null }] }],
   DeleteRecords: [{ topic: 'update' }, { topics: [{ name, partitions: [{ offset: -1 }] }] }],
+  DescribeProducers: [{ topic: 'read' }, { topics: [{ name, partitionIndexes: [0] }] }],
+  DescribeLogDirs: ['listing', { topics: null }],
+  ListPartitionReassignments: ['login', {}],
+  DescribeAcls: ['listing', {}],
+  CreateAcls: ['login', {}],
+  DeleteAcls: ['login', {}],
   InitProducerId: [{ scope: 'describe' }, { transactionalId, transactionTimeoutMs: 1000 }],
   AddPartitionsToTxn: [
     { scope: 'describe', topic: 'write' },
