@@ -30,7 +30,7 @@ for (const page of PAGES) {
   test(`docs: the commands in ${page} succeed, except those marked as refused`, async (t) => {
     const cwd = mkdtempSync(join(tmpdir(), 'millrace-guide-'))
     t.after(() => rmSync(cwd, { recursive: true }))
-    const [port, httpPort] = await freePorts(2)
+    const [port, httpPort, kafkaPort] = await freePorts(3)
     const env = {
       ...process.env,
       MILLRACE: join(ROOT, 'packages/millrace/bin/millrace.js'),
@@ -44,6 +44,7 @@ for (const page of PAGES) {
       commands
         .replaceAll(':9090', `:${port}`)
         .replaceAll(/\b(10080|8080)\b/g, String(httpPort))
+        .replaceAll(/\b9092\b/g, String(kafkaPort))
         .replace(/^(.*\S) +# refused.*$/gm, 'if $1; then echo "allowed: $1"; exit 1; fi')
     const shell = promisify(execFile)('bash', ['-c', script], { cwd, env, timeout: 300_000 })
     const outcome = await shell.catch((error: { stdout: string; stderr: string }) => error)

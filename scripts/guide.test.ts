@@ -1,13 +1,18 @@
 /**
  * Runs the snippets of the README and the guide. The `ts` blocks of a page form one program, which must print the page's
- * `text` blocks. Each `ts no-run` block is only type-checked, on its own. guide-shell.slow.test.ts runs the `sh` blocks.
+ * `text` blocks. Each `ts no-run` block is only type-checked, on its own. Each `ts test` block is a test file, which must pass.
+ * guide-shell.slow.test.ts runs the `sh` blocks.
  */
-import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { execFile, spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { after, test } from 'node:test'
 import { promisify } from 'node:util'
+import { TOPIC_CONFIGS } from '../packages/millrace/src/kafka/apis/admin/config-table.ts'
+import { HANDLERS } from '../packages/millrace/src/kafka/apis/all.ts'
+import type { ApiName } from '../packages/millrace/src/protocol/kafka/codec.ts'
+import { APIS } from '../packages/millrace/src/protocol/kafka/gen/messages.ts'
 import { slowTest } from '../packages/millrace/src/testing/size.ts'
 import { ROOT } from './jobs.ts'
 import { deadLinks } from './links.ts'
@@ -35,6 +40,24 @@ const fragments = PAGES.flatMap((page) =>
   blocksOf(page, 'ts no-run').map((source, index) => saveModule(page, String(index), `${source}export {}\n`)),
 )
 
+const tests = PAGES.flatMap((page) =>
+  blocksOf(page, 'ts test').map((source, index) => ({
+    page,
+    file: saveModule(page, `test${index}`, source),
+  })),
+)
+
+/** kafkajs causes this warning. */
+const NODE_FLAGS = ['--disable-warning=TimeoutNegativeWarning']
+
+for (const { page, file } of tests)
+  test(`docs: the test in ${page} passes, and leaves nothing running`, async () => {
+    const env = { ...process.env, NODE_TEST_CONTEXT: undefined }
+    const args = [...NODE_FLAGS, '--test-reporter=tap', file]
+    const { stdout } = await promisify(execFile)(process.execPath, args, { env, timeout: 120_000 })
+    match(stdout, /^# pass [1-9]/m)
+  })
+
 /** Masks the seed and the timeline of a `crashTest` failure, which shift with any change to the client or the server. */
 function masked(output: string): string {
   return output
@@ -45,7 +68,10 @@ function masked(output: string): string {
 for (const { page, file } of programs)
   slowTest(`docs: the program in ${page} prints the quoted output`, async () => {
     const cwd = mkdtempSync(join(directory, 'run-'))
-    const { stdout, stderr } = await promisify(execFile)(process.execPath, [file], { cwd, timeout: 300_000 })
+    const { stdout, stderr } = await promisify(execFile)(process.execPath, [...NODE_FLAGS, file], {
+      cwd,
+      timeout: 300_000,
+    })
     deepStrictEqual([masked(stdout), stderr], [masked(blocksOf(page, 'text').join('')), ''])
   })
 
@@ -54,7 +80,7 @@ test('docs: the TypeScript snippets compile', () => {
     extends: '../../tsconfig.json',
     compilerOptions: { noUnusedLocals: false },
     include: [],
-    files: [...programs.map(({ file }) => file), ...fragments].map((file) => basename(file)),
+    files: [...[...programs, ...tests].map(({ file }) => file), ...fragments].map((file) => basename(file)),
   }
   writeFileSync(join(directory, 'tsconfig.json'), JSON.stringify(config))
   const tsc = join(ROOT, 'node_modules/typescript/bin/tsc')
@@ -64,6 +90,19 @@ test('docs: the TypeScript snippets compile', () => {
 
 test('docs: the table of metrics is current (`npm run generate metrics`)', () => {
   strictEqual(readFileSync(METRICS_PAGE, 'utf8'), metricsPage())
+})
+
+test('docs: the Kafka reference has the served APIs with their versions, and every topic config', () => {
+  const page = readFileSync(join(ROOT, 'docs/guide/kafka-reference.md'), 'utf8')
+  const served = (Object.keys(HANDLERS) as ApiName[]).map((name) => {
+    const { key, versions } = APIS[name]
+    return `| ${name} | ${key} | ${[...new Set(versions)].join(' to ')} |`
+  })
+  deepStrictEqual(page.match(/^\| \w+ \| \d+ \| [\d to]+ \|/gm)?.toSorted(), served.toSorted())
+  deepStrictEqual(
+    [...TOPIC_CONFIGS.keys()].filter((name) => !page.includes(`\`${name}\``)),
+    [],
+  )
 })
 
 test('docs: no link is dead', () => {
