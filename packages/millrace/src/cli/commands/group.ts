@@ -127,7 +127,12 @@ async function list(terminal: Terminal, only: string | undefined, options: KindO
         await terminal.names(options, 'group', groups)
         if (terminal.outputClosed.aborted) return
       }
-      for (const id of (await callKafka(controller, 'listGroups', { scope })) ?? []) {
+      const ids = await callKafka(controller, 'listGroups', { scope }).catch((error: Error) => {
+        if (options.kafka === true) throw error
+        terminal.note(`Cannot list the Kafka groups of ${scope}: ${error.message}`)
+        return []
+      })
+      for (const id of ids ?? []) {
         const group = scopedName(scope, id)
         await terminal.result(options, { group, kafka: true }, group)
       }
