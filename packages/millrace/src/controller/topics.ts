@@ -233,6 +233,7 @@ export function topicCalls(parts: TopicParts): TopicCalls {
         return {
           topic,
           epoch: currentEpoch(record),
+          isSealed: record.state.kind === 'sealed',
           segments: listed.toSorted((a, b) => (a.id < b.id ? -1 : 1)),
         }
       }),

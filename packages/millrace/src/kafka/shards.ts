@@ -81,6 +81,14 @@ export class Shard {
     if (refusal !== undefined) this.close()
   }
 
+  /**
+   * Makes the next `durable` prove that this node still is the coordinator. A node learns only from a write that it was
+   * replaced. Call it if an answer writes nothing, and would do harm if it were out of date.
+   */
+  confirm(): void {
+    if (this.#site.store.isNode) this.#container.touch()
+  }
+
   /** Rejects with NOT_COORDINATOR. */
   async durable(): Promise<void> {
     await untilDurable(this.#container, Code.NOT_COORDINATOR)

@@ -224,6 +224,7 @@ export class TransactionCoordinator {
       if (next !== record) this.#store(id, next)
       return next
     } finally {
+      if (this.#records.get(id) === record) this.#shard.confirm()
       await orAborted(this.#completing.get(id) ?? this.#shard.durable(), signal)
     }
   }

@@ -150,6 +150,7 @@ async function readInto(
       throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} has no offset ${fetch.next}`)
   }
   try {
+    if (fetch.next > log.state.end) await log.confirm()
     requireInRange()
     const until = limits.isCommitted ? log.visible.stable : log.visible.end
     if (fetch.next >= until && follower.problem !== undefined) throw follower.problem

@@ -23,9 +23,9 @@ const RETRIED: ReadonlySet<Code> = new Set([
 
 type TopicReply = NonNullable<Reply<'Produce'>['responses']>[number]
 type PartitionReply = NonNullable<TopicReply['partitionResponses']>[number]
-type Outcome = { readonly index: number } & (
+type Outcome = { readonly topic: string; readonly index: number; readonly batch: Buffer } & (
   | { partition: Partition; appended: Appended }
-  | { error: unknown }
+  | { partition: Partition | undefined; error: unknown }
 )
 
 export const PRODUCE_APIS: Handlers = {
@@ -70,35 +70,46 @@ async function append(
   signal: AbortSignal,
 ): Promise<Outcome> {
   const { broker, scope, session } = call
-  const { failedBatches } = session
+  let partition: Partition | undefined
   try {
     if (acks < -1 || acks > 1) throw new KafkaError(Code.INVALID_REQUIRED_ACKS, 'acks must be 0, 1 or all')
     call.requireOnTopic('write', topic)
     const name = { scope, topic, partition: index }
-    const partition = broker.partitions.find(name) ?? (await broker.partitions.open(name, signal))
-    if (failedBatches.size > 0) requireNoGap(call, partition, `${topic}/${index}`, batch)
+    partition = broker.partitions.find(name) ?? (await broker.partitions.open(name, signal))
+    if (session.failedBatches.size > 0) requireNoGap(call, partition, `${topic}/${index}`, batch)
     const join = async ({ producerId, producerEpoch }: BatchHeader): Promise<number> => {
       const producer = { scope, id: transactionalId!, account: call.account, producerId, producerEpoch }
       const participants = [{ topic, partition: index }]
       return broker.joinTransaction({ ...producer, participants, mayAdd: call.version >= JOINS_FROM }, signal)
     }
     return {
+      topic,
       index,
+      batch,
       partition,
       appended: await partition.append(batch, { signal, join: transactionalId === null ? undefined : join }),
     }
   } catch (error) {
-    const key = `${topic}/${index}`
-    const isRetried = !(error instanceof KafkaError) || RETRIED.has(codeOf(call, error.code))
-    if (
-      isRetried &&
-      batch.length >= BATCH_HEADER_BYTES &&
-      !failedBatches.has(key) &&
-      failedBatches.size < FAILED_BATCHES_MAX
-    )
-      failedBatches.set(key, headerOf(batch))
-    return { index, error }
+    noteFailure(call, { topic, index, batch }, error)
+    return { topic, index, batch, partition, error }
   }
+}
+
+function noteFailure(
+  call: Call,
+  { topic, index, batch }: Pick<Outcome, 'topic' | 'index' | 'batch'>,
+  error: unknown,
+): void {
+  const { failedBatches } = call.session
+  const key = `${topic}/${index}`
+  const isRetried = !(error instanceof KafkaError) || RETRIED.has(codeOf(call, error.code))
+  if (
+    isRetried &&
+    batch.length >= BATCH_HEADER_BYTES &&
+    !failedBatches.has(key) &&
+    failedBatches.size < FAILED_BATCHES_MAX
+  )
+    failedBatches.set(key, headerOf(batch))
 }
 
 /**
@@ -121,7 +132,11 @@ function requireNoGap({ session }: Call, { log }: Partition, key: string, batch:
 async function replyOf(call: Call, outcome: Outcome): Promise<PartitionReply> {
   const { index } = outcome
   try {
-    if ('error' in outcome) throw outcome.error
+    if ('error' in outcome) {
+      // A refusal is final for most producers, so it must not rest on old state.
+      await outcome.partition?.log.confirm()
+      throw outcome.error
+    }
     const { partition, appended } = outcome
     await partition.log.durable()
     return {
@@ -131,6 +146,7 @@ async function replyOf(call: Call, outcome: Outcome): Promise<PartitionReply> {
       logStartOffset: partition.log.state.start,
     }
   } catch (error) {
+    if ('appended' in outcome) noteFailure(call, outcome, error)
     const { errorCode, errorMessage } = call.failure(error, Code.NOT_LEADER_OR_FOLLOWER)
     return { index, baseOffset: -1, errorCode: codeOf(call, errorCode), errorMessage }
   }

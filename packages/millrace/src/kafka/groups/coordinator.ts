@@ -186,12 +186,14 @@ export class GroupCoordinator {
   endTransaction(id: string, marker: Marker): Promise<void> {
     for (const { producerId, ended } of this.#joining)
       if (producerId === marker.producerId) ended.push(marker.number)
+    this.#shard.confirm()
     return this.#durably(() => this.#groups.get(id)?.offsets.end(marker))
   }
 
   /** Includes the offsets of open transactions. Empty for an unknown group. A member of KIP-848 passes its claim. */
   async offsets(id: string, claim?: Claim): Promise<OffsetRecord[]> {
     await this.#forgetDeletedTopics(this.#groups.has(id) ? [this.#existing(id)] : [])
+    this.#shard.confirm()
     return this.#durably(() => {
       const { membership, offsets } = this.#groups.get(id) ?? {}
       if (membership instanceof ConsumerGroup && claim !== undefined && !isOutsider(claim))

@@ -8,6 +8,7 @@ import { EVENT_HEADER_BYTES } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { PartitionSegment } from '../../protocol/kafka/topics.ts'
 import { overlap } from '../../protocol/key-range.ts'
+import { splitSegmentId } from '../../protocol/names.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import { Changes, isGone, unknownTopic } from '../site.ts'
 import { Kind } from './entries.ts'
@@ -27,6 +28,7 @@ export class Follower {
   /** The segments that are not finished, oldest first. */
   #segments: readonly PartitionSegment[] = []
   readonly #followed = new Set<bigint>()
+  #isStreamSealed = false
   #home: { readonly id: bigint; readonly segment: Segment } | undefined
 
   constructor(log: OrderLog) {
@@ -79,7 +81,12 @@ export class Follower {
         if (isGone(error)) log.close(unknownTopic(log.name))
         throw log.signal.reason ?? error
       })
+    const epochs = [...state.cursors.keys(), ...state.finished.keys()].map(
+      (known) => splitSegmentId(known).epoch,
+    )
+    if (listing.epoch < state.epoch || epochs.some((epoch) => epoch > listing.epoch)) throw outOfDate()
     log.setTopic(listing.topic)
+    this.#isStreamSealed = listing.isSealed
     const listed = new Map(listing.segments.map((segment) => [segment.id, segment]))
     for (const known of state.finished.keys()) if (!listed.has(known)) state.finished.delete(known)
     this.#segments = listing.segments.filter((segment) => !state.finished.has(segment.id))
@@ -142,10 +149,10 @@ export class Follower {
     const from = cursor.at
     if (state === undefined || state.startOffset > from) {
       await this.refresh.run()
-      // The controller knows nothing of it if a client has changed the segment directly.
       if (log.state.cursors.get(id)?.at !== from) return
+      if (state === undefined) throw outOfDate()
+      // The controller knows nothing of it if a client has truncated the segment directly.
       this.#noteLoss()
-      if (state === undefined) return this.#finish(id)
       return void log.append({ kind: Kind.truncated, segment: id, from: state.startOffset })
     }
     const end = Math.min(state.writeOffset, cursor.own[0]?.[0] ?? Infinity)
@@ -182,7 +189,8 @@ export class Follower {
       length = next
     }
     if (count > 0) return { count, length, atMs }
-    // Writers of events append them whole.
+    // Writers of events append them whole. Consumers first get the events before these bytes.
+    await this.#log.durable()
     this.problem = new KafkaError(
       Code.CORRUPT_MESSAGE,
       `${source.nameOf(id)} has no event at offset ${from}. Kafka's clients cannot use a byte stream`,
@@ -196,9 +204,16 @@ export class Follower {
   /** The controller has the successors before it seals a segment. */
   async #finish(id: bigint): Promise<void> {
     if (this.problem !== undefined) return
-    if (this.#segments.find((segment) => segment.id === id)?.sealedIn === undefined) await this.refresh.run()
+    const isCurrent = (): boolean => this.#segments.some((one) => one.id === id && one.sealedIn === undefined)
+    if (isCurrent()) await this.refresh.run()
+    if (isCurrent() && !this.#isStreamSealed) throw outOfDate()
     if (!this.#log.state.finished.has(id)) this.#log.append({ kind: Kind.finished, segment: id })
     this.#segments = this.#segments.filter((segment) => segment.id !== id)
     this.#followNext()
   }
+}
+
+/** A node that has been replaced answers from its old state until it notices. */
+function outOfDate(): KafkaError {
+  return new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'The controller and the segments disagree. Retry')
 }

@@ -147,6 +147,12 @@ export class OrderLog {
     return untilDurable(this.container, Code.NOT_LEADER_OR_FOLLOWER)
   }
 
+  /** Like `durable`, and proves that this node still is the leader. See `Shard.confirm`. */
+  confirm(): Promise<void> {
+    if (this.site.store.isNode) this.container.touch()
+    return this.durable()
+  }
+
   chargeProducers(): void {
     const producers = this.signal.aborted ? 0 : this.state.producers.size
     this.site.store.stateMemory.add(

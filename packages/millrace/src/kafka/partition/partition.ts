@@ -146,7 +146,7 @@ export class Partition {
       const body = encodeMarker({ ...marker, timestamp: log.site.host.clock.now() })
       setBaseOffset(body, log.state.end)
       log.append({ kind: log.limits.hasEvents ? Kind.held : Kind.whole, count: 1, bytes: body.length, body })
-    }
+    } else await log.confirm()
     await this.copy()
   }
 
@@ -237,7 +237,7 @@ export class Partition {
       return headerOf(batch).isCompressed ? this.#decompressed.obstacle(signal) : undefined
     }
     await log.durable()
-    for (const until = log.visible.stable; state.copiedTo < until; ) {
+    for (const until = Math.min(log.visible.stable, state.heldTo); state.copiedTo < until; ) {
       const range = { from: state.copiedTo, until, bytesMax: COPY_BYTES, atLeastOne: true }
       const { entries, batches, end } = await readBatches(log, range)
       for (const [nth, batch] of batches.entries()) {

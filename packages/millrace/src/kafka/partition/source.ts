@@ -116,10 +116,10 @@ export class Source {
     return segment && answerOfIndex(segment, query, container.time)
   }
 
-  /** `container` is undefined if another node has it. */
+  /** `container` is undefined if another node has it, or it has failed: its segments must not look deleted. */
   #locate(id: bigint): { name: string; container: Container | undefined } {
     const name = this.nameOf(id)
     const container = this.#site.store.containerOf(name)
-    return { name, container: container.failure?.code === 'moved' ? undefined : container }
+    return { name, container: container.failure === undefined ? container : undefined }
   }
 }

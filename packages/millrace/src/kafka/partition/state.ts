@@ -59,6 +59,8 @@ export class PartitionState {
   timestampMax = -1
   /** The values of all earlier records are in the stream, or never will be. */
   copiedTo = 0
+  /** The offset after the last held batch. */
+  heldTo = 0
   /** Least recently used first. */
   producers: Map<number, Producer> = new Map()
   /** By producer, oldest first. */
@@ -87,8 +89,9 @@ export class PartitionState {
     this.end = offset + count
     this.size = entry.size
     this.timestampMax = entry.timestampMax
+    if (kind === Kind.held) this.heldTo = this.end
     if (kind === Kind.copied) this.copiedTo = entry.mark
-    else if (kind !== Kind.held && this.copiedTo === offset) this.copiedTo = this.end
+    if (this.copiedTo >= this.heldTo) this.copiedTo = this.end
     if (kind === Kind.split || kind === Kind.whole || kind === Kind.held) this.#applyBatch(entry)
     if (kind === Kind.finished) {
       this.cursors.delete(segment)

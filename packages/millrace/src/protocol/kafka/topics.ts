@@ -96,7 +96,7 @@ export interface TopicCalls {
   /** The partition's segments that are not truncated away and were not sealed by `afterEpoch`, oldest first. */
   segments(
     request: TopicKey & { partition: number; afterEpoch: number },
-  ): Promise<{ topic: Topic; epoch: number; segments: PartitionSegment[] }>
+  ): Promise<{ topic: Topic; epoch: number; isSealed: boolean; segments: PartitionSegment[] }>
   /**
    * Moves the stream's head in these segments. -1 is a segment's end. `isDone` is false if one of them has a predecessor that
    * still has events, such as those of the partition from which this one was split.

@@ -284,6 +284,12 @@ export class Container implements FrameSource {
     this.submit({ kind: 'table-put', name, entries, tableOffset: -1 })
   }
 
+  /** Logs an operation that changes nothing. Once it is durable, no other node had taken the container over at this call. */
+  touch(): void {
+    this.#timeRecord = undefined
+    this.keepTime()
+  }
+
   /** Settles `waiter` once all operations accepted so far are durable; synchronously if they already are. */
   whenDurable(waiter: Waiting): void {
     if (this.#failure !== undefined || this.#durable === this.#accepted) waiter.settle(this.#failure)

@@ -1,0 +1,115 @@
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { codecs } from '../client/codecs.ts'
+import { valuesOf } from '../testing/cluster/failovers.ts'
+import { succeeded } from '../testing/kafka/client.ts'
+import { type SimBroker, withBroker } from '../testing/kafka/sim-broker.ts'
+import { range } from '../testing/stores/archived-store.ts'
+
+function streamOf({ store }: SimBroker) {
+  return store.stream('default/t', { key: (value) => value, codec: codecs.text })
+}
+
+async function lowsOf({ server }: SimBroker): Promise<number[]> {
+  const topics = await (await server.broker()).topics.describe('default', ['t'])
+  return topics.get('t')!.partitions.map(({ low }) => low)
+}
+
+async function allValues(broker: SimBroker): Promise<(string | null)[][]> {
+  const partitions = range(0, (await lowsOf(broker)).length)
+  return Promise.all(partitions.map((partition) => broker.client.values({ topic: 't', partition })))
+}
+
+test(
+  'topics: a stream gets the borders that all its retained segments respect, until its first use fixes them',
+  withBroker(async (broker) => {
+    const stream = streamOf(broker)
+    await stream.create({ scaling: { segments: 2 } })
+    await stream.write('a')
+    deepStrictEqual(await lowsOf(broker), [0, 0.5])
+    await stream.update({ scaling: { segments: 4 } })
+    deepStrictEqual(await lowsOf(broker), [0, 0.5])
+    await stream.truncate(await stream.cut('tail'))
+    deepStrictEqual(await lowsOf(broker), [0, 0.25, 0.5, 0.75])
+    await broker.client.fetch('t', 0)
+    await stream.update({ scaling: { segments: 8 } })
+    await stream.truncate(await stream.cut('tail'))
+    deepStrictEqual(await lowsOf(broker), [0, 0.25, 0.5, 0.75])
+  }),
+)
+
+test(
+  "topics: no scale may span a border, and a partition's first segment stays in its container",
+  withBroker(async (broker) => {
+    const stream = streamOf(broker)
+    await stream.create({ scaling: { eventsPerSecond: 1e6, segmentsMin: 2 } })
+    const where = { topic: 't', partition: 1 }
+    const containers = new Set<number>()
+    for (const segments of [2, 4, 8, 2, 6, 4]) {
+      const { id } = (await stream.scale(segments)).segments.find(({ range: { low } }) => low === 0.5)!
+      containers.add(broker.server.store.containerOf(`default/t/${id}`).id)
+      succeeded(await broker.client.produce(where, [String(segments)]))
+    }
+    strictEqual(containers.size, 1)
+    const refusal = { code: 'invalid-argument', message: /Kafka topic with 2 partitions/ }
+    await rejects(stream.scale(3), refusal)
+    await rejects(stream.update({ scaling: { segments: 1 } }), refusal)
+    deepStrictEqual(await allValues(broker), [[], ['2', '4', '8', '2', '6', '4']])
+  }),
+)
+
+test(
+  'topics: auto-scaling splits and merges inside partitions, without failures',
+  withBroker(
+    async (broker) => {
+      const { world, server } = broker
+      const stream = streamOf(broker)
+      await stream.create({ scaling: { segments: 3 } })
+      await broker.client.fetch('t', 0)
+      await stream.update({ scaling: { eventsPerSecond: 20 } })
+      const lows = async (): Promise<number[]> =>
+        (await stream.info()).topology.segments.map((one) => one.range.low)
+      for (const nth of range(0, 40)) {
+        await stream.writeAll(range(100 * nth, 100 * nth + 100).map(String))
+        await world.sleep(500)
+      }
+      ok((await lows()).length > 3)
+      await world.sleep(120_000)
+      deepStrictEqual(await lows(), await lowsOf(broker))
+      strictEqual(server.autoScales.failures, 0)
+      strictEqual((await allValues(broker)).flat().length, 4000)
+    },
+    { autoScaling: { coldMs: 6000, holdOffMs: 10_000 } },
+  ),
+)
+
+test(
+  'topics: new partitions take the upper halves, and no event of a running writer is lost or repeated',
+  withBroker(async (broker) => {
+    const { world, client } = broker
+    const stream = streamOf(broker)
+    await broker.createTopic('t')
+    const values = range(0, 200).map(String)
+    // Its commit brings back a segment that spans all partitions.
+    const transaction = await stream.transaction()
+    for (const value of values.slice(0, 10)) await transaction.write(value)
+    const write = async (): Promise<void> => {
+      for (const value of values.slice(10))
+        await (Number(value) % 4 === 0 ? client.produce('t', [value]).then(succeeded) : stream.write(value))
+    }
+    const writing = write()
+    const admin = await broker.connect()
+    for (const count of [2, 5]) {
+      await world.sleep(30)
+      const topics = [{ name: 't', count, assignments: null }]
+      succeeded((await admin.request('CreatePartitions', 3, { topics, timeoutMs: 1000 })).results[0]!)
+    }
+    await transaction.commit()
+    await writing
+    deepStrictEqual(await lowsOf(broker), [0, 0.5, 0.25, 0.75, 0.125])
+    const partitions = await allValues(broker)
+    ok(partitions.every(({ length }) => length > 0))
+    deepStrictEqual(partitions.flat().map(String).toSorted(), values.toSorted())
+    deepStrictEqual((await valuesOf(stream)).toSorted(), values.toSorted())
+  }),
+)
