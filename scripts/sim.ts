@@ -16,6 +16,7 @@ import { elastic } from '../packages/millrace/src/testing/streams/elastic.ts'
 import { forgetting } from '../packages/millrace/src/testing/streams/forgetting.ts'
 import { fullRestarts } from '../packages/millrace/src/testing/volumes/full-restarts.ts'
 import { groups } from '../packages/millrace/src/testing/streams/groups.ts'
+import { playKafka } from '../packages/millrace/src/testing/kafka/scenario.ts'
 import { lateAnswers } from '../packages/millrace/src/testing/streams/late-answers.ts'
 import { positions } from '../packages/millrace/src/testing/streams/positions.ts'
 import { retention } from '../packages/millrace/src/testing/streams/retention.ts'
@@ -39,6 +40,8 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   forgetting,
   full: fullRestarts,
   groups,
+  kafka: async (world) => (await playKafka(world, 'server')).records,
+  'kafka-cluster': async (world) => (await playKafka(world, 'cluster')).records,
   late: lateAnswers,
   positions,
   retention,

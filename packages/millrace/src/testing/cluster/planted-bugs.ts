@@ -64,7 +64,11 @@ export const CLUSTER_BUGS: Readonly<Record<string, ClusterBug>> = {
   },
 }
 
-function patch<T, K extends keyof T>(prototype: T, key: K, change: (method: T[K]) => T[K]): () => void {
+export function patch<T, K extends keyof T>(
+  prototype: T,
+  key: K,
+  change: (method: T[K]) => T[K],
+): () => void {
   const method = prototype[key]
   prototype[key] = change(method)
   return () => void (prototype[key] = method)

@@ -79,7 +79,8 @@ export class SimBroker {
   async createTopic(name: string, partitions = 1, configs: Topic['configs'] = {}): Promise<Topic> {
     const { site } = await this.server.broker()
     const controller = this.server.connectController()
-    await controller.createScope({ scope: 'default' }).finally(() => controller.close())
+    await controller.createScope({ scope: 'default' })
+    await controller.close()
     return (await site.topics('create', { scope: 'default', name, partitions, configs })).topic!
   }
 }

@@ -4,6 +4,7 @@ import type { Host } from '../../base/host.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import type { AutoScaleSettings } from '../../controller/autoscale/settings.ts'
+import type { KafkaOptions } from '../../kafka/listener.ts'
 import { callByName, type ControllerClient, serviceOf } from '../../protocol/controller/service.ts'
 import type { SegmentStore } from '../../segment-store/segment-store.ts'
 import { type Server, type ServerOptions, startServer } from '../../server/server.ts'
@@ -32,7 +33,7 @@ export const SHORT_HISTORY: Pick<ServerOptions, 'history'> = { history: { kept: 
 export type CrashingOptions = Pick<
   ServerOptions,
   'mergeCopyBytesMax' | 'history' | 'archive' | 'log' | 'onEvent'
->
+> & { readonly kafka?: KafkaOptions }
 
 export class CrashingServer {
   onStarted: (store: SegmentStore) => void = () => undefined
@@ -208,7 +209,12 @@ export class CrashingServer {
       host: this.#planted.host?.(host, state) ?? host,
       data: DATA,
       containers: 4,
-      listen: { controller: CONTROLLER, segmentStore: SEGMENT_STORE, transport: 'local' },
+      listen: {
+        controller: CONTROLLER,
+        segmentStore: SEGMENT_STORE,
+        transport: 'local',
+        kafka: this.#options.kafka,
+      },
       log: { fileBytesFirst: 64 * 1024, fileBytesMax: 256 * 1024, sparseFrom: host.random.integer(2) },
       ...this.#options,
       autoScaling: AUTO_SCALING,

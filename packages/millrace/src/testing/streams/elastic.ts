@@ -559,7 +559,7 @@ function positionOf({ value, pointer }: Event<Order>): EventPosition {
 }
 
 /** Splits the keys of adjacent segments into at most `count` ranges. */
-function cutUp({ random }: World, segments: Topology['segments'], count: number): KeyRange[] {
+export function cutUp({ random }: World, segments: Topology['segments'], count: number): KeyRange[] {
   const low = segments[0]!.range.low
   const high = segments.at(-1)!.range.high
   const borders = new Set([low, high])

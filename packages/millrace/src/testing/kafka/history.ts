@@ -1,0 +1,170 @@
+/** What the clients of the `kafka` scenario have sent and seen, and the rules that it must satisfy. */
+import { deepStrictEqual, ok } from 'node:assert/strict'
+import type { TextRecord } from './batches.ts'
+import type { TopicPartition } from './router.ts'
+
+/** Every record's value, as JSON. */
+export interface Value {
+  readonly id: number
+  readonly key: string
+  readonly note: string
+}
+
+/** The outcome of one write or transaction. It is `unknown` from the request that may commit it until the answer. */
+export interface Outcome {
+  status: 'open' | 'unknown' | 'committed' | 'aborted'
+}
+
+export interface Sent {
+  readonly topic: string
+  readonly key: string
+  /** Records with the same sequence must stay in the order of their ids. */
+  readonly sequence: string
+  readonly outcome: Outcome
+  /** Undefined for an event of our writers. */
+  readonly partition?: number
+  readonly copyOf?: number | undefined
+}
+
+/** The ids that one consumer got from one partition, or one reader from a stream, from the beginning. */
+export type View = number[]
+
+export interface FinalViews {
+  readonly isCompacted: boolean
+  /** By partition. */
+  readonly committed: readonly View[]
+  readonly uncommitted: readonly View[]
+  /** Undefined if the topic has no events. */
+  readonly stream: View | undefined
+}
+
+export class KafkaHistory {
+  /** By id. */
+  readonly sent: Sent[] = []
+  readonly #places = new Map<number, { partition: number; offset: number }>()
+  readonly #ids = new Map<string, number>()
+  readonly #consumed: (TopicPartition & { isCommitted: boolean; view: View })[] = []
+  readonly #read: { topic: string; view: View }[] = []
+
+  add(sent: Sent): number {
+    return this.sent.push(sent) - 1
+  }
+
+  /** A broker has said that the record has this offset. */
+  place(id: number, { topic, partition }: TopicPartition, offset: number): void {
+    const name = `${topic}-${partition} at ${offset}`
+    const [before, there] = [this.#places.get(id) ?? { partition, offset }, this.#ids.get(name) ?? id]
+    ok(there === id, `changed offset: ${name} was record ${there}, and is now ${id}`)
+    ok(
+      before.partition === partition && before.offset === offset,
+      `duplicate: record ${id} is in ${name}, and in partition ${before.partition} at ${before.offset}`,
+    )
+    this.#places.set(id, before)
+    this.#ids.set(name, id)
+  }
+
+  consumer(where: TopicPartition, isCommitted: boolean): { view: View; add(record: TextRecord): void } {
+    const view: View = []
+    this.#consumed.push({ ...where, isCommitted, view })
+    const add = ({ key, value, offset }: TextRecord): void => {
+      const id = this.#seen(where.topic, JSON.parse(value!) as Value, isCommitted)
+      const sent = this.sent[id]!
+      ok(key === (sent.partition === undefined ? null : sent.key), `Record ${id} has the key ${key}`)
+      this.place(id, where, offset)
+      view.push(id)
+    }
+    return { view, add }
+  }
+
+  reader(topic: string): { view: View; add(value: Value): void } {
+    const view: View = []
+    this.#read.push({ topic, view })
+    return { view, add: (value) => void view.push(this.#seen(topic, value, true)) }
+  }
+
+  /** Call once no transaction is open. With `hasGrown`, partitions were added, which moves routing keys. */
+  check(topic: string, final: FinalViews, { hasGrown }: { readonly hasGrown: boolean }): void {
+    const { committed, uncommitted, stream, isCompacted } = final
+    const expected = [...this.sent.keys()].filter(
+      (id) => this.sent[id]!.topic === topic && this.sent[id]!.outcome.status === 'committed',
+    )
+    const kept = new Set(committed.flat())
+    for (const id of isCompacted ? this.#latest(expected) : expected)
+      ok(kept.has(id), `lost: ${this.#show(id)} is not in ${topic}`)
+    for (const { partition, isCommitted, view } of this.#consumed.filter((one) => one.topic === topic)) {
+      this.#checkOrder(view, `${topic}-${partition}`)
+      const all = (isCommitted ? committed : uncommitted)[partition]!
+      const offsetOf = (id: number): number => this.#places.get(id)!.offset
+      const [got, last] = [new Set(view), view.length === 0 ? -1 : offsetOf(view.at(-1)!)]
+      // Compaction removes aborted records too, so a later view has no more than an earlier one.
+      const skipped = all.find((id) => offsetOf(id) < last && !got.has(id))
+      ok(skipped === undefined, `lost: a consumer of ${topic}-${partition} has skipped record ${skipped}`)
+    }
+    if (!hasGrown) this.#checkKeysStay(committed)
+    for (const { view } of this.#read.filter((one) => one.topic === topic)) {
+      ok(new Set(view).size === view.length, `duplicate: the stream ${topic} has an event twice`)
+      this.#checkOrder(view, `the stream ${topic}`)
+    }
+    if (stream === undefined) return
+    const events = new Set(stream)
+    for (const id of expected) ok(events.has(id), `lost: ${this.#show(id)} is not in the stream ${topic}`)
+    for (const [partition, view] of committed.entries()) {
+      const isProduced = (id: number): boolean => this.sent[id]!.partition === partition && kept.has(id)
+      deepStrictEqual(
+        stream.filter(isProduced),
+        view.filter(isProduced),
+        `order: the two views of ${topic} differ`,
+      )
+    }
+  }
+
+  /** The committed copies must be the first records of the input, each once. */
+  checkCopies(input: View, copies: View): void {
+    const copied = copies.flatMap((id) => this.sent[id]!.copyOf ?? [])
+    deepStrictEqual(copied, input.slice(0, copied.length), 'copies: the input was not copied exactly once')
+  }
+
+  /** A record that is visible settles the outcome of all that were written with it. */
+  #seen(topic: string, { id, key, note }: Value, isCommitted: boolean): number {
+    const sent = this.sent[id]
+    ok(sent?.topic === topic && sent.key === key && /^x*$/.test(note), `Record ${id} was altered`)
+    if (!isCommitted) return id
+    const { outcome } = sent
+    ok(['unknown', 'committed'].includes(outcome.status), `uncommitted: ${this.#show(id)} is visible`)
+    outcome.status = 'committed'
+    return id
+  }
+
+  /** The last record of each key in each partition. */
+  #latest(ids: readonly number[]): Iterable<number> {
+    const byOffset = ids.toSorted((a, b) => this.#places.get(a)!.offset - this.#places.get(b)!.offset)
+    return new Map(byOffset.map((id) => [`${this.sent[id]!.partition}/${this.sent[id]!.key}`, id])).values()
+  }
+
+  #checkOrder(view: View, where: string): void {
+    const last = new Map<string, number>()
+    for (const id of view) {
+      const { sequence } = this.sent[id]!
+      ok(
+        id > (last.get(sequence) ?? -1),
+        `order: ${this.#show(id)} follows ${last.get(sequence)} in ${where}`,
+      )
+      last.set(sequence, id)
+    }
+  }
+
+  #checkKeysStay(views: readonly View[]): void {
+    const partitions = new Map<string, number>()
+    for (const [partition, view] of views.entries())
+      for (const id of view) {
+        const { sequence } = this.sent[id]!
+        ok((partitions.get(sequence) ?? partition) === partition, `order: ${sequence} is in two partitions`)
+        partitions.set(sequence, partition)
+      }
+  }
+
+  #show(id: number): string {
+    const { sequence, outcome } = this.sent[id]!
+    return `record ${id} of ${sequence} (${outcome.status}, ${JSON.stringify(this.#places.get(id))})`
+  }
+}

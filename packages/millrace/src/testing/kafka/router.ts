@@ -1,0 +1,107 @@
+/** Finds leaders and coordinators, and retries as Kafka's clients do. */
+import { type Host, NetworkError } from '../../base/host.ts'
+import { sleep } from '../../base/waiting.ts'
+import { Code } from '../../protocol/kafka/errors.ts'
+import { KafkaClient } from './client.ts'
+
+export const KAFKA_PORT = 9092
+/** Shorter than some waits of a broker, so that requests also arrive after their retries. */
+const REQUEST_MS = 12_000
+const RETRIABLE: ReadonlySet<number> = new Set([
+  Code.LEADER_NOT_AVAILABLE,
+  Code.NOT_LEADER_OR_FOLLOWER,
+  Code.REQUEST_TIMED_OUT,
+  Code.COORDINATOR_NOT_AVAILABLE,
+  Code.NOT_COORDINATOR,
+  Code.NOT_ENOUGH_REPLICAS,
+  Code.CONCURRENT_TRANSACTIONS,
+  Code.KAFKA_STORAGE_ERROR,
+  Code.OFFSET_NOT_AVAILABLE,
+  Code.UNSTABLE_OFFSET_COMMIT,
+  Code.UNKNOWN_TOPIC_OR_PARTITION,
+])
+
+export interface TopicPartition {
+  readonly topic: string
+  readonly partition: number
+}
+
+export type Target = TopicPartition | { readonly key: string; readonly keyType: 0 | 1 } | 'any'
+
+export class Router {
+  /** The last reason for a retry, for the message about a client that is stuck. */
+  obstacle = 'none'
+  readonly #host: Host
+  readonly #bootstrap: readonly string[]
+  readonly #clients = new Map<string, Promise<KafkaClient>>()
+  /** A client keeps using a broker until a request fails there. */
+  readonly #brokers = new Map<string, string>()
+
+  constructor(host: Host, bootstrap: readonly string[]) {
+    this.#host = host
+    this.#bootstrap = bootstrap
+  }
+
+  /** Repeats `attempt` on the target's broker until its error code is not retriable. */
+  async call<T extends { readonly errorCode: number }>(
+    target: Target,
+    attempt: (client: KafkaClient) => Promise<T>,
+  ): Promise<T> {
+    const { clock, random } = this.#host
+    const key = JSON.stringify(target)
+    for (let pauseMs = 20; ; pauseMs = Math.min(2 * pauseMs, 1000)) {
+      try {
+        const broker = this.#brokers.get(key) ?? (await this.#locate(target))
+        if (broker !== undefined) {
+          this.#brokers.set(key, broker)
+          const result = await this.#on(broker, attempt)
+          if (!RETRIABLE.has(result.errorCode)) return result
+          this.obstacle = `${key} on ${broker}: ${JSON.stringify(result)}`
+        } else this.obstacle = `${key} has no broker`
+      } catch (error) {
+        if (!(error instanceof NetworkError)) throw error
+        this.obstacle = `${key}: ${error.message}`
+      }
+      this.#brokers.delete(key)
+      await sleep(clock, pauseMs * (0.5 + random.ratio()))
+    }
+  }
+
+  async partitionsOf(name: string): Promise<number> {
+    const { partitions } = await this.call('any', async (client) => {
+      const request = { topics: [{ name }], allowAutoTopicCreation: false }
+      return (await client.request('Metadata', 12, request)).topics[0]!
+    })
+    return partitions.length
+  }
+
+  async close(): Promise<void> {
+    for (const client of this.#clients.values()) (await client.catch(() => undefined))?.close()
+  }
+
+  async #locate(target: Target): Promise<string | undefined> {
+    const any = this.#bootstrap[this.#host.random.integer(this.#bootstrap.length)]!
+    if (target === 'any') return any
+    return this.#on(any, async (client) => {
+      if ('key' in target) return (await client.request('FindCoordinator', 3, target)).host || undefined
+      const request = { topics: [{ name: target.topic }], allowAutoTopicCreation: false }
+      const { brokers, topics } = await client.request('Metadata', 12, request)
+      return brokers.find(({ nodeId }) => nodeId === topics[0]!.partitions[target.partition]?.leaderId)?.host
+    })
+  }
+
+  async #on<T>(broker: string, use: (client: KafkaClient) => Promise<T>): Promise<T> {
+    const connecting =
+      this.#clients.get(broker) ?? KafkaClient.connect(this.#host, { host: broker, port: KAFKA_PORT })
+    this.#clients.set(broker, connecting)
+    let client: KafkaClient | undefined
+    const timer = this.#host.clock.setTimer(REQUEST_MS, () => client?.close())
+    try {
+      client = await connecting
+      return await use(client)
+    } finally {
+      timer.cancel()
+      if (client?.isClosed !== false && this.#clients.get(broker) === connecting) this.#clients.delete(broker)
+    }
+  }
+}

@@ -1,0 +1,46 @@
+import { ok, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { simulate } from '../sim/simulate.ts'
+import { sized, slowTest } from '../size.ts'
+import { KAFKA_BUGS } from './planted-bugs.ts'
+import { playKafka } from './scenario.ts'
+
+/** Seeds to try before a planted bug counts as undetected. */
+const SEEDS_MAX = 30
+
+for (const [on, scenario] of [
+  ['server', 'kafka'],
+  ['cluster', 'kafka-cluster'],
+] as const) {
+  const options = { command: `npm run sim -- ${scenario}` }
+
+  test(`simulation: Kafka's clients and ours get each committed record once and in order, on a failing ${on}`, async () => {
+    const totals = new Map<string, number>()
+    for (let seed = 0; seed < sized(1, 40); seed++) {
+      const { value } = await simulate(seed, (world) => playKafka(world, on), options)
+      for (const [what, times] of Object.entries(value)) totals.set(what, (totals.get(what) ?? 0) + times)
+    }
+    // The result means nothing unless each of these happened.
+    for (const what of sized(['records', 'commits'], [...totals.keys()]))
+      ok(totals.get(what)! >= sized(1, 20), `${what}: ${totals.get(what)}`)
+  })
+
+  slowTest(`simulation: the ${scenario} scenario is deterministic`, async () => {
+    const play = async (): Promise<string> =>
+      (await simulate('replay', (world) => playKafka(world, on), options)).traceHash
+    strictEqual(await play(), await play())
+  })
+}
+
+for (const [name, { symptom, replace }] of Object.entries(KAFKA_BUGS))
+  slowTest(`simulation: detects the planted bug '${name}'`, async () => {
+    const remove = replace()
+    try {
+      for (let seed = 0; seed < SEEDS_MAX; seed++)
+        if (symptom.test(await simulate(seed, (world) => playKafka(world, 'server')).then(() => '', String)))
+          return
+    } finally {
+      remove()
+    }
+    ok(false, 'No seed has detected it')
+  })

@@ -1,0 +1,532 @@
+/**
+ * Simulation: Kafka's clients and ours share three topics, on one server or on a cluster, under crashes and network faults.
+ * `orders` scales and gets more partitions, `states` is compacted, and a transactional copier fills `copies`.
+ * `KafkaHistory` has the rules. Once the faults stop, every client must finish and every transaction must end.
+ */
+import { ok } from 'node:assert/strict'
+import { deferred } from '../../base/deferred.ts'
+import type { Host } from '../../base/host.ts'
+import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
+import { createStore, type Store } from '../../client/store.ts'
+import type { Stream } from '../../client/stream.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { CheckedCluster } from '../cluster/checked-cluster.ts'
+import { FailingCluster, FAULTS } from '../cluster/failing-cluster.ts'
+import { connect, CrashingServer } from '../product/crashing-server.ts'
+import type { World } from '../sim/world.ts'
+import { KIB, range } from '../stores/archived-store.ts'
+import { cutUp } from '../streams/elastic.ts'
+import { succeeded } from './client.ts'
+import { type FinalViews, KafkaHistory, type Outcome, type Sent, type Value, type View } from './history.ts'
+import { Producer } from './producer.ts'
+import { KAFKA_PORT, Router, type TopicPartition } from './router.ts'
+
+const TOPICS = ['orders', 'states', 'copies'] as const
+const COPIED = { topic: 'orders', partition: 0 }
+const CLIENT_MACHINES = ['client-0', 'client-1', 'client-2']
+/** After the faults, all clients finish within this time. */
+const RECOVERY_MS = 300_000
+const FENCED: ReadonlySet<Code> = new Set([Code.PRODUCER_FENCED, Code.INVALID_PRODUCER_EPOCH])
+
+/** How often things happened in a run. */
+export type Seen = Record<
+  'records' | 'commits' | 'aborts' | 'fenced' | 'copies' | 'compacted' | 'scales' | 'partitions' | 'faults',
+  number
+>
+
+interface Deployment {
+  readonly brokers: readonly string[]
+  /** Stretches all pauses. */
+  readonly slowness: number
+  start(): Promise<void>
+  connect(host: Host): Store
+  /** Resolves when the fault has ended. */
+  inject(): Promise<void>
+  /** Settles like the scenario, unless a server reports a failure first. */
+  checking<T>(scenario: Promise<T>): Promise<T>
+  stopAndCheckLeaks(): Promise<void>
+}
+
+export function playKafka(world: World, on: 'server' | 'cluster'): Promise<Seen> {
+  const deployment = on === 'server' ? oneServer(world) : cluster(world)
+  return deployment.checking(new Scenario(world, deployment).play())
+}
+
+function oneServer(world: World): Deployment {
+  const failed = deferred<never>()
+  const server = new CrashingServer(
+    world,
+    { host: withEagerCleaner },
+    {
+      kafka: { address: { host: 'server', port: KAFKA_PORT } },
+      onEvent(event) {
+        // A store whose fsync has failed fails all calls.
+        if (event.kind === 'call-failed' && server.store.failure === undefined) failed.reject(event.error)
+      },
+    },
+  )
+  return {
+    brokers: ['server'],
+    slowness: 1,
+    start: () => server.start(),
+    connect,
+    inject: () => server.crash(),
+    checking: (scenario) => Promise.race([scenario, failed.promise]),
+    stopAndCheckLeaks: () => server.stopAndCheckLeaks(),
+  }
+}
+
+function cluster(world: World): Deployment {
+  const { random } = world
+  const settings = {
+    containers: 6,
+    archive: { chunkBytes: 16 * KIB },
+    cluster: { intervalMs: random.pick([5, 100]), lingerMs: 1000 },
+    listen: { kafka: { address: { host: '0.0.0.0', port: KAFKA_PORT } } },
+  }
+  const checked = new CheckedCluster(world, settings, { host: withEagerCleaner })
+  const failing = new FailingCluster(checked, random.pick([2, 3, 3]))
+  // A wrong clock ends transactions early, which the check of fencing would take for a bug.
+  const kinds = range(0, 3).map(() => random.pick(FAULTS.filter((fault) => fault !== 'clock')))
+  return {
+    brokers: ['a', 'b', 'c', 'd'],
+    slowness: 5,
+    start: () => failing.start(),
+    connect: (host) => createStore({ host, controller: checked.controller(host) }),
+    inject: () => failing.inject(random.pick(kinds)),
+    checking: (scenario) => checked.checking(scenario),
+    stopAndCheckLeaks: () => failing.stopAndCheckLeaks(),
+  }
+}
+
+/** The cleaner runs about every second instead of every 15, so that it races with everything else. */
+function withEagerCleaner(host: Host): Host {
+  const { clock, random } = host
+  return {
+    ...host,
+    clock: {
+      now: () => clock.now(),
+      monotonicMs: () => clock.monotonicMs(),
+      defer: (callback) => clock.defer(callback),
+      setTimer: (ms, callback, options) =>
+        clock.setTimer(
+          ms === 15_000 && options?.weak === true ? random.integer(2000) : ms,
+          callback,
+          options,
+        ),
+    },
+  }
+}
+
+class Scenario {
+  readonly #world: World
+  readonly #deployment: Deployment
+  readonly #history = new KafkaHistory()
+  readonly #seen = { commits: 0, aborts: 0, fenced: 0, scales: 0, partitions: 0, faults: 0 }
+  /** The clients that are running, by name. */
+  readonly #routers = new Map<Router, string>()
+  /** How many producers have begun with each transactional id. */
+  readonly #instances = new Map<string, number>()
+  readonly #partitions = { orders: 1, states: 2, copies: 1 }
+  readonly #copiesHaveEvents: boolean
+  #untilMs = Infinity
+
+  constructor(world: World, deployment: Deployment) {
+    this.#world = world
+    this.#deployment = deployment
+    this.#copiesHaveEvents = world.random.chance(0.5)
+  }
+
+  async play(): Promise<Seen> {
+    const world = this.#world
+    const { random, network } = world
+    await this.#deployment.start()
+    const store = this.#deployment.connect(world.node('admin').host)
+    const orders = streamOf(store, 'orders')
+    await this.#within(this.#createTopics(orders))
+    const partitionsBefore = this.#partitions.orders
+    const runMs = random.between(5000, 12_000) * this.#deployment.slowness
+    this.#untilMs = world.nowMs + runMs
+    Object.assign(network.conditions, {
+      breakChance: random.pick([0, 0, 0.002]),
+      latencyMs: random.pick([0.2, 3]),
+    })
+    const faultMs = random.pick([1000, 3000])
+    const calm = Promise.all([
+      ...range(0, random.between(1, 2)).map(() => this.#every(faultMs, () => this.#injectFault())),
+      world.sleep(runMs),
+    ]).then(() => void (network.conditions.breakChance = 0))
+    const clients = Promise.all([
+      ...range(0, 2).map((nth) => this.#produce(`idempotent-${nth}`)),
+      ...range(0, 2).map((nth) =>
+        this.#transact(`transactional-${nth}`, (producer, part) => this.#fill(producer, part)),
+      ),
+      this.#transact('copier', (...all) => this.#copy(...all)),
+      ...range(0, random.between(0, 2)).map((nth) => this.#write(`writer-${nth}`)),
+      ...TOPICS.flatMap((topic) => [true, false].map((isCommitted) => this.#consume(topic, isCommitted))),
+      this.#follow(orders),
+      this.#every(random.pick([700, 3000]), () => this.#scale(orders)),
+      this.#every(random.pick([4000, Infinity]), () => this.#addPartition()),
+    ])
+    await this.#within(Promise.all([calm, clients]), runMs)
+
+    const final = await this.#within(Promise.all(TOPICS.map((topic) => this.#readAll(store, topic))))
+    const history = this.#history
+    for (const [nth, topic] of TOPICS.entries())
+      history.check(topic, final[nth]!, { hasGrown: this.#partitions.orders > partitionsBefore })
+    history.checkCopies(final[0]!.committed[0]!, final[2]!.committed[0]!)
+    await store.close()
+    await this.#deployment.stopAndCheckLeaks()
+    return {
+      ...this.#seen,
+      records: history.sent.length,
+      copies: final[2]!.committed[0]!.length,
+      compacted: final[1]!.stream!.length - final[1]!.committed.flat().length,
+    }
+  }
+
+  async #createTopics(orders: Stream<Value>): Promise<void> {
+    const { random } = this.#world
+    const scaling = { eventsPerSecond: random.pick([10, 1_000_000]), segmentsMin: random.between(1, 3) }
+    const isArchived = this.#deployment.brokers.length > 1 && random.chance(0.5)
+    await orders.create({ scaling, ...(isArchived && { tiering: { archiveAfterMs: 0, keepLocalMs: 0 } }) })
+    const compact = { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '1' }
+    const configs = { states: compact, copies: { 'millrace.events': String(this.#copiesHaveEvents) } }
+    await this.#using('admin', async (router) => {
+      for (const name of ['states', 'copies'] as const) {
+        const topic = {
+          name,
+          numPartitions: this.#partitions[name],
+          replicationFactor: -1,
+          configs: Object.entries(configs[name]).map(([key, value]) => ({ name: key, value })),
+        }
+        const request = { topics: [topic], timeoutMs: 10_000 }
+        succeeded(
+          await router.call(
+            'any',
+            async (client) => (await client.request('CreateTopics', 7, request)).topics[0]!,
+          ),
+        )
+      }
+      // The first Fetch fixes the partitions.
+      await router.call(COPIED, (client) => client.fetch(COPIED, 0))
+      this.#partitions.orders = await router.partitionsOf('orders')
+    })
+  }
+
+  #produce(name: string): Promise<void> {
+    const outcome = (): Outcome => ({ status: 'unknown' })
+    return this.#using(name, async (router) => {
+      for (let instance = 0; !this.#isOver; instance++) {
+        const producer = this.#producer(router, null, 60_000)
+        await producer.init()
+        do {
+          const one = outcome()
+          await this.#send(producer, this.#anyPartition(), { sequence: `${name}/${instance}`, outcome: one })
+          one.status = 'committed'
+          await this.#pause(150)
+        } while (!this.#isOver && this.#world.random.chance(0.9))
+      }
+    })
+  }
+
+  /** Runs one producer after the other with this id. Some begin while the previous one is still at work. */
+  async #transact(id: string, fill: Fill): Promise<void> {
+    const world = this.#world
+    const running: Promise<void>[] = []
+    while (!this.#isOver) {
+      running.push(this.#using(id, (router) => this.#runTransactions(router, id, fill)))
+      await Promise.race([running.at(-1), ...(world.random.chance(0.5) ? [this.#pause(2000)] : [])])
+    }
+    await Promise.all(running)
+  }
+
+  async #runTransactions(router: Router, id: string, fill: Fill): Promise<void> {
+    const world = this.#world
+    const { random } = world
+    const instance = (this.#instances.get(id) ?? 0) + 1
+    this.#instances.set(id, instance)
+    // A request of an earlier producer may arrive late, and fence this one.
+    const hasRival = (): boolean => this.#instances.get(id)! > 1
+    const timeoutMs = random.pick([1000, 10_000]) * this.#deployment.slowness
+    const producer = this.#producer(router, id, timeoutMs)
+    let begunMs = world.nowMs
+    try {
+      await producer.init()
+      while (!this.#isOver) {
+        const outcome: Outcome = { status: 'open' }
+        begunMs = world.nowMs
+        const isFilled = await fill(producer, { sequence: `${id}/${instance}`, outcome }, router)
+        await this.#pause(100)
+        if (!isFilled) continue
+        // The producer dies, and leaves its transaction open.
+        if (random.chance(0.05)) return await this.#pause(1500)
+        const commits = random.chance(0.7)
+        outcome.status = commits ? 'unknown' : 'aborted'
+        await producer.end(commits)
+        if (commits) outcome.status = 'committed'
+        this.#seen[commits ? 'commits' : 'aborts']++
+        await this.#pause(200)
+      }
+    } catch (error) {
+      const mayBeFenced = hasRival() || world.nowMs - begunMs > timeoutMs
+      if (!(error instanceof KafkaError && FENCED.has(error.code) && mayBeFenced)) throw error
+      this.#seen.fenced++
+    }
+  }
+
+  async #fill(producer: Producer, part: Part): Promise<boolean> {
+    for (let left = this.#world.random.between(1, 3); left > 0; left--)
+      await this.#send(producer, this.#anyPartition(), part)
+    return true
+  }
+
+  /** Consumes, transforms and produces. It takes its position from the group for each transaction. */
+  async #copy(producer: Producer, part: Part, router: Router): Promise<boolean> {
+    const groupId = 'copier'
+    const topics = [{ name: COPIED.topic, partitionIndexes: [COPIED.partition] }]
+    const position = await router.call({ key: groupId, keyType: 0 }, async (client) => {
+      const response = await client.request('OffsetFetch', 7, { groupId, topics, requireStable: true })
+      return response.errorCode === Code.NONE
+        ? response.topics[0]!.partitions[0]!
+        : { ...response, committedOffset: -1 }
+    })
+    const from = Math.max(succeeded(position).committedOffset, 0)
+    const options = { isCommitted: true, maxBytes: 16 * KIB }
+    const { records, next } = succeeded(
+      await router.call(COPIED, (client) => client.fetch(COPIED, from, options)),
+    )
+    if (next === from) return false
+    const where = { topic: 'copies', partition: 0 }
+    const copies = records.map(({ value }) =>
+      this.#newValue({ ...where, ...part, key: 'copy', copyOf: (JSON.parse(value!) as Value).id }),
+    )
+    if (copies.length > 0) await producer.send(where, [copies])
+    await producer.sendOffset(groupId, COPIED, next)
+    return true
+  }
+
+  #send(producer: Producer, where: TopicPartition, { sequence, outcome }: Part): Promise<void> {
+    const { random } = this.#world
+    const sent = { ...where, sequence: `${sequence}/${where.topic}-${where.partition}`, outcome }
+    const batch = (): Value[] =>
+      range(0, random.between(1, 3)).map(() => this.#newValue({ ...sent, key: `key-${random.integer(8)}` }))
+    return producer.send(where, range(0, random.pick([1, 1, 2, 5])).map(batch))
+  }
+
+  /** One of our writers, with and without Pravega's transactions. */
+  async #write(name: string): Promise<void> {
+    const { random } = this.#world
+    const store = this.#deployment.connect(this.#anyHost())
+    const orders = streamOf(store, 'orders')
+    while (!this.#isOver) {
+      const isTransaction = random.chance(0.15)
+      const outcome: Outcome = { status: isTransaction ? 'open' : 'unknown' }
+      const values = range(0, random.between(1, 6)).map(() => {
+        const key = `key-${random.integer(8)}`
+        return this.#newValue({ topic: 'orders', key, sequence: `${name}/${key}`, outcome })
+      })
+      await unless(['txn-aborted'], async () => {
+        if (isTransaction) {
+          const transaction = await orders.transaction()
+          for (const value of values) await transaction.write(value)
+          await this.#pause(300)
+          outcome.status = 'unknown'
+          await transaction.commit()
+        } else await orders.writeAll(values)
+        outcome.status = 'committed'
+      })
+      await this.#pause(100)
+    }
+    await store.close()
+  }
+
+  /** Follows one partition after the other, each from its beginning. */
+  #consume(topic: Topic, isCommitted: boolean): Promise<void> {
+    const { random } = this.#world
+    return this.#using(`consumer of ${topic}`, async (router) => {
+      while (!this.#isOver) {
+        const where = { topic, partition: random.integer(this.#partitions[topic]) }
+        const consumer = this.#history.consumer(where, isCommitted)
+        const options = {
+          isCommitted,
+          maxWaitMs: 500 * this.#deployment.slowness,
+          maxBytes: random.pick([2, 64]) * KIB,
+        }
+        for (let next = 0; !this.#isOver && random.chance(0.98); await this.#pause(20)) {
+          const from = next
+          const fetched = succeeded(await router.call(where, (client) => client.fetch(where, from, options)))
+          for (const record of fetched.records) consumer.add(record)
+          next = fetched.next
+        }
+      }
+    })
+  }
+
+  async #follow(orders: Stream<Value>): Promise<void> {
+    const reader = this.#history.reader('orders')
+    const over = new AbortController()
+    void this.#world.sleep(this.#untilMs - this.#world.nowMs).then(() => over.abort())
+    try {
+      for await (const { value } of orders.read({ from: 'head', signal: over.signal })) reader.add(value)
+    } catch (error) {
+      if (!over.signal.aborted) throw error
+    }
+  }
+
+  /** The controller refuses many of these, because they span partitions. */
+  async #scale(orders: Stream<Value>): Promise<void> {
+    const { random } = this.#world
+    const all = (await orders.info()).topology.segments
+    const first = random.integer(all.length)
+    const seal = all.slice(first, first + random.between(1, 2))
+    const into = cutUp(this.#world, seal, random.between(1, all.length < 8 ? 3 : 1))
+    await unless(['segment-not-open', 'invalid-argument'], async () => {
+      await orders.scale({ seal: seal.map(({ id }) => id), into })
+      this.#seen.scales++
+    })
+  }
+
+  #addPartition(): Promise<void> {
+    const count = this.#partitions.orders + 1
+    const request = { topics: [{ name: 'orders', count, assignments: null }], timeoutMs: 10_000 }
+    return this.#using('admin', async (router) => {
+      const result = await router.call(
+        'any',
+        async (client) => (await client.request('CreatePartitions', 3, request)).results[0]!,
+      )
+      // The answer to a retry.
+      if (result.errorCode !== Code.INVALID_PARTITIONS) succeeded(result)
+      this.#partitions.orders = count
+      this.#seen.partitions++
+    })
+  }
+
+  async #injectFault(): Promise<void> {
+    const { random, network } = this.#world
+    this.#seen.faults++
+    if (random.chance(0.7)) return this.#deployment.inject()
+    const [client, broker] = [random.pick(CLIENT_MACHINES), random.pick(this.#deployment.brokers)]
+    if (random.chance(0.5)) network.block(client, broker)
+    else network.block(broker, client)
+    await this.#world.sleep(random.pick([300, 3000, 15_000]))
+    if (random.chance(0.5)) network.breakConnections(client)
+    network.heal()
+  }
+
+  /** Waits until the topic has no open transaction. */
+  #readAll(store: Store, topic: Topic): Promise<FinalViews> {
+    return this.#using(`last consumer of ${topic}`, async (router) => {
+      const read = async (partition: number, isCommitted: boolean): Promise<View> => {
+        const where = { topic, partition }
+        const request = {
+          topics: [{ name: topic, partitions: [{ partitionIndex: partition, timestamp: -1 }] }],
+        }
+        const latest = await router.call(
+          where,
+          async (client) => (await client.request('ListOffsets', 7, request)).topics[0]!.partitions[0]!,
+        )
+        const consumer = this.#history.consumer(where, isCommitted)
+        for (let next = 0, end = succeeded(latest).offset; next < end; ) {
+          const from = next
+          const fetched = await router.call(where, (client) =>
+            client.fetch(where, from, { isCommitted, maxWaitMs: 5000 }),
+          )
+          for (const record of succeeded(fetched).records) consumer.add(record)
+          ;[next, end] = [fetched.next, fetched.highWatermark]
+          router.obstacle = `a transaction is open in partition ${partition} at ${fetched.lastStableOffset}`
+        }
+        return consumer.view
+      }
+      const [committed, uncommitted]: [View[], View[]] = [[], []]
+      for (const partition of range(0, this.#partitions[topic])) {
+        committed.push(await read(partition, true))
+        uncommitted.push(await read(partition, false))
+      }
+      const views = { isCompacted: topic === 'states', committed, uncommitted }
+      if (topic === 'copies' && !this.#copiesHaveEvents) return { ...views, stream: undefined }
+      // The values behind a transaction that has just timed out are still being copied.
+      await this.#world.sleep(30_000)
+      const reader = this.#history.reader(topic)
+      for await (const { value } of streamOf(store, topic).read({ from: 'head', until: 'tail' }))
+        reader.add(value)
+      return { ...views, stream: reader.view }
+    })
+  }
+
+  get #isOver(): boolean {
+    return this.#world.nowMs >= this.#untilMs
+  }
+
+  #newValue(sent: Sent): Value {
+    const { random } = this.#world
+    const note = 'x'.repeat(random.chance(0.02) ? random.integer(20_000) : random.integer(50))
+    return { id: this.#history.add(sent), key: sent.key, note }
+  }
+
+  #producer(router: Router, transactionalId: string | null, timeoutMs: number): Producer {
+    const world = this.#world
+    const options = { transactionalId, timeoutMs, isVersion2: world.random.chance(0.5) }
+    return new Producer({ world, router, history: this.#history }, options)
+  }
+
+  #anyPartition(): TopicPartition {
+    const { random } = this.#world
+    const topic = random.pick(['orders', 'orders', 'states'] as const)
+    return { topic, partition: random.integer(this.#partitions[topic]) }
+  }
+
+  #anyHost(): Host {
+    return this.#world.node(this.#world.random.pick(CLIENT_MACHINES)).host
+  }
+
+  async #using<T>(name: string, use: (router: Router) => Promise<T>): Promise<T> {
+    const router = new Router(this.#anyHost(), this.#deployment.brokers)
+    this.#routers.set(router, name)
+    try {
+      return await use(router)
+    } finally {
+      this.#routers.delete(router)
+      await router.close()
+    }
+  }
+
+  #pause(meanMs: number): Promise<void> {
+    return this.#world.sleep(this.#world.random.exponential(meanMs * this.#deployment.slowness))
+  }
+
+  async #every(meanMs: number, action: () => Promise<void>): Promise<void> {
+    const world = this.#world
+    for (;;) {
+      const pauseMs = world.random.exponential(meanMs * this.#deployment.slowness)
+      if (!(world.nowMs + pauseMs < this.#untilMs)) return
+      await world.sleep(pauseMs)
+      await action()
+    }
+  }
+
+  async #within<T>(work: Promise<T>, extraMs = 0): Promise<T> {
+    const late = this.#world.sleep(RECOVERY_MS + extraMs).then(() => undefined)
+    const done = await Promise.race([work.then((value) => ({ value })), late])
+    const waiting = Array.from(this.#routers, ([{ obstacle }, name]) => `${name}: ${obstacle}`)
+    ok(done !== undefined, `stuck: ${waiting.join('; ') || 'one of our own clients'}`)
+    return done.value
+  }
+}
+
+type Topic = (typeof TOPICS)[number]
+type Part = Pick<Sent, 'sequence' | 'outcome'>
+/** Adds records to a transaction. Resolves with false if it has added nothing. */
+type Fill = (producer: Producer, part: Part, router: Router) => Promise<boolean>
+
+function streamOf(store: Store, topic: Topic): Stream<Value> {
+  return store.stream<Value>(`default/${topic}`, { key: ({ key }) => key, create: false })
+}
+
+async function unless(codes: readonly ErrorCode[], work: () => Promise<void>): Promise<void> {
+  try {
+    await work()
+  } catch (error) {
+    if (!isMillraceError(error) || !codes.includes(error.code)) throw error
+  }
+}
