@@ -250,6 +250,11 @@ test(
         (code) => [code, []],
       ),
     )
+    const [directory] = (await alice.request('DescribeLogDirs', 3, { topics: null })).results
+    deepStrictEqual(
+      directory!.topics.map((topic) => topic.name),
+      [name],
+    )
     const writer = await logIn('writer', () => 'write')
     equal((await topicsOf(writer, [{ name: 'missing' }]))[0]!.errorCode, Code.UNKNOWN_TOPIC_OR_PARTITION)
 

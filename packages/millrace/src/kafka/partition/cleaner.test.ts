@@ -154,6 +154,8 @@ for (const hasEvents of [true, false]) {
       const { records, next } = await broker.client.fetch('t', 7)
       deepStrictEqual([records, next], [[], 10])
       strictEqual(await events(broker), '')
+      await produce(broker, 'e=1')
+      strictEqual((await broker.client.fetch('t', 7)).records[0]?.offset, 10)
       strictEqual(segmentsOf(broker).filter(({ name }) => name.includes('.base')).length, 1)
     }),
   )

@@ -77,7 +77,10 @@ async function select(log: OrderLog, range: Parameters<typeof readBatches>[1]): 
   const last = selected.at(-1)
   if (last !== undefined) entries.remember(last.offset + last.count, last.end)
   else if (atLeastOne) throw new TruncatedError(`The order log of ${log.name} lacks offset ${from}`)
-  return selected
+  if (entries !== log.base || last?.end !== entries.segment.length) return selected
+  // The base's last batch may have nothing for the consumer, and kafkajs moves on only when it gets a later record.
+  const rest = { from: last.offset + last.count, until, bytesMax: bytesMax - bytes, atLeastOne: false }
+  return [...selected, ...(await select(log, rest))]
 }
 
 async function batchesOf(
