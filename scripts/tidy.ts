@@ -56,7 +56,8 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
 const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^@grpc\/|^@bufbuild\//, /\/(grpc[a-z-]*|gen\/.*)\.(test\.)?(ts|js)$/],
   [/^(hash-wasm|re2js)$/, /\/kafka\//],
-  [/^(kafkajs|@platformatic\/kafka)$/, /^interop\/kafka\/node\//],
+  [/^kafkajs$/, /\.test\.ts$|^interop\//],
+  [/^@platformatic\/kafka$/, /^interop\/kafka\/node\//],
   [/^pino$/, /^packages\/millrace\/src\/(server|cli)\//],
   [/^commander$/, /^packages\/millrace\/src\/cli\//],
   [/^jose$/, /\/access\/(oidc|issuer-keys)\.ts$/],
@@ -65,7 +66,6 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^@aws-sdk\//, /^packages\/s3\/|^interop\//],
   [/^rolldown$/, /^scripts\/(build|web-bundle)\.ts$/],
   [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/testing\//],
-  [/^kafkajs$/, /\.test\.ts$|^interop\//],
 ]
 const NODE_ANYWHERE = /^node:(async_hooks|buffer|zlib|test|assert(\/strict)?)$/
 /** Passwords and tokens need it, and nothing in it depends on the machine. */
