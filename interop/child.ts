@@ -12,6 +12,8 @@ export interface ChildOptions {
   /** Called with each line of stdout. */
   readonly onLine?: (line: string) => void
   readonly onErrorLine?: (line: string) => void
+  /** Leaves stdout out of `lastOutput`. */
+  readonly hidesStdout?: boolean
 }
 
 /** A line of stdout that is a JSON object with a field `event`. */
@@ -51,7 +53,7 @@ export class Child implements AsyncDisposable {
     this.#process = child
     running.add(child)
     createInterface({ input: child.stdout }).on('line', (line) => {
-      this.#take(line)
+      if (options.hidesStdout !== true) this.#take(line)
       options.onLine?.(line)
     })
     createInterface({ input: child.stderr }).on('line', (line) => {

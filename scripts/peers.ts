@@ -11,6 +11,7 @@ import { needSchemathesis } from '../interop/http/schemathesis.ts'
 import { needJava } from '../interop/java.ts'
 import {
   needFranzGo,
+  needKafkaConnect,
   needKafkaJava,
   needKafkaNode,
   needKafkaPython,
@@ -27,6 +28,7 @@ export type PeerName =
   | 'chromium'
   | 'hadoop-s3a'
   | 'hadoop'
+  | 'kafka-connect'
   | 'kafka-go'
   | 'kafka-java'
   | 'kafka-node'
@@ -49,6 +51,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   chromium: { needs: 'Chromium on the PATH, or apt-get', install: async () => void needChromium() },
   'hadoop-s3a': { needs: 'JDK 11 or newer, Maven, 1.3 GB of disk', install: needS3a },
   hadoop: { needs: 'JDK 11 or newer, Maven', install: needHadoop },
+  'kafka-connect': { needs: 'JDK 17 or newer, Maven', install: needKafkaConnect },
   'kafka-go': { needs: 'Go 1.26 or newer', install: needFranzGo },
   'kafka-java': { needs: 'JDK 17 or newer, Maven', install: needKafkaJava },
   'kafka-node': { needs: 'npm', install: needKafkaNode },

@@ -74,29 +74,25 @@ export interface Client {
   /** Whether its program has the command `offset`. */
   readonly sendsOffsets: boolean
   /** Installs the client if necessary. Resolves with a function that starts its program. */
-  prepare(): Promise<(args: readonly string[], options: Pick<ChildOptions, 'onLine' | 'env'>) => Child>
+  prepare(): Promise<
+    (args: readonly string[], options: Pick<ChildOptions, 'onLine' | 'env' | 'hidesStdout'>) => Child
+  >
 }
 
-const JAVA_PROJECT = join(import.meta.dirname, 'java')
+export const JAVA_PROJECT: string = join(import.meta.dirname, 'java')
+export const CONNECT_PROJECT: string = join(import.meta.dirname, 'connect')
 const PYTHON_PROJECT = join(import.meta.dirname, 'python')
 const NODE_PROJECT = join(import.meta.dirname, 'node')
 const KCAT_MS_MAX = 120_000
 export const CODECS: readonly string[] = ['none', 'gzip', 'snappy', 'lz4', 'zstd']
 
 export const needKafkaJava = (): Promise<void> => needJava(JAVA_PROJECT)
+export const needKafkaConnect = (): Promise<void> => needJava(CONNECT_PROJECT)
 export const needKafkaPython = (): Promise<void> => needPythonPackages(PYTHON_PROJECT)
 export const needKafkaNode = (): Promise<void> => needNodePackages(NODE_PROJECT)
 export const needFranzGo = (): Promise<string> =>
   needProgram('franz-go', { go: join(import.meta.dirname, 'go') })
 export const needKcat = (): Promise<string> => needProgram('kcat', { conda: ['kafkacat'] })
-
-export function startKafkaJava(
-  main: string,
-  args: readonly string[],
-  options: Pick<ChildOptions, 'onLine' | 'env'> = {},
-): Child {
-  return startJava(main, args, { ...options, project: JAVA_PROJECT })
-}
 
 function python(name: string): Client['prepare'] {
   const command = join(PYTHON_PROJECT, 'target/venv/bin/python')
@@ -128,7 +124,7 @@ export const JAVA: Client = {
   name: 'java',
   async prepare() {
     await needKafkaJava()
-    return (args, options) => startKafkaJava('KafkaPeer', args, options)
+    return (args, options) => startJava('KafkaPeer', args, { ...options, project: JAVA_PROJECT })
   },
 }
 export const CONFLUENT: Client = { ...COMPLETE, name: 'confluent', prepare: python('confluent') }
@@ -175,7 +171,9 @@ export class Program implements AsyncDisposable {
   /** `settings` are in the client's own terms, and apply to its producers, consumers and admin client. */
   static async start(client: Client, brokers: string, settings: object = {}): Promise<Program> {
     const start = await client.prepare()
-    return new Program((options) => start([brokers, JSON.stringify(settings)], options))
+    return new Program((options) =>
+      start([brokers, JSON.stringify(settings)], { ...options, hidesStdout: true }),
+    )
   }
 
   private constructor(start: (options: Pick<ChildOptions, 'onLine'>) => Child) {

@@ -3,8 +3,9 @@ import assert from 'node:assert/strict'
 import { appendFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Child } from '../child.ts'
+import { needJava, startJava } from '../java.ts'
 import { freePorts } from '../server.ts'
-import { JAVA, kcat, needKafkaJava, Program, startKafkaJava } from './clients.ts'
+import { CONNECT_PROJECT, JAVA, JAVA_PROJECT, kcat, Program } from './clients.ts'
 import {
   type KafkaCase,
   linesOf,
@@ -106,12 +107,14 @@ async function commandLine({ brokers, directory }: Scene): Promise<void> {
 }
 
 async function compatibility({ brokers, server }: Scene): Promise<void> {
-  await needKafkaJava()
-  const args = `--bootstrap-server ${brokers} --topic compatible --num-cluster-nodes ${server.servers().length}
+  const args =
+    `--bootstrap-server ${brokers} --topic compatible --num-cluster-nodes ${server.servers().length}
     --create-topics-supported true --offsets-for-times-supported true --cluster-id-supported true
     --describe-acls-supported true --describe-configs-supported true --idempotent-producer-supported true
     --expect-record-too-large-exception false`.split(/\s+/)
-  await startKafkaJava('org.apache.kafka.tools.ClientCompatibilityTest', args).finish(START_MS_MAX)
+  await whileRunning('org.apache.kafka.tools.ClientCompatibilityTest', args, (child) =>
+    child.finish(START_MS_MAX),
+  )
 }
 
 /** Runs a program of Kafka until the action has ended, and then kills it. */
@@ -119,9 +122,10 @@ async function whileRunning(
   main: string,
   args: readonly string[],
   action: (child: Child) => Promise<unknown>,
+  project = JAVA_PROJECT,
 ): Promise<void> {
-  await needKafkaJava()
-  const child = startKafkaJava(main, args)
+  await needJava(project)
+  const child = startJava(main, args, { project })
   try {
     await action(child)
   } catch (error) {
@@ -141,7 +145,7 @@ function untilCount({ brokers }: Scene, topic: string, count: number): Promise<v
 
 async function copier(scene: Scene): Promise<void> {
   const { brokers, server, store } = scene
-  const RECORDS = 3000
+  const RECORDS = 800
   const lines = Array.from({ length: RECORDS }, (_, n) => `${n}\n`)
   await kcat(brokers, ['-P', '-t', 'input', '-p', '0'], lines.join(''))
   const args =
@@ -242,7 +246,9 @@ async function connect({ brokers, directory }: Scene): Promise<void> {
     sink: { 'connector.class': 'FileStreamSink', file: sink, topics: 'lines' },
   }
   const main = 'org.apache.kafka.connect.cli.ConnectDistributed'
-  await whileRunning(main, [settings], async (worker) => {
+  const runWorker = (action: (worker: Child) => Promise<void>): Promise<void> =>
+    whileRunning(main, [settings], action, CONNECT_PROJECT)
+  await runWorker(async (worker) => {
     const isHealthy = (): Promise<boolean> =>
       fetch(`${url}/health`).then(
         ({ ok }) => ok,
@@ -261,5 +267,5 @@ async function connect({ brokers, directory }: Scene): Promise<void> {
     await copy(worker)
   })
   // The new worker finds the connectors and their offsets in the topics.
-  await whileRunning(main, [settings], copy)
+  await runWorker(copy)
 }

@@ -10,8 +10,10 @@ const consumers = {}
 await serve({
   producer({ name, codec = 'none', transactionalId }) {
     const options = { idempotent: true, compression: codec, serializers: stringSerializers }
+    // Its default is producer id 0, which Kafka refuses for a transactional id that exists.
+    const transactional = transactionalId && { transactionalId, producerId: -1n, producerEpoch: -1 }
     producers[name] = {
-      client: new Producer({ ...common, ...options, ...(transactionalId && { transactionalId }) }),
+      client: new Producer({ ...common, ...options, ...transactional }),
     }
   },
   async send({ name, topic, records }) {

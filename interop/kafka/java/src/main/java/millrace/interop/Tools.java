@@ -21,7 +21,9 @@ final class Tools {
         CompletableFuture<Integer> status = new CompletableFuture<>();
         Exit.setExitProcedure((code, message) -> {
             status.complete(code);
-            throw new IllegalStateException("exit " + code);
+            if (code != 0) {
+                throw new IllegalStateException("exit " + code);
+            }
         });
         Exit.setShutdownHookAdder((name, hook) -> { });
         System.setIn(new ByteArrayInputStream(input.getBytes(UTF_8)));
