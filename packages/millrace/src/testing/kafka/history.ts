@@ -43,8 +43,19 @@ export class KafkaHistory {
   readonly sent: Sent[] = []
   readonly #places = new Map<number, { partition: number; offset: number }>()
   readonly #ids = new Map<string, number>()
+  readonly #deleted = new Map<string, number>()
   readonly #consumed: (TopicPartition & { isCommitted: boolean; view: View })[] = []
   readonly #read: { topic: string; view: View }[] = []
+
+  /** A client has asked to delete the records before this offset. */
+  deletedTo({ topic, partition }: TopicPartition): number {
+    return this.#deleted.get(`${topic}-${partition}`) ?? 0
+  }
+
+  /** Call before the request. Every record before the offset must have been placed. */
+  delete(where: TopicPartition, offset: number): void {
+    this.#deleted.set(`${where.topic}-${where.partition}`, Math.max(offset, this.deletedTo(where)))
+  }
 
   add(sent: Sent): number {
     return this.sent.push(sent) - 1
@@ -85,10 +96,16 @@ export class KafkaHistory {
   /** Call once no transaction is open. With `hasGrown`, partitions were added, which moves routing keys. */
   check(topic: string, final: FinalViews, { hasGrown }: { readonly hasGrown: boolean }): void {
     const { committed, uncommitted, stream, isCompacted } = final
+    const isDeleted = (id: number): boolean => {
+      const place = this.#places.get(id)
+      return place !== undefined && place.offset < this.deletedTo({ topic, ...place })
+    }
     const expected = [...this.sent.keys()].filter(
-      (id) => this.sent[id]!.topic === topic && this.sent[id]!.outcome.status === 'committed',
+      (id) =>
+        this.sent[id]!.topic === topic && this.sent[id]!.outcome.status === 'committed' && !isDeleted(id),
     )
     const kept = new Set(committed.flat())
+    ok(![...kept].some(isDeleted), `${topic} has deleted records`)
     for (const id of isCompacted ? this.#latest(expected) : expected)
       ok(kept.has(id), `lost: ${this.#show(id)} is not in ${topic}`)
     for (const { partition, isCommitted, view } of this.#consumed.filter((one) => one.topic === topic)) {

@@ -1,6 +1,6 @@
 /**
  * Simulation: Kafka's clients and ours share three topics, on one server or on a cluster, under crashes and network faults.
- * `orders` scales and gets more partitions, `states` is compacted, and a transactional copier fills `copies`.
+ * `orders` scales, gets more partitions and loses old records, `states` is compacted, and a transactional copier fills `copies`.
  * `KafkaHistory` has the rules. Once the faults stop, every client must finish and every transaction must end.
  */
 import { ok } from 'node:assert/strict'
@@ -23,6 +23,7 @@ import { KAFKA_PORT, Router, type TopicPartition } from './router.ts'
 
 const TOPICS = ['orders', 'states', 'copies'] as const
 const COPIED = { topic: 'orders', partition: 0 }
+const [LATEST, EARLIEST] = [-1, -2]
 const CLIENT_MACHINES = ['client-0', 'client-1', 'client-2']
 /** After the faults, all clients finish within this time. */
 const RECOVERY_MS = 300_000
@@ -30,7 +31,16 @@ const FENCED: ReadonlySet<Code> = new Set([Code.PRODUCER_FENCED, Code.INVALID_PR
 
 /** How often things happened in a run. */
 export type Seen = Record<
-  'records' | 'commits' | 'aborts' | 'fenced' | 'copies' | 'compacted' | 'scales' | 'partitions' | 'faults',
+  | 'records'
+  | 'commits'
+  | 'aborts'
+  | 'fenced'
+  | 'copies'
+  | 'compacted'
+  | 'deletions'
+  | 'scales'
+  | 'partitions'
+  | 'faults',
   number
 >
 
@@ -122,7 +132,7 @@ class Scenario {
   readonly #world: World
   readonly #deployment: Deployment
   readonly #history = new KafkaHistory()
-  readonly #seen = { commits: 0, aborts: 0, fenced: 0, scales: 0, partitions: 0, faults: 0 }
+  readonly #seen = { commits: 0, aborts: 0, fenced: 0, deletions: 0, scales: 0, partitions: 0, faults: 0 }
   /** The clients that are running, by name. */
   readonly #routers = new Map<Router, string>()
   /** How many producers have begun with each transactional id. */
@@ -166,7 +176,7 @@ class Scenario {
       ...TOPICS.flatMap((topic) => [true, false].map((isCommitted) => this.#consume(topic, isCommitted))),
       this.#follow(orders),
       this.#every(random.pick([700, 3000]), () => this.#scale(orders)),
-      this.#every(random.pick([4000, Infinity]), () => this.#addPartition()),
+      this.#every(random.pick([2000, 5000, Infinity]), () => this.#addPartition()),
     ])
     await this.#within(Promise.all([calm, clients]), runMs)
 
@@ -341,26 +351,54 @@ class Scenario {
     await store.close()
   }
 
-  /** Follows one partition after the other, each from its beginning. */
+  /** Follows one partition after the other, each from its beginning. It deletes some of what it has read. */
   #consume(topic: Topic, isCommitted: boolean): Promise<void> {
     const { random } = this.#world
+    const history = this.#history
     return this.#using(`consumer of ${topic}`, async (router) => {
       while (!this.#isOver) {
         const where = { topic, partition: random.integer(this.#partitions[topic]) }
-        const consumer = this.#history.consumer(where, isCommitted)
+        const consumer = history.consumer(where, isCommitted)
         const options = {
           isCommitted,
           maxWaitMs: 500 * this.#deployment.slowness,
           maxBytes: random.pick([2, 64]) * KIB,
         }
-        for (let next = 0; !this.#isOver && random.chance(0.98); await this.#pause(20)) {
+        let next = await this.#offsetAt(router, where, EARLIEST)
+        ok(next <= history.deletedTo(where), `lost: ${topic}-${where.partition} begins at ${next}`)
+        for (; !this.#isOver && random.chance(0.98); await this.#pause(20)) {
           const from = next
-          const fetched = succeeded(await router.call(where, (client) => client.fetch(where, from, options)))
-          for (const record of fetched.records) consumer.add(record)
+          const fetched = await router.call(where, (client) => client.fetch(where, from, options))
+          if (fetched.errorCode === Code.OFFSET_OUT_OF_RANGE && from < history.deletedTo(where)) break
+          for (const record of succeeded(fetched).records) consumer.add(record)
           next = fetched.next
+          const mayDelete = topic === 'orders' && where.partition !== COPIED.partition && !isCommitted
+          if (mayDelete && random.chance(0.1))
+            await this.#deleteRecords(router, where, next - random.integer(10))
         }
       }
     })
+  }
+
+  async #deleteRecords(router: Router, where: TopicPartition, offset: number): Promise<void> {
+    if (offset <= 0) return
+    const topics = [{ name: where.topic, partitions: [{ partitionIndex: where.partition, offset }] }]
+    this.#history.delete(where, offset)
+    const result = await router.call(where, async (client) => {
+      const response = await client.request('DeleteRecords', 2, { topics, timeoutMs: 10_000 })
+      return response.topics[0]!.partitions[0]!
+    })
+    succeeded(result)
+    this.#seen.deletions++
+  }
+
+  async #offsetAt(router: Router, where: TopicPartition, timestamp: number): Promise<number> {
+    const topics = [{ name: where.topic, partitions: [{ partitionIndex: where.partition, timestamp }] }]
+    const result = await router.call(where, async (client) => {
+      const response = await client.request('ListOffsets', 7, { topics })
+      return response.topics[0]!.partitions[0]!
+    })
+    return succeeded(result).offset
   }
 
   async #follow(orders: Stream<Value>): Promise<void> {
@@ -419,15 +457,10 @@ class Scenario {
     return this.#using(`last consumer of ${topic}`, async (router) => {
       const read = async (partition: number, isCommitted: boolean): Promise<View> => {
         const where = { topic, partition }
-        const request = {
-          topics: [{ name: topic, partitions: [{ partitionIndex: partition, timestamp: -1 }] }],
-        }
-        const latest = await router.call(
-          where,
-          async (client) => (await client.request('ListOffsets', 7, request)).topics[0]!.partitions[0]!,
-        )
+        let next = await this.#offsetAt(router, where, EARLIEST)
+        let end = await this.#offsetAt(router, where, LATEST)
         const consumer = this.#history.consumer(where, isCommitted)
-        for (let next = 0, end = succeeded(latest).offset; next < end; ) {
+        while (next < end) {
           const from = next
           const fetched = await router.call(where, (client) =>
             client.fetch(where, from, { isCommitted, maxWaitMs: 5000 }),
