@@ -136,7 +136,8 @@ export class LocalCopies {
       try {
         return await this.#readBlock(copy, key)
       } catch (error) {
-        this.#parts.closing.throwIfAborted()
+        if (this.#parts.closing.aborted)
+          throw new LogError('closed', 'The node has stopped', { cause: error })
         if (copy.isDropped) continue
         if (this.#parts.host.clock.monotonicMs() - copy.downloadedMs < RETRY_MS) throw asLogError(error)
         this.drop(file)
