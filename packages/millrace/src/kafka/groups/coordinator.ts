@@ -173,9 +173,9 @@ export class GroupCoordinator {
     const joining = { producerId, ended: [] as number[] }
     this.#joining.add(joining)
     try {
-      const number = await join()
-      if (joining.ended.includes(number))
-        throw new KafkaError(Code.INVALID_TXN_STATE, 'The transaction has ended')
+      let number = await join()
+      // The transaction's coordinator knows why it has ended.
+      while (joining.ended.includes(number)) number = await join()
       await this.commit(id, claim, commits, { producerId, number })
     } finally {
       this.#joining.delete(joining)

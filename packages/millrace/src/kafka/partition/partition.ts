@@ -124,7 +124,9 @@ export class Partition {
       const duplicate = log.state.checkSequence(header)
       if (duplicate !== undefined)
         return { offset: duplicate.offset, appendTime: log.limits.usesAppendTime ? duplicate.timestamp : -1 }
-      if (waiting.ended.includes(number) || (log.state.open.get(producerId)?.number ?? number) !== number)
+      // The transaction's coordinator knows why it has ended.
+      if (waiting.ended.includes(number)) return await this.append(batch, { signal, join })
+      if ((log.state.open.get(producerId)?.number ?? number) !== number)
         throw new KafkaError(
           Code.INVALID_TXN_STATE,
           "The batch is not part of the producer's open transaction",
