@@ -24,6 +24,8 @@ import { Login } from './login.ts'
 const REQUEST_BYTES = { min: 10, max: 32 * 1024 * 1024, anonymous: 16 * 1024 }
 /** The memory of a request besides its bytes. */
 const OVERHEAD_BYTES = 1024
+/** The memory of each partition or name that a request lists. Usual requests are not charged, because a Fetch can wait long. */
+const ELEMENTS = { bytes: 6144, free: 2000 }
 /** The connection stops reading while so many requests wait for their turn. */
 const QUEUED_MAX = 8
 const BEFORE_LOGIN: ReadonlySet<ApiName> = new Set(['ApiVersions', 'SaslHandshake', 'SaslAuthenticate'])
@@ -203,10 +205,14 @@ export class KafkaConnection {
       const header = { name: 'ApiVersions', version: 0, correlationId: frame.readInt32BE(4) } as const
       return encodeResponse(header, { ...apiVersions(), errorCode: Code.UNSUPPORTED_VERSION })
     }
-    const { request, ...header } = decodeRequest(frame)
+    const { request, elements, ...header } = decodeRequest(frame)
     const replying = this.#handlerOf(header)(request as never, new Call(session, header))
     session.flow.spend(clock.monotonicMs() - startMs)
-    const reply = await replying
+    const working = Math.max(0, elements - ELEMENTS.free) * ELEMENTS.bytes
+    session.flow.charge('inFlight', working)
+    const reply = await (working === 0
+      ? replying
+      : replying.finally(() => session.flow.charge('inFlight', -working)))
     const encode = (response: Reply<ApiName> | undefined): Buffer[] => {
       session.broker.traffic.answered(header.name, response, clock.monotonicMs() - startMs)
       return response === undefined ? [] : encodeResponse(header, response)

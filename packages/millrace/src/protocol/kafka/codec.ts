@@ -30,8 +30,8 @@ export interface RequestHeader {
 
 export const NO_UUID = 'AAAAAAAAAAAAAAAAAAAAAA'
 
-/** An element can take one byte on the wire and a hundred in memory. */
-const ELEMENTS_MAX = 200_000
+/** An element can take one byte on the wire, and kilobytes while its request is served. A topic has at most 10,000 partitions. */
+const ELEMENTS_MAX = 25_000
 /** Longer bytes are sent as pieces of their own. */
 const COPIED_BYTES_MAX = 4096
 const NO_BYTES = Buffer.alloc(0)
@@ -47,7 +47,9 @@ export function includesVersion([min, max]: Versions, version: number): boolean 
 }
 
 /** `frame` follows the length. Throws `ProtocolError` if it is malformed, or its API or version is not served. */
-export function decodeRequest(frame: Buffer): RequestHeader & { readonly request: unknown } {
+export function decodeRequest(
+  frame: Buffer,
+): RequestHeader & { readonly request: unknown; readonly elements: number } {
   return decoding(frame, (reader) => {
     const [key, version, correlationId] = [reader.int(2), reader.int(2), reader.int(4)]
     const name = NAMES.get(key)
@@ -55,7 +57,8 @@ export function decodeRequest(frame: Buffer): RequestHeader & { readonly request
       throw new ProtocolError('malformed', `Version ${version} of Kafka's API ${name ?? key} is not served`)
     const clientId = reader.bytes(Math.max(0, reader.int(2))).toString()
     if (version >= APIS[name].flexibleFrom) reader.tags()
-    return { name, version, correlationId, clientId, request: codecOf(name, 'request', version).read(reader) }
+    const request = codecOf(name, 'request', version).read(reader)
+    return { name, version, correlationId, clientId, request, elements: reader.elements }
   })
 }
 
@@ -112,7 +115,8 @@ function decoding<T>(frame: Buffer, read: (reader: Reader) => T): T {
 class Reader {
   readonly #input: Buffer
   #at = 0
-  #elements = 0
+  /** Of all arrays and tagged fields so far. */
+  elements = 0
 
   constructor(input: Buffer) {
     this.#input = input
@@ -141,7 +145,7 @@ class Reader {
   }
 
   count(elements: number): number {
-    if ((this.#elements += elements) <= ELEMENTS_MAX) return elements
+    if ((this.elements += elements) <= ELEMENTS_MAX) return elements
     throw new ProtocolError('malformed', `A Kafka message has more than ${ELEMENTS_MAX} elements`)
   }
 
