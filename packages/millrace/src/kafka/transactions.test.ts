@@ -42,7 +42,7 @@ class Producer {
         v3AndBelowProducerEpoch: this.id.producerEpoch,
         v3AndBelowTopics: [{ name: 't', partitions: [partition] }],
       })
-    const batch = batchOf([value], {
+    const batch = batchOf([{ key: value, value }], {
       ...this.id,
       baseSequence: this.#sequences[partition]!,
       isTransactional: true,
@@ -269,5 +269,26 @@ test(
     strictEqual(state.copiedTo, state.end)
     ok(succeeded(await client.produce('t', ['b'])).baseOffset < 200)
     await Promise.all(writes)
+  }),
+)
+
+test(
+  'kafka transactions: an abort that compaction has removed does not hide later commits of its producer',
+  withBroker(async (broker) => {
+    const { client, world } = broker
+    await broker.createTopic('t', 1, { 'cleanup.policy': 'compact', 'max.compaction.lag.ms': '1' })
+    const { cleaner } = await (await broker.server.broker()).partitions.open(PARTITION)
+    const producer = await begin(broker, 2)
+    await producer.send('aborted')
+    await producer.end('abort')
+    await world.sleep(10)
+    await cleaner.run()
+    await producer.send('committed')
+    await producer.end('commit')
+    const { records } = await client.fetch('t', 0, COMMITTED)
+    deepStrictEqual(
+      records.map(({ value }) => value),
+      ['committed'],
+    )
   }),
 )

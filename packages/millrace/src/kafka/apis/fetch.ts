@@ -2,9 +2,11 @@
 import { untilAborted } from '../../base/waiting.ts'
 import type { RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { TruncatedError } from '../partition/entries.ts'
 import type { Partition } from '../partition/partition.ts'
 import { readBatches } from '../partition/reader.ts'
 import { offsetAt } from '../partition/records.ts'
+import type { Base } from '../partition/state.ts'
 import { withTimeout } from '../site.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
@@ -27,6 +29,8 @@ interface Fetch {
   /** By first offset. */
   readonly aborted: Map<number, { producerId: number; firstOffset: number }>
   partition?: Partition
+  /** What the partition had when the batches were read. */
+  base?: Base | undefined
   error?: unknown
 }
 
@@ -160,6 +164,9 @@ async function readInto(
     const read = await readBatches(log, { from: fetch.next, until, bytesMax, atLeastOne: limits.atLeastOne })
     // The cleaner may have forgotten aborted transactions that these batches belong to.
     if (log.state.base !== base || log.state.start !== start) return await readInto(fetch, limits)
+    // The markers for the batches that the response has may be gone. The error only ends the wait.
+    if (fetch.batches.length > 0 && fetch.base !== base) throw new TruncatedError(`${log.name} was compacted`)
+    fetch.base = base
     if (limits.isCommitted)
       for (const one of log.state.abortedIn(fetch.next, read.end)) fetch.aborted.set(one.firstOffset, one)
     // The stream's head has moved, and the log start may have to follow it.

@@ -132,12 +132,16 @@ export class PartitionState {
     )
   }
 
-  /** The aborted transactions that may have records between these offsets. */
+  /**
+   * The aborted transactions that may have records between these offsets. Compaction removes markers, and a consumer that got a
+   * transaction without its marker would drop the producer's later records too.
+   */
   abortedIn(from: number, to: number): { producerId: number; firstOffset: number; marker: number }[] {
     const { aborted } = this
+    const first = Math.max(from, this.base?.to ?? 0)
     const found = []
     for (
-      let nth = firstIndexWhere(aborted.length, (one) => aborted[one]![2] >= from);
+      let nth = firstIndexWhere(aborted.length, (one) => aborted[one]![2] >= first);
       nth < aborted.length;
       nth++
     ) {
