@@ -16,6 +16,7 @@ import { connect, CrashingServer } from '../product/crashing-server.ts'
 import type { World } from '../sim/world.ts'
 import { KIB, range } from '../stores/archived-store.ts'
 import { cutUp } from '../streams/elastic.ts'
+import { FAULTS as SERVER_FAULTS } from '../streams/faults.ts'
 import { succeeded } from './client.ts'
 import { type FinalViews, KafkaHistory, type Outcome, type Sent, type Value, type View } from './history.ts'
 import { Producer } from './producer.ts'
@@ -63,6 +64,7 @@ export function playKafka(world: World, on: 'server' | 'cluster'): Promise<Seen>
 }
 
 function oneServer(world: World): Deployment {
+  const fillsDisk = world.random.chance(0.3)
   const failed = deferred<never>()
   const server = new CrashingServer(
     world,
@@ -71,7 +73,9 @@ function oneServer(world: World): Deployment {
       kafka: { address: { host: 'server', port: KAFKA_PORT } },
       onEvent(event) {
         // A store whose fsync has failed fails all calls.
-        if (event.kind === 'call-failed' && server.store.failure === undefined) failed.reject(event.error)
+        if (event.kind !== 'call-failed' || server.store.failure !== undefined) return
+        if (!fillsDisk || (event.error as { code?: unknown }).code !== 'resource-exhausted')
+          failed.reject(event.error)
       },
     },
   )
@@ -80,7 +84,16 @@ function oneServer(world: World): Deployment {
     slowness: 1,
     start: () => server.start(),
     connect,
-    inject: () => server.crash(),
+    inject: () =>
+      fillsDisk && world.random.chance(0.5)
+        ? SERVER_FAULTS.fullVolume({
+            world,
+            server,
+            segment: '',
+            forMs: world.random.integer(5000),
+            onSilent: () => undefined,
+          })
+        : server.crash(),
     checking: (scenario) => Promise.race([scenario, failed.promise]),
     stopAndCheckLeaks: () => server.stopAndCheckLeaks(),
   }
@@ -331,20 +344,23 @@ class Scenario {
     const orders = streamOf(store, 'orders')
     while (!this.#isOver) {
       const isTransaction = random.chance(0.15)
-      const outcome: Outcome = { status: isTransaction ? 'open' : 'unknown' }
+      const shared: Outcome = { status: 'open' }
+      const outcomes: Outcome[] = []
       const values = range(0, random.between(1, 6)).map(() => {
         const key = `key-${random.integer(8)}`
+        const outcome: Outcome = isTransaction ? shared : { status: 'unknown' }
+        outcomes.push(outcome)
         return this.#newValue({ topic: 'orders', key, sequence: `${name}/${key}`, outcome })
       })
-      await unless(['txn-aborted'], async () => {
+      await unless(['txn-aborted', 'disk-full'], async () => {
         if (isTransaction) {
           const transaction = await orders.transaction()
           for (const value of values) await transaction.write(value)
           await this.#pause(300)
-          outcome.status = 'unknown'
+          shared.status = 'unknown'
           await transaction.commit()
         } else await orders.writeAll(values)
-        outcome.status = 'committed'
+        for (const outcome of outcomes) outcome.status = 'committed'
       })
       await this.#pause(100)
     }
@@ -361,12 +377,13 @@ class Scenario {
         const consumer = history.consumer(where, isCommitted)
         const options = {
           isCommitted,
+          minBytes: random.pick([1, 1, 4 * KIB]),
           maxWaitMs: 500 * this.#deployment.slowness,
           maxBytes: random.pick([2, 64]) * KIB,
         }
         let next = await this.#offsetAt(router, where, EARLIEST)
         ok(next <= history.deletedTo(where), `lost: ${topic}-${where.partition} begins at ${next}`)
-        for (; !this.#isOver && random.chance(0.98); await this.#pause(20)) {
+        for (; !this.#isOver && random.chance(topic === 'states' ? 0.8 : 0.98); await this.#pause(20)) {
           const from = next
           const fetched = await router.call(where, (client) => client.fetch(where, from, options))
           if (fetched.errorCode === Code.OFFSET_OUT_OF_RANGE && from < history.deletedTo(where)) break
@@ -419,7 +436,7 @@ class Scenario {
     const first = random.integer(all.length)
     const seal = all.slice(first, first + random.between(1, 2))
     const into = cutUp(this.#world, seal, random.between(1, all.length < 8 ? 3 : 1))
-    await unless(['segment-not-open', 'invalid-argument'], async () => {
+    await unless(['segment-not-open', 'invalid-argument', 'disk-full'], async () => {
       await orders.scale({ seal: seal.map(({ id }) => id), into })
       this.#seen.scales++
     })
