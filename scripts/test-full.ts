@@ -18,6 +18,16 @@ interface Part {
 
 const CRASH = 'interop/crash/run.ts'
 const INTEROP = 'interop/run.ts'
+const KAFKA = 'interop/kafka/run.ts'
+const KAFKA_PEERS: readonly PeerName[] = [
+  'kafka-java',
+  'kafka-connect',
+  'kafka-python',
+  'kafka-node',
+  'kafka-go',
+  'kcat',
+  'pravega-java',
+]
 
 const PARTS: Readonly<Record<string, Part>> = {
   simulations: {
@@ -72,6 +82,16 @@ const PARTS: Readonly<Record<string, Part>> = {
     about: "Pravega's Rust client",
     peers: ['pravega-java', 'pravega-rust'],
     steps: [[INTEROP, '--client', 'rust']],
+  },
+  kafka: {
+    about: "Kafka's clients and tools, Kafka Streams and Kafka Connect, also through kill -9",
+    peers: KAFKA_PEERS,
+    steps: [[KAFKA]],
+  },
+  'kafka-cluster': {
+    about: 'the part kafka with three nodes instead of each server, and nodes that fail, join and drain',
+    peers: KAFKA_PEERS,
+    steps: [[KAFKA, '--cluster']],
   },
   rest: {
     about: "the same requests to the REST APIs of Pravega's server and of Millrace",

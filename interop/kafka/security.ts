@@ -81,6 +81,10 @@ export const securityCases: readonly KafkaCase[] = [
   })),
   { name: 'security: java logs in with an OIDC token', run: oidc },
   {
+    name: "security: Kafka's command line lists a user's rights as ACLs",
+    run: () => onSecuredServer(() => [], acls),
+  },
+  {
     name: 'security: kcat with tokens, wrong passwords and missing permissions',
     run: () => onSecuredServer(() => [], refusals),
   },
@@ -121,6 +125,24 @@ function onSecuredServer(
     await using server = await deploy({ directory, kafka: true, args })
     await action({ brokers: server.brokers.replaceAll('127.0.0.1', 'localhost'), file, token })
   })
+}
+
+async function acls({ brokers, file }: Secured): Promise<void> {
+  const settings = SETTINGS.get(JAVA)!(
+    { mechanism: 'PLAIN', username: 'shop:alice', password: PASSWORD },
+    file('tls/ca.pem'),
+  )
+  writeFileSync(
+    file('client.properties'),
+    Object.entries(settings)
+      .map((setting) => setting.join('='))
+      .join('\n'),
+  )
+  await using java = await Program.start(JAVA, brokers)
+  const args = ['--bootstrap-server', brokers, '--command-config', file('client.properties'), '--list']
+  const listed = await java.call('tool', { main: 'AclCommand', args })
+  assert.match(listed, /resourceType=TOPIC, name=\*.*\s+\(principal=User:alice, .*permissionType=ALLOW/)
+  assert.doesNotMatch(listed, /User:reports/)
 }
 
 /** In a cluster, the controller's node verifies the login again for creating the scope and deleting the topic. */
