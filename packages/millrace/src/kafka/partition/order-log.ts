@@ -1,4 +1,5 @@
 /** A partition's order log, which assigns its offsets, with the state that follows from it. */
+import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { type PartitionRange, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
 import type { Container } from '../../segment-store/container/container.ts'
@@ -162,9 +163,10 @@ export class OrderLog {
     this.#chargedProducers = producers
   }
 
-  /** Reports a failure of background work, unless it only means that the partition has ended or moved. */
+  /** Reports a failure of background work, unless it only means that the partition or the controller has ended or moved. */
   report(work: string, error: unknown): void {
-    if (!this.isOver && !isKafkaError(error, Code.NOT_LEADER_OR_FOLLOWER))
+    const isAway = error instanceof ControllerError && error.code === 'unavailable'
+    if (!this.isOver && !isAway && !isKafkaError(error, Code.NOT_LEADER_OR_FOLLOWER))
       this.site.onFailure({ rpc: `${work} ${this.topic.scope}/${this.name}`, error })
   }
 
