@@ -25,6 +25,7 @@ const PARTS = [
   'groups',
   'scale-out',
   'http',
+  'kafka',
   'start',
   'open',
   'verify',

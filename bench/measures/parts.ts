@@ -11,6 +11,7 @@ import { measureElasticity } from './elastic.ts'
 import { measureGroups } from './groups.ts'
 import { measureHttp } from './http.ts'
 import { measureIdle } from './idle.ts'
+import { measureKafka } from './kafka.ts'
 import { measureMemory } from './memory.ts'
 import { measureOpening } from './opening.ts'
 import { measureRestart } from './restart.ts'
@@ -39,6 +40,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   groups: measureGroups,
   'scale-out': measureScaleOut,
   http: measureHttp,
+  kafka: measureKafka,
   crash: measureCrash,
   start: measureStart,
   open: measureOpening,

@@ -49,6 +49,8 @@ export async function startKafka({ partitions, synced }: KafkaOptions): Promise<
     'controller.listener.names=CONTROLLER',
     `log.dirs=${join(directory, 'log')}`,
     `num.partitions=${partitions}`,
+    'offsets.topic.replication.factor=1',
+    'group.initial.rebalance.delay.ms=0',
     // The default is 1 MiB, headers included.
     `message.max.bytes=${2 * MIB}`,
     // What topics have as `flush.messages` unless they set it themselves.
@@ -75,8 +77,16 @@ export async function startKafka({ partitions, synced }: KafkaOptions): Promise<
   }
 }
 
-/** The program that runs a load at full speed. */
-export function kafkaLoad(spec: RunSpec): Command {
+/** One of Kafka's command-line tools, by the name of its class. */
+export function kafkaTool(name: string, args: readonly string[]): Command {
+  return javaIn(KAFKA_PROJECT, [...LOAD_HEAP, QUIET, '-Duser.language=en', `org.apache.kafka.tools.${name}`, ...args])
+}
+
+/** The program that runs a load at full speed. Unless it is tuned, the producer has its default settings. */
+export function kafkaLoad(
+  spec: Pick<RunSpec, 'uri' | 'stream' | 'eventBytes' | 'writers' | 'warmupMs' | 'measureMs'>,
+  { isKeyed, isTuned }: { readonly isKeyed: boolean; readonly isTuned: boolean } = { isKeyed: true, isTuned: true },
+): Command {
   const { uri, stream, eventBytes, writers, warmupMs, measureMs } = spec
   const payloads = Array.from({ length: PAYLOADS }, () =>
     randomBytes(eventBytes).toString('base64').slice(0, eventBytes),
@@ -86,8 +96,7 @@ export function kafkaLoad(spec: RunSpec): Command {
     topic: stream,
     throughput: -1,
     'payload-file': writeLines(join(CACHE, 'kafka-payloads'), payloads),
-    'key-distribution': 'range',
-    'record-key-range': KEYS,
+    ...(isKeyed && { 'key-distribution': 'range', 'record-key-range': KEYS }),
   }
   return javaIn(KAFKA_PROJECT, [
     ...LOAD_HEAP,
@@ -96,6 +105,6 @@ export function kafkaLoad(spec: RunSpec): Command {
     ...[writers, warmupMs, measureMs, eventBytes].map(String),
     ...Object.entries(options).flatMap(([name, value]) => [`--${name}`, `${value}`]),
     '--command-property',
-    ...PRODUCER,
+    ...(isTuned ? PRODUCER : ['acks=all']),
   ])
 }

@@ -60,6 +60,8 @@ export class MillraceServer implements Target {
   readonly child: Child
   readonly #directory: string | undefined
   readonly http: string | undefined
+  /** `HOST:PORT` */
+  readonly kafka: string | undefined
   readonly #inspector: string | undefined
   #endGuesses: (() => void) | undefined
 
@@ -138,6 +140,7 @@ export class MillraceServer implements Target {
     this.segmentStore = String(ready['segmentStore'])
     this.readyMs = ready.atMs - child.startedAtMs
     this.http = typeof ready['http'] === 'string' ? ready['http'] : undefined
+    this.kafka = typeof ready['kafka'] === 'string' ? ready['kafka'] : undefined
     this.#inspector = parts.inspector
     this.#directory = parts.directory
   }
