@@ -52,7 +52,8 @@ async function secured(): Promise<void> {
       directory,
       args: [...args, '--users', users, '--advertise', 'localhost'],
     })
-    const { uri } = server
+    // With TLS, Java fails on a list of addresses.
+    const uri = server.uri.split(',')[0]!
     // As the documentation of Pravega says.
     const token = Buffer.from('ann:se:cret').toString('base64')
     const login = `-Dpravega.client.auth.method=Basic -Dpravega.client.auth.token=${token}`
