@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
 import { Child } from '../../interop/child.ts'
 import { buildJava } from '../../interop/java.ts'
-import { needKcat } from '../../interop/kafka/peers.ts'
+import { needKcat } from '../../interop/kafka/clients.ts'
 import type { Options } from '../options.ts'
 import { buildPackage } from '../program.ts'
 import { median, type Results } from '../results.ts'
@@ -60,7 +60,11 @@ export async function measureKafka(results: Results, options: Options): Promise<
     const of = (name: ServerName): number[] => runs[name].map((run) => run[figure])
     for (const name of names) add(`${figure}, ${name}`, unit, of(name))
     for (const name of names.slice(1))
-      add(`${figure}, to ${name}`, '', of('Millrace').map((ours, pair) => ours / of(name)[pair]!))
+      add(
+        `${figure}, to ${name}`,
+        '',
+        of('Millrace').map((ours, pair) => ours / of(name)[pair]!),
+      )
   }
 }
 
@@ -92,7 +96,16 @@ async function measure(
   // Its columns end with the MiB and the records per second, without the time to join the group.
   const [, mibPerSecond] = /, ([\d.]+), [\d.]+$/m.exec(consumed)!
   const small = await produce('small', 64, 100)
-  const latency = await tool('EndToEndLatency', 'first', '--num-records', `${LATENCY_RECORDS}`, '--producer-acks', 'all', '--record-size', '100')
+  const latency = await tool(
+    'EndToEndLatency',
+    'first',
+    '--num-records',
+    `${LATENCY_RECORDS}`,
+    '--producer-acks',
+    'all',
+    '--record-size',
+    '100',
+  )
   return {
     'first record after a cold start': firstMs,
     'idle memory': idleBytes / MIB,
@@ -107,6 +120,8 @@ async function measure(
 
 async function output(command: { command: string; args: readonly string[] }): Promise<string> {
   const lines: string[] = []
-  await new Child({ name: command.command, ...command, onLine: (line) => lines.push(line) }).finish(TOOL_MS_MAX)
+  await new Child({ name: command.command, ...command, onLine: (line) => lines.push(line) }).finish(
+    TOOL_MS_MAX,
+  )
   return lines.join('\n')
 }

@@ -79,13 +79,22 @@ export async function startKafka({ partitions, synced }: KafkaOptions): Promise<
 
 /** One of Kafka's command-line tools, by the name of its class. */
 export function kafkaTool(name: string, args: readonly string[]): Command {
-  return javaIn(KAFKA_PROJECT, [...LOAD_HEAP, QUIET, '-Duser.language=en', `org.apache.kafka.tools.${name}`, ...args])
+  return javaIn(KAFKA_PROJECT, [
+    ...LOAD_HEAP,
+    QUIET,
+    '-Duser.language=en',
+    `org.apache.kafka.tools.${name}`,
+    ...args,
+  ])
 }
 
 /** The program that runs a load at full speed. Unless it is tuned, the producer has its default settings. */
 export function kafkaLoad(
   spec: Pick<RunSpec, 'uri' | 'stream' | 'eventBytes' | 'writers' | 'warmupMs' | 'measureMs'>,
-  { isKeyed, isTuned }: { readonly isKeyed: boolean; readonly isTuned: boolean } = { isKeyed: true, isTuned: true },
+  { isKeyed, isTuned }: { readonly isKeyed: boolean; readonly isTuned: boolean } = {
+    isKeyed: true,
+    isTuned: true,
+  },
 ): Command {
   const { uri, stream, eventBytes, writers, warmupMs, measureMs } = spec
   const payloads = Array.from({ length: PAYLOADS }, () =>
