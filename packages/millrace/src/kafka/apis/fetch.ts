@@ -72,17 +72,27 @@ export const FETCH_APIS: Handlers = {
     let bytes = 0
     try {
       for (let isDone = false; !isDone; ) {
-        for (const fetch of fetches) {
-          if (!hasNews(fetch, isCommitted)) continue
-          const read = await readInto(fetch, {
-            isCommitted,
-            bytesMax: bytesMax - bytes,
-            atLeastOne: bytes === 0,
-          })
+        const ready = fetches.filter((fetch) => hasNews(fetch, isCommitted))
+        for (let next = 0; next < ready.length; ) {
+          // Partitions are read together as long as the response has space for all that they may return.
+          const reads: Promise<number>[] = []
+          let left = bytesMax - bytes
+          do {
+            const fetch = ready[next++]!
+            const atLeastOne = bytes === 0 && reads.length === 0
+            const own = Math.max(0, Math.min(left, fetch.bytesLeft))
+            left -= own
+            reads.push(
+              readInto(fetch, { isCommitted, bytesMax: own, atLeastOne }).then((read) => {
+                // What is left did not fit, so waiting would add nothing.
+                isDone ||= hasNews(fetch, isCommitted)
+                return read
+              }),
+            )
+          } while (next < ready.length && ready[next]!.bytesLeft <= left)
+          const read = (await Promise.all(reads)).reduce((sum, one) => sum + one)
           session.flow.charge('reply', read)
           bytes += read
-          // What is left did not fit, so waiting would add nothing.
-          isDone ||= hasNews(fetch, isCommitted)
         }
         const waitMs = untilMs - clock.monotonicMs()
         isDone ||= bytes >= request.minBytes || waitMs <= 0 || fetches.some((fetch) => 'error' in fetch)

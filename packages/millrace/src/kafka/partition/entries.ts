@@ -53,7 +53,8 @@ export interface StoredEntry extends Entry {
 /** It begins with an event's header, so that the archive ends its chunks between entries. */
 export const ENTRY_HEADER_BYTES = 67
 export const NO_BYTES: Buffer = Buffer.alloc(0)
-const READ_BYTES = { first: 16 * 1024, max: 1024 * 1024 }
+const READ_BYTES = { first: 2 * 1024, max: 1024 * 1024 }
+const GATHERED_BYTES_MIN = 1024
 const WRITER = 'millrace-kafka-w'
 const CURSORS_MAX = 32
 
@@ -89,7 +90,17 @@ export async function readLocal(
   to: number,
 ): Promise<Buffer> {
   const bytes = Buffer.allocUnsafe(to - from)
+  const truncated = (at: number): Error => new TruncatedError(`${segment.name} has no bytes at ${at}`)
   for (let at = 0; at < bytes.length; ) {
+    // Producers leave a small block per batch. Gathering reads those of many partitions in one pass.
+    if (bytes.length - at >= GATHERED_BYTES_MIN && container.isOnlyInLog(segment, from + at)) {
+      await container
+        .gather(segment, { from: from + at, to }, (piece, offset) => bytes.set(piece, offset - from))
+        .catch((error: unknown) => {
+          throw segment.deleted || from < segment.startOffset ? truncated(from) : error
+        })
+      break
+    }
     const capacity = (): number => bytes.length - at
     const read = await container.read({
       segment,
@@ -97,8 +108,7 @@ export async function readLocal(
       capacity,
       capacityGrown: async () => undefined,
     })
-    if ('refused' in read || read.length === 0)
-      throw new TruncatedError(`${segment.name} has no bytes at ${from + at}`)
+    if ('refused' in read || read.length === 0) throw truncated(from + at)
     for (const slice of read.slices) at += slice.copy(bytes, at)
     read.release()
   }
@@ -196,10 +206,10 @@ export class EntryLog {
     return entries
   }
 
-  /** Yields the durable entries from a position on, in pages that grow. */
-  async *pages(from: number): AsyncGenerator<StoredEntry[]> {
+  /** Yields the durable entries from a position on, in pages that grow. The first also has the bytes that the caller expects to need. */
+  async *pages(from: number, expectedBytes = 0): AsyncGenerator<StoredEntry[]> {
     for (let [position, bytes] = [from, READ_BYTES.first]; position < this.segment.durableLength; ) {
-      const entries = await this.read(position, bytes)
+      const entries = await this.read(position, bytes + (position === from ? expectedBytes : 0))
       position = entries.at(-1)!.end
       bytes = Math.min(4 * bytes, READ_BYTES.max)
       yield entries

@@ -66,7 +66,11 @@ async function select(log: OrderLog, range: Parameters<typeof readBatches>[1]): 
   const selected: StoredEntry[] = []
   let bytes = 0
   if (from >= until) return selected
-  reading: for await (const page of entries.pages(entries.positionOf(from)))
+  const share = entries === log.base ? 1 : Math.min(1, entries.segment.length / state.size)
+  reading: for await (const page of entries.pages(
+    entries.positionOf(from),
+    Math.ceil(share * Math.max(0, bytesMax)),
+  ))
     for (const entry of page) {
       if (entry.count === 0 || entry.offset + entry.count <= from) continue
       bytes += batchBytesOf(entry)
@@ -101,6 +105,16 @@ async function batchesOf(
   await Promise.all(
     spans.map(async (span) => (span.bytes = await log.source.read(span.segment, span.from, span.to))),
   )
+  // One allocation for each batch would cost more than joining it.
+  let free = Buffer.allocUnsafe(
+    entries.reduce((sum, one) => sum + (one.kind === Kind.split ? batchBytesOf(one) : 0), 0),
+  )
+  const batchOf = ({ kind, body, offset, count, atMs }: Entry, events: Buffer): Buffer => {
+    if (kind !== Kind.split) return batchOfEvents(events, offset, count, atMs)
+    const batch = joinBatch(body, events, free)
+    free = free.subarray(batch.length)
+    return batch
+  }
   const batches: Buffer[] = []
   let isTruncated = false
   for (const [nth, entry] of entries.entries()) {
@@ -115,10 +129,6 @@ async function batchesOf(
     } else batches.push(entry.body.length > 0 ? entry.body : placeholderOf(entry))
   }
   return { batches, isTruncated }
-}
-
-function batchOf({ kind, body, offset, count, atMs }: Entry, events: Buffer): Buffer {
-  return kind === Kind.split ? joinBatch(body, events) : batchOfEvents(events, offset, count, atMs)
 }
 
 function placeholderOf({ kind, offset, count, atMs, length }: Entry): Buffer {

@@ -167,9 +167,10 @@ export function splitBatch(batch: Buffer): SplitBatch {
   }
 }
 
-/** The inverse of `splitBatch`, byte for byte. */
-export function joinBatch(skeleton: Buffer, events: Buffer): Buffer {
-  const batch = Buffer.allocUnsafe(AT.leaderEpoch + skeleton.readInt32BE(AT.length))
+/** The inverse of `splitBatch`, byte for byte. It returns the start of `target`, if there is one. */
+export function joinBatch(skeleton: Buffer, events: Buffer, target?: Buffer): Buffer {
+  const length = AT.leaderEpoch + skeleton.readInt32BE(AT.length)
+  const batch = target?.subarray(0, length) ?? Buffer.allocUnsafe(length)
   const records = new Records(skeleton, { hasValues: false })
   let [written, keptFrom, eventAt] = [0, 0, 0]
   while (records.next()) {

@@ -399,6 +399,11 @@ export class Container implements FrameSource {
     }
   }
 
+  /** See `ContainerReader`. */
+  isOnlyInLog(segment: Segment, offset: number): boolean {
+    return this.#failure === undefined && this.#reader.isOnlyInLog(segment, offset)
+  }
+
   /** Excludes the container's own failure, which was reported when it was quarantined. */
   #isCorruptData(error: unknown): error is LogError {
     return error instanceof LogError && error.code === 'damaged' && error !== this.#failure

@@ -202,6 +202,14 @@ export class ContainerReader {
     for (const part of parts) if (part.from < part.to) await this.scan(segment, part, part.pass)
   }
 
+  /** Whether reading this durable byte takes a read of the local log. */
+  isOnlyInLog(segment: Segment, offset: number): boolean {
+    if (refuseRead(segment, offset) !== undefined || offset < segment.localFrom) return false
+    const at = locate(segment, offset)
+    const extent = this.#extents.get(at.extent)
+    return extent !== undefined && this.#cache.find(extent, at.offset) === undefined
+  }
+
   /** Passes on one block. */
   async #scanLocal(
     segment: Segment,
