@@ -125,7 +125,7 @@ function withUsers(
   let next: Identity | undefined
   const play = async (broker: SimBroker): Promise<void> => {
     const logIn: LogIn = async (user, permissionOn) => {
-      next = { name: user, permissionOn }
+      next = { name: user, account: user.split('/')[0]!, permissionOn }
       const client = await broker.connect()
       await client.request('SaslHandshake', 1, { mechanism: 'PLAIN' })
       succeeded(await client.request('SaslAuthenticate', 2, { authBytes: Buffer.from('\0any\0any') }))
@@ -289,6 +289,26 @@ test(
       (await alice.request('InitProducerId', 5, init)).errorCode,
       Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
     )
+  }),
+)
+
+test(
+  "kafka rights: a token uses its owner's transactional id only with rights on the participants",
+  withUsers(async (_broker, logIn) => {
+    const owner = await logIn('alice', () => 'update')
+    const narrow = await logIn('alice/dashboard', only({ scope: 'read', topic: 'read' }))
+    const wide = await logIn('alice/service', only({ scope: 'read', topic: 'write' }))
+    const init = { transactionalId, transactionTimeoutMs: 60_000 }
+    const { producerId, producerEpoch } = succeeded(await owner.request('InitProducerId', 5, init))
+    const producer = { transactionalId, producerId, producerEpoch }
+    const batch = batchOf(['debit'], { ...producer, baseSequence: 0, isTransactional: true })
+    succeeded(await owner.produce(name, batch, producer))
+    const [end, refused] = [{ ...producer, committed: true }, Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED]
+    deepStrictEqual((await narrow.request('ListTransactions', 1, {})).transactionStates, [])
+    equal((await narrow.request('EndTxn', 5, end)).errorCode, refused)
+    succeeded(await owner.request('EndTxn', 5, end))
+    equal((await narrow.request('InitProducerId', 5, init)).errorCode, refused)
+    succeeded(await wide.request('InitProducerId', 5, init))
   }),
 )
 

@@ -24,10 +24,15 @@ export interface ProducerId {
   readonly producerEpoch: number
 }
 
-/** Names a transactional id, and who calls. `account` is undefined without authentication. */
-export interface Transactional {
-  readonly id: string
+/** Who calls. `account` is undefined without authentication. */
+export interface Requester {
   readonly account: string | undefined
+  /** The user or one of its tokens, which may have fewer rights. Absent if the caller only adds what it may use. */
+  readonly principal?: { readonly name: string; mayUse(participant: Participant): boolean } | undefined
+}
+
+export interface Transactional extends Requester {
+  readonly id: string
 }
 
 export type Participant = { readonly topic: string; readonly partition: number } | { readonly group: string }
@@ -35,6 +40,10 @@ export type Participant = { readonly topic: string; readonly partition: number }
 export interface TransactionRecord extends ProducerId {
   /** The user who first used the id. */
   readonly account: string | undefined
+  /** Who began the current epoch. Other principals of the account need rights on the participants. */
+  readonly principal?: string | undefined
+  /** The participants of the last complete transaction that had any, one for each topic. */
+  readonly used?: readonly Participant[]
   /** What the producer had before the coordinator raised its epoch. It may not have learned of that. */
   readonly previous: ProducerId | undefined
   readonly timeoutMs: number
@@ -76,16 +85,16 @@ export class TransactionCoordinator {
   }
 
   /** Those of other users are left out. */
-  async list(account: string | undefined): Promise<Map<string, TransactionRecord>> {
-    const records = new Map([...this.#records].filter(([, record]) => isOwn(record, account)))
+  async list(requester: Requester): Promise<Map<string, TransactionRecord>> {
+    const records = new Map([...this.#records].filter(([, record]) => isOwn(record, requester)))
     await this.#shard.durable()
     return records
   }
 
-  async describe({ id, account }: Transactional): Promise<TransactionRecord> {
+  async describe({ id, ...requester }: Transactional): Promise<TransactionRecord> {
     const record = this.#records.get(id)
     await this.#shard.durable()
-    if (record !== undefined && isOwn(record, account)) return record
+    if (record !== undefined && isOwn(record, requester)) return record
     throw new KafkaError(Code.TRANSACTIONAL_ID_NOT_FOUND, `There is no transactional id ${id}`)
   }
 
@@ -115,6 +124,7 @@ export class TransactionCoordinator {
           ...empty,
           ...newProducerId(this.#parts.host),
           account: name.account,
+          principal: name.principal?.name,
           timeoutMs,
           atMs: this.#parts.time.now(),
         }
@@ -129,6 +139,7 @@ export class TransactionCoordinator {
         ...next,
         timeoutMs,
         account: record.account ?? name.account,
+        principal: name.principal?.name,
         previous: isNew ? undefined : next.previous,
       }
     })
@@ -207,7 +218,7 @@ export class TransactionCoordinator {
 
   /** A refusal waits for the disk too, because it may rest on a change that is not durable yet. */
   async #change(
-    { id, account }: Transactional,
+    { id, ...requester }: Transactional,
     signal: AbortSignal | undefined,
     decide: (record: TransactionRecord | undefined) => TransactionRecord,
   ): Promise<TransactionRecord> {
@@ -215,10 +226,10 @@ export class TransactionCoordinator {
     signal?.throwIfAborted()
     const record = this.#records.get(id)
     try {
-      if (record !== undefined && !isOwn(record, account))
+      if (record !== undefined && !isOwn(record, requester))
         throw new KafkaError(
           Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-          `The transactional id ${id} belongs to another user`,
+          `The transactional id ${id} belongs to another user, or uses topics or groups on which you lack a permission`,
         )
       const next = decide(record)
       if (next !== record) this.#store(id, next)
@@ -278,7 +289,16 @@ export class TransactionCoordinator {
     shard.signal.throwIfAborted()
     const state = marker.commits ? 'CompleteCommit' : 'CompleteAbort'
     this.#completing.delete(id)
-    this.#store(id, { ...record, state, participants: [], marker: undefined, atMs: this.#parts.time.now() })
+    const named = new Map(record.participants.map((one) => ['group' in one ? keyOf(one) : one.topic, one]))
+    const used = named.size === 0 ? {} : { used: [...named.values()] }
+    this.#store(id, {
+      ...record,
+      ...used,
+      state,
+      participants: [],
+      marker: undefined,
+      atMs: this.#parts.time.now(),
+    })
   }
 }
 
@@ -295,8 +315,10 @@ function isSame(one: ProducerId, other: ProducerId | undefined): boolean {
   return one.producerId === other?.producerId && one.producerEpoch === other.producerEpoch
 }
 
-function isOwn(record: TransactionRecord, account: string | undefined): boolean {
-  return record.account === undefined || account === undefined || record.account === account
+function isOwn(record: TransactionRecord, { account, principal }: Requester): boolean {
+  if (record.account !== undefined && account !== undefined && record.account !== account) return false
+  if (principal === undefined || principal.name === record.principal) return true
+  return [...record.participants, ...(record.used ?? [])].every((one) => principal.mayUse(one))
 }
 
 function keyOf(participant: Participant): string {

@@ -190,6 +190,7 @@ test('stream lifecycle: sealing seals only open segments; deletion leaves a tomb
   deepStrictEqual(works({ ...record, state: { kind: 'deleting' } }), [
     ['put-tombstone 4'],
     ['detach-subscribers', 'delete-mark'],
+    [],
     ['delete-segment 0.0', 'delete-segment 1.0', 'delete-segment 2.1', 'delete-segment 3.1'],
   ])
   strictEqual(afterWork({ ...record, state: { kind: 'deleting' } }), undefined)

@@ -26,9 +26,8 @@ import type {
   TieringPolicy,
 } from '../../protocol/controller/messages.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
-import { splitEvenly } from '../../protocol/key-range.ts'
 import { showSegmentId } from '../../protocol/names.ts'
-import { bordersOf, cutAt, numbering, type TopicRecord } from './partitions.ts'
+import { bordersOf, cutAt, numbering, splitWithin, type TopicRecord } from './partitions.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
 import type { Subscriber } from './subscribers.ts'
@@ -434,7 +433,13 @@ function configure(before: StreamRecord, event: Configuration & { nowMs: number 
   if (isServed) return { record: { ...record, settings } }
   const seal = open.map(({ id }) => id)
   const detail = `${isFixed ? '' : 'at least '}${minNumSegments} segments instead of ${open.length}`
-  const into = splitEvenly(minNumSegments)
+  const borders = bordersOf(record.topic?.layout ?? { partitions: [] })
+  if (minNumSegments < borders.length)
+    return refuse(
+      'spans-partitions',
+      `The stream is a Kafka topic with ${borders.length} partitions, and needs a segment for each`,
+    )
+  const into = splitWithin(borders, minNumSegments)
   return scale({ ...record, settings }, { seal, into, nowMs, cause: 'policy', detail })
 }
 

@@ -1,11 +1,13 @@
 /** The APIs of producers towards their transaction coordinator. */
 import { scopeResource } from '../../protocol/access/resources.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { groupResource } from '../groups/names.ts'
 import { unknownTopic, withTimeout } from '../site.ts'
 import {
   newProducerId,
   type Participant,
   type ProducerId,
+  type Requester,
   type Transactional,
   type TransactionCoordinator,
 } from '../transactions.ts'
@@ -80,7 +82,7 @@ export const TRANSACTION_APIS: Handlers = {
     const { transactions, site } = call.broker
     try {
       const coordinators = call.may('describe', scopeResource(call.scope)) ? transactions.all(call.scope) : []
-      const lists = await Promise.all(coordinators.map((own) => own.list(call.account)))
+      const lists = await Promise.all(coordinators.map((own) => own.list(requesterOf(call))))
       const listed = lists
         .flatMap((records) => [...records])
         .filter(
@@ -151,7 +153,7 @@ function coordinate<T>(
   id: string,
   work: (coordinator: TransactionCoordinator, name: Transactional, signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const { broker, scope, account } = call
+  const { broker, scope } = call
   return withTimeout(
     broker.site.host.clock,
     { ms: WAIT_MS, code: Code.CONCURRENT_TRANSACTIONS },
@@ -159,9 +161,18 @@ function coordinate<T>(
       call.require('describe', scopeResource(scope), Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
       if (id === '' || id.length > 1000)
         throw new KafkaError(Code.INVALID_REQUEST, 'A transactional id has 1 to 1,000 characters')
-      return work(broker.transactions.of(scope, id), { id, account }, signal)
+      return work(broker.transactions.of(scope, id), { id, ...requesterOf(call) }, signal)
     },
   )
+}
+
+function requesterOf(call: Call): Requester {
+  const name = call.session.caller.identity?.name
+  const mayUse = (one: Participant): boolean =>
+    'group' in one
+      ? call.may('read', groupResource(call.scope, one.group))
+      : call.may('write', call.topicResource(one.topic))
+  return { account: call.account, principal: name === undefined ? undefined : { name, mayUse } }
 }
 
 function idOf({ producerId, producerEpoch }: ProducerId): ProducerId {

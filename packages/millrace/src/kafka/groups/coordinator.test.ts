@@ -1,7 +1,7 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/deferred.ts'
-import { Code } from '../../protocol/kafka/errors.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { succeeded } from '../../testing/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
 import { Shard } from '../shards.ts'
@@ -145,13 +145,14 @@ test(
   withBroker(async (broker) => {
     const { coordinator, commits } = await separate(broker)
     const joined = deferred<number>()
+    const answers = [joined.promise]
     const committing = coordinator.commitInTransaction('g', OUTSIDER, commits, {
       producerId: 1,
-      join: () => joined.promise,
+      join: () => answers.shift() ?? Promise.reject(new KafkaError(Code.PRODUCER_FENCED, 'It has timed out')),
     })
     await coordinator.endTransaction('g', { producerId: 1, producerEpoch: 0, number: 5, commits: false })
     joined.resolve(5)
-    await rejects(committing, { code: Code.INVALID_TXN_STATE })
+    await rejects(committing, { code: Code.PRODUCER_FENCED })
     deepStrictEqual(await coordinator.offsets('g'), [])
   }),
 )

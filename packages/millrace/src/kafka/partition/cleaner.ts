@@ -112,9 +112,11 @@ export class Cleaner {
       for (const entry of page) {
         const { kind, offset, segment, from, length, position } = entry
         const end = kind === Kind.copied ? entry.mark : offset + entry.count
-        if (length === 0 || end <= state.start) continue
+        // Events that never got offsets must not take retained records with them.
+        const isLoss = kind === Kind.truncated && offset === state.start
+        if ((length === 0 && !isLoss) || end <= state.start) continue
         if (end > log.visible.stable) return true
-        const head = await headOf(segment)
+        const head = isLoss ? Infinity : await headOf(segment)
         if (head >= from + length) {
           state.start = Math.max(state.start, end)
           continue

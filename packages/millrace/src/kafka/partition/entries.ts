@@ -18,7 +18,7 @@ export const Kind = {
   copied: 5,
   /** The segment is sealed, and all its events have offsets. */
   finished: 6,
-  /** The segment's bytes before `from` were truncated. An entry that takes an offset moves the log start past itself. */
+  /** The segment's bytes before `from` were truncated. An entry that takes an offset stands for events that got none. */
   truncated: 7,
   /** The body is part `mark` of a snapshot. */
   snapshot: 8,

@@ -102,8 +102,49 @@ test(
     await stream.scale(2)
     await stream.truncate(await stream.cut('tail'))
     await stream.writeAll(round(3))
-    strictEqual((await broker.client.fetch('t', 8)).errorCode, Code.OFFSET_OUT_OF_RANGE)
+    strictEqual((await broker.client.fetch('t', 8, { maxWaitMs: 1000 })).errorCode, Code.OFFSET_OUT_OF_RANGE)
     deepStrictEqual((await broker.client.values('t')).map(String).toSorted(), round(3))
+  }),
+)
+
+test(
+  'kafka follower: a truncation that overtakes it deletes nothing after the cut',
+  withBroker(async (broker) => {
+    const stream = streamOf(broker)
+    await stream.write('x')
+    await stream.scale(2)
+    await stream.truncate('tail')
+    await stream.writeAll(round(0))
+    succeeded(await broker.client.produce('t', ['record']))
+    await broker.client.values('t')
+    await broker.restart()
+    await stream.writeAll(round(1))
+    // The reader is ahead in one segment only.
+    const reader = stream.read({ until: 'tail' })
+    for await (const { value } of reader) if (value.endsWith('1')) break
+    await stream.truncate(reader.cut())
+    const events = async (): Promise<string[]> => (await valuesOf(stream)).toSorted()
+    const retained = await events()
+    ok(retained.some((value) => value.endsWith('0')))
+    await broker.world.sleep(40_000)
+    deepStrictEqual(await events(), retained)
+    const client = await broker.connect()
+    deepStrictEqual((await client.values('t')).map(String).toSorted(), retained)
+  }),
+)
+
+test(
+  'kafka follower: a new scaling policy divides the segments inside the partitions',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 4)
+    await broker.client.offsetAt('t', -1)
+    const stream = streamOf(broker)
+    await stream.update({ scaling: { segments: 6 } })
+    deepStrictEqual(
+      (await stream.info()).topology.segments.map(({ range: { low } }) => low * 8),
+      [0, 1, 2, 3, 4, 6],
+    )
+    await rejects(stream.update({ scaling: { segments: 2 } }), /4 partitions, and needs a segment for each/)
   }),
 )
 

@@ -14,8 +14,9 @@ import { PartitionState } from './state.ts'
 const SNAPSHOT = 'millrace-snapsht'
 /** Bounds the replay when a partition is opened. */
 const SNAPSHOT_EVERY_BYTES = 4 * 1024 * 1024
-/** The heap that a producer's state takes. */
+/** The heap that a producer's state takes, and an aborted transaction. */
 const PRODUCER_BYTES = 600
+const ABORTED_BYTES = 100
 
 export interface NewEntry extends Partial<Omit<Entry, 'offset' | 'size' | 'timestampMax' | 'isAhead'>> {
   readonly kind: Entry['kind']
@@ -44,7 +45,7 @@ export class OrderLog {
   base: EntryLog | undefined
   readonly #closing = new AbortController()
   #snapshotDueAt = SNAPSHOT_EVERY_BYTES
-  #chargedProducers = 0
+  #chargedBytes = 0
 
   /** The log must exist in a container of this node. */
   static async load(site: Site, topic: Topic, index: number): Promise<OrderLog> {
@@ -129,7 +130,7 @@ export class OrderLog {
     this.#requireAccepted(container.submitTogether(events === undefined ? [request] : [events, request]))
     state.apply(entry)
     if (entry.count > 0) this.#showWhenDurable()
-    if (state.producers.size !== this.#chargedProducers) this.chargeProducers()
+    this.chargeProducers()
     if (entries.segment.length >= this.#snapshotDueAt && entry.kind !== Kind.snapshot) this.snapshot()
     return entry.offset
   }
@@ -155,12 +156,11 @@ export class OrderLog {
   }
 
   chargeProducers(): void {
-    const producers = this.signal.aborted ? 0 : this.state.producers.size
-    this.site.store.stateMemory.add(
-      this.entries.segment.name,
-      (producers - this.#chargedProducers) * PRODUCER_BYTES,
-    )
-    this.#chargedProducers = producers
+    const { producers, aborted } = this.state
+    const bytes = this.signal.aborted ? 0 : producers.size * PRODUCER_BYTES + aborted.length * ABORTED_BYTES
+    if (bytes !== this.#chargedBytes)
+      this.site.store.stateMemory.add(this.entries.segment.name, bytes - this.#chargedBytes)
+    this.#chargedBytes = bytes
   }
 
   /** Reports a failure of background work, unless it only means that the partition or the controller has ended or moved. */

@@ -116,7 +116,7 @@ async function batchesOf(
     return batch
   }
   const batches: Buffer[] = []
-  let isTruncated = false
+  let isTruncated = entries.some(({ kind }) => kind === Kind.truncated)
   for (const [nth, entry] of entries.entries()) {
     const span = spanOf[nth]
     const at = entry.from - (span?.from ?? 0)

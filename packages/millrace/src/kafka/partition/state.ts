@@ -96,8 +96,8 @@ export class PartitionState {
     if (kind === Kind.finished) {
       this.cursors.delete(segment)
       this.finished.set(segment, true)
-    } else if (kind === Kind.truncated && count > 0) this.start = this.end
-    else if (kind === Kind.run || kind === Kind.truncated) advance(this.cursorOf(segment), from + length)
+    } else if (kind === Kind.run || (kind === Kind.truncated && count === 0))
+      advance(this.cursorOf(segment), from + length)
     else if (length > 0) {
       const cursor = this.cursorOf(segment)
       const last = cursor.own.at(-1)
