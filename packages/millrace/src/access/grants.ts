@@ -35,7 +35,9 @@ export function entriesFor(resource: string, permission: Grantable): AccessList 
   if (problem !== undefined) throw new ProtocolError('malformed', `Cannot grant '${resource}': ${problem}`)
   const within = `prn::/scope:${scope}`
   if (name === undefined) return [within, `${within}/*`].map((pattern) => ({ pattern, permission }))
-  const entries: AccessList = [{ pattern: `${within}/${KINDS[kind]}:${name}`, permission }]
+  // Kafka's topics and groups have '_' where their streams and reader groups have '.'.
+  const stored = kind === 'table' || name.startsWith('_') ? name : name.replaceAll('_', '.')
+  const entries: AccessList = [{ pattern: `${within}/${KINDS[kind]}:${stored}`, permission }]
   // Also make the scope visible, unless it has a wildcard, which would match everything inside the scope too.
   return scope.includes('*') ? entries : [...entries, { pattern: within, permission: 'read' }]
 }
@@ -43,6 +45,7 @@ export function entriesFor(resource: string, permission: Grantable): AccessList 
 /** In an access list, `*` matches any characters, including the separator between a scope and its contents. */
 function wildcardProblem(resource: string): string | undefined {
   if (resource.includes('.*')) return "access lists treat '.*' as '*'"
+  if (/\w_\*/.test(resource)) return "no name contains '_'. Leave it out before the '*'"
   if (resource.includes('/') || !/\*[^*]/.test(resource)) return undefined
   return `it would also match stream names in other scopes. Use '${resource}/*' for the streams of the matching scopes`
 }

@@ -59,7 +59,12 @@ function nameProblem(name: {
   if (/^[A-Za-z0-9.-]+$/.test(name.characters)) return undefined
   const problem = `Invalid ${name.thing} name '${name.name}': use only letters, digits, '.' and '-'`
   const isSnakeCase = /^[A-Za-z0-9.-][\w.-]*$/.test(name.name)
-  return isSnakeCase ? `${problem}, as in '${name.name.replaceAll('_', '-')}'` : problem
+  if (!isSnakeCase) return problem
+  const topic =
+    name.thing === 'stream'
+      ? `. Kafka's topic of that name is the stream '${name.name.replaceAll('_', '.')}'`
+      : ''
+  return `${problem}, as in '${name.name.replaceAll('_', '-')}'${topic}`
 }
 
 /** Whether the name is reserved for internal use. User-facing listings omit such names. */

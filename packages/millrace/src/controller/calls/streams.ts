@@ -235,7 +235,7 @@ function updateStatus(outcome: StreamOutcome): UpdateOutcome {
   if (outcome === 'missing') return UpdateStreamStatus.STREAM_NOT_FOUND
   const { code, reason } = outcome.refused
   if (code === 'out-of-numbers') throw new ControllerError('out-of-range', reason)
-  if (code === 'spans-partitions') throw new ControllerError('invalid-argument', reason)
+  if (code === 'is-topic') throw new ControllerError('invalid-argument', reason)
   return code === 'sealed' ? UpdateStreamStatus.STREAM_SEALED : UpdateStreamStatus.FAILURE
 }
 
@@ -245,7 +245,7 @@ function refusedScale({ refused: { code, reason } }: Refused): ScaleResponse['st
     case 'wrong-segments':
     case 'below-minimum':
       return ScaleResponse.PRECONDITION_FAILED
-    case 'spans-partitions':
+    case 'is-topic':
     case 'too-many-segments':
       throw new ControllerError('invalid-argument', reason)
     case 'out-of-numbers':

@@ -27,6 +27,7 @@ import type {
 } from '../../protocol/controller/messages.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import { showSegmentId } from '../../protocol/names.ts'
+import { isDeleting } from '../../protocol/kafka/topics.ts'
 import { bordersOf, cutAt, numbering, splitWithin, type TopicRecord } from './partitions.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
@@ -421,6 +422,11 @@ function configure(before: StreamRecord, event: Configuration & { nowMs: number 
   const record: StreamRecord = setsTiering ? { ...before, isTieringPending: true } : before
   const { tiering } = setsTiering ? event.settings : record.settings
   const { retentionPolicy } = event.keepsRetention === true ? record.settings : event.settings
+  if (retentionPolicy !== undefined && !isDeleting(record.topic?.configs ?? {}))
+    return refuse(
+      'is-topic',
+      'The stream is a compacted Kafka topic, and retention would delete the last values of its keys. To allow that, first set cleanup.policy=compact,delete',
+    )
   const settings = { ...event.settings, retentionPolicy, ...(tiering && { tiering }) }
   if (event.keepsScaling === true) {
     const { scalingPolicy } = record.settings
@@ -436,7 +442,7 @@ function configure(before: StreamRecord, event: Configuration & { nowMs: number 
   const borders = bordersOf(record.topic?.layout ?? { partitions: [] })
   if (minNumSegments < borders.length)
     return refuse(
-      'spans-partitions',
+      'is-topic',
       `The stream is a Kafka topic with ${borders.length} partitions, and needs a segment for each`,
     )
   const into = splitWithin(borders, minNumSegments)
@@ -453,8 +459,8 @@ function scale(record: StreamRecord, event: Scale & { nowMs: number }): StreamCh
   const spanning = plan.into.find((range) => cutAt(borders, range).length > 1)
   if (spanning !== undefined)
     return refuse(
-      'spans-partitions',
-      `The stream is a Kafka topic with ${borders.length} partitions, and a segment with the keys from ${spanning.low} to ${spanning.high} would span more than one`,
+      'is-topic',
+      `The stream is a Kafka topic with ${borders.length} partitions, and a segment with the keys from ${spanning.low} to ${spanning.high} would span more than one. Change the number of segments in its scaling policy instead`,
     )
   const began = { startedAtMs, cause, detail }
   const history = scaledHistory(record, { ...plan, began, numberOf: layout && numbering(layout) })

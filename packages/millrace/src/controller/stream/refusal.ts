@@ -21,8 +21,8 @@ export type RefusalCode =
   | 'wrong-segments'
   /** The new ranges are not exactly those of the segments to seal. */
   | 'wrong-ranges'
-  /** A new segment would have keys of several Kafka partitions. */
-  | 'spans-partitions'
+  /** The change does not fit the partitions or the cleanup policy of a Kafka topic. */
+  | 'is-topic'
   | 'below-minimum'
   | 'too-many-segments'
   /** There are 2^31 segment numbers, and as many epochs. */

@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Stream } from '../../client/stream.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
@@ -414,6 +414,14 @@ test('compaction: a power cut or a deletion at any point of it loses nothing and
       deepStrictEqual(segmentsOf(broker), [])
     })()
 })
+
+test(
+  'retention: a topic that is only compacted refuses a policy for its stream',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, COMPACT)
+    await rejects(streamOf(broker).update({ retention: { ageMs: 2000 } }), /cleanup.policy=compact,delete/)
+  }),
+)
 
 test(
   'deletion: deleting a topic, its stream or its scope leaves nothing of it in the store or the archive',

@@ -69,7 +69,7 @@ export class ChunkFormat {
     const { scope, stream, epoch, number } =
       partition === undefined
         ? parseSegmentName(segment.name)
-        : { scope: partition.scope, stream: `_KAFKA${partition.stream}`, epoch: 0, number: partition.home }
+        : { scope: partition.scope, stream: `${partition.stream}_kafka`, epoch: 0, number: partition.home }
     const id = segment.id * CONTAINERS_MAX + container
     this.prefix = `${streamPrefix(scope, stream)}${padded(epoch, 10)}-${padded(number, 10)}-${padded(id, 16)}/`
     this.#identity.write(storeId, 'hex')

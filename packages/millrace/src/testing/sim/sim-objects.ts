@@ -1,4 +1,5 @@
 /** Simulated object stores. A request and its answer each take time, and either can be lost. */
+import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/host.ts'
 import {
   type ListedObject,
@@ -78,6 +79,7 @@ export class SimBucket {
     return {
       url: this.#url,
       create: (name, pieces, { signal } = {}) => {
+        assert(!/(^|\/)[._]/.test(name), 'Directories and HDFS do not list names that begin with . or _')
         const content = Buffer.concat(pieces)
         return send(
           'create',
