@@ -1,0 +1,144 @@
+/** The bodies of `/api/activity`, `/api/session` and `/api/permissions`. The console and `millrace top` show them. */
+
+export const STREAM_SORTS = ['written', 'read', 'bytes', 'events', 'segments', 'name'] as const
+export const GROUP_SORTS = ['lag', 'lagMs', 'readers', 'name'] as const
+
+/** Filters apply to both lists, and combine. */
+export interface ActivityQuery {
+  /** Text that the name must contain, in any case. */
+  readonly filter?: string | undefined
+  readonly scope?: string | undefined
+  /** `scope/stream`: only this stream, and the groups that read it. */
+  readonly stream?: string | undefined
+  /** The `name` of a group: only this group, and the streams that it reads. */
+  readonly group?: string | undefined
+  /** Names ascend, and numbers descend. `written` (the default) and `read` are events per second. */
+  readonly sort?: (typeof STREAM_SORTS)[number] | undefined
+  /** `lag` (the default) is in events. */
+  readonly groupSort?: (typeof GROUP_SORTS)[number] | undefined
+  /** Rows per list, from 0 to 1,000. The default is 20. */
+  readonly limit?: number | undefined
+  readonly offset?: number | undefined
+  /** `history` has only samples after this `timeMs`. */
+  readonly since?: number | undefined
+}
+
+/** The whole cluster, as far as the caller may see it. Times are milliseconds since 1970. */
+export interface Activity {
+  /** When the lists were computed. */
+  readonly timeMs: number
+  /** How often the lists are computed. It is 2,000 or more, and grows with the number of streams and groups. */
+  readonly intervalMs: number
+  /** The most severe first. Empty if all is well. */
+  readonly problems: readonly Problem[]
+  /** Absent unless the caller may read the server's metrics. */
+  readonly totals?: Totals | undefined
+  /** One sample per 2 seconds for up to 5 minutes, the oldest first. Empty if `totals` is absent. */
+  readonly history: readonly Sample[]
+  readonly streams: Page<StreamActivity>
+  readonly groups: Page<GroupActivity>
+}
+
+export interface Page<T> {
+  /** How many match the filters, before `offset` and `limit`. */
+  readonly total: number
+  readonly items: readonly T[]
+}
+
+export interface Problem {
+  /** Such as `disk-full` or `group-lagging`. */
+  readonly code: string
+  readonly severity: 'critical' | 'warning'
+  /** One sentence: what is wrong. */
+  readonly summary: string
+  /** One sentence: what to do. */
+  readonly remedy: string
+  /** The node of a cluster that has the problem. */
+  readonly node?: string | undefined
+  /** The group that has the problem. */
+  readonly group?: Pick<GroupActivity, 'type' | 'name'> | undefined
+}
+
+/** Per second. */
+export interface Throughput {
+  readonly writtenEvents: number
+  readonly writtenBytes: number
+  readonly readEvents: number
+  readonly readBytes: number
+}
+
+/** In a cluster, latencies are those of the slowest node, and everything else is a sum. */
+export interface Sample extends Throughput {
+  readonly timeMs: number
+  /** From the arrival of an append until it is durable. Null if there was no append. */
+  readonly appendP50Ms: number | null
+  readonly appendP99Ms: number | null
+  /** What the store's files take. */
+  readonly diskUsedBytes: number
+  /** Null if the file system does not report it. */
+  readonly diskFreeBytes: number | null
+  /** Events that are not yet archived. Null without an archive. */
+  readonly archiveWaitingBytes: number | null
+  /** The resident size of the process. */
+  readonly memoryBytes: number
+  readonly connections: number
+}
+
+/** The latest sample, and counts. */
+export interface Totals extends Sample {
+  readonly streams: number
+  readonly groups: number
+  /** Open segments. */
+  readonly segments: number
+  /** The events of all streams, in all tiers. */
+  readonly storedBytes: number
+  readonly nodes: number
+}
+
+export interface StreamActivity extends Throughput {
+  /** `scope/stream` */
+  readonly name: string
+  readonly bytes: number
+  /** These two overlap. */
+  readonly localBytes: number
+  readonly archivedBytes: number
+  readonly events: number
+  /** Open segments. */
+  readonly segments: number
+  /** Up to 30 values of `writtenEvents`, one per interval, the oldest first. They start when somebody first asks. */
+  readonly recent: readonly number[]
+}
+
+export interface GroupActivity {
+  /** A reader group, or a consumer group of Kafka. */
+  readonly type: 'reader' | 'kafka'
+  /** `scope/group`, or Kafka's group id. */
+  readonly name: string
+  /** `scope/stream`, also for topics. */
+  readonly streams: readonly string[]
+  readonly readers: number
+  /** Unread events. */
+  readonly lag: number
+  /** The age of the oldest unread event. Null if it is unknown. */
+  readonly lagMs: number | null
+  /** Up to 30 values of `lag`, like `StreamActivity.recent`. */
+  readonly recent: readonly number[]
+}
+
+/** The answer to `GET`, `POST` and `DELETE /api/session`. */
+export interface SessionInfo {
+  /** False on a server without users, where everybody may do everything. */
+  readonly requiresLogin: boolean
+  /** Absent if nobody is logged in. */
+  readonly user?: string | undefined
+  /** When the session ends. Absent if the request has no session. */
+  readonly expiresMs?: number | undefined
+  readonly version: string
+  readonly isCluster: boolean
+}
+
+/** The body of `POST /api/session`. */
+export type Login = { readonly user: string; readonly password: string } | { readonly token: string }
+
+/** By resource, as it was asked for in the notation of `millrace user grant`: all that the caller may do with it. */
+export type Permissions = Readonly<Record<string, readonly ('describe' | 'read' | 'write' | 'update')[]>>
