@@ -16,6 +16,10 @@ const COMMANDS: Readonly<Record<string, Entry>> = {
     summary: 'run a server for Millrace and Pravega clients',
     load: async () => (await import('./commands/serve/serve.ts')).serveCommand,
   },
+  demo: {
+    summary: 'run a temporary server with sample load, to explore in the console',
+    load: async () => (await import('./commands/demo/demo.ts')).demoCommand,
+  },
   write: {
     summary: 'write each line of stdin to a stream',
     load: async () => (await import('./commands/write.ts')).writeCommand,

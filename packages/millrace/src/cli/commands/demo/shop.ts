@@ -1,0 +1,129 @@
+/** The demo's load, written with the public API. Its rates are low, and so are the scaling targets, to spare the CPU. */
+import type { Host } from '../../../base/host.ts'
+import { sleep } from '../../../base/waiting.ts'
+import type { Store } from '../../../client/store.ts'
+import type { Stream } from '../../../client/stream.ts'
+
+export const SCOPE = 'shop'
+export const CYCLE_MS = 180_000
+const PEAK_MS = 40_000
+const TICK_MS = 500
+/** More than the mean rate of orders, and half of their peak. */
+const PACKED_PER_SECOND = 120
+
+const PRICES = {
+  'espresso-cup': 900,
+  grinder: 8900,
+  kettle: 4500,
+  'paper-filters': 450,
+  scale: 2900,
+  beans: 1400,
+}
+const PRODUCTS = Object.keys(PRICES) as (keyof typeof PRICES)[]
+const NAMES = ['ada', 'bruno', 'chen', 'dara', 'emil', 'farah', 'goran', 'hana', 'ines', 'jonas']
+const COUNTRIES = ['BR', 'DE', 'FR', 'IN', 'JP', 'US']
+
+type Order = { id: number; customer: string; country: string; items: Item[]; cents: number }
+type Item = { product: string; quantity: number }
+type Payment = { order: number; customer: string; kind: 'charge' | 'refund'; cents: number }
+type PageView = { path: string; visitor: string; referrer: string; loadMs: number }
+
+export interface Parts {
+  readonly host: Pick<Host, 'clock' | 'random'>
+  readonly signal: AbortSignal
+}
+
+/** By name. Each runs until the signal aborts, and may reject then. */
+export type Jobs = Record<string, () => Promise<void>>
+
+/** How busy the shop is, from 0 to 1. It starts above the target of one segment, so that the first split comes soon. */
+export function demandAt(ms: number): number {
+  return Math.cos((Math.PI * (ms - PEAK_MS)) / CYCLE_MS) ** 4
+}
+
+/** Calls `step` with the time since the first call. After a delay, it does not make up for the steps that it missed. */
+export async function every(ms: number, parts: Parts, step: (atMs: number) => Promise<void>): Promise<void> {
+  const { clock } = parts.host
+  const startMs = clock.monotonicMs()
+  for (let atMs = 0; ; atMs = clock.monotonicMs() - startMs) {
+    await step(atMs)
+    // A timer may fire slightly early.
+    await sleep(clock, ms + 2 - ((clock.monotonicMs() - startMs) % ms), parts.signal)
+  }
+}
+
+/** Creates the streams, groups and table. */
+export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
+  const { host, signal } = parts
+  const { clock, random } = host
+  const pick = <T>(some: readonly T[]): T => some[random.integer(some.length)]!
+  const customer = (): string => `${pick(NAMES)}-${random.integer(500)}`
+
+  const orders = store.stream<Order>('shop/orders', { key: (order) => order.customer })
+  const views = store.stream<PageView>('shop/page-views', { key: (view) => view.path })
+  const payments = store.stream<Payment>('shop/payments', { key: (payment) => payment.customer })
+  const stock = store.table<{ available: number; cents: number }>('shop/stock')
+  const [billing, packing] = [orders.group('billing'), orders.group('packing')]
+  const restock = async (product: keyof typeof PRICES): Promise<void> =>
+    void (await stock.put(product, { available: random.integer(200), cents: PRICES[product] }))
+
+  await orders.create({ scaling: { eventsPerSecond: 50 }, tags: { team: 'checkout' } })
+  await views.create({ scaling: { eventsPerSecond: 60 }, tags: { team: 'web' } })
+  await payments.create({ scaling: { segments: 2 }, tags: { team: 'finance' } })
+  await Promise.all([billing.create(), packing.create(), ...PRODUCTS.map(restock)])
+
+  let lastId = 100_000
+  const newOrder = (): Order => {
+    const items = Array.from({ length: 1 + random.integer(3) }, () => ({
+      product: pick(PRODUCTS),
+      quantity: 1 + random.integer(3),
+    }))
+    const cents = items.reduce((sum, { product, quantity }) => sum + PRICES[product] * quantity, 0)
+    return { id: ++lastId, customer: customer(), country: pick(COUNTRIES), items, cents }
+  }
+  const newView = (): PageView => ({
+    path: random.integer(100) < 93 ? '/sale/espresso-machine' : `/products/${pick(PRODUCTS)}`,
+    visitor: customer(),
+    referrer: pick(['newsletter', 'search', 'social', 'direct']),
+    loadMs: 80 + random.integer(400),
+  })
+  const produce = <T>(stream: Stream<T>, make: () => T, rateAt: (ms: number) => number): Promise<void> =>
+    every(TICK_MS, parts, (atMs) => {
+      const count = (rateAt(atMs) * TICK_MS * (90 + random.integer(21))) / 100_000
+      return stream.writeAll(Array.from({ length: Math.round(count) }, make), { signal })
+    })
+
+  return {
+    checkout: () => produce(orders, newOrder, (ms) => 10 + 230 * demandAt(ms)),
+    website: () => produce(views, newView, (ms) => 100 + 40 * demandAt(ms)),
+    inventory: () => every(2000, parts, () => restock(pick(PRODUCTS))),
+
+    async billing() {
+      await using charges = payments.writer()
+      for await (const { value } of billing.reader({ id: 'billing-1', signal }))
+        await charges.push({ order: value.id, customer: value.customer, kind: 'charge', cents: value.cents })
+    },
+
+    async packing() {
+      let count = 0
+      for await (const _ of packing.reader({ id: 'packing-1', signal }))
+        if (++count % (PACKED_PER_SECOND / 4) === 0) await sleep(clock, 250, signal)
+    },
+
+    refunds: () =>
+      every(45_000, parts, async () => {
+        await using transaction = await payments.transaction()
+        for (let count = 0; count < 6; count++) {
+          const order = lastId - random.integer(100)
+          await transaction.write({
+            order,
+            customer: customer(),
+            kind: 'refund',
+            cents: PRICES[pick(PRODUCTS)],
+          })
+          await sleep(clock, 5000, signal)
+        }
+        await transaction.commit()
+      }),
+  }
+}
