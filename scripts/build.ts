@@ -15,13 +15,13 @@ const SOURCE = join(ROOT, 'packages/millrace')
 /** The directory of the built package. */
 export const PACKAGE: string = join(ROOT, 'dist/package')
 
-/** Every other folder of `packages/` is an optional package, `@millrace/FOLDER`, which the server loads on demand. */
+/** Every other folder of `packages/`, except the console, is an optional package, `@millrace/FOLDER`, which the server loads on demand. */
 export const OPTIONAL_PACKAGES: readonly { readonly folder: string; readonly built: string }[] = globSync(
   '*/package.json',
   { cwd: join(ROOT, 'packages') },
 )
   .map(dirname)
-  .filter((folder) => folder !== 'millrace')
+  .filter((folder) => folder !== 'millrace' && folder !== 'console')
   .map((folder) => ({ folder, built: join(ROOT, 'dist/optional', folder) }))
 
 /** Entry points. Everything that they import is published. */

@@ -4,7 +4,7 @@ import { dirname, join, normalize } from 'node:path'
 
 const SOURCE = 'packages/millrace/src/'
 const LINES_MAX = 1000
-const FILES = '**/*.{ts,js,md,java,py,rs}'
+const FILES = '**/*.{ts,tsx,js,md,java,py,rs}'
 /** Installed, built or generated. */
 const IGNORED = ['**/node_modules', '**/dist', '**/target', '**/gen']
 
@@ -64,6 +64,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^(fastify|@fastify\/swagger|ajv|ajv-formats)$/, /\/frontends\/http\/|^bench\//],
   [/^@opentelemetry\//, /^packages\/otlp\//],
   [/^@aws-sdk\//, /^packages\/s3\/|^interop\//],
+  [/^(react|react-dom|@tanstack\/react-query|uplot)(\/|$)/, /^packages\/console\//],
   [/^rolldown$/, /^scripts\/(build|web-bundle)\.ts$/],
   [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/testing\//],
 ]
@@ -117,6 +118,9 @@ function importProblem(file: string, specifier: string): string | undefined {
     return rule[1].test(file) ? undefined : `imports ${specifier}, which may not be loaded here`
   }
   const target = normalize(join(dirname(file), specifier))
+  // The console shares the types of the HTTP API with the server.
+  if (file.startsWith('packages/console/src/api/') && target.startsWith(`${SOURCE}protocol/`))
+    return undefined
   const home = /^packages\/[^/]+\//.exec(file)?.[0]
   if (
     home !== undefined &&
@@ -162,7 +166,7 @@ function findViolations(): string[] {
   const imports = new Map<string, string[]>()
   for (const file of globSync(FILES, { exclude: IGNORED }).toSorted()) {
     const text = readFileSync(file, 'utf8')
-    const code = /\.(ts|js)$/.test(file)
+    const code = /\.(tsx?|js)$/.test(file)
     const lines = text.split('\n').length
     if (code && lines > LINES_MAX) findings.push(`${file}: ${lines} lines, at most ${LINES_MAX}`)
     if (file !== 'scripts/tidy.ts' && /\b(FIXME|TODO|XXX|HACK)\b|@ts-(ignore|nocheck)/.test(text))

@@ -1,0 +1,50 @@
+/** The JSON of the HTTP API. */
+export type * from '../../../millrace/src/protocol/activity.ts'
+export type * from '../../../millrace/src/protocol/cluster-status.ts'
+export type * from '../../../millrace/src/protocol/stream-history.ts'
+
+/** One page of a list. Pass `next` as `after`. */
+export interface Listed<T> {
+  readonly items: readonly T[]
+  readonly next?: string
+}
+
+export interface KeyRange {
+  readonly low: number
+  readonly high: number
+}
+
+export interface StreamPolicy {
+  readonly scaling?: {
+    readonly segments?: number
+    readonly eventsPerSecond?: number
+    readonly bytesPerSecond?: number
+    readonly segmentsMin?: number
+  }
+  readonly retention?: {
+    readonly ageMs?: number
+    readonly ageMsMax?: number
+    readonly bytes?: number
+    readonly bytesMax?: number
+  } | null
+  readonly tags?: Readonly<Record<string, string>>
+  readonly tiering?: { readonly archiveAfterMs?: number | 'never'; readonly keepLocalMs?: number }
+}
+
+export interface StreamInfo {
+  /** `scope/stream` */
+  readonly name: string
+  readonly sealed: boolean
+  readonly head: string
+  readonly tail: string
+  readonly bytes: number
+  readonly tiers?: { readonly local: number; readonly archived: number; readonly waiting: number }
+  readonly events: number
+  readonly oldest?: string
+  readonly damaged: readonly string[]
+  readonly policy: StreamPolicy
+  readonly topology: {
+    readonly epoch: number
+    readonly segments: readonly { readonly id: string; readonly range: KeyRange }[]
+  }
+}

@@ -1,0 +1,22 @@
+import type { ReactNode } from 'react'
+import { StreamPage } from './pages/stream/stream.tsx'
+import type { IconName } from './ui/index.ts'
+
+interface Section {
+  /** The first part of the path. */
+  readonly path: string
+  readonly label: string
+  readonly icon: IconName
+  /** Gets the other parts of the path. */
+  readonly page: (rest: readonly string[]) => ReactNode
+}
+
+/** In the order of the navigation. */
+export const SECTIONS: readonly Section[] = [
+  {
+    path: 'streams',
+    label: 'Streams',
+    icon: 'streams',
+    page: ([scope, stream, tab]) => <StreamPage name={`${scope}/${stream}`} tab={tab} />,
+  },
+]

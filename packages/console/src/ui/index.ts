@@ -1,0 +1,10 @@
+/** The design system. Pages import it from here. */
+export * from './controls.tsx'
+export * from './dialog.tsx'
+export * as format from './format.ts'
+export * from './icon.tsx'
+export * from './layout.tsx'
+export * from './plot.tsx'
+export * from './route.ts'
+export * from './table.tsx'
+export * from './theme.ts'

@@ -1,0 +1,110 @@
+import { useEffect, useRef, useState } from 'react'
+import UPlot from 'uplot'
+import 'uplot/dist/uPlot.min.css'
+import { clock } from './format.ts'
+import { token, useTheme } from './theme.ts'
+
+/** A trend without axes, from 0 to the largest value. The number beside it says the same to screen readers. */
+export function Sparkline({ values, tone }: { values: readonly number[]; tone?: 'warning' }) {
+  const top = Math.max(...values, 1e-9)
+  const step = 80 / Math.max(values.length - 1, 1)
+  const shown = values.length > 1 ? values : [values[0] ?? 0, values[0] ?? 0]
+  const line = shown
+    .map((value, index) => `${(index * step).toFixed(1)},${(19 - (value / top) * 17).toFixed(1)}`)
+    .join(' ')
+  return (
+    <svg className={`sparkline ${top > 1e-9 ? (tone ?? '') : 'idle'}`} viewBox="0 0 80 20" aria-hidden>
+      <polygon points={`0,20 ${line} 80,20`} />
+      <polyline points={line} />
+    </svg>
+  )
+}
+
+interface PlotProps {
+  label: string
+  timesMs: readonly number[]
+  /** One or two. Null is a gap. */
+  series: readonly { label: string; values: readonly (number | null)[] }[]
+  /** A function of format.ts. */
+  format(value: number | null | undefined): string
+  /** Puts the grid lines at round numbers of bytes. */
+  binary?: boolean
+}
+
+const HEIGHT = 150
+const BINARY_STEPS = Array.from({ length: 54 }, (_, power) => 2 ** power)
+
+/** Lines over time. The legend has the latest values, or those under the pointer. */
+export function Plot({ label, timesMs, series, format, binary }: PlotProps) {
+  const ref = useRef<HTMLDivElement>(null)
+  const plot = useRef<UPlot>(undefined)
+  const [pointed, setPointed] = useState<number | null>()
+  const theme = useTheme()
+  useEffect(() => {
+    const element = ref.current!
+    const axis = { stroke: token('muted'), font: `11px ${token('sans')}`, ticks: { show: false } }
+    const lines = Array.from({ length: series.length }, (_, index) => {
+      const stroke = token(`series-${index}`)
+      return { stroke, width: 1.5, fill: index === 0 ? `${stroke}14` : undefined, points: { show: false } }
+    })
+    const created = new UPlot(
+      {
+        width: element.clientWidth,
+        height: HEIGHT,
+        ms: 1,
+        padding: [8, 0, 0, 0],
+        legend: { show: false },
+        cursor: { y: false, drag: { x: false }, points: { size: 6 }, sync: { key: 'time' } },
+        scales: { y: { range: (_, __, max) => [0, max > 0 ? max * 1.15 : 1] } },
+        series: [{}, ...lines],
+        axes: [
+          {
+            ...axis,
+            size: 24,
+            space: 90,
+            grid: { show: false },
+            incrs: [5, 10, 15, 30, 60, 120, 300, 900, 3600].map((seconds) => seconds * 1000),
+            values: (_, ticks, __, ___, step) =>
+              ticks.map((tick) => clock(tick).slice(0, step < 60_000 ? 8 : 5)),
+          },
+          {
+            ...axis,
+            size: 68,
+            space: 32,
+            grid: { stroke: token('line'), width: 1 },
+            ...(binary && { incrs: BINARY_STEPS }),
+            values: (_, ticks) => ticks.map(format),
+          },
+        ],
+        hooks: { setCursor: [({ cursor }) => setPointed(cursor.idx)] },
+      },
+      [[], ...lines.map(() => [])],
+      element,
+    )
+    plot.current = created
+    const observer = new ResizeObserver(() => created.setSize({ width: element.clientWidth, height: HEIGHT }))
+    observer.observe(element)
+    return () => {
+      observer.disconnect()
+      created.destroy()
+    }
+  }, [theme, format, binary, series.length])
+  useEffect(() => {
+    plot.current?.setData([[...timesMs], ...series.map(({ values }) => [...values])])
+  }, [theme, format, binary, timesMs, series])
+  const at = pointed ?? timesMs.length - 1
+  return (
+    <div className="plot">
+      <div className="legend">
+        {series.map((one, index) => (
+          <span key={one.label}>
+            <i className={`series-${index}`} />
+            {one.label} <b>{format(one.values[at])}</b>
+          </span>
+        ))}
+        {at === pointed && timesMs[at] !== undefined && <time>{clock(timesMs[at])}</time>}
+      </div>
+      <div ref={ref} role="img" aria-label={`${label} over time`} />
+    </div>
+  )
+}
