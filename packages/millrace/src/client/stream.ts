@@ -9,6 +9,7 @@ import {
 } from '../protocol/controller/messages.ts'
 import { KEEPS_RETENTION, KEEPS_SCALING } from '../protocol/controller/service.ts'
 import type { StreamName } from '../protocol/names.ts'
+import type { IndexQuery } from '../protocol/segment-index.ts'
 import { Completion } from './write/completion.ts'
 import {
   checkReached,
@@ -33,6 +34,7 @@ import {
 import { EventPusher, isCollection, type KeyOption, type WriteOptions } from './write/event-pusher.ts'
 import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
+import { movementOf, partsAfter } from './group/lag.ts'
 import {
   checkPolicy,
   configOf,
@@ -51,7 +53,7 @@ import {
 import type { ScaleTo } from './scaling/plan.ts'
 import { scaleStream } from './scaling/scaling.ts'
 import type { StandardSchemaV1 } from './schema.ts'
-import type { Wait } from './wire/segment-calls.ts'
+import { unlessMissing, type Wait } from './wire/segment-calls.ts'
 import type { ConnectionParts } from './wire/segment-connection.ts'
 import { Meter } from './stats.ts'
 import { openPool, type StoreContext } from './store-context.ts'
@@ -463,6 +465,26 @@ export class StreamHandle<T> implements Stream<T> {
   source(options: ReadOptions & { readonly signal: AbortSignal }, bytesMax: number): Promise<StreamSource> {
     const askedMs = this.#context.host.clock.monotonicMs()
     return this.#call(() => this.#open(options, { signal: options.signal, askedMs, bytesMax }))
+  }
+
+  /** For front ends. Not part of the public API. */
+  askIndex(segment: string, question: IndexQuery, wait: Wait): Promise<number | undefined> {
+    return this.#call(() => unlessMissing(this.#context.segments.ask(segment, question, wait)))
+  }
+
+  /** What `truncate` would delete, and where. For front ends. Not part of the public API. */
+  previewTruncate(at: Position, wait: Wait): Promise<{ events: number; bytes: number; cut: StreamCut }> {
+    return this.#call(async () => {
+      const parts = { context: this.#context, metadata: this.#metadata }
+      await this.#metadata.writable(wait)
+      const cut = await this.#cutOf(at, wait, { deletes: true })
+      if (!(await this.#metadata.coversAllKeys(cut, wait)))
+        throw invalidArgument(`Cannot truncate ${this.name}: the cut is invalid`)
+      const before = await partsAfter(parts, { cut: await this.#metadata.head(wait) }, wait)
+      const after = await partsAfter(parts, { cut }, wait)
+      const { skipped: events, skippedBytes: bytes } = await movementOf(parts, { before, after }, wait)
+      return { events, bytes, cut: showCut(this.#metadata.info, cut) }
+    })
   }
 
   segments(options: SegmentsOptions = {}): Promise<readonly SegmentInfo[]> {

@@ -151,7 +151,7 @@ export class ClusterController {
     connection.onClosed(() => signal.removeEventListener('abort', onEnded))
   }
 
-  readonly calls: Omit<PeerCalls, 'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'broker'> = {
+  readonly calls: Omit<PeerCalls, 'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'arrivals' | 'broker'> = {
     controller: async ({ rpc, request, metadata, caller }, { signal }) => {
       const active = await this.#ready(signal)
       if (active === undefined) return { isElsewhere: true }

@@ -16,6 +16,8 @@ import { serveLocalCalls } from '../controller/calls/local-server.ts'
 import type { ArchivedChunk } from '../protocol/archived-chunk.ts'
 import type { ClusterStatus } from '../protocol/cluster-status.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
+import type { Arrivals, ArrivalsQuery } from '../protocol/stream-history.ts'
+import { arrivalsIn } from '../segment-store/container/arrivals.ts'
 import { LogError } from '../segment-store/log/durable-log.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import { collect } from '../segment-store/shared-log/collector.ts'
@@ -204,6 +206,18 @@ export class ClusterNode {
       signal,
     )
     return chunks
+  }
+
+  /** All segments must be in the container. They are `unavailable` if its owner does not answer. */
+  async arrivalsIn(
+    container: number,
+    queries: readonly ArrivalsQuery[],
+    signal: AbortSignal,
+  ): Promise<Arrivals[]> {
+    const reply = await this.routes
+      .forward(container, (to) => this.peers.call(to, 'arrivals', { container, queries }, { signal }), signal)
+      .catch(() => undefined)
+    return reply?.arrivals ?? queries.map(() => 'unavailable')
   }
 
   dependencies(): Dependency[] {
@@ -542,7 +556,10 @@ export class ClusterNode {
     else services.takeFrontend(connection)
   }
 
-  readonly #ownCalls: Pick<PeerCalls, 'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'broker'> = {
+  readonly #ownCalls: Pick<
+    PeerCalls,
+    'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'arrivals' | 'broker'
+  > = {
     broker: async ({ request }) => ({ response: await this.#started!.services.serveBroker(request) }),
 
     health: async () => this.#vitals.health(this.store, this.peers.all, this.dependencies()),
@@ -551,6 +568,11 @@ export class ClusterNode {
       const container = this.store.containerOf(segment)
       if (!this.served.includes(container.id)) return { isElsewhere: true }
       return { chunks: this.store.archive!.chunksOf(container, segment, after) }
+    },
+
+    arrivals: async ({ container, queries }) => {
+      if (!this.served.includes(container)) return { isElsewhere: true }
+      return { arrivals: queries.map((query) => arrivalsIn(this.store.containers[container]!, query)) }
     },
 
     heartbeat: async ({ version, roster }) => {

@@ -6,6 +6,7 @@ import type { NodeHealth } from '../protocol/cluster-status.ts'
 import type { CallContext, RpcName } from '../protocol/controller/service.ts'
 import type { TopicCalls } from '../protocol/kafka/topics.ts'
 import type { SegmentGrowth, SegmentLoad } from '../protocol/segment-load.ts'
+import type { Arrivals, ArrivalsQuery } from '../protocol/stream-history.ts'
 import type { Position } from '../segment-store/shared-log/backend.ts'
 import type { Destination } from './peer-port.ts'
 import type { Roster } from './roster.ts'
@@ -39,6 +40,11 @@ export interface PeerCalls {
   report(request: { term: number; tokens: TokenFeed | undefined; isRepeat: boolean }): Promise<Report>
   /** See `Archive.chunksOf`. */
   chunks(request: { segment: string; after: number }): Promise<Elsewhere | { chunks: ArchivedChunk[] }>
+  /** All segments are in the container. */
+  arrivals(request: {
+    container: number
+    queries: readonly ArrivalsQuery[]
+  }): Promise<Elsewhere | { arrivals: Arrivals[] }>
   /** The replies list the containers for which they hold. */
   deleteAllIn(request: { term: number; scope: string }): Promise<{ containers: number[] }>
   tablesIn(request: { scope: string }): Promise<{ containers: number[]; tables: string[] }>

@@ -8,6 +8,8 @@ import type { Identity } from '../protocol/access/identity.ts'
 import type { Right } from '../protocol/access/resources.ts'
 import type { ArchivedChunk } from '../protocol/archived-chunk.ts'
 import type { ControllerService, Identify } from '../protocol/controller/service.ts'
+import type { StreamName } from '../protocol/names.ts'
+import type { Arrivals, ArrivalsQuery } from '../protocol/stream-history.ts'
 
 export interface Backend {
   /**
@@ -40,6 +42,10 @@ export interface Backend {
         chunksOf(segment: string, after: number, signal: AbortSignal): Promise<readonly ArchivedChunk[]>
       }
     | undefined
+  /** Answers in the order of the queries, with one call per container. It checks no rights. */
+  readonly arrivals: (queries: readonly ArrivalsQuery[], signal: AbortSignal) => Promise<Arrivals[]>
+  /** Whether the stream has been used as a topic. It does not load the Kafka broker, and checks no rights. */
+  readonly isTopic: (name: StreamName) => Promise<boolean>
   /** The users of the users file, without API tokens and OIDC groups. It checks no rights. */
   readonly users: () => readonly Identity[]
   /** Reports a request that failed through no fault of the client. */

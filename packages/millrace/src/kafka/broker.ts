@@ -6,6 +6,7 @@ import { mapInParallel } from '../base/queues.ts'
 import { pause } from '../base/waiting.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import { isBrokerSegment } from '../protocol/kafka/topics.ts'
+import type { OpenTransaction } from '../protocol/resource-views.ts'
 import type { Container } from '../segment-store/container/container.ts'
 import { GroupCoordinator, type GroupSummary } from './groups/coordinator.ts'
 import type { MemberDescription } from './groups/membership.ts'
@@ -65,6 +66,14 @@ export interface BrokerCalls extends RecordCalls {
   listGroups(request: { scope: string; container: number }): Promise<{ groups: GroupSummary[] }>
   describeGroup(request: GroupName): Promise<Omit<GroupDescription, 'offsets'> & { commits: Commit[] }>
   deleteGroup(request: GroupName): Promise<object>
+  /** Rejects with UNKNOWN_MEMBER_ID if the group has members. */
+  resetGroup(request: GroupName & { commits: readonly Commit[] }): Promise<object>
+  listTransactions(request: {
+    scope: string
+    container: number
+  }): Promise<{ transactions: OpenTransaction[] }>
+  /** See `TransactionCoordinator.abort`. */
+  abortTransaction(request: GroupName & { topics: readonly string[] }): Promise<object>
 }
 
 type RequestOf<N extends keyof BrokerCalls> = Parameters<BrokerCalls[N]>[0]
@@ -245,6 +254,22 @@ export class Broker {
 
     deleteGroup: async ({ scope, id }) => {
       await this.groups.of(scope, id).delete(id)
+      return {}
+    },
+
+    resetGroup: async ({ scope, id, commits }) => {
+      await this.groups.of(scope, id).commit(id, { generation: -1, memberId: '', instanceId: null }, commits)
+      return {}
+    },
+
+    listTransactions: async ({ scope, container }) => ({
+      transactions: (
+        await Promise.all(this.transactions.within(scope, container).map((own) => own.unfinished()))
+      ).flat(),
+    }),
+
+    abortTransaction: async ({ scope, id, topics }) => {
+      await this.transactions.of(scope, id).abort(id, topics)
       return {}
     },
   }

@@ -16,6 +16,7 @@ import type {
   TopicService,
 } from '../protocol/kafka/service.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
+import type { KafkaReset, OpenTransaction } from '../protocol/resource-views.ts'
 import type { KafkaSettings } from './apis/call.ts'
 import { collision } from './apis/metadata.ts'
 import type { Broker } from './broker.ts'
@@ -32,6 +33,8 @@ const ERROR_CODES: Readonly<Partial<Record<Code, ErrorCode>>> = {
   [Code.MESSAGE_TOO_LARGE]: 'event-too-large',
   [Code.POLICY_VIOLATION]: 'stream-sealed',
   [Code.NON_EMPTY_GROUP]: 'conflict',
+  [Code.UNKNOWN_MEMBER_ID]: 'conflict',
+  [Code.INVALID_TXN_STATE]: 'conflict',
   [Code.CORRUPT_MESSAGE]: 'decode',
   [Code.INVALID_RECORD]: 'invalid-argument',
   [Code.INVALID_REQUEST]: 'invalid-argument',
@@ -56,6 +59,9 @@ export function topicService(broker: Broker, client: Client): TopicService {
     listGroups: (request) => service.listGroups(request).catch(translate),
     describeGroup: (name) => service.describeGroup(name).catch(translate),
     deleteGroup: (name) => service.deleteGroup(name).catch(translate),
+    resetGroup: (request) => service.resetGroup(request).catch(translate),
+    listTransactions: (name) => service.listTransactions(name).catch(translate),
+    abortTransaction: (name) => service.abortTransaction(name).catch(translate),
   }
 }
 
@@ -187,6 +193,80 @@ class Service implements TopicService {
     const isDeleted = await this.#broker.deleteGroup(scope, group).then(() => true, unlessNoGroup)
     if (isDeleted) backend.audit(caller, { call, resource: resource!, outcome: 'done' })
     return isDeleted ?? false
+  }
+
+  async resetGroup(request: Parameters<TopicService['resetGroup']>[0]): Promise<KafkaReset | undefined> {
+    const broker = this.#broker
+    const { scope, group: id, to } = request
+    const [call, resource] = ['resetKafkaGroup', groupResource(scope, id)]
+    // These are the rights of OffsetCommit, with which Kafka's tools reset a group.
+    this.#require(call, 'read', resource)
+    const container = broker.groups.containerOf(scope, id)
+    const group = await broker.call(container, 'describeGroup', { scope, id }).catch(unlessNoGroup)
+    if (group === undefined) return undefined
+    if (group.memberCount > 0)
+      throw new KafkaError(Code.NON_EMPTY_GROUP, `The group ${id} has members. Stop them first`)
+    const committed = new Map(group.commits.map((one) => [`${one.topicId}/${one.partition}`, one.offset]))
+    const names = request.topic === undefined ? group.commits.map(({ topic }) => topic) : [request.topic]
+    const moves = []
+    for (const name of new Set(names.toSorted())) {
+      this.#require(call, 'read', topicResource({ scope, topic: name }))
+      const topic = (await broker.topics.describe(scope, [name])).get(name)
+      if (topic === undefined) throw unknownTopic(name)
+      const found = await mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, async (partition) => {
+        const { id: leader } = broker.partitions.containerOf(topic, partition)
+        const place = { topic: name, partition }
+        const { offset, stable } = await broker.call(leader, 'findOffset', { scope, ...place, from: to })
+        const commit = { ...place, topicId: topic.id, offset, leaderEpoch: -1, metadata: '' }
+        return {
+          commit,
+          lag: stable - offset,
+          ...place,
+          from: committed.get(`${topic.id}/${partition}`),
+          to: offset,
+        }
+      })
+      moves.push(...found)
+    }
+    if (!request.isDryRun) {
+      await broker.call(container, 'resetGroup', { scope, id, commits: moves.map(({ commit }) => commit) })
+      this.#client.backend.audit(this.#client.caller, { call, resource: resource!, outcome: 'done' })
+    }
+    const steps = moves.map((move) => move.to - (move.from ?? move.to))
+    return {
+      lag: moves.reduce((sum, { lag }) => sum + lag, 0),
+      skipped: steps.reduce((sum, step) => sum + Math.max(0, step), 0),
+      repeated: steps.reduce((sum, step) => sum + Math.max(0, -step), 0),
+      offsets: moves.map(({ commit: _commit, lag: _lag, ...move }) => move),
+    }
+  }
+
+  async listTransactions({ scope, stream }: { scope: string; stream: string }): Promise<OpenTransaction[]> {
+    const broker = this.#broker
+    this.#require('listTransactions', 'describe', streamResource(scope, stream))
+    const lists = await Promise.all(
+      Array.from(broker.transactions.containersOf(scope), (container) =>
+        broker.call(container, 'listTransactions', { scope, container }),
+      ),
+    )
+    return lists
+      .flatMap(({ transactions }) => transactions)
+      .filter(({ topics = [] }) => topics.some((topic) => streamOfTopic(topic) === stream))
+      .filter(({ topics = [] }) =>
+        topics.every((topic) => this.#may('update', topicResource({ scope, topic }))),
+      )
+  }
+
+  async abortTransaction({ scope, topic, id }: TopicName & { id: string }): Promise<boolean> {
+    const broker = this.#broker
+    const [call, resource] = ['abortKafkaTransaction', topicResource({ scope, topic })]
+    this.#require(call, 'update', resource)
+    const all = await this.listTransactions({ scope, stream: streamOfTopic(topic) })
+    const topics = all.find((one) => one.id === id && one.status === 'open')?.topics
+    if (topics === undefined) return false
+    await broker.call(broker.transactions.containerOf(scope, id), 'abortTransaction', { scope, id, topics })
+    this.#client.backend.audit(this.#client.caller, { call, resource: resource!, outcome: 'done' })
+    return true
   }
 
   async #infoOf(topic: Topic): Promise<TopicInfo> {

@@ -7,6 +7,7 @@
 import type { Host } from '../base/host.ts'
 import { Backoff, orAborted } from '../base/waiting.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
+import type { OpenTransaction } from '../protocol/resource-views.ts'
 import type { StoreTime } from '../segment-store/store-time.ts'
 import type { Marker } from './partition/partition.ts'
 import type { Shard } from './shards.ts'
@@ -196,6 +197,33 @@ export class TransactionCoordinator {
       }
       if (record.state === outcome && !raisesEpoch) return record
       throw new KafkaError(Code.INVALID_TXN_STATE, `The transaction is in the state ${record.state}`)
+    })
+  }
+
+  /** The unfinished transactions of all users. */
+  async unfinished(): Promise<OpenTransaction[]> {
+    const found = [...this.#records].flatMap(([id, record]): OpenTransaction | [] => {
+      const { state, atMs, timeoutMs: leaseMs, marker, participants } = record
+      if (state !== 'Ongoing' && marker === undefined) return []
+      const ageMs = Math.round(this.#parts.time.ageOf(atMs))
+      const topics = [...new Set(participants.flatMap((one) => ('topic' in one ? one.topic : [])))]
+      const known = { type: 'kafka', id, ageMs, leaseMs, topics } as const
+      if (marker !== undefined) return { ...known, status: marker.commits ? 'committing' : 'aborting' }
+      return { ...known, status: 'open', expiresInMs: Math.max(0, leaseMs - ageMs) }
+    })
+    await this.#shard.durable()
+    return found
+  }
+
+  /** Aborts an open transaction as its timeout would. It must have written only to these topics. */
+  async abort(id: string, topics: readonly string[]): Promise<void> {
+    await this.#change({ id, account: undefined }, undefined, (record) => {
+      if (
+        record?.state === 'Ongoing' &&
+        record.participants.every((one) => 'group' in one || topics.includes(one.topic))
+      )
+        return this.#withNextEpoch(this.#decided(record, false))
+      throw new KafkaError(Code.INVALID_TXN_STATE, `The transaction of ${id} has just changed. List it again`)
     })
   }
 

@@ -56,3 +56,35 @@ export interface HistorySegment {
     readonly bytesPerSecond: readonly number[]
   }
 }
+
+/** What the controller knows of a span. Ids are as in `HistorySegment`, and times in milliseconds since 1970. */
+export interface EpochSpan {
+  readonly epochs: readonly (Omit<HistoryEpoch, 'startedAt' | 'detail'> & {
+    readonly startedAtMs: number
+    readonly detail?: string | undefined
+  })[]
+  readonly segments: readonly (Pick<HistorySegment, 'id' | 'range' | 'epoch' | 'predecessors'> & {
+    readonly startedAtMs: number
+    readonly end?: { readonly epoch: number; readonly atMs: number } | undefined
+  })[]
+  readonly omitted?: StreamHistory['omitted'] | undefined
+}
+
+/** Asks what arrived in a segment in each of `count` consecutive buckets. */
+export interface ArrivalsQuery {
+  readonly segment: string
+  readonly fromMs: number
+  readonly bucketMs: number
+  readonly count: number
+}
+
+export type Arrivals =
+  | 'missing'
+  | 'unavailable'
+  | {
+      readonly isTruncated: boolean
+      readonly retained: { readonly events: number; readonly bytes: number }
+      /** By bucket. */
+      readonly events: readonly number[]
+      readonly bytes: readonly number[]
+    }

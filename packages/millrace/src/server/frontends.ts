@@ -4,6 +4,9 @@ import type { Address, Host, Network } from '../base/host.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { Backend } from '../frontends/backend.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
+import type { TopicCall } from '../protocol/kafka/topics.ts'
+import type { Arrivals } from '../protocol/stream-history.ts'
+import { arrivalsIn } from '../segment-store/container/arrivals.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { SegmentServer } from '../segment-store/wire/segment-server.ts'
 import type { AccessControl } from './access-control.ts'
@@ -19,6 +22,7 @@ export async function openBackend(parts: {
   readonly access: AccessControl | undefined
   /** Authorizes its callers. */
   readonly controller: ControllerService
+  readonly topics: TopicCall
   readonly store: SegmentStore
   readonly segmentServer: SegmentServer
   readonly node: ClusterNode | undefined
@@ -50,6 +54,22 @@ export async function openBackend(parts: {
         node?.chunksOf(segment, after, signal) ??
         store.archive!.chunksOf(store.containerOf(segment), segment, after),
     },
+    async arrivals(queries, signal) {
+      const answers: Arrivals[] = []
+      const byContainer = Map.groupBy(queries.keys(), (nth) => store.containerOf(queries[nth]!.segment))
+      await Promise.all(
+        Array.from(byContainer, async ([container, places]) => {
+          const own = places.map((nth) => queries[nth]!)
+          const found =
+            (await node?.arrivalsIn(container.id, own, signal)) ??
+            own.map((one) => arrivalsIn(container, one))
+          for (const [nth, place] of places.entries()) answers[place] = found[nth]!
+        }),
+      )
+      return answers
+    },
+    isTopic: async ({ scope, stream }) =>
+      (await parts.topics('describe', { scope, streams: [stream] })).topics[0]?.isUsed === true,
     onFailure,
     authorize: (caller, call, right) => access?.authorize(caller, call, right),
   }

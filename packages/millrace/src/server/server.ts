@@ -373,6 +373,7 @@ async function start(options: ServerOptions): Promise<Server> {
       admission,
       access,
       controller: forNetwork,
+      topics: control.topics,
       store,
       segmentServer,
       node,

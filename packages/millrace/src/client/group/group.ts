@@ -4,6 +4,7 @@ import { orAborted } from '../../base/waiting.ts'
 import { DeleteReaderGroupStatus, DeleteStreamStatus } from '../../protocol/controller/messages.ts'
 import { groupStreamOf, parseScopedName, scopedName, userNameProblem } from '../../protocol/names.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
+import type { Assignment, ResetPreview } from '../../protocol/resource-views.ts'
 import { randomUuid, showUuid } from '../../protocol/uuid.ts'
 import { asMillraceError, groupMismatch, groupNotFound, invalidArgument, isMillraceError } from '../errors.ts'
 import type { CutOptions } from '../read/cuts.ts'
@@ -29,7 +30,7 @@ import {
 } from './checkpoint.ts'
 import { type Kept, startOf } from './state/configuration.ts'
 import { consume, type ConsumeOptions, type ConsumeParts } from './consume.ts'
-import { type Lag, lagOf } from './lag.ts'
+import { assignmentOf, type Lag, lagOf, movementOf, partsAfter, unreadParts } from './lag.ts'
 import { markedReader } from './reader/reader-id.ts'
 import { type GroupSegment, handOut, type HandoutParts } from './handout.ts'
 import { GroupSource, type GroupSourceParts } from './reader/source.ts'
@@ -253,6 +254,28 @@ export class GroupHandle<T> implements Group<T> {
       const group = await this.#caughtUp({ create: false })
       await removeDead(this.#identity, group)
       return lagOf(this.#identity, group.state, options)
+    })
+  }
+
+  /** For front ends. Not part of the public API. */
+  assignment(wait: Wait): Promise<Assignment> {
+    return this.#call(wait.signal, async () => {
+      const group = await this.#caughtUp({ create: false })
+      await removeDead(this.#identity, group)
+      return assignmentOf(this.#identity, group.state, wait)
+    })
+  }
+
+  /** What `reset` would do. For front ends. Not part of the public API. */
+  previewReset(to: Position, wait: Wait): Promise<ResetPreview> {
+    return this.#call(wait.signal, async () => {
+      const identity = this.#identity
+      const { state } = await this.#access.open({ create: false })
+      const progress = progressOf(state, identity.metadata.stream)
+      const before = await unreadParts(identity, progress, wait)
+      const after = await partsAfter(identity, { ...progress, cut: await this.#parts.cutOf(to, wait) }, wait)
+      const { lag, skipped, repeated } = await movementOf(identity, { before, after }, wait)
+      return { lag, skipped, repeated }
     })
   }
 

@@ -1,15 +1,16 @@
 /** Computes a reader group's lag. */
 import { dateOf } from '../../base/date.ts'
 import { greatestOf } from '../../base/extremes.ts'
-import { mapInParallel } from '../../base/queues.ts'
+import { inParallel, mapInParallel } from '../../base/queues.ts'
 import { segmentIdOfName, showSegmentId } from '../../protocol/names.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, type GroupState } from '../../protocol/reader-group/group-state.ts'
+import type { AssignedSegment, Assignment, ResetPreview, Unread } from '../../protocol/resource-views.ts'
 import { isMillraceError } from '../errors.ts'
 import { type Counted, countEvents } from '../metadata/counts.ts'
 import { allSuccessors, SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { MAY_MEAN_GONE, type StreamMetadata } from '../metadata/metadata.ts'
+import { type Cut, MAY_MEAN_GONE, type StreamMetadata } from '../metadata/metadata.ts'
 import type { StoreContext } from '../store-context.ts'
 import { isReplaced, type Progress, progressOf } from './state/progress.ts'
 import { shownReader } from './reader/reader-id.ts'
@@ -59,8 +60,72 @@ export async function lagOf(parts: LagParts, state: GroupState, wait: Wait): Pro
   return { ...totalOf(unread, nowMs), readers }
 }
 
-/** What the group has not read of one segment. */
-export type UnreadPart = Counted & { segment: string; bytes: number; isCorrupt: boolean }
+/** Who reads which segment, and what is left of each. Segments are sorted by key. */
+export async function assignmentOf(parts: LagParts, state: GroupState, wait: Wait): Promise<Assignment> {
+  const { metadata, context } = parts
+  const unread = await unreadParts(parts, progressOf(state, metadata.stream), wait)
+  const ranges = await metadata.rangesOf(
+    unread.map(({ segment }) => segmentIdOfName(segment)),
+    wait,
+  )
+  const nowMs = context.host.clock.now()
+  const sumOf = (some: readonly UnreadPart[]): Unread => {
+    const { events, bytes, ms } = totalOf(some, nowMs)
+    return { events, bytes, ms: Math.round(ms) }
+  }
+  const left = new Map(unread.map((part) => [part.segment, part]))
+  const take = (segments: Iterable<string>): AssignedSegment[] =>
+    [...segments]
+      .flatMap((segment) => {
+        const [id, part] = [segmentIdOfName(segment), left.get(segment)]
+        left.delete(segment)
+        return part === undefined ? [] : { id: showSegmentId(id), range: ranges.get(id), lag: sumOf([part]) }
+      })
+      .toSorted((one, other) => (one.range?.low ?? 0) - (other.range?.low ?? 0))
+  const readers = state.readers.map((reader) => ({
+    id: shownReader(reader),
+    lastSeen: lastSeenOf(state, reader, nowMs).toISOString(),
+    segments: take(state.segmentsOf(reader)?.keys() ?? []),
+  }))
+  const unassigned = take(state.unassigned.keys())
+  return { stream: metadata.stream, lag: sumOf(unread), readers, unassigned, waiting: take(left.keys()) }
+}
+
+/** What follows a cut, as if a group stood there. `endSegments` is where that group stops. */
+export function partsAfter(
+  parts: LagParts,
+  { cut, endSegments = new Map() }: { cut: Cut; endSegments?: Offsets },
+  wait: Wait,
+): Promise<readonly UnreadPart[]> {
+  const positions = new Map([...cut].map(([id, offset]) => [parts.metadata.nameOf(id), offset]))
+  return unreadParts(parts, { positions, endSegments, lastCompleted: undefined }, wait)
+}
+
+/** Compares two positions by their offsets, so events that arrive between the two measurements do not count. */
+export async function movementOf(
+  { context }: LagParts,
+  { before, after }: Record<'before' | 'after', readonly UnreadPart[]>,
+  wait: Wait,
+): Promise<ResetPreview & { readonly skippedBytes: number }> {
+  const onlyIn = async (some: readonly UnreadPart[], others: readonly UnreadPart[]) => {
+    const starts = new Map(others.map(({ segment, from }) => [segment, from]))
+    const sum = { events: 0, bytes: 0 }
+    await inParallel(some, SEGMENTS_AT_ONCE, async ({ segment, from, bytes }) => {
+      const to = Math.min(from + bytes, starts.get(segment) ?? Infinity)
+      if (to <= from) return
+      const { events } = await countEvents(context.segments, { segment, from, to }, wait)
+      sum.events += events
+      sum.bytes += to - from
+    })
+    return sum
+  }
+  const [skipped, repeated] = await Promise.all([onlyIn(before, after), onlyIn(after, before)])
+  const lag = after.reduce((sum, { events }) => sum + events, 0)
+  return { lag, skipped: skipped.events, repeated: repeated.events, skippedBytes: skipped.bytes }
+}
+
+/** What the group has not read of one segment. It begins at the offset `from`, which is infinite once all is read. */
+export type UnreadPart = Counted & { segment: string; from: number; bytes: number; isCorrupt: boolean }
 
 export async function unreadParts(
   { context, metadata }: LagParts,
@@ -134,9 +199,18 @@ async function unreadPart(
 ): Promise<UnreadPart> {
   // Without a state, the segment was truncated away.
   const found = offset < 0 ? undefined : await metadata.stateOf(segments, segmentIdOfName(segment), wait)
-  const from = Math.max(offset, found?.startOffset ?? 0)
-  const to = Math.max(from, Math.min(found?.writeOffset ?? 0, end))
-  const isCorrupt = found?.isCorrupt === true && end > found.writeOffset
+  if (found === undefined)
+    return {
+      segment,
+      from: Number.POSITIVE_INFINITY,
+      bytes: 0,
+      isCorrupt: false,
+      events: 0,
+      sinceMs: undefined,
+    }
+  const from = Math.max(offset, found.startOffset)
+  const to = Math.max(from, Math.min(found.writeOffset, end))
+  const isCorrupt = found.isCorrupt && end > found.writeOffset
   const counted = await countEvents(segments, { segment, from, to }, wait)
-  return { segment, bytes: to - from, isCorrupt, ...counted }
+  return { segment, from, bytes: to - from, isCorrupt, ...counted }
 }

@@ -10,6 +10,7 @@ import { setTimeout } from 'node:timers/promises'
 import { openLogins } from '../../access/logins.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import { connect } from '../../index.ts'
+import type { StreamHistory } from '../../protocol/stream-history.ts'
 import { type Server, startServer } from '../../server/server.ts'
 import { AUTHORITY, clientCertificate, serverCertificate } from '../../testing/harness/certificates.ts'
 
@@ -78,6 +79,19 @@ test('cluster: HTTP and gRPC work on any node with client certificates, also whi
   let batch = await call<Batch>(c, `${reader}/poll`, {})
   const { detail } = await call<{ detail: string }>(b, `${reader}/ack`, { receipt: batch.receipt }, 409)
   match(detail, /send all calls of a reader to the same node/)
+
+  await orders.transaction().then(async (transaction) => {
+    for (const to of servers) {
+      const { segments } = await call<StreamHistory>(to, '/api/streams/shop/orders/history')
+      deepStrictEqual(
+        segments.map((one) => (one.unavailable ? -1 : one.events)).toSorted((x, y) => x - y),
+        [0, 0, 0, 0, 0, 0, 0, 1],
+      )
+      const { items } = await call<{ items: { id: string }[] }>(to, '/api/streams/shop/orders/transactions')
+      strictEqual(items[0]!.id, transaction.id)
+    }
+    await transaction.abort()
+  })
 
   let count = 1
   await call(a, events, count++)

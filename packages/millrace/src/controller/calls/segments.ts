@@ -12,6 +12,7 @@ import {
   type CallContext,
   ControllerError,
   type ControllerService,
+  EPOCH_SPAN,
   OR_FIRST_KNOWN,
 } from '../../protocol/controller/service.ts'
 import { segmentNameOfId } from '../../protocol/names.ts'
@@ -30,6 +31,7 @@ import {
 import type { Refused } from '../stream/refusal.ts'
 import type { StreamSegment } from '../stream/segment.ts'
 import type { Streams } from '../stream/streams.ts'
+import { epochSpan } from './epoch-span.ts'
 
 type SegmentQueries = Pick<
   ControllerService,
@@ -98,6 +100,11 @@ export function segmentQueries(
 
     async getEpochSegments({ streamInfo, epoch }, context = {}) {
       if (epoch < 0) throw new ControllerError('invalid-argument', `There is no epoch ${epoch}`)
+      const [fromMs, untilMs] = context.metadata?.[EPOCH_SPAN]?.split(' ').map(Number) ?? []
+      if (fromMs !== undefined && untilMs !== undefined) {
+        const span = await ask(streamInfo, (record) => epochSpan(record, fromMs, untilMs))
+        return { ...rangesOf(streamInfo, []), span }
+      }
       const isExact = context.metadata?.[OR_FIRST_KNOWN] === undefined
       const [segments, began] = await ask(streamInfo, (record) => {
         const known = isExact ? epoch : Math.max(epoch, firstKnownEpoch(record))

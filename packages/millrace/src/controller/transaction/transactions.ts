@@ -22,6 +22,8 @@ import {
   scopedName,
   segmentIdOf,
 } from '../../protocol/names.ts'
+import type { OpenTransaction } from '../../protocol/resource-views.ts'
+import { showUuid } from '../../protocol/uuid.ts'
 import { Deadlines } from './deadlines.ts'
 import { type FinishedTransaction, FinishedTransactions, type Time } from './finished.ts'
 import { IdempotencyKeys } from './idempotency-keys.ts'
@@ -91,6 +93,7 @@ interface Dependencies {
 
 /** Concurrent segment creations per transaction. Thousands at a time would stall other clients. */
 const CREATION_LANES = 8n
+const LISTED_MAX = 1000
 const EXPIRY_RETRY_MS = 1000
 /** If expiry runs this late, the process was paused or overloaded and could not receive pings either. */
 const STALL_MS_MIN = 1000
@@ -321,6 +324,27 @@ export class Transactions {
     const corruption = state === 'committing' ? this.#settler.corruptionOf(found) : undefined
     if (corruption !== undefined) throw corruption
     return state
+  }
+
+  /** Up to 1,000, oldest first. */
+  async oldestUnfinished(
+    scope: ScopeTable | undefined,
+    name: { scope: string; stream: string },
+  ): Promise<readonly OpenTransaction[]> {
+    const { streams, time, clock } = this.#with
+    await streams.describe(scope, name)
+    const all = this.#byStream.get(scopedName(name.scope, name.stream))?.unfinished.values() ?? []
+    return [...all]
+      .flatMap(({ id, stored, ended, dueMs }): OpenTransaction[] => {
+        if (stored === undefined || ended !== undefined) return []
+        const { state: status, createdAtMs, leaseMs } = stored.record
+        const leftMs = Math.max(0, Math.round(dueMs - clock.monotonicMs()))
+        const ageMs = Math.round(time.ageOf(createdAtMs))
+        const expiresInMs = status === 'open' ? leftMs : undefined
+        return [{ type: 'pravega', id: showUuid(id), status, ageMs, leaseMs, expiresInMs }]
+      })
+      .toSorted((one, other) => other.ageMs - one.ageMs)
+      .slice(0, LISTED_MAX)
   }
 
   /** Newest first. */

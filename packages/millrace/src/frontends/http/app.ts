@@ -15,6 +15,7 @@ import { chunkRoutes } from './routes/chunks.ts'
 import { clusterRoutes } from './routes/cluster.ts'
 import { eventRoutes } from './routes/events.ts'
 import { groupRoutes } from './routes/groups.ts'
+import { historyRoutes } from './routes/history.ts'
 import { monitoringRoutes } from './routes/monitoring.ts'
 import { scopeRoutes } from './routes/scopes.ts'
 import { streamRoutes } from './routes/streams.ts'
@@ -27,6 +28,7 @@ const ROUTES: readonly ((app: FastifyInstance, context: RouteContext) => void)[]
   eventRoutes,
   scopeRoutes,
   streamRoutes,
+  historyRoutes,
   chunkRoutes,
   groupRoutes,
   transactionRoutes,

@@ -2,6 +2,7 @@
 import type { ServerResponse } from 'node:http'
 import type { FastifyReply } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
+import { dateOf } from '../../base/date.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { nextLoopIteration, orAborted, untilAborted } from '../../base/waiting.ts'
 import { asMillraceError } from '../../client/errors.ts'
@@ -11,10 +12,12 @@ import type { StreamSource } from '../../client/read/stream-source.ts'
 import type { Store } from '../../client/store.ts'
 import type { StreamHandle } from '../../client/stream.ts'
 import { EVENT_HEADER_BYTES } from '../../client/write/event-queue.ts'
+import { showEventPointer } from '../../protocol/event-pointer.ts'
 import { segmentIdOfName } from '../../protocol/names.ts'
 import { whenUnblocked } from './bodies.ts'
 import { transportOf } from './context.ts'
 import { contentOf } from './event-bodies.ts'
+import type { Schema } from './openapi.ts'
 import { positionsIn, showPosition } from './positions.ts'
 
 /** What one read holds of events that are not sent yet. It can be small, because the segment store is close. */
@@ -26,6 +29,12 @@ const SLICE_LENGTH = 128 * 1024
 /** With more segments, a position would be longer than most events. Only the last event of a slice then has one. */
 const SEGMENTS_MAX = 64
 
+export const EVENT_BYTES_MAX_QUERY: Schema = {
+  type: 'integer',
+  minimum: 0,
+  description: 'Of a longer event, returns only this many bytes, as base64, and its size as `bytes`',
+}
+
 export interface Range {
   /** `scope/stream` */
   readonly stream: string
@@ -36,12 +45,22 @@ export interface Range {
   readonly format: 'ndjson' | 'sse'
   /** Shows even JSON events as bytes. */
   readonly encoding?: 'base64' | undefined
+  readonly eventBytesMax?: number | undefined
+  /** Adds the size, pointer and arrival time of each event. */
+  readonly details?: boolean | undefined
+}
+
+interface Arrival {
+  /** A member of each event's object, with its comma. */
+  readonly json: string
+  readonly until: number
 }
 
 export class EventText {
   /** After the last event of the latest slice. */
   position: string
   readonly range: Range
+  readonly #stream: StreamHandle<never>
   readonly #source: StreamSource
   #eventsLeft: number
   /** The batch that is being sliced, and how far that has come. */
@@ -52,10 +71,11 @@ export class EventText {
   static async open(store: Store, range: Range, signal: AbortSignal): Promise<EventText> {
     const { from, until } = range
     const stream = store.stream(range.stream, { key: null }) as StreamHandle<never>
-    return new EventText(range, await stream.source({ from, until, signal }, READ_AHEAD_BYTES))
+    return new EventText(range, stream, await stream.source({ from, until, signal }, READ_AHEAD_BYTES))
   }
 
-  private constructor(range: Range, source: StreamSource) {
+  private constructor(range: Range, stream: StreamHandle<never>, source: StreamSource) {
+    this.#stream = stream
     this.range = range
     this.#source = source
     this.#eventsLeft = range.limit ?? Infinity
@@ -77,8 +97,9 @@ export class EventText {
       })
       if (this.#batch === undefined) return undefined
     }
+    const arrival = this.range.details === true ? await this.#arrival(this.#batch!, signal) : undefined
     const startMs = performance.now()
-    const slice = this.#slice(this.#batch!)
+    const slice = this.#slice(this.#batch!, arrival)
     sender.spend(performance.now() - startMs)
     return slice
   }
@@ -87,7 +108,19 @@ export class EventText {
     return this.#source.close()
   }
 
-  #slice({ segment, offset, data, claim }: EventBatch): Buffer {
+  /** When the next event had arrived, and the offset up to which the segment's index says the same. */
+  async #arrival({ segment, offset }: EventBatch, signal: AbortSignal): Promise<Arrival> {
+    const ask = (about: 'arrived' | 'time', value: number): Promise<number | undefined> =>
+      this.#stream.askIndex(segment, { about, value }, { signal })
+    const ms = await ask('arrived', offset + this.#at)
+    if (ms === undefined) return { json: '', until: Infinity }
+    const json = `,"arrivedAt":"${dateOf(ms).toISOString()}"`
+    return { json, until: (await ask('time', ms + 2)) ?? Infinity }
+  }
+
+  #slice({ segment, offset, data, claim }: EventBatch, arrival: Arrival | undefined): Buffer {
+    const { encoding, eventBytesMax = Infinity } = this.range
+    const end = Math.min(data.length, (arrival?.until ?? Infinity) - offset)
     const cut = this.#source.position!
     const positionAt = positionsIn(this.range.stream, cut, segmentIdOfName(segment))
     const isSse = this.range.format === 'sse'
@@ -95,9 +128,18 @@ export class EventText {
     for (let isLast = false; !isLast; ) {
       const start = this.#at + EVENT_HEADER_BYTES
       this.#at = start + data.readInt32BE(start - 4)
-      const content = contentOf(data.subarray(start, this.#at), this.range.encoding)
-      isLast =
-        --this.#eventsLeft === 0 || this.#at === data.length || text.length + content.length > SLICE_LENGTH
+      const bytes = this.#at - start
+      const isCut = bytes > eventBytesMax
+      let content = isCut
+        ? contentOf(data.subarray(start, start + eventBytesMax), 'base64')
+        : contentOf(data.subarray(start, this.#at), encoding)
+      if (isCut || arrival !== undefined) content += `,"bytes":${bytes}`
+      if (arrival !== undefined) {
+        const lengthBytes = bytes + EVENT_HEADER_BYTES
+        const pointer = showEventPointer({ segment, offset: offset + this.#at - lengthBytes, lengthBytes })
+        content += `,"pointer":"${pointer}"${arrival.json}`
+      }
+      isLast = --this.#eventsLeft === 0 || this.#at >= end || text.length + content.length > SLICE_LENGTH
       if (cut.size > SEGMENTS_MAX && !isLast) text += isSse ? `data: {${content}}\n\n` : `{${content}}\n`
       else {
         const position = (this.position = positionAt(offset + this.#at))

@@ -14,6 +14,8 @@ const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
 
 export interface RecordCalls {
   offsetsOf(request: PartitionName): Promise<PartitionOffsets>
+  /** Where a consumer of committed records would start, and where it would reach the tail. */
+  findOffset(request: PartitionName & { from: From }): Promise<{ offset: number; stable: number }>
   /** Resolves when the batch is durable. */
   appendBatch(request: PartitionName & { batch: string }): Promise<{ offset: number }>
   /** Leaves out markers and aborted batches. The first batch may begin before the offset `from`. */
@@ -39,6 +41,12 @@ export function recordCalls(
           (await offsetAt(partition, timestamp, { isCommitted: true, signal })).offset
         const [start, stable] = [await at(TIMESTAMP.earliest), await at(TIMESTAMP.latest)]
         return { partition: name.partition, start, stable, end: Math.max(stable, partition.log.visible.end) }
+      }),
+
+    findOffset: (request) =>
+      using(request, async (partition, signal) => {
+        const offset = await offsetOf(partition, request.from, signal)
+        return { offset, stable: Math.max(offset, partition.log.visible.stable) }
       }),
 
     appendBatch: (request) =>

@@ -105,6 +105,12 @@ export const SEGMENT_NUMBER = 'millrace-segment-number'
 /** Metadata key: if the requested epoch is forgotten, `getEpochSegments` returns the oldest known one. */
 export const OR_FIRST_KNOWN = 'millrace-or-first-known'
 
+/** Metadata key: `getEpochSegments` returns only a `span`. The value is `FROM_MS UNTIL_MS`. gRPC does not carry the result. */
+export const EPOCH_SPAN = 'millrace-epoch-span'
+
+/** Metadata key: `listCompletedTransactions` returns only `unfinished`. gRPC does not carry the result. */
+export const UNFINISHED = 'millrace-unfinished'
+
 /**
  * Metadata key: `updateStream` ignores the request's scaling policy, and keeps the stream's policy and segments.
  * Pravega's controller and clients do not know this key.

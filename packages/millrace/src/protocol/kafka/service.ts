@@ -1,4 +1,5 @@
 /** Topics and Kafka's groups, as the HTTP API and the command line use them. */
+import type { KafkaReset, OpenTransaction } from '../resource-views.ts'
 import type { KafkaRecord } from './batch.ts'
 
 /**
@@ -98,6 +99,17 @@ export interface CommandCalls {
 /** Acts with the rights of one caller, on any node. The calls reject with `MillraceError` or `ControllerError`. */
 export interface TopicService extends CommandCalls {
   describeTopic(name: TopicName): Promise<TopicInfo>
+  /**
+   * Moves a group in all partitions of `topic`, or else of the topics for which it has offsets. Undefined if there is no
+   * such group. A group with members is refused.
+   */
+  resetGroup(
+    request: GroupName & { to: From; topic: string | undefined; isDryRun: boolean },
+  ): Promise<KafkaReset | undefined>
+  /** The unfinished transactions that have written to the stream, if the caller may update all their topics. */
+  listTransactions(name: { scope: string; stream: string }): Promise<OpenTransaction[]>
+  /** Aborts a transaction that `listTransactions` shows as open, and fences its producer. False if there is none. */
+  abortTransaction(name: TopicName & { id: string }): Promise<boolean>
   /** Resolves when the records are durable. The records of each partition are stored together or not at all. */
   append(name: TopicName, records: readonly NewRecord[]): Promise<{ partition: number; offset: number }[]>
   /** Reads about `bytesMax` of batches. If there are none, it waits up to `waitMs`. */

@@ -132,6 +132,17 @@ export class SparseIndex {
     return this.#range(firstIndexWhere(this.#count, (index) => this.#numbers[index * SIZE + UNTIL]! >= ms))
   }
 
+  /** The number of bytes that arrived before a time, interpolated within its range. */
+  bytesBefore(ms: number, endOffset: number): number {
+    const numbers = this.#numbers
+    const at = SIZE * firstIndexWhere(this.#count, (index) => numbers[index * SIZE + UNTIL]! >= ms)
+    if (at === numbers.length) return endOffset
+    const [offset, fromMs] = [numbers[at + OFFSET]!, numbers[at + FROM]!]
+    if (ms <= fromMs) return offset
+    const part = (ms - fromMs) / (numbers[at + UNTIL]! + 1 - fromMs)
+    return offset + part * ((numbers[at + SIZE + OFFSET] ?? endOffset) - offset)
+  }
+
   /** The last range whose field is at most `value`, or the first range. */
   #indexOf(number: typeof OFFSET | typeof EVENTS, value: number): number {
     const behind = firstIndexWhere(this.#count, (index) => this.#numbers[index * SIZE + number]! > value)

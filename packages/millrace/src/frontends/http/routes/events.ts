@@ -2,6 +2,7 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { anyOf, pause } from '../../../base/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
+import { lastEventsRange } from '../../../client/read/last-events.ts'
 import { streamResource } from '../../../protocol/access/resources.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { DISCONNECTED, type RouteContext, signalOf } from '../context.ts'
@@ -15,13 +16,15 @@ import {
   optionsFor,
   WRITE_SCHEMA,
 } from '../event-bodies.ts'
-import { EventText, type Range, Sender } from '../event-text.ts'
+import { EVENT_BYTES_MAX_QUERY, EventText, type Range, Sender } from '../event-text.ts'
 import { Feeds } from '../feeds.ts'
 import { object, STREAM_PARAMS, type StreamParams } from '../openapi.ts'
 import { isFuture, POSITION, positionOf } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
+import { BOOLEAN, COUNT, optional, routesOf, streamOf, TEXT, TIME } from './resources.ts'
 
 const URL = '/api/streams/:scope/:stream/events'
+const POINTER = /^(.+)\/([^/]+):(\d{1,15})-(\d{1,10})$/
 const SSE = 'text/event-stream'
 /** Proxies close a connection that is silent for a minute, and clients notice a dead one by the silence. */
 const HEARTBEAT_MS = 15_000
@@ -33,7 +36,10 @@ interface Write {
 
 interface Read {
   Params: StreamParams
-  Querystring: { from?: string; until?: string; limit?: number; encoding?: 'base64' }
+  Querystring: { from?: string; until?: string; last?: number } & Pick<
+    Range,
+    'limit' | 'encoding' | 'eventBytesMax' | 'details'
+  >
   Headers: { 'last-event-id'?: string }
 }
 
@@ -67,15 +73,15 @@ const READ = {
   summary: 'Read events as NDJSON, or follow the stream as server-sent events',
   description: 'Pass the `position` of an event as `from` to continue after it.',
   params: STREAM_PARAMS,
-  querystring: object(
-    {
-      from: POSITION,
-      until: POSITION,
-      limit: { type: 'integer', minimum: 0 },
-      encoding: { ...ENCODING, description: 'Shows the exact bytes of every event, also of JSON' },
-    },
-    ['from', 'until', 'limit', 'encoding'],
-  ),
+  querystring: optional({
+    from: POSITION,
+    until: POSITION,
+    limit: { type: 'integer', minimum: 0 },
+    encoding: { ...ENCODING, description: 'Shows the exact bytes of every event, also of JSON' },
+    last: { type: 'integer', minimum: 1, description: 'Starts with the newest events, instead of at `from`' },
+    eventBytesMax: EVENT_BYTES_MAX_QUERY,
+    details: { ...BOOLEAN, description: 'Adds `bytes`, `pointer` and `arrivedAt` to each event' },
+  }),
   headers: {
     type: 'object',
     properties: { 'last-event-id': { type: 'string', description: 'Replaces `from`. EventSource sends it' } },
@@ -89,11 +95,13 @@ const READ = {
       content: {
         [NDJSON]: {
           schema: {},
-          'x-item-schema': object({ ...EVENT_CONTENT, position: { type: 'string' } }, [
-            'value',
-            'base64',
-            'position',
-          ]),
+          'x-item-schema': optional({
+            ...EVENT_CONTENT,
+            position: TEXT,
+            bytes: { ...COUNT, description: 'The size of the whole event' },
+            pointer: TEXT,
+            arrivedAt: { ...TIME, description: 'Late by up to a second, or by 1% of its age' },
+          }),
         },
         [SSE]: { schema: {} },
       },
@@ -128,19 +136,57 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
     const right = { resource: streamResource(params.scope, params.stream)!, permission: 'read' } as const
     context.backend.authorize(caller, `GET ${URL}`, right)
     const format = headers.accept?.includes(SSE) === true ? 'sse' : 'ndjson'
-    const until = query.until ?? (format === 'sse' ? undefined : 'tail')
-    const from = positionOf(stream, headers['last-event-id'] || (query.from ?? 'head'))
+    if (query.last !== undefined && (query.from ?? query.until) !== undefined)
+      throw new HttpError(400, 'last cannot be combined with from or until')
+    const resumed = headers['last-event-id']
+    const nowMs = context.backend.host.clock.now()
+    const last =
+      query.last === undefined || resumed
+        ? undefined
+        : await lastEventsRange(streamOf(request, params), query.last, { nowMs, signal: signalOf(reply) })
+    const until = query.until ?? (format === 'sse' ? undefined : (last?.until ?? 'tail'))
+    const from = positionOf(stream, resumed || (last?.from ?? query.from ?? 'head'))
     const range: Range = {
       stream,
       // The clock of a browser may be ahead of ours.
-      from: isFuture(from, context.backend.host.clock.now()) ? 'tail' : from,
+      from: isFuture(from, nowMs) ? 'tail' : from,
       until: until === undefined ? undefined : positionOf(stream, until),
       limit: query.limit,
       encoding: query.encoding,
+      eventBytesMax: query.eventBytesMax,
+      details: query.details,
       format,
     }
     await (format === 'sse' ? follow(request, reply, range) : read(request, reply, range))
   })
+
+  routesOf(app, 'events')<undefined, { pointer: string }>(
+    'GET /api/streams/:scope/:stream/event',
+    {
+      operationId: 'getEvent',
+      summary: 'Download one event by its pointer',
+      querystring: object({ pointer: { ...TEXT, description: 'From a poll, or a read with `details`' } }),
+      response: {
+        200: {
+          description: 'The bytes of the event',
+          content: { 'application/octet-stream': { schema: {} } },
+        },
+      },
+    },
+    async (request, reply) => {
+      const stream = streamOf(request, request.params)
+      const [, name, id, offset, length] = POINTER.exec(request.query.pointer) ?? []
+      const invalid = new HttpError(400, `The pointer is not that of an event of ${stream.name}`)
+      if (name !== stream.name) throw invalid
+      const part = { id: id!, from: Number(offset), until: Number(offset) + Number(length) }
+      for await (const { value } of stream.read({ segments: [part], signal: signalOf(reply) })) {
+        // A browser must never interpret an event.
+        reply.type('application/octet-stream').header('content-disposition', 'attachment')
+        return Buffer.from(value)
+      }
+      throw invalid
+    },
+  )
 
   async function read(request: FastifyRequest, reply: FastifyReply, range: Range): Promise<void> {
     const signal = anyOf(signalOf(reply), context.closing)
@@ -175,7 +221,7 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
     // With this id, a client that reconnects before the first event misses nothing.
     sender.write(`id: ${text.position}\n\n`)
     keepAlive(request, sender, signal).catch((error: unknown) => refused.abort(error))
-    const isShared = (range.until ?? range.limit) === undefined
+    const isShared = (range.until ?? range.limit ?? range.eventBytesMax ?? range.details) === undefined
     let last = 'event: end\ndata: {}\n\n'
     try {
       if (isShared) await feeds.follow({ session, stream: range.stream, sender }, text, signal)

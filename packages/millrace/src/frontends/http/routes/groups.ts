@@ -1,18 +1,21 @@
 /** `/api/groups`: reader groups, and reading in them. */
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { groupNotFound, readerReplaced } from '../../../client/errors.ts'
+import type { GroupHandle } from '../../../client/group/group.ts'
 import type { Kept } from '../../../client/group/state/configuration.ts'
+import type { Wait } from '../../../client/wire/segment-calls.ts'
 import { streamResource } from '../../../protocol/access/resources.ts'
 import {
   DeleteReaderGroupStatus,
   type ReaderGroupConfiguration,
 } from '../../../protocol/controller/messages.ts'
-import { scopedName } from '../../../protocol/names.ts'
+import { parseScopedName, scopedName } from '../../../protocol/names.ts'
+import type { TruncatePreview } from '../../../protocol/resource-views.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { contentOf, EVENT_CONTENT } from '../event-bodies.ts'
 import { NAME, object } from '../openapi.ts'
 import { POSITION, positionOf } from '../positions.ts'
-import { HttpError } from '../problems.ts'
+import { HttpError, problemOf } from '../problems.ts'
 import { type Poll, PolledReader, staleReceipt } from './group-reader.ts'
 import {
   addNameList,
@@ -22,9 +25,13 @@ import {
   BOOLEAN,
   COUNT,
   createdOrNot,
+  DRY_RUN,
+  namesOf,
   ok,
   optional,
   type Params,
+  RANGE,
+  RESET_PREVIEW,
   routesOf,
   streamOf,
   TEXT,
@@ -38,6 +45,8 @@ const LAG = object({
   damaged: { ...arrayOf(TEXT), description: 'Ids of unread segments in corrupt containers' },
   readers: arrayOf(object({ id: TEXT, lastSeen: TIME, events: COUNT })),
 })
+const UNREAD = object({ events: COUNT, bytes: COUNT, ms: COUNT })
+const SEGMENTS = arrayOf(object({ id: TEXT, range: RANGE, lag: UNREAD }, ['range']))
 const RECEIPT = { type: 'string', pattern: '^[0-9a-f]{16}\\.[0-9]{1,15}$' }
 const POLL = optional({
   receipt: {
@@ -141,6 +150,26 @@ export function groupRoutes(app: FastifyInstance, context: RouteContext): void {
   )
 
   route(
+    'GET /api/groups/:scope/:group/assignment',
+    {
+      operationId: 'describeAssignment',
+      summary: 'Get the segments of each reader, and their lag',
+      response: ok('Segments are sorted by key. `ms` is the age of the oldest unread event', {
+        group: TEXT,
+        stream: TEXT,
+        lag: UNREAD,
+        readers: arrayOf(object({ id: TEXT, lastSeen: TIME, segments: SEGMENTS })),
+        unassigned: { ...SEGMENTS, description: 'Any reader may take these' },
+        waiting: { ...SEGMENTS, description: 'These wait until their predecessors have been read' },
+      }),
+    },
+    async (request, reply) => {
+      const group = handleOf(request, await existing(request))
+      return { group: nameOf(request), ...(await group.assignment({ signal: signalOf(reply) })) }
+    },
+  )
+
+  route(
     'DELETE /api/groups/:scope/:group',
     {
       operationId: 'deleteGroup',
@@ -160,18 +189,34 @@ export function groupRoutes(app: FastifyInstance, context: RouteContext): void {
     },
   )
 
-  route<{ to: string }>(
+  route<{ to: string }, { dryRun: boolean }>(
     'POST /api/groups/:scope/:group/reset',
     {
       operationId: 'resetGroup',
       summary: 'Move a group to another position',
       body: object({ to: POSITION }),
-      response: ok('Reset', { group: TEXT, reset: BOOLEAN }),
+      querystring: DRY_RUN,
+      response: ok(
+        'Reset. A dry run instead counts what would change',
+        { group: TEXT, reset: BOOLEAN, ...RESET_PREVIEW },
+        Object.keys(RESET_PREVIEW),
+      ),
     },
-    async (request) => {
-      const stream = streamOf(request, streamNameOf(await existing(request)))
-      await stream.group(request.params.group).reset(positionOf(stream.name, request.body.to))
-      return { group: nameOf(request), reset: true }
+    async (request, reply) => {
+      const config = await existing(request)
+      const { scope, stream } = streamNameOf(config)
+      const [group, to] = [handleOf(request, config), positionOf(scopedName(scope, stream), request.body.to)]
+      if (!request.query.dryRun) {
+        await group.reset(to)
+        return { group: nameOf(request), reset: true }
+      }
+      const right = { resource: streamResource(scope, stream)!, permission: 'read' } as const
+      context.backend.authorize(request.caller, request.routeOptions.url!, right)
+      return {
+        group: nameOf(request),
+        reset: false,
+        ...(await group.previewReset(to, { signal: signalOf(reply) })),
+      }
     },
   )
 
@@ -303,12 +348,42 @@ function addReading(route: AddRoute, { backend, closing }: RouteContext): void {
   )
 }
 
+/** The reader groups of the request's stream that have not read all events before the cut. */
+export async function groupsLosing(
+  request: GroupRequest,
+  cut: string,
+  wait: Wait,
+): Promise<TruncatePreview['groups']> {
+  const { session, params } = request
+  const groups: { group: string; events: number }[] = []
+  const unlessHidden = (error: unknown): undefined => {
+    if (![403, 404].includes(problemOf(error).status)) throw error
+  }
+  const names = namesOf(session.controller, 'group', { scope: params.scope })
+  for (;;) {
+    const group = (await names.next().catch(unlessHidden))?.value as string | undefined
+    if (group === undefined) return groups
+    const config = await configOf(request, parseScopedName(group).name).catch(unlessHidden)
+    if (config === undefined || ownStream(config) !== params.stream) continue
+    const { skipped = 0 } =
+      (await handleOf(request, config).previewReset(cut, wait).catch(unlessHidden)) ?? {}
+    if (skipped > 0) groups.push({ group, events: skipped })
+  }
+}
+
+function handleOf(request: GroupRequest, config: ReaderGroupConfiguration): GroupHandle<Uint8Array> {
+  return streamOf(request, streamNameOf(config)).group(config.readerGroupName) as GroupHandle<Uint8Array>
+}
+
 function nameOf({ params }: GroupRequest): string {
   return scopedName(params.scope, params.group)
 }
 
-async function configOf({ session, params }: GroupRequest): Promise<ReaderGroupConfiguration | undefined> {
-  const request = { scope: params.scope, readerGroup: params.group, readerGroupId: '', generation: 0n }
+async function configOf(
+  { session, params }: GroupRequest,
+  readerGroup = params.group,
+): Promise<ReaderGroupConfiguration | undefined> {
+  const request = { scope: params.scope, readerGroup, readerGroupId: '', generation: 0n }
   return (await session.controller.getReaderGroupConfig(request)).config
 }
 

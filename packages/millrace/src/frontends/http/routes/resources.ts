@@ -1,7 +1,7 @@
 /** What the routes of scopes, streams, groups, transactions and tables share: their declaration, and paging. */
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { codecs } from '../../../client/codecs.ts'
-import type { Stream } from '../../../client/stream.ts'
+import type { StreamHandle } from '../../../client/stream.ts'
 import { CLIENT_TABLES, type ControllerService } from '../../../protocol/controller/service.ts'
 import {
   groupOfStream,
@@ -17,11 +17,22 @@ export { TEXT }
 export const BOOLEAN: Schema = { type: 'boolean' }
 export const COUNT: Schema = { type: 'integer', minimum: 0 }
 export const TIME: Schema = { type: 'string', format: 'date-time' }
+const BOUND = { type: 'number', minimum: 0, maximum: 1 }
+export const RANGE: Schema = object({ low: BOUND, high: BOUND })
 
 type Properties = Readonly<Record<string, Schema>>
 
 export const arrayOf = (items: Schema): Schema => ({ type: 'array', items })
 export const optional = (properties: Properties): Schema => object(properties, Object.keys(properties))
+
+export const DRY_RUN: Schema = optional({
+  dryRun: { ...BOOLEAN, default: false, description: 'Changes nothing, and reports what would happen' },
+})
+export const RESET_PREVIEW: Properties = {
+  lag: { ...COUNT, description: 'The events that are unread after the reset' },
+  skipped: { ...COUNT, description: 'Unread events that the group will not read' },
+  repeated: { ...COUNT, description: 'Events that the group will read again' },
+}
 
 type Parameter =
   | 'scope'
@@ -34,6 +45,7 @@ type Parameter =
   | 'topic'
   | 'partition'
   | 'groupId'
+  | 'transactionalId'
 
 const PARAMETERS: Readonly<Record<Parameter, Schema>> = {
   scope: SCOPE,
@@ -50,6 +62,7 @@ const PARAMETERS: Readonly<Record<Parameter, Schema>> = {
   },
   partition: COUNT,
   groupId: { type: 'string', minLength: 1, maxLength: 1024, description: "Kafka's `group.id`" },
+  transactionalId: { type: 'string', minLength: 1, description: "Kafka's `transactional.id`" },
 }
 
 export type Params = Readonly<Record<Parameter, string>>
@@ -114,8 +127,9 @@ export function asJson(reply: FastifyReply, text: string): Buffer {
 export function streamOf(
   { session }: FastifyRequest,
   { scope, stream }: Pick<Params, 'scope' | 'stream'>,
-): Stream<Uint8Array> {
-  return session.store.stream(scopedName(scope, stream), { key: null, codec: codecs.bytes, create: false })
+): StreamHandle<Uint8Array> {
+  const options = { key: null, codec: codecs.bytes, create: false } as const
+  return session.store.stream(scopedName(scope, stream), options) as StreamHandle<Uint8Array>
 }
 
 export interface Paging {

@@ -6,15 +6,19 @@ import { StreamMetadata } from '../../../client/metadata/metadata.ts'
 import type { StreamPolicy } from '../../../client/metadata/policy.ts'
 import { currentTopology } from '../../../client/metadata/topology.ts'
 import type { ScaleTo } from '../../../client/scaling/plan.ts'
+import { streamResource } from '../../../protocol/access/resources.ts'
 import { SEGMENTS_MAX } from '../../../protocol/limits.ts'
-import { signalOf } from '../context.ts'
+import type { TruncatePreview } from '../../../protocol/resource-views.ts'
+import { type RouteContext, signalOf } from '../context.ts'
 import { object, response, type Schema } from '../openapi.ts'
 import { POSITION, positionOf } from '../positions.ts'
+import { groupsLosing } from './groups.ts'
 import {
   arrayOf,
   BOOLEAN,
   COUNT,
   createdOrNot,
+  DRY_RUN,
   LISTING,
   type Listing,
   namesOf,
@@ -24,6 +28,7 @@ import {
   pageOf,
   type Paging,
   paging,
+  RANGE,
   routesOf,
   streamOf,
   TEXT,
@@ -59,8 +64,6 @@ const policyOf = (amount: Schema, segments: Schema): Schema =>
 const POLICY = policyOf(POSITIVE, SEGMENTS)
 /** Pravega's clients and its REST API can store values that our own API refuses, such as 0. */
 const STORED_POLICY = policyOf({ type: 'integer' }, { type: 'integer' })
-const BOUND = { type: 'number', minimum: 0, maximum: 1 }
-const RANGE = object({ low: BOUND, high: BOUND })
 const TOPOLOGY = {
   epoch: COUNT,
   segments: arrayOf(object({ id: TEXT, range: RANGE, predecessors: arrayOf(TEXT) })),
@@ -96,7 +99,7 @@ const EPOCH = object(
   ['startedAt', 'cause', 'detail'],
 )
 
-export function streamRoutes(app: FastifyInstance): void {
+export function streamRoutes(app: FastifyInstance, { backend }: RouteContext): void {
   const route = routesOf(app, 'streams')
 
   route<undefined, Listing>(
@@ -218,18 +221,47 @@ export function streamRoutes(app: FastifyInstance): void {
     },
   )
 
-  route<{ before: string }>(
+  route<{ before: string }, { dryRun: boolean }>(
     'POST /api/streams/:scope/:stream/truncate',
     {
       operationId: 'truncateStream',
       summary: 'Delete the events before a position',
       body: object({ before: POSITION }),
-      response: ok('Truncated', { stream: TEXT, truncated: BOOLEAN }),
+      querystring: DRY_RUN,
+      response: ok(
+        'Truncated. A dry run instead counts what would be deleted',
+        {
+          stream: TEXT,
+          truncated: BOOLEAN,
+          events: COUNT,
+          bytes: COUNT,
+          groups: {
+            ...arrayOf(object({ group: TEXT, events: COUNT })),
+            description:
+              'The reader groups that would lose unread events, as far as the caller may read them',
+          },
+        },
+        ['events', 'bytes', 'groups'],
+      ),
     },
-    async (request) => {
-      const stream = streamOf(request, request.params)
-      await stream.truncate(positionOf(stream.name, request.body.before))
-      return { stream: stream.name, truncated: true }
+    async (request, reply) => {
+      const { params, caller, routeOptions } = request
+      const stream = streamOf(request, params)
+      const before = positionOf(stream.name, request.body.before)
+      if (!request.query.dryRun) {
+        await stream.truncate(before)
+        return { stream: stream.name, truncated: true }
+      }
+      const resource = streamResource(params.scope, params.stream)!
+      backend.authorize(caller, routeOptions.url!, { resource, permission: 'update' })
+      const wait = { signal: signalOf(reply) }
+      const { events, bytes, cut } = await stream.previewTruncate(before, wait)
+      const groups = events === 0 ? [] : await groupsLosing(request, cut, wait)
+      return {
+        stream: stream.name,
+        truncated: false,
+        ...({ events, bytes, groups } satisfies TruncatePreview),
+      }
     },
   )
 

@@ -2,10 +2,12 @@
 import { isUtf8 } from 'node:buffer'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { oneLineJson, withoutByteOrderMark } from '../../../base/text.ts'
+import { streamResource } from '../../../protocol/access/resources.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import type { From, NewRecord } from '../../../protocol/kafka/service.ts'
 import { parseJson, readBody } from '../bodies.ts'
 import { type RouteContext, signalOf, transportOf } from '../context.ts'
+import { EVENT_BYTES_MAX_QUERY } from '../event-text.ts'
 import { EXPECTED, object, type Schema } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import {
@@ -14,12 +16,14 @@ import {
   asJson,
   BOOLEAN,
   COUNT,
+  DRY_RUN,
   ok,
   optional,
   page,
   pageOf,
   type Paging,
   paging,
+  RESET_PREVIEW,
   routesOf,
   TEXT,
 } from './resources.ts'
@@ -33,6 +37,11 @@ const WAIT_STEP_MS = 1000
 
 const ENCODINGS = ['json', 'text', 'base64'] as const
 type Encoding = (typeof ENCODINGS)[number]
+
+interface Shape {
+  readonly encoding: Encoding
+  readonly eventBytesMax?: number
+}
 
 interface RecordJson extends Pick<NewRecord, 'partition' | 'timestamp'> {
   readonly key?: string | null
@@ -59,6 +68,24 @@ const RECORD = {
   },
   encoding: { ...ENCODING, description: "Replaces the query's encoding for this record" },
 }
+const TOPIC = {
+  topic: TEXT,
+  stream: TEXT,
+  id: TEXT,
+  configs: {
+    type: 'object',
+    additionalProperties: TEXT,
+    description: 'Those that differ from the defaults',
+  },
+  partitions: arrayOf(
+    object({
+      partition: COUNT,
+      start: { ...COUNT, description: 'The log start offset' },
+      stable: { ...COUNT, description: 'Where the oldest open transaction begins, or else `end`' },
+      end: { ...COUNT, description: 'The offset that the next record gets' },
+    }),
+  ),
+}
 
 export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
   const route = routesOf(app, 'topics')
@@ -76,26 +103,43 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
       operationId: 'describeTopic',
       summary: "Get a topic's partitions and their offsets",
       description: 'The first use of a stream as a topic fixes its partitions.',
-      response: ok('The topic', {
-        topic: TEXT,
-        stream: TEXT,
-        id: TEXT,
-        configs: {
-          type: 'object',
-          additionalProperties: TEXT,
-          description: 'Those that differ from the defaults',
-        },
-        partitions: arrayOf(
-          object({
-            partition: COUNT,
-            start: { ...COUNT, description: 'The log start offset' },
-            stable: { ...COUNT, description: 'Where the oldest open transaction begins, or else `end`' },
-            end: { ...COUNT, description: 'The offset that the next record gets' },
-          }),
-        ),
-      }),
+      response: ok('The topic', TOPIC),
     },
     async ({ caller, params }) => (await topics(caller)).describeTopic(params),
+  )
+
+  route(
+    'GET /api/streams/:scope/:stream/topic',
+    {
+      operationId: 'describeTopicOfStream',
+      summary: 'Find out whether a stream is used as a topic, without making it one',
+      response: ok('`topic` is absent unless the stream is a topic', { topic: object(TOPIC) }, ['topic']),
+    },
+    async ({ caller, routeOptions, params: { scope, stream } }) => {
+      const right = { resource: streamResource(scope, stream)!, permission: 'describe' } as const
+      backend.authorize(caller, routeOptions.url!, right)
+      if (!(await backend.isTopic({ scope, stream }))) return {}
+      return { topic: await (await topics(caller)).topicOfStream({ scope, stream }) }
+    },
+  )
+
+  route(
+    'POST /api/topics/:scope/:topic/transactions/:transactionalId/abort',
+    {
+      operationId: 'abortKafkaTransaction',
+      summary: "Abort a Kafka producer's open transaction, as its timeout would",
+      description: 'Requires `update` on all topics of the transaction.',
+      response: ok('Its records are discarded', { id: TEXT, status: { enum: ['aborted'] } }),
+    },
+    async ({ caller, params: { scope, topic, transactionalId: id } }) => {
+      if (await (await topics(caller)).abortTransaction({ scope, topic, id }))
+        return { id, status: 'aborted' }
+      throw new HttpError(
+        404,
+        `${id} has no open transaction in ${topic} that you may abort`,
+        'txn-not-found',
+      )
+    },
   )
 
   route<{ records: readonly RecordJson[] }, { encoding: Encoding }>(
@@ -127,7 +171,7 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
     },
   )
 
-  route<undefined, { from: string; limit: number; waitMs: number; encoding: Encoding }>(
+  route<undefined, { from: string; limit: number; waitMs: number } & Shape>(
     'GET /api/topics/:scope/:topic/partitions/:partition/records',
     {
       operationId: 'readRecords',
@@ -149,9 +193,19 @@ export function topicRoutes(app: FastifyInstance, context: RouteContext): void {
           description: 'How long to wait if there are no records',
         },
         encoding: { ...ENCODING, default: 'json' },
+        eventBytesMax: EVENT_BYTES_MAX_QUERY,
       }),
       response: ok('Offsets may have gaps, from transactions and compaction', {
-        records: arrayOf(object({ offset: COUNT, ...RECORD }, ['encoding'])),
+        records: arrayOf(
+          object(
+            {
+              offset: COUNT,
+              ...RECORD,
+              bytes: { ...COUNT, description: 'The size of a value that was cut' },
+            },
+            ['encoding', 'bytes'],
+          ),
+        ),
         next: { ...COUNT, description: 'Pass it as `from` to continue' },
         stable: { ...COUNT, description: 'The reader is at the tail when `next` has reached this offset' },
       }),
@@ -247,6 +301,40 @@ function addGroups(route: AddRoute, { topics }: RouteContext): void {
       Promise.reject(notFound(scope, group)),
   )
 
+  route<{ to: string; topic?: string }, { dryRun: boolean }>(
+    'POST /api/kafka-groups/:scope/:groupId/reset',
+    {
+      operationId: 'resetKafkaGroup',
+      summary: 'Move the offsets of a Kafka group without members',
+      querystring: DRY_RUN,
+      body: object(
+        {
+          to: {
+            type: 'string',
+            pattern: '^(head|tail|[0-9]{4}-.*)$',
+            [EXPECTED]: "'head', 'tail', or a time such as 2026-12-17T12:00:00Z",
+          },
+          topic: { ...TEXT, description: 'The default is every topic for which the group has an offset' },
+        },
+        ['topic'],
+      ),
+      response: ok('The counts are differences of offsets', {
+        group: TEXT,
+        reset: BOOLEAN,
+        ...RESET_PREVIEW,
+        offsets: arrayOf(
+          object({ topic: TEXT, partition: COUNT, from: { type: 'integer' }, to: COUNT }, ['from']),
+        ),
+      }),
+    },
+    async ({ caller, params: { scope, groupId: group }, body: { to, topic }, query: { dryRun } }) => {
+      const service = await topics(caller)
+      const moved = await service.resetGroup({ scope, group, to: fromOf(to), topic, isDryRun: dryRun })
+      if (moved === undefined) throw notFound(scope, group)
+      return { group: `${scope}/${group}`, reset: !dryRun, ...moved }
+    },
+  )
+
   route(
     'DELETE /api/kafka-groups/:scope/:groupId',
     {
@@ -267,7 +355,10 @@ function fromOf(text: string): From {
   // A URL turns the unescaped plus sign of a time zone into a space.
   const ms = Date.parse(text.replaceAll(' ', '+'))
   if (Number.isNaN(ms))
-    throw new HttpError(400, 'from is not a valid time. Use one such as 2026-12-17T12:00:00Z')
+    throw new HttpError(
+      400,
+      `'${text.slice(0, 40)}' is not a valid time. Use one such as 2026-12-17T12:00:00Z`,
+    )
   return { ms }
 }
 
@@ -315,20 +406,24 @@ function recordOf(record: RecordJson, encoding: Encoding, nth: number): NewRecor
 /** `rest` is the offset of the first record that did not fit. */
 function showRecords(
   records: Iterable<KafkaRecord>,
-  { limit, bytesMax, encoding }: { limit: number; bytesMax: number; encoding: Encoding },
+  { limit, bytesMax, encoding, eventBytesMax = Infinity }: { limit: number; bytesMax: number } & Shape,
 ): { texts: string[]; rest?: number } {
   const texts: string[] = []
   let length = 0
   for (const record of records) {
     if (texts.length === limit || length >= bytesMax) return { texts, rest: record.offset }
-    texts.push(showRecord(record, encoding))
+    texts.push(showRecord(record, encoding, eventBytesMax))
     length += texts.at(-1)!.length
   }
   return { texts }
 }
 
-function showRecord({ offset, timestamp, key, value, headers }: KafkaRecord, wanted: Encoding): string {
+function showRecord(record: KafkaRecord, wanted: Encoding, bytesMax: number): string {
+  const { offset, timestamp, key, headers } = record
+  const isCut = (record.value?.length ?? 0) > bytesMax
+  const value = isCut ? record.value!.subarray(0, bytesMax) : record.value
   const isText =
+    !isCut &&
     wanted !== 'base64' &&
     [key, value, ...headers.map((one) => one.value)].every((field) => field === null || isUtf8(field))
   const json = isText && wanted === 'json' && value !== null ? oneLineJson(value.toString()) : undefined
@@ -342,6 +437,7 @@ function showRecord({ offset, timestamp, key, value, headers }: KafkaRecord, wan
     key: show(key),
     headers: headers.map((one) => ({ key: one.key.toString(), value: show(one.value) })),
     encoding: encoding === wanted ? undefined : encoding,
+    bytes: isCut ? record.value!.length : undefined,
   })
   return `${others.slice(0, -1)},"value":${isJson ? (json ?? 'null') : JSON.stringify(show(value))}}`
 }

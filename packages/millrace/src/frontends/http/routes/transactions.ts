@@ -14,12 +14,13 @@ import {
 } from '../../../client/transaction/calls.ts'
 import { appendToTransaction, LEASE_MS } from '../../../client/transaction/transaction.ts'
 import { PingTxnStatus } from '../../../protocol/controller/messages.ts'
+import { UNFINISHED } from '../../../protocol/controller/service.ts'
 import { scopedName } from '../../../protocol/names.ts'
-import { signalOf } from '../context.ts'
+import { type RouteContext, signalOf } from '../context.ts'
 import { acceptEvents, eventsOf, optionsFor, WRITE_SCHEMA } from '../event-bodies.ts'
 import { object, response, type Schema } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
-import { optional, type Params, routesOf, streamOf, TEXT } from './resources.ts'
+import { arrayOf, COUNT, ok, optional, type Params, routesOf, streamOf, TEXT } from './resources.ts'
 
 const PATH = '/api/streams/:scope/:stream/transactions'
 const LEASE = optional({
@@ -36,15 +37,48 @@ const transaction = (description: string): Schema =>
     description,
     object({ id: TEXT, status: { enum: ['open', 'committing', 'committed', 'aborting', 'aborted'] } }),
   )
+const UNFINISHED_TRANSACTION = object(
+  {
+    type: { enum: ['pravega', 'kafka'] },
+    id: { ...TEXT, description: "A UUID, or Kafka's `transactional.id`" },
+    status: { enum: ['open', 'committing', 'aborting'] },
+    ageMs: COUNT,
+    leaseMs: { ...COUNT, description: "The longest lease, or Kafka's `transaction.timeout.ms`" },
+    expiresInMs: { ...COUNT, description: 'When an open transaction is aborted, unless it is renewed' },
+    topics: { ...arrayOf(TEXT), description: 'All topics that a Kafka transaction has written to' },
+  },
+  ['expiresInMs', 'topics'],
+)
+const LISTED_MAX = 1000
 
 type TransactionRequest = FastifyRequest<{ Params: Params }>
 
-export function transactionRoutes(app: FastifyInstance): void {
+export function transactionRoutes(app: FastifyInstance, { backend, topics }: RouteContext): void {
   const route = routesOf(app, 'transactions')
   /** A commit waits for the appends before it, so that it never takes half a batch. */
   const turns = new KeyedQueue()
   const keyOf = ({ params }: TransactionRequest): string =>
     `${params.scope}/${params.stream}/${params.transaction.toLowerCase()}`
+
+  route(
+    `GET ${PATH}`,
+    {
+      operationId: 'listTransactions',
+      summary: 'List the unfinished transactions of a stream',
+      description: 'A Kafka transaction is listed only if the caller has `update` on all its topics.',
+      response: ok('The oldest 1,000, oldest first', { items: arrayOf(UNFINISHED_TRANSACTION) }),
+    },
+    async ({ session, caller, params: { scope, stream } }) => {
+      const name = { scope, stream }
+      const { unfinished = [] } = await session.controller.listCompletedTransactions(
+        { streamInfo: name },
+        { metadata: { [UNFINISHED]: 'yes' } },
+      )
+      const ofKafka = (await backend.isTopic(name)) ? await (await topics(caller)).listTransactions(name) : []
+      const items = [...unfinished, ...ofKafka].toSorted((one, other) => other.ageMs - one.ageMs)
+      return { items: items.slice(0, LISTED_MAX) }
+    },
+  )
 
   route<{ leaseMs: number }>(
     `POST ${PATH}`,
