@@ -1,4 +1,7 @@
 import type { ReactNode } from 'react'
+import { ClusterPage } from './pages/cluster.tsx'
+import { OverviewPage } from './pages/overview.tsx'
+import { StreamsPage } from './pages/streams.tsx'
 import { StreamPage } from './pages/stream/stream.tsx'
 import type { IconName } from './ui/index.ts'
 
@@ -13,10 +16,13 @@ interface Section {
 
 /** In the order of the navigation. */
 export const SECTIONS: readonly Section[] = [
+  { path: '', label: 'Overview', icon: 'overview', page: () => <OverviewPage /> },
   {
     path: 'streams',
     label: 'Streams',
     icon: 'streams',
-    page: ([scope, stream, tab]) => <StreamPage name={`${scope}/${stream}`} tab={tab} />,
+    page: ([scope, stream, tab]) =>
+      stream ? <StreamPage name={`${scope}/${stream}`} tab={tab} /> : <StreamsPage />,
   },
+  { path: 'cluster', label: 'Cluster', icon: 'cluster', page: () => <ClusterPage /> },
 ]

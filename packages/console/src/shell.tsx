@@ -1,6 +1,6 @@
 /** What surrounds every page: navigation, the login, and the state of the connection. */
 import { Fragment, useEffect, useRef, useState } from 'react'
-import { useSession } from './api/hooks.ts'
+import { useMay, useSession } from './api/hooks.ts'
 import { call, useAwaySince } from './api/http.ts'
 import type { SessionInfo } from './api/types.ts'
 import { Login, startSession } from './pages/login.tsx'
@@ -50,6 +50,8 @@ function Frame({ session, onLogOut }: { session: SessionInfo; onLogOut(): void }
   const path = usePath()
   const [first = '', ...rest] = path
   const section = SECTIONS.find((one) => one.path === first)
+  const seesAll = useMay('*').read
+  const offered = SECTIONS.filter((one) => one.path !== 'cluster' || seesAll)
   const main = useRef<HTMLElement>(null)
   const other = useTheme() === 'dark' ? 'light' : 'dark'
   const route = path.join('/')
@@ -73,7 +75,7 @@ function Frame({ session, onLogOut }: { session: SessionInfo; onLogOut(): void }
         </button>
         <Brand />
         <nav aria-label="Main">
-          {SECTIONS.map((one) => (
+          {offered.map((one) => (
             <a key={one.path} href={`#/${one.path}`} aria-current={one === section ? 'page' : undefined}>
               <Icon name={one.icon} />
               {one.label}

@@ -15,7 +15,7 @@ export class ApiError extends Error {
   }
 }
 
-export type Query = Readonly<Record<string, string | number | boolean | undefined>>
+export type Query = Readonly<Record<string, string | number | boolean | readonly string[] | undefined>>
 
 export interface Options {
   readonly query?: Query
@@ -35,10 +35,12 @@ export const queries = new QueryClient({
   },
 })
 
-/** The URL of a path below `/api/`. Empty parameters are omitted. */
+/** The URL of a path below `/api/`. Empty parameters are omitted, and an array repeats its parameter. */
 export function urlOf(path: string, query: Query = {}): string {
   const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== '')
-  const search = new URLSearchParams(given.map(([name, value]) => [name, String(value)])).toString()
+  const search = new URLSearchParams(
+    given.flatMap(([name, value]) => [value].flat().map((one) => [name, String(one)])),
+  ).toString()
   return `api/${path}${search && `?${search}`}`
 }
 

@@ -1,6 +1,7 @@
 /** The JSON of the HTTP API. */
 export type * from '../../../millrace/src/protocol/activity.ts'
 export type * from '../../../millrace/src/protocol/cluster-status.ts'
+export type * from '../../../millrace/src/protocol/resource-views.ts'
 export type * from '../../../millrace/src/protocol/stream-history.ts'
 
 /** One page of a list. Pass `next` as `after`. */

@@ -45,12 +45,12 @@ export function Search({
   )
 }
 
-interface ChoiceProps<T> {
+interface ChoiceProps<T extends string> {
   label: string
   /** Labels by value. */
-  options: Readonly<Record<T & string, string>>
+  options: Readonly<Record<NoInfer<T>, string>>
   value: T
-  onChange(value: T): void
+  onChange(value: NoInfer<T>): void
 }
 
 /** A few exclusive options, side by side. */

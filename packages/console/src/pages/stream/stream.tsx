@@ -1,20 +1,160 @@
-import { useGet, useMay } from '../../api/hooks.ts'
+import { useState } from 'react'
+import { useActivity, useGet, useMay } from '../../api/hooks.ts'
 import type { StreamInfo } from '../../api/types.ts'
-import { Loaded, Page, streamHref, Tabs } from '../../ui/index.ts'
+import {
+  Badge,
+  Card,
+  type Column,
+  Facts,
+  format,
+  Loaded,
+  Notice,
+  Page,
+  Pager,
+  Stat,
+  Stats,
+  streamHref,
+  Table,
+  Tabs,
+} from '../../ui/index.ts'
+import { StreamActions } from './actions.tsx'
+import { describePolicy } from './policy.tsx'
+import { Segments } from './segments.tsx'
 import { TABS } from './tabs.tsx'
+import './stream.css'
 
 export function StreamPage({ name, tab }: { name: string; tab?: string }) {
-  const info = useGet<StreamInfo>(`streams/${name}`, {}, { everyMs: 5000 })
+  const info = useGet<StreamInfo>(`streams/${name}`, {}, { everyMs: 10_000 })
   const may = useMay(name)
-  const Content = TABS.find(({ path }) => path === tab)?.Content
-  const tabs = TABS.filter(({ needs }) => may[needs]).map(({ label, path }) => ({
-    label,
-    href: streamHref(name, path),
-  }))
+  const Content = TABS.find(({ path }) => path === tab)?.Content ?? Summary
+  const tabs = [{ label: 'Overview', path: undefined }, ...TABS.filter(({ needs }) => may[needs])]
   return (
-    <Page title={name} parent={{ label: 'Streams', href: '#/streams' }}>
-      <Tabs tabs={tabs} current={streamHref(name, tab)} />
-      <Loaded query={info}>{(stream) => Content && <Content stream={stream} />}</Loaded>
+    <Page
+      title={name}
+      parent={{ label: 'Streams', href: '#/streams' }}
+      badges={info.data?.sealed && <Badge>Sealed</Badge>}
+      actions={may.update && info.data && <StreamActions stream={info.data} />}
+    >
+      <Loaded query={info}>
+        {(stream) => (
+          <>
+            <Tabs
+              tabs={tabs.map(({ label, path }) => ({ label, href: streamHref(name, path) }))}
+              current={streamHref(name, tab)}
+            />
+            {stream.damaged.length > 0 && (
+              <Notice
+                tone="bad"
+                title={`Corruption affects ${format.plural(stream.damaged.length, 'segment')}.`}
+              >
+                They accept no writes. Run <code>millrace check</code> on the server.
+              </Notice>
+            )}
+            <Content stream={stream} />
+          </>
+        )}
+      </Loaded>
     </Page>
+  )
+}
+
+function Summary({ stream }: { stream: StreamInfo }) {
+  const { name, policy, tiers, oldest } = stream
+  const live = useActivity({ stream: name, limit: 1 }).data?.streams.items[0]
+  const { events, bytes } = live ?? stream
+  const text = describePolicy(policy)
+  const tags = Object.entries(policy.tags ?? {}).map(([tag, value]) => (
+    <Badge key={tag}>{value ? `${tag}=${value}` : tag}</Badge>
+  ))
+  const share = (part: number) => (
+    <div className="share">
+      {format.bytes(part)}
+      <div className="ranges">
+        <i className="new" style={{ width: `${(100 * part) / (stream.bytes || 1)}%` }} />
+      </div>
+    </div>
+  )
+  return (
+    <>
+      <Stats>
+        <Stat
+          label="Events written"
+          value={format.rate(live?.writtenEvents)}
+          note={format.byteRate(live?.writtenBytes)}
+        />
+        <Stat
+          label="Events read"
+          value={format.rate(live?.readEvents)}
+          note={format.byteRate(live?.readBytes)}
+        />
+        <Stat
+          label="Open segments"
+          value={format.count(live?.segments ?? stream.topology.segments.length)}
+          note={policy.scaling?.segments ? 'Fixed' : 'Scales with the load'}
+        />
+        <Stat label="Stored" value={format.bytes(bytes)} note={format.plural(events, 'event')} />
+      </Stats>
+      <Segments stream={stream} />
+      <div className="columns">
+        <Card title="Policy">
+          <Facts
+            of={{
+              Scaling: text.scaling,
+              Retention: text.retention,
+              Tiering: tiers && text.tiering,
+              Tags: tags.length > 0 ? <div className="row">{tags}</div> : 'None',
+            }}
+          />
+        </Card>
+        <Card title="Storage">
+          <Facts
+            of={{
+              'Local disk': share(tiers?.local ?? stream.bytes),
+              Archive: tiers ? share(tiers.archived) : 'The store has none',
+              'Not archived yet': tiers && share(tiers.waiting),
+              'Oldest event': oldest ? `${format.time(oldest)} (${format.ago(oldest)})` : 'None',
+            }}
+          />
+        </Card>
+      </div>
+      <Partitions name={name} />
+    </>
+  )
+}
+
+interface Partition {
+  readonly partition: number
+  readonly start: number
+  readonly stable: number
+  readonly end: number
+}
+
+const PARTITIONS: readonly Column<Partition>[] = [
+  { label: 'Partition', cell: ({ partition }) => partition },
+  { label: 'Start offset', numeric: true, cell: ({ start }) => format.count(start) },
+  { label: 'Stable offset', numeric: true, wide: true, cell: ({ stable }) => format.count(stable) },
+  { label: 'End offset', numeric: true, cell: ({ end }) => format.count(end) },
+]
+
+/** Shows nothing unless Kafka's clients have used the stream. */
+function Partitions({ name }: { name: string }) {
+  const [offset, setOffset] = useState(0)
+  const { topic } =
+    useGet<{ topic?: { topic: string; partitions: Partition[] } }>(
+      `streams/${name}/topic`,
+      {},
+      { everyMs: 10_000 },
+    ).data ?? {}
+  if (topic === undefined) return null
+  return (
+    <Card title="Kafka partitions" note={`Topic ${topic.topic}`}>
+      <Table
+        label="Kafka partitions"
+        columns={PARTITIONS}
+        rows={topic.partitions.slice(offset, offset + 10)}
+        rowKey={({ partition }) => partition}
+      />
+      <Pager offset={offset} limit={10} total={topic.partitions.length} onChange={setOffset} />
+    </Card>
   )
 }

@@ -1,0 +1,194 @@
+import { useQuery } from '@tanstack/react-query'
+import { call } from '../api/http.ts'
+import type { Activity, GroupActivity, Problem, Sample, Totals } from '../api/types.ts'
+import {
+  Card,
+  type Column,
+  Empty,
+  format,
+  groupHref,
+  Loaded,
+  Notice,
+  Page,
+  Plot,
+  Sparkline,
+  Stat,
+  Stats,
+  Table,
+} from '../ui/index.ts'
+import { CreateStream, STREAM_COLUMNS } from './streams.tsx'
+
+const HISTORY_MS = 5 * 60_000
+
+export function OverviewPage() {
+  const activity = useQuery({
+    queryKey: ['overview'],
+    refetchInterval: 2000,
+    // Asks only for the samples that it does not have yet.
+    async queryFn({ client, queryKey, signal }): Promise<Activity> {
+      const known = client.getQueryData<Activity>(queryKey)?.history ?? []
+      const now = await call<Activity>('GET', 'activity', {
+        query: { limit: 6, since: known.at(-1)?.timeMs },
+        signal,
+      })
+      const history = [...known.filter(({ timeMs }) => timeMs > now.timeMs - HISTORY_MS), ...now.history]
+      return { ...now, history }
+    },
+  })
+  return (
+    <Page title="Overview">
+      <Loaded query={activity}>
+        {({ problems, totals, history, streams, groups }) => (
+          <>
+            {problems.map((problem, index) => (
+              <ProblemNotice key={index} problem={problem} />
+            ))}
+            {problems.length === 0 && !activity.isError && (
+              <Notice tone="good" title={totals ? 'All is well.' : 'All is well with what you may see.'} />
+            )}
+            {streams.total === 0 && <FirstRun />}
+            {totals && <Numbers totals={totals} />}
+            {totals && <Plots history={history} />}
+            {streams.total > 0 && (
+              <div className="columns">
+                <Card
+                  title="Busiest streams"
+                  actions={
+                    <a className="muted" href="#/streams">
+                      All streams
+                    </a>
+                  }
+                >
+                  <Table
+                    label="Busiest streams"
+                    columns={BUSIEST}
+                    rows={streams.items}
+                    rowKey={({ name }) => name}
+                  />
+                </Card>
+                <Card
+                  title="Groups with the most lag"
+                  actions={
+                    <a className="muted" href="#/groups">
+                      All groups
+                    </a>
+                  }
+                >
+                  <Table
+                    label="Groups with the most lag"
+                    columns={LAGGING}
+                    rows={groups.items}
+                    rowKey={groupHref}
+                    empty={<Empty title="No groups yet">A group appears when its first reader starts.</Empty>}
+                  />
+                </Card>
+              </div>
+            )}
+          </>
+        )}
+      </Loaded>
+    </Page>
+  )
+}
+
+const BUSIEST = STREAM_COLUMNS.filter(({ label }) =>
+  ['Stream', 'Trend', 'Written', 'Segments'].includes(label),
+)
+
+const LAGGING: readonly Column<GroupActivity>[] = [
+  { label: 'Group', cell: (group) => <a href={groupHref(group)}>{group.name}</a> },
+  {
+    label: 'Trend',
+    numeric: true,
+    wide: true,
+    cell: ({ recent }) => <Sparkline values={recent} tone="warning" />,
+  },
+  { label: 'Lag', numeric: true, cell: ({ lag }) => format.count(lag) },
+  { label: 'Behind by', numeric: true, cell: ({ lag, lagMs }) => format.duration(lag > 0 ? lagMs : null) },
+]
+
+function ProblemNotice({ problem: { severity, summary, remedy, node, group } }: { problem: Problem }) {
+  return (
+    <Notice tone={severity === 'critical' ? 'bad' : 'warning'} title={summary}>
+      {remedy.split('`').map((part, index) => (index % 2 === 0 ? part : <code key={index}>{part}</code>))}{' '}
+      {group && <a href={groupHref(group)}>Open the group</a>}
+      {node && <a href="#/cluster">Open the cluster</a>}
+    </Notice>
+  )
+}
+
+function FirstRun() {
+  const url = new URL('api/streams/shop/orders/events?key=/customer', location.href)
+  return (
+    <Card>
+      <Empty title="No streams yet">
+        <p>A stream is created with its first event. Write one, and it appears here:</p>
+        <pre>{`curl '${url}' \\\n  --json '{"customer": "ada", "total": 42}'`}</pre>
+        <p>
+          To look around a busy store first, run <code>npx millrace demo</code>.
+        </p>
+        <CreateStream />
+      </Empty>
+    </Card>
+  )
+}
+
+function Numbers({ totals }: { totals: Totals }) {
+  return (
+    <Stats>
+      <Stat
+        label="Events written"
+        value={format.rate(totals.writtenEvents)}
+        note={format.byteRate(totals.writtenBytes)}
+      />
+      <Stat
+        label="Events read"
+        value={format.rate(totals.readEvents)}
+        note={format.byteRate(totals.readBytes)}
+      />
+      <Stat
+        label="Streams"
+        value={format.count(totals.streams)}
+        note={format.plural(totals.segments, 'open segment')}
+      />
+      <Stat
+        label="Groups"
+        value={format.count(totals.groups)}
+        note={format.plural(totals.connections, 'connection')}
+      />
+      <Stat
+        label="Stored"
+        value={format.bytes(totals.storedBytes)}
+        note={totals.diskFreeBytes !== null && `${format.bytes(totals.diskFreeBytes)} free on disk`}
+      />
+    </Stats>
+  )
+}
+
+function Plots({ history }: { history: readonly Sample[] }) {
+  const timesMs = history.map(({ timeMs }) => timeMs)
+  const plot = (label: string, show: typeof format.bytes, lines: Partial<Record<keyof Sample, string>>) => {
+    const series = Object.entries(lines).map(([name, text]) => ({
+      label: text,
+      values: history.map((sample) => sample[name as keyof Sample]),
+    }))
+    const binary = show === format.bytes || show === format.byteRate
+    return (
+      <Card title={label}>
+        <Plot label={label} timesMs={timesMs} series={series} format={show} binary={binary} />
+      </Card>
+    )
+  }
+  const hasArchive = typeof history.at(-1)?.archiveWaitingBytes === 'number'
+  return (
+    <div className="columns">
+      {plot('Throughput', format.byteRate, { writtenBytes: 'Written', readBytes: 'Read' })}
+      {plot('Write latency', format.duration, { appendP50Ms: 'Median', appendP99Ms: '99th percentile' })}
+      {plot('Disk', format.bytes, {
+        diskUsedBytes: 'Used',
+        ...(hasArchive && { archiveWaitingBytes: 'Not archived yet' }),
+      })}
+      {plot('Memory', format.bytes, { memoryBytes: 'Resident' })}
+    </div>
+  )
+}

@@ -1,0 +1,180 @@
+/** Paints the picture of a stream's segments: the total rate, a lane of markers, the segments, and the axes. */
+import { clock, day } from '../../ui/format.ts'
+import { token } from '../../ui/theme.ts'
+import { type Change, type Picture, rateAt, type Tile } from './history.ts'
+
+/** Vertical positions, in CSS pixels. */
+export const Y = { totalTop: 6, totalBottom: 52, lane: 69, top: 86, bottom: 386, height: 408 }
+const LEFT = 44
+const MARKER = 7
+const SHADES = 64
+const TICKS_MS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21_600, 43_200]
+  .concat([1, 2, 7, 14, 30, 90, 365].map((days) => days * 86_400))
+  .map((seconds) => seconds * 1000)
+
+/** Converts between times and keys, and pixels. */
+export function scalesOf({ from, until }: Picture, width: number) {
+  const perMs = (width - LEFT) / (until - from)
+  const x = (time: number) => LEFT + (time - from) * perMs
+  const y = (key: number) => Y.top + key * (Y.bottom - Y.top)
+  return {
+    x,
+    y,
+    time: (left: number) => from + (left - LEFT) / perMs,
+    key: (top: number) => (top - Y.top) / (Y.bottom - Y.top),
+    /** With a gap to its neighbours if there is room for one. */
+    box({ start, end, low, high }: Tile) {
+      const [left, top] = [Math.round(x(start)), Math.round(y(low))]
+      const inset = (size: number) => Math.max(1, size - (size > 12 ? 2 : size > 3 ? 1 : 0))
+      return { left, top, width: inset(Math.round(x(end)) - left), height: inset(Math.round(y(high)) - top) }
+    },
+  }
+}
+
+export const isMarked = ({ kind }: Change) => kind !== 'Created' && kind !== 'Earlier'
+
+/** Colours from no load to `top`, each with a colour for text on it. */
+function shadesOf(): { fill: string; ink: string }[] {
+  const stops = token('rate-ramp')
+    .split(/,\s*/)
+    .map((hex) => [1, 3, 5].map((at) => Number.parseInt(hex.slice(at, at + 2), 16)))
+  return Array.from({ length: SHADES + 1 }, (_, shade) => {
+    const at = (shade / SHADES) * (stops.length - 1)
+    const [a, b] = [stops[Math.floor(at)]!, stops[Math.ceil(at)]!]
+    const [red = 0, green = 0, blue = 0] = a.map((part, index) =>
+      Math.round(part + (b[index]! - part) * (at % 1)),
+    )
+    const isLight = 0.3 * red + 0.59 * green + 0.11 * blue > 125
+    return { fill: `rgb(${red} ${green} ${blue})`, ink: isLight ? '#0b2527' : '#f2fbfa' }
+  })
+}
+
+type Scales = ReturnType<typeof scalesOf>
+type Show = (rate: number) => string
+
+export function draw(canvas: HTMLCanvasElement, picture: Picture, width: number, show: Show): void {
+  canvas.width = width * devicePixelRatio
+  canvas.height = Y.height * devicePixelRatio
+  const pen = canvas.getContext('2d')!
+  pen.scale(devicePixelRatio, devicePixelRatio)
+  pen.font = `11px ${token('sans')}`
+  pen.textBaseline = 'middle'
+  const scales = scalesOf(picture, width)
+  drawAxes(pen, picture, scales, width)
+  drawTotal(pen, picture, scales, show)
+  drawTiles(pen, picture, scales, show)
+  drawMarkers(pen, picture, scales)
+}
+
+function drawAxes(
+  pen: CanvasRenderingContext2D,
+  { from, until }: Picture,
+  { x, y }: Scales,
+  width: number,
+): void {
+  pen.fillStyle = token('muted')
+  pen.fillText('Total', 0, (Y.totalTop + Y.totalBottom) / 2)
+  pen.fillText('Key 0', 0, Y.top + 6)
+  for (const key of [0.25, 0.5, 0.75, 1]) pen.fillText(String(key), 0, Math.min(y(key), Y.bottom - 7))
+  const step = TICKS_MS.find((ms) => x(from + ms) - LEFT > 92) ?? TICKS_MS.at(-1)!
+  const zoneMs = new Date(until).getTimezoneOffset() * 60_000
+  pen.textAlign = 'center'
+  for (let time = Math.ceil((from - zoneMs) / step) * step + zoneMs; x(time) < width - 26; time += step) {
+    const isMidnight = (time - zoneMs) % 86_400_000 === 0
+    pen.fillText(isMidnight ? day(time) : clock(time).slice(0, step < 60_000 ? 8 : 5), x(time), Y.bottom + 14)
+    pen.fillRect(Math.round(x(time)), Y.bottom + 1, 1, 3)
+  }
+}
+
+function drawTotal(pen: CanvasRenderingContext2D, picture: Picture, { x }: Scales, show: Show): void {
+  const { from, until, bucketMs, totals } = picture
+  const peak = Math.max(...totals)
+  const yOf = (rate = 0) => Y.totalBottom - (rate / (peak || 1)) * (Y.totalBottom - Y.totalTop)
+  const line = new Path2D()
+  line.moveTo(x(from), yOf(totals[0]))
+  for (const [index, rate] of totals.entries()) {
+    const middle = (Math.floor(from / bucketMs) + index + 0.5) * bucketMs
+    line.lineTo(x(Math.min(Math.max(middle, from), until)), yOf(rate))
+  }
+  line.lineTo(x(until), yOf(totals.at(-1)))
+  const colour = token('series-0')
+  Object.assign(pen, { strokeStyle: colour, lineWidth: 1.5, lineJoin: 'round' })
+  pen.stroke(line)
+  line.lineTo(x(until), Y.totalBottom)
+  line.lineTo(x(from), Y.totalBottom)
+  pen.fillStyle = `${colour}1c`
+  pen.fill(line)
+  if (peak === 0) return
+  const at = x(from + totals.indexOf(peak) * bucketMs)
+  Object.assign(pen, { fillStyle: token('muted'), textAlign: 'center' })
+  pen.fillText(`Peak ${show(peak)}`, Math.min(Math.max(at, LEFT + 50), x(until) - 50), Y.totalBottom - 9)
+}
+
+function drawTiles(pen: CanvasRenderingContext2D, picture: Picture, { x, box }: Scales, show: Show): void {
+  const { bucketMs, top: strongest, target = Infinity } = picture
+  const shades = shadesOf()
+  const shadeOf = (rate: number) => shades[Math.round(Math.min(rate / strongest, 1) * SHADES)]!
+  const [over, unknown, muted] = [token('rate-over'), token('sunken'), token('muted')]
+  pen.textAlign = 'center'
+  for (const tile of picture.tiles) {
+    const { left, top, width, height } = box(tile)
+    const { rates, ratesFrom, segment } = tile
+    const gap = segment.unavailable ? 'Unavailable' : segment.truncated === 'fully' ? 'Truncated' : undefined
+    const middle = rateAt(tile, (tile.start + tile.end) / 2, bucketMs)
+    if (gap) pen.fillStyle = unknown
+    else if (width < 8 || rates.every((rate) => shadeOf(rate) === shadeOf(middle)))
+      pen.fillStyle = shadeOf(middle).fill
+    else {
+      const fill = pen.createLinearGradient(x(ratesFrom), 0, x(ratesFrom + rates.length * bucketMs), 0)
+      for (const [index, rate] of rates.entries())
+        fill.addColorStop((index + 0.5) / rates.length, shadeOf(rate).fill)
+      pen.fillStyle = fill
+    }
+    if (width < 8 || height < 8) pen.fillRect(left, top, width, height)
+    else {
+      pen.beginPath()
+      pen.roundRect(left, top, width, height, 3)
+      pen.fill()
+    }
+    // A line along the lower edge, while the segment is above its target.
+    pen.fillStyle = over
+    for (const [index, rate] of rates.entries()) {
+      if (rate <= target || height < 6) continue
+      const [start, end] = [index, index + 1].map((at) =>
+        Math.min(Math.max(Math.round(x(ratesFrom + at * bucketMs)), left), left + width),
+      )
+      pen.fillRect(start!, top + height - 3, end! - start!, 3)
+    }
+    if (width < 64 || height < 20) continue
+    pen.fillStyle = gap ? muted : shadeOf(middle).ink
+    pen.fillText(
+      gap ?? show(rates.reduce((sum, rate) => sum + rate, 0) / (rates.length || 1)),
+      left + width / 2,
+      top + height / 2 + 1,
+    )
+  }
+}
+
+/** A circle with a plus for a split and a minus for a merge. Where circles would overlap, a tick. */
+function drawMarkers(pen: CanvasRenderingContext2D, { changes }: Picture, { x }: Scales): void {
+  const marked = changes.filter(isMarked)
+  const [text, line, surface] = [token('text'), token('line-strong'), token('surface')]
+  Object.assign(pen, { strokeStyle: line, lineWidth: 1 })
+  for (const [index, { time, kind }] of marked.entries()) {
+    const at = Math.round(x(time)) - 1
+    const isNear = (other?: Change) =>
+      other !== undefined && Math.abs(x(other.time) - x(time)) < 2 * MARKER + 2
+    pen.fillStyle = line
+    pen.fillRect(at - 0.5, Y.lane, 1, Y.top - Y.lane - 3)
+    if (isNear(marked[index + 1])) continue
+    pen.beginPath()
+    pen.arc(at, Y.lane, MARKER, 0, 2 * Math.PI)
+    pen.fillStyle = surface
+    pen.fill()
+    pen.stroke()
+    pen.fillStyle = text
+    if (kind === 'Rearranged') pen.fillRect(at - 1, Y.lane - 1, 2, 2)
+    else pen.fillRect(at - 3.5, Y.lane - 0.6, 7, 1.2)
+    if (kind === 'Split') pen.fillRect(at - 0.6, Y.lane - 3.5, 1.2, 7)
+  }
+}

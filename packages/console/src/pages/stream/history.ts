@@ -1,0 +1,135 @@
+/** Prepares a stream's history for the picture. Times are in milliseconds since 1970. */
+import type { HistoryEpoch, HistorySegment, StreamHistory } from '../../api/types.ts'
+
+export type Measure = 'eventsPerSecond' | 'bytesPerSecond'
+
+/** A segment, cut to the span. */
+export interface Tile {
+  readonly segment: HistorySegment
+  readonly low: number
+  readonly high: number
+  readonly start: number
+  readonly end: number
+  /** One per bucket, of which the first starts at `ratesFrom`. */
+  readonly rates: readonly number[]
+  readonly ratesFrom: number
+}
+
+/** An epoch, with the number of segments that it has sealed and created. */
+export interface Change extends HistoryEpoch {
+  readonly time: number
+  readonly sealed: number
+  readonly created: number
+  readonly kind: 'Created' | 'Split' | 'Merge' | 'Rearranged' | 'Earlier'
+}
+
+export interface Picture {
+  readonly from: number
+  readonly until: number
+  readonly bucketMs: number
+  readonly tiles: readonly Tile[]
+  /** Oldest first. */
+  readonly changes: readonly Change[]
+  /** The rate of the whole stream in each bucket. The first is the one that contains `from`. */
+  readonly totals: readonly number[]
+  /** The rate per segment above which the stream splits. */
+  readonly target: number | undefined
+  /** The rate with the strongest colour. */
+  readonly top: number
+}
+
+export function pictureOf(history: StreamHistory, measure: Measure, target: number | undefined): Picture {
+  const { bucketMs } = history
+  const from = Date.parse(history.from)
+  const until = Math.max(Date.parse(history.until), from + 1)
+  const first = Math.floor(from / bucketMs)
+  const totals = Array.from({ length: Math.ceil(until / bucketMs) - first }, () => 0)
+  let peak = 0
+  const tiles = history.segments.map((segment): Tile => {
+    const start = Math.max(from, Date.parse(segment.startedAt))
+    const end = segment.endedAt ? Date.parse(segment.endedAt) : until
+    const [rates, ratesFrom] = [segment.rates[measure], Date.parse(segment.rates.from)]
+    for (const [index, rate] of rates.entries()) {
+      // A segment counts for the part of the bucket in which it was open.
+      const at = ratesFrom + index * bucketMs
+      const share =
+        (Math.min(end, at + bucketMs) - Math.max(start, at)) /
+        (Math.min(until, at + bucketMs) - Math.max(from, at))
+      if (!(share > 0)) continue
+      totals[Math.round(at / bucketMs) - first]! += rate * share
+      // One batch in a sliver of a bucket is a high rate, which would make all other colours pale.
+      if (share > 0.5 || rates.length === 1) peak = Math.max(peak, rate)
+    }
+    return { segment, ...segment.range, start, end, rates, ratesFrom }
+  })
+  const created = Map.groupBy(history.segments, ({ epoch }) => epoch)
+  const sealed = Map.groupBy(history.segments, ({ endEpoch }) => endEpoch)
+  const changes = history.epochs.map((epoch): Change => {
+    const [before, after] = [sealed.get(epoch.epoch)?.length ?? 0, created.get(epoch.epoch)?.length ?? 0]
+    const kind =
+      epoch.cause === 'created'
+        ? 'Created'
+        : before === 0
+          ? 'Earlier'
+          : after > before
+            ? 'Split'
+            : after < before
+              ? 'Merge'
+              : 'Rearranged'
+    return { ...epoch, time: Date.parse(epoch.startedAt), sealed: before, created: after, kind }
+  })
+  // A target far above all rates would leave the picture blank.
+  const isNear = target !== undefined && peak > target / 4
+  return {
+    from,
+    until,
+    bucketMs,
+    tiles,
+    changes,
+    totals,
+    target: isNear ? target : undefined,
+    top: isNear ? target * 1.5 : peak || 1,
+  }
+}
+
+export function rateAt({ rates, ratesFrom }: Tile, time: number, bucketMs: number): number {
+  return rates[Math.min(Math.max(Math.floor((time - ratesFrom) / bucketMs), 0), rates.length - 1)] ?? 0
+}
+
+/** A point of the picture. `key` is from 0 to 1. */
+export interface Point {
+  readonly time: number
+  readonly key: number
+}
+
+export function tileAt({ tiles, until }: Picture, { time, key }: Point): Tile | undefined {
+  const at = Math.min(time, until - 0.5)
+  return tiles.find(({ start, end, low, high }) => start <= at && at < end && low <= key && key < high)
+}
+
+/** The point that a key of the keyboard moves to: the segment above, below, before or after. */
+export function moved(picture: Picture, point: Point, key: string): Point | undefined {
+  const { from, until } = picture
+  const { low = 0, high = 1, start = from, end = until } = tileAt(picture, point) ?? {}
+  const to = {
+    ArrowUp: { ...point, key: low - 1e-12 },
+    ArrowDown: { ...point, key: high },
+    ArrowLeft: { ...point, time: start - 1 },
+    ArrowRight: { ...point, time: end },
+    Home: { ...point, time: from },
+    End: { ...point, time: until },
+  }[key]
+  if (to === undefined) return undefined
+  return tileAt(picture, to) ? to : point
+}
+
+const CAUSES: Readonly<Record<string, string>> = {
+  created: 'The stream was created.',
+  manual: 'Scaled on request.',
+  load: 'The load has changed.',
+  policy: 'The policy has changed.',
+  commit: 'A transaction was committed after a scale.',
+}
+
+export const reasonOf = ({ cause, detail }: HistoryEpoch): string =>
+  detail ? detail[0]!.toUpperCase() + detail.slice(1) : (CAUSES[cause] ?? cause)

@@ -1,0 +1,254 @@
+/** A stream's segments over time, as a picture and as a table. */
+import { keepPreviousData, useQuery } from '@tanstack/react-query'
+import { type PointerEvent, useDeferredValue, useEffect, useMemo, useRef, useState } from 'react'
+import { call } from '../../api/http.ts'
+import type { StreamHistory, StreamInfo } from '../../api/types.ts'
+import {
+  Card,
+  Choice,
+  type Column,
+  Facts,
+  format,
+  Loaded,
+  Pager,
+  Table,
+  useParam,
+  useTheme,
+} from '../../ui/index.ts'
+import { draw, isMarked, scalesOf, Y } from './draw.ts'
+import {
+  type Change,
+  type Measure,
+  moved,
+  type Picture,
+  pictureOf,
+  type Point,
+  rateAt,
+  reasonOf,
+  type Tile,
+  tileAt,
+} from './history.ts'
+
+const SPANS = { 300: '5 min', 3600: '1 h', 86400: '24 h', 604800: '7 days', all: 'All' }
+const MEASURES = { eventsPerSecond: 'Events', bytesPerSecond: 'Bytes' }
+const ROWS = 5
+
+export function Segments({ stream: { name, policy, topology } }: { stream: StreamInfo }) {
+  const [span, setSpan] = useParam('span', 'all')
+  const [measure, setMeasure] = useParam<Measure>('rate', 'eventsPerSecond')
+  const history = useQuery({
+    queryKey: ['history', name, span, topology.epoch],
+    queryFn: ({ signal }) => {
+      const from = Number(span) ? new Date(Date.now() - Number(span) * 1000).toISOString() : undefined
+      return call<StreamHistory>('GET', `streams/${name}/history`, { query: { from, buckets: 90 }, signal })
+    },
+    // Wide buckets change slowly, and many segments cost the server more.
+    refetchInterval: ({ state: { data } }) =>
+      Math.min(Math.max(3000, data?.bucketMs ?? 0, (data?.segments.length ?? 0) * 50), 60_000),
+    placeholderData: keepPreviousData,
+    structuralSharing: false,
+  })
+  // Parsing, preparing and painting each get a task of their own.
+  const data = useDeferredValue(history.data)
+  const target = policy.scaling?.[measure]
+  const picture = useMemo(
+    () => data && pictureOf(data, measure in MEASURES ? measure : 'eventsPerSecond', target),
+    [data, measure, target],
+  )
+  const show = measure === 'bytesPerSecond' ? format.byteRate : format.rate
+  return (
+    <>
+      <Card
+        title="Segments over time"
+        note={
+          data?.omitted &&
+          (data.omitted === 'limit'
+            ? 'Only the newest segments are shown.'
+            : 'The stream has forgotten older segments.')
+        }
+        actions={
+          <>
+            <Choice label="Rate" options={MEASURES} value={measure} onChange={setMeasure} />
+            <Choice<string> label="Time span" options={SPANS} value={span} onChange={setSpan} />
+          </>
+        }
+      >
+        <div className="segments">
+          <Loaded query={history}>{() => picture && <Canvas picture={picture} show={show} />}</Loaded>
+        </div>
+      </Card>
+      {picture && <Changes key={span} changes={picture.changes} />}
+    </>
+  )
+}
+
+interface CanvasProps {
+  picture: Picture
+  show(rate: number): string
+}
+
+function Canvas({ picture, show }: CanvasProps) {
+  const canvas = useRef<HTMLCanvasElement>(null)
+  const [width, setWidth] = useState(0)
+  const [point, setPoint] = useState<Point & { byKeyboard?: boolean }>()
+  const theme = useTheme()
+  useEffect(() => {
+    const observer = new ResizeObserver(([entry]) => setWidth(Math.floor(entry!.contentRect.width)))
+    observer.observe(canvas.current!)
+    return () => observer.disconnect()
+  }, [])
+  useEffect(() => {
+    const timer = setTimeout(() => width > 0 && draw(canvas.current!, picture, width, show))
+    return () => clearTimeout(timer)
+  }, [picture, width, show, theme])
+
+  const scales = scalesOf(picture, width)
+  const tile = point && tileAt(picture, point)
+  const distance = ({ time }: Change) => Math.abs(scales.x(time) - scales.x(point!.time))
+  const [marker] =
+    point && point.key < 0
+      ? picture.changes
+          .filter((one) => isMarked(one) && distance(one) < 12)
+          .toSorted((a, b) => distance(a) - distance(b))
+      : []
+  const outlined = tile
+    ? [tile]
+    : marker
+      ? picture.tiles.filter(({ segment }) => segment.epoch === marker.epoch).slice(0, 64)
+      : []
+  const follow = ({ nativeEvent: { offsetX, offsetY } }: PointerEvent) =>
+    setPoint({ time: scales.time(offsetX), key: scales.key(offsetY) })
+  const newest = { time: picture.until - 1, key: 0, byKeyboard: true }
+  // The card stays beside the point, on the side that has more room.
+  const x = point ? scales.x(point.time) : 0
+  const place = {
+    left: Math.max(0, Math.min(x < width / 2 ? x + 16 : x - 296, width - 280)),
+    ...(point && point.key > 0.5
+      ? { bottom: Y.height - scales.y(point.key) + 12 }
+      : { top: Math.max(Y.lane, scales.y(point?.key ?? 0)) + 16 }),
+  }
+  return (
+    <>
+      <div
+        className="picture"
+        role="application"
+        aria-label="Segments over time. Use the arrow keys to inspect them."
+        tabIndex={0}
+        onFocus={() => setPoint(point ?? newest)}
+        onBlur={() => setPoint(undefined)}
+        onKeyDown={(event) => {
+          if (event.key === 'Escape') return setPoint(undefined)
+          const to = moved(picture, tile ? point : newest, event.key)
+          if (to === undefined) return
+          event.preventDefault()
+          setPoint({ ...to, byKeyboard: true })
+        }}
+      >
+        <canvas
+          ref={canvas}
+          style={{ height: Y.height }}
+          onPointerMove={follow}
+          onPointerDown={follow}
+          onPointerLeave={({ pointerType }) => pointerType === 'mouse' && setPoint(undefined)}
+        />
+        {outlined.map((one) => (
+          <i key={one.segment.id} style={scales.box(one)} />
+        ))}
+        <div aria-live={point?.byKeyboard ? 'polite' : 'off'}>
+          {(tile ?? marker) && (
+            <div className="inspector" style={place}>
+              {tile ? (
+                <TileFacts picture={picture} show={show} tile={tile} time={point.time} />
+              ) : (
+                <Reason change={marker!} />
+              )}
+            </div>
+          )}
+        </div>
+      </div>
+      <div className="legend">
+        <span className="ramp">
+          0<i />
+          {show(picture.top)} per segment
+        </span>
+        {picture.target !== undefined && (
+          <span>
+            <i className="over" />
+            Above the target of {show(picture.target)}
+          </span>
+        )}
+        <span>
+          <i className="marker">+</i>Split
+        </span>
+        <span>
+          <i className="marker">−</i>Merge
+        </span>
+      </div>
+    </>
+  )
+}
+
+function TileFacts({ picture, show, tile, time }: CanvasProps & { tile: Tile; time: number }) {
+  const { id, range, startedAt, endedAt, endEpoch, epoch, events, bytes, truncated, unavailable } =
+    tile.segment
+  const change = picture.changes.find((one) => one.epoch === (endEpoch ?? epoch) && isMarked(one))
+  return (
+    <>
+      <strong>Segment {id.split('.')[0]}</strong>
+      <Facts
+        of={{
+          Keys: format.keyRange(range),
+          Rate: unavailable
+            ? 'Unavailable'
+            : `${show(rateAt(tile, time, picture.bucketMs))} at ${format.clock(time)}`,
+          Open: endedAt
+            ? `${format.time(startedAt)}, for ${format.duration(Date.parse(endedAt) - Date.parse(startedAt))}`
+            : `Since ${format.time(startedAt)}`,
+          Holds: !unavailable && `${format.plural(events, 'event')}, ${format.bytes(bytes)}`,
+          Truncated: truncated && (truncated === 'fully' ? 'Fully' : 'Partly'),
+        }}
+      />
+      {change && <Reason change={change} prefix={endedAt ? 'Ended by' : 'Made by'} />}
+    </>
+  )
+}
+
+function Reason({ change, prefix }: { change: Change; prefix?: string }) {
+  const title = prefix
+    ? `${prefix} a ${change.kind === 'Rearranged' ? 'scale' : change.kind.toLowerCase()}`
+    : change.kind
+  return (
+    <div>
+      <strong>
+        {title} at {format.time(change.time)}
+      </strong>
+      <p className="muted">{reasonOf(change)}</p>
+    </div>
+  )
+}
+
+const COLUMNS: readonly Column<Change>[] = [
+  { label: 'Time', cell: ({ time }) => <span className="nowrap">{format.time(time)}</span> },
+  {
+    label: 'Change',
+    cell: (change) => (
+      <span className="nowrap">
+        {change.kind}{' '}
+        <span className="muted">{isMarked(change) && `${change.sealed} into ${change.created}`}</span>
+      </span>
+    ),
+  },
+  { label: 'Reason', cell: reasonOf },
+  { label: 'Epoch', numeric: true, wide: true, cell: ({ epoch }) => epoch },
+]
+
+function Changes({ changes }: { changes: readonly Change[] }) {
+  const [offset, setOffset] = useState(0)
+  const rows = changes.toReversed().slice(offset, offset + ROWS)
+  return (
+    <Card title="Splits and merges">
+      <Table label="Splits and merges" columns={COLUMNS} rows={rows} rowKey={({ epoch }) => epoch} />
+      <Pager offset={offset} limit={ROWS} total={changes.length} onChange={setOffset} />
+    </Card>
+  )
+}

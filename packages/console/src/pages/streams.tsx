@@ -1,0 +1,165 @@
+import { useState } from 'react'
+import { useActivity, useGet } from '../api/hooks.ts'
+import { call } from '../api/http.ts'
+import type { ActivityQuery, Listed, Permissions, StreamActivity } from '../api/types.ts'
+import {
+  ActionDialog,
+  Card,
+  type Column,
+  Empty,
+  Field,
+  format,
+  Loaded,
+  navigate,
+  Opener,
+  Page,
+  Pager,
+  Search,
+  Sparkline,
+  streamHref,
+  Table,
+  useParam,
+  useSettled,
+} from '../ui/index.ts'
+import { usePolicyForm } from './stream/policy.tsx'
+
+const LIMIT = 25
+
+export const STREAM_COLUMNS: readonly Column<StreamActivity>[] = [
+  { label: 'Stream', sort: 'name', cell: ({ name }) => <a href={streamHref(name)}>{name}</a> },
+  { label: 'Trend', numeric: true, wide: true, cell: ({ recent }) => <Sparkline values={recent} /> },
+  { label: 'Written', sort: 'written', numeric: true, cell: (stream) => format.rate(stream.writtenEvents) },
+  {
+    label: 'Read',
+    sort: 'read',
+    numeric: true,
+    wide: true,
+    cell: (stream) => format.rate(stream.readEvents),
+  },
+  {
+    label: 'Segments',
+    sort: 'segments',
+    numeric: true,
+    wide: true,
+    cell: (stream) => format.count(stream.segments),
+  },
+  {
+    label: 'Events',
+    sort: 'events',
+    numeric: true,
+    wide: true,
+    cell: (stream) => format.count(stream.events),
+  },
+  { label: 'Size', sort: 'bytes', numeric: true, cell: (stream) => format.bytes(stream.bytes) },
+]
+
+export function StreamsPage() {
+  const [filter, setFilter] = useParam('filter', '')
+  const [sort, setSort] = useParam('sort', 'written')
+  const [offset, setOffset] = useParam('offset', '0')
+  const query = {
+    filter: useSettled(filter),
+    sort: sort as ActivityQuery['sort'],
+    offset: Number(offset),
+    limit: LIMIT,
+  }
+  const activity = useActivity(query)
+  const fromStart = (set: (value: string) => void) => (value: string) => {
+    set(value)
+    setOffset('0')
+  }
+  return (
+    <Page
+      title="Streams"
+      actions={
+        <>
+          <Search label="Search streams" value={filter} onChange={fromStart(setFilter)} />
+          <CreateStream />
+        </>
+      }
+    >
+      <Card>
+        <Loaded query={activity}>
+          {({ streams }) => (
+            <>
+              <Table
+                label="Streams"
+                columns={STREAM_COLUMNS}
+                rows={streams.items}
+                rowKey={({ name }) => name}
+                sort={sort}
+                onSort={fromStart(setSort)}
+                empty={
+                  query.filter ? (
+                    <Empty title="No stream matches">No name contains “{query.filter}”.</Empty>
+                  ) : (
+                    <Empty title="No streams yet">A stream is created with its first event.</Empty>
+                  )
+                }
+              />
+              <Pager
+                offset={query.offset}
+                limit={LIMIT}
+                total={streams.total}
+                onChange={(to) => setOffset(String(to))}
+              />
+            </>
+          )}
+        </Loaded>
+      </Card>
+    </Page>
+  )
+}
+
+/** Offered to a user who may create streams everywhere, or in one of the first scopes that the user sees. */
+export function CreateStream() {
+  const scopes = useGet<Listed<{ scope: string }>>('scopes', { limit: 19 }).data?.items.map(
+    ({ scope }) => scope,
+  )
+  const resource = ['*', ...(scopes ?? [])]
+  const granted = useGet<Permissions>('permissions', { resource }, { enabled: scopes !== undefined }).data
+  const allowed = resource.filter((one) => granted?.[one]?.includes('update'))
+  if (allowed.length === 0) return null
+  return (
+    <Opener label="Create stream" kind="primary">
+      {(close) => <CreateDialog scopes={allowed.filter((one) => one !== '*')} onClose={close} />}
+    </Opener>
+  )
+}
+
+function CreateDialog({ scopes, onClose }: { scopes: readonly string[]; onClose(): void }) {
+  const [scope, setScope] = useState(scopes.length === 1 ? scopes[0]! : '')
+  const [stream, setStream] = useState('')
+  const form = usePolicyForm({}, false)
+  const name = `${scope}/${stream}`
+  const rules = {
+    required: true,
+    pattern: '[A-Za-z0-9.\\-]+',
+    title: 'Letters, digits, dots and hyphens',
+    spellCheck: false,
+  }
+  const run = async () => {
+    const { created } = await call<{ created: boolean }>('PUT', `streams/${name}`, { json: form.changes })
+    if (!created) throw new Error(`${name} already exists. Choose another name.`)
+    navigate(streamHref(name))
+    return `Created ${name}`
+  }
+  return (
+    <ActionDialog title="Create a stream" action="Create" run={run} onClose={onClose}>
+      <div className="fields">
+        <Field label="Scope">
+          <input {...rules} list="scopes" value={scope} onChange={(event) => setScope(event.target.value)} />
+        </Field>
+        <Field label="Name">
+          <input {...rules} value={stream} onChange={(event) => setStream(event.target.value)} />
+        </Field>
+      </div>
+      <datalist id="scopes">
+        {scopes.map((one) => (
+          <option key={one} value={one} />
+        ))}
+      </datalist>
+      {form.fields}
+    </ActionDialog>
+  )
+}
