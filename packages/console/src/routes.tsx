@@ -2,7 +2,9 @@ import type { ReactNode } from 'react'
 import { ClusterPage } from './pages/cluster.tsx'
 import { OverviewPage } from './pages/overview.tsx'
 import { StreamsPage } from './pages/streams.tsx'
+import { groupsPage } from './pages/groups/groups.tsx'
 import { StreamPage } from './pages/stream/stream.tsx'
+import { tablesPage } from './pages/tables/tables.tsx'
 import type { IconName } from './ui/index.ts'
 
 interface Section {
@@ -24,5 +26,7 @@ export const SECTIONS: readonly Section[] = [
     page: ([scope, stream, tab]) =>
       stream ? <StreamPage name={`${scope}/${stream}`} tab={tab} /> : <StreamsPage />,
   },
+  { path: 'groups', label: 'Groups', icon: 'groups', page: groupsPage },
+  { path: 'tables', label: 'Tables', icon: 'tables', page: tablesPage },
   { path: 'cluster', label: 'Cluster', icon: 'cluster', page: () => <ClusterPage /> },
 ]

@@ -1,4 +1,4 @@
-import type { ReactNode } from 'react'
+import { type ReactNode, useState } from 'react'
 import { Button } from './controls.tsx'
 import { count } from './format.ts'
 
@@ -91,5 +91,18 @@ export function Pager({ offset, limit, total, onChange }: PagerProps) {
         </Button>
       </div>
     </footer>
+  )
+}
+
+/** A table that has all its rows, and shows 50 at a time. */
+export function PagedTable<Row>({ rows, ...rest }: TableProps<Row>) {
+  const limit = 50
+  const [wanted, setOffset] = useState(0)
+  const offset = wanted < rows.length ? wanted : 0
+  return (
+    <>
+      <Table rows={rows.slice(offset, offset + limit)} {...rest} />
+      <Pager offset={offset} limit={limit} total={rows.length} onChange={setOffset} />
+    </>
   )
 }

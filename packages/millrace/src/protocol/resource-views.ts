@@ -1,4 +1,4 @@
-/** Bodies of the HTTP API that show groups and transactions, or what a change would do. The console imports them. */
+/** Bodies of the HTTP API that show topics, groups and transactions, or what a change would do. The console imports them. */
 import type { KeyRange } from './key-range.ts'
 
 export interface TruncatePreview {
@@ -69,4 +69,52 @@ export interface OpenTransaction {
   readonly expiresInMs?: number | undefined
   /** Only for Kafka: all topics that it has written to. */
   readonly topics?: readonly string[] | undefined
+}
+
+export interface PartitionOffsets {
+  readonly partition: number
+  /** The log start offset. */
+  readonly start: number
+  /** The last stable offset: where the oldest open transaction begins, or else `end`. */
+  readonly stable: number
+  /** The offset that the next record gets. */
+  readonly end: number
+}
+
+export interface TopicInfo {
+  readonly topic: string
+  /** `scope/stream` */
+  readonly stream: string
+  readonly id: string
+  /** Those that differ from the defaults. */
+  readonly configs: Readonly<Record<string, string>>
+  readonly partitions: readonly PartitionOffsets[]
+}
+
+export interface GroupOffset {
+  readonly topic: string
+  readonly partition: number
+  readonly offset: number
+  /** Absent if the partition's leader has not answered. */
+  readonly end?: number | undefined
+  /** `end - offset`, as Kafka's tools count it. */
+  readonly lag?: number | undefined
+}
+
+export interface GroupInfo {
+  /** `scope/group` */
+  readonly group: string
+  /** `classic`, or `consumer` for KIP-848. */
+  readonly type: string
+  /** With Kafka's names, such as `Stable` and `Empty`. */
+  readonly state: string
+  readonly members: readonly {
+    readonly id: string
+    readonly instanceId?: string | undefined
+    readonly clientId: string
+    readonly host: string
+    readonly assignment: readonly { readonly topic: string; readonly partitions: readonly number[] }[]
+  }[]
+  /** The committed offsets of the topics that the caller may see. */
+  readonly offsets: readonly GroupOffset[]
 }

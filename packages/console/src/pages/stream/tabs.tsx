@@ -1,5 +1,8 @@
 import type { ComponentType } from 'react'
 import type { StreamInfo } from '../../api/types.ts'
+import { EventsTab } from '../events/events.tsx'
+import { TransactionsTab } from '../events/transactions.tsx'
+import { GroupsTab } from '../groups/groups.tsx'
 
 interface Tab {
   /** The last part of the route. */
@@ -11,4 +14,8 @@ interface Tab {
 }
 
 /** The tabs of a stream after its overview. */
-export const TABS: readonly Tab[] = []
+export const TABS: readonly Tab[] = [
+  { path: 'events', label: 'Events', needs: 'read', Content: EventsTab },
+  { path: 'groups', label: 'Groups', needs: 'describe', Content: GroupsTab },
+  { path: 'transactions', label: 'Transactions', needs: 'describe', Content: TransactionsTab },
+]

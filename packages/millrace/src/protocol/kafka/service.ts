@@ -1,6 +1,8 @@
 /** Topics and Kafka's groups, as the HTTP API and the command line use them. */
-import type { KafkaReset, OpenTransaction } from '../resource-views.ts'
+import type { GroupInfo, KafkaReset, OpenTransaction, TopicInfo } from '../resource-views.ts'
 import type { KafkaRecord } from './batch.ts'
+
+export type { GroupInfo, GroupOffset, PartitionOffsets, TopicInfo } from '../resource-views.ts'
 
 /**
  * Metadata key: `getControllerServerList` also makes a call of `CommandCalls`, and returns `{ result }` as JSON in `kafka`. The value
@@ -11,26 +13,6 @@ export const KAFKA_CALL = 'millrace-kafka-call'
 export interface TopicName {
   readonly scope: string
   readonly topic: string
-}
-
-export interface PartitionOffsets {
-  readonly partition: number
-  /** The log start offset. */
-  readonly start: number
-  /** The last stable offset: where the oldest open transaction begins, or else `end`. */
-  readonly stable: number
-  /** The offset that the next record gets. */
-  readonly end: number
-}
-
-export interface TopicInfo {
-  readonly topic: string
-  /** `scope/stream` */
-  readonly stream: string
-  readonly id: string
-  /** Those that differ from the defaults. */
-  readonly configs: Readonly<Record<string, string>>
-  readonly partitions: readonly PartitionOffsets[]
 }
 
 export interface NewRecord extends Pick<KafkaRecord, 'key' | 'value' | 'headers'> {
@@ -54,34 +36,6 @@ export interface Records {
 export interface GroupName {
   readonly scope: string
   readonly group: string
-}
-
-export interface GroupOffset {
-  readonly topic: string
-  readonly partition: number
-  readonly offset: number
-  /** Absent if the partition's leader has not answered. */
-  readonly end?: number | undefined
-  /** `end - offset`, as Kafka's tools count it. */
-  readonly lag?: number | undefined
-}
-
-export interface GroupInfo {
-  /** `scope/group` */
-  readonly group: string
-  /** `classic`, or `consumer` for KIP-848. */
-  readonly type: string
-  /** With Kafka's names, such as `Stable` and `Empty`. */
-  readonly state: string
-  readonly members: readonly {
-    readonly id: string
-    readonly instanceId?: string | undefined
-    readonly clientId: string
-    readonly host: string
-    readonly assignment: readonly { readonly topic: string; readonly partitions: readonly number[] }[]
-  }[]
-  /** The committed offsets of the topics that the caller may see. */
-  readonly offsets: readonly GroupOffset[]
 }
 
 /** The calls whose requests and results are JSON. */

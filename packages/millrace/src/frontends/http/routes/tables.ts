@@ -6,7 +6,7 @@ import type { EntriesOptions, Entry, Table } from '../../../client/table/table.t
 import { scopedName } from '../../../protocol/names.ts'
 import { parseJson, readBody } from '../bodies.ts'
 import { signalOf } from '../context.ts'
-import { contentOf } from '../event-bodies.ts'
+import { contentOf, ENCODING } from '../event-bodies.ts'
 import { object, response } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import {
@@ -73,7 +73,7 @@ export function tableRoutes(app: FastifyInstance): void {
     },
   )
 
-  route<undefined, Paging & EntriesOptions>(
+  route<undefined, Paging & EntriesOptions & { encoding?: 'base64' }>(
     'GET /api/tables/:scope/:table/entries',
     {
       operationId: 'listEntries',
@@ -82,6 +82,7 @@ export function tableRoutes(app: FastifyInstance): void {
         prefix: { ...TEXT, description: 'Only keys that begin with this text' },
         from: { ...TEXT, description: 'The first key' },
         to: { ...TEXT, description: 'The key at which to stop, exclusive' },
+        encoding: { ...ENCODING, description: 'Shows the exact bytes of every value, also of JSON' },
         ...paging(TEXT),
       }),
       response: page('In the order of their keys. A missing table has no entries', ENTRY),
@@ -91,7 +92,7 @@ export function tableRoutes(app: FastifyInstance): void {
       const first = Buffer.compare(Buffer.from(from), Buffer.from(after)) > 0 ? from : after
       const entries = tableOf(request).entries({ prefix, from: first, to, signal: signalOf(reply) })
       return pageOf(reply, entries, async (entry) =>
-        entry.key === after ? undefined : { json: show(entry), cursor: entry.key },
+        entry.key === after ? undefined : { json: show(entry, request.query.encoding), cursor: entry.key },
       )
     },
   )
@@ -174,8 +175,8 @@ function tableOf({ session, params }: TableRequest): Table<Uint8Array> {
   return session.store.table(scopedName(params.scope, params.table), { codec: codecs.bytes })
 }
 
-function show({ key, version, value }: Entry<Uint8Array>): string {
-  return `${JSON.stringify({ key, version }).slice(0, -1)},${contentOf(value as Buffer)}}`
+function show({ key, version, value }: Entry<Uint8Array>, encoding?: 'base64'): string {
+  return `${JSON.stringify({ key, version }).slice(0, -1)},${contentOf(value as Buffer, encoding)}}`
 }
 
 /** Runs a write under the conditions of the request. `ifVersion` is null if the key must have no entry. */

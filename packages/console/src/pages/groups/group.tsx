@@ -1,0 +1,254 @@
+/** One group: its lag, who reads what, and its reset. */
+import { useActivity, useGet, useMay } from '../../api/hooks.ts'
+import { call } from '../../api/http.ts'
+import type { AssignedSegment, Assignment, GroupActivity, GroupInfo } from '../../api/types.ts'
+import {
+  ActionDialog,
+  Badge,
+  Card,
+  type Column,
+  Empty,
+  format,
+  Loaded,
+  navigate,
+  Opener,
+  Page,
+  PagedTable,
+  Plot,
+  Stat,
+  Stats,
+  streamHref,
+} from '../../ui/index.ts'
+import './groups.css'
+import { ResetDialog } from './reset.tsx'
+
+type Group = Pick<GroupActivity, 'type' | 'name'>
+
+/** Rights on a Kafka group are those on the reader group of this name (docs/guide/kafka-security.md). */
+function resourceNameOf(id: string): string {
+  const escaped = (text: string) =>
+    Array.from(new TextEncoder().encode(text), (byte) => `-${byte.toString(16).padStart(2, '0')}`).join('')
+  return id
+    .replaceAll('_', '.')
+    .replaceAll(/[^A-Za-z0-9.-]+/g, escaped)
+    .slice(0, 255)
+}
+
+export function GroupPage({ type, name }: Group) {
+  const [scope, id] = [name.slice(0, name.indexOf('/')), name.slice(name.indexOf('/') + 1)]
+  const isKafka = type === 'kafka'
+  const path = `${isKafka ? 'kafka-groups' : 'groups'}/${scope}/${encodeURIComponent(id)}`
+  const may = useMay(`${scope}/group:${resourceNameOf(id)}`)
+  const query = useGet<Assignment | GroupInfo>(isKafka ? path : `${path}/assignment`, {}, { everyMs: 3000 })
+  const { data } = query
+  const activity = useActivity({ group: name }).data
+  const listed = activity?.groups.items.find((one) => one.type === type)
+  const streams = data && 'stream' in data ? [data.stream] : (listed?.streams ?? [])
+  const mayRead = useMay(streams[0] ?? scope).read
+  const kafka = data && 'members' in data ? data : undefined
+  const hasMembers = kafka !== undefined && kafka.members.length > 0
+  const recent = listed?.recent ?? []
+  const remove = async () => {
+    await call('DELETE', path)
+    navigate('#/groups')
+    return `${name} is deleted.`
+  }
+  const trend = activity && recent.length > 1 && (
+    <Card title="Lag">
+      <Plot
+        label="Lag"
+        timesMs={recent.map((_, nth) => activity.timeMs - (recent.length - 1 - nth) * activity.intervalMs)}
+        series={[{ label: isKafka ? 'Unread records' : 'Unread events', values: recent }]}
+        format={format.compact}
+      />
+    </Card>
+  )
+  const reads = <Stat label="Reads" value={streams.length > 0 ? <StreamLinks names={streams} /> : '–'} />
+  return (
+    <Page
+      title={name}
+      parent={{ label: 'Groups', href: '#/groups' }}
+      badges={isKafka && <Badge>Kafka</Badge>}
+      actions={
+        <>
+          {may.read && mayRead && data && (
+            <Opener label="Reset">
+              {(close) => <ResetDialog name={name} path={path} kafka={kafka} onClose={close} />}
+            </Opener>
+          )}
+          {may.update && (data || listed) && (
+            <Opener label="Delete">
+              {(close) => (
+                <ActionDialog
+                  title={`Delete ${name}`}
+                  action="Delete"
+                  danger
+                  disabled={hasMembers}
+                  confirm={hasMembers ? undefined : id}
+                  run={remove}
+                  onClose={close}
+                  preview={
+                    <p>
+                      {hasMembers
+                        ? 'Only a group without members can be deleted. Stop its consumers first.'
+                        : 'The group loses its position, and running readers fail. No events are deleted.'}
+                    </p>
+                  }
+                />
+              )}
+            </Opener>
+          )}
+        </>
+      }
+    >
+      <Loaded query={query}>
+        {(group) =>
+          'members' in group ? (
+            <>
+              <Stats>
+                <Stat
+                  label="Lag"
+                  value={format.count(group.offsets.reduce((sum, { lag = 0 }) => sum + lag, 0))}
+                  note="records"
+                />
+                <Stat label="Members" value={group.members.length} note={`${group.type} protocol`} />
+                <Stat label="State" value={group.state} />
+                {reads}
+              </Stats>
+              {trend}
+              <Partitions group={group} />
+            </>
+          ) : (
+            <>
+              <Stats>
+                <Stat
+                  label="Lag"
+                  value={format.count(group.lag.events)}
+                  note={`events, ${format.bytes(group.lag.bytes)}`}
+                />
+                <Stat label="Behind by" value={format.duration(group.lag.ms)} note="oldest unread event" />
+                <Stat label="Readers" value={group.readers.length} />
+                {reads}
+              </Stats>
+              {trend}
+              <Segments assignment={group} />
+            </>
+          )
+        }
+      </Loaded>
+    </Page>
+  )
+}
+
+export const StreamLinks = ({ names }: { names: readonly string[] }) =>
+  names.map((name, nth) => (
+    <span key={name}>
+      {nth > 0 && ', '}
+      <a href={streamHref(name)}>{name}</a>
+    </span>
+  ))
+
+interface SegmentRow {
+  readonly reader?: Assignment['readers'][number]
+  /** Absent for a reader without segments. */
+  readonly segment?: AssignedSegment
+  readonly isWaiting?: boolean
+}
+
+const SEGMENT_COLUMNS: readonly Column<SegmentRow>[] = [
+  {
+    label: 'Reader',
+    cell: ({ reader, isWaiting }) =>
+      reader ? (
+        <span className="clipped" title={reader.id}>
+          {reader.id}
+        </span>
+      ) : isWaiting ? (
+        <span className="muted">After its predecessors</span>
+      ) : (
+        <Badge tone="warning">Unassigned</Badge>
+      ),
+  },
+  { label: 'Last seen', wide: true, cell: ({ reader }) => (reader ? format.ago(reader.lastSeen) : '–') },
+  { label: 'Segment', wide: true, cell: ({ segment }) => segment?.id ?? 'None' },
+  {
+    label: 'Keys',
+    cell: ({ segment: { range } = {} }) =>
+      range && (
+        <div className="row">
+          <svg className="key-range wide" viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden>
+            <rect x={range.low} width={Math.max(range.high - range.low, 0.02)} height={1} />
+          </svg>
+          {format.keyRange(range)}
+        </div>
+      ),
+  },
+  { label: 'Behind by', numeric: true, wide: true, cell: ({ segment }) => format.duration(segment?.lag.ms) },
+  { label: 'Lag', numeric: true, cell: ({ segment }) => format.count(segment?.lag.events) },
+]
+
+function Segments({ assignment: { readers, unassigned, waiting } }: { assignment: Assignment }) {
+  const rows: SegmentRow[] = [
+    ...readers.flatMap((reader): SegmentRow[] =>
+      reader.segments.length === 0 ? [{ reader }] : reader.segments.map((segment) => ({ reader, segment })),
+    ),
+    ...unassigned.map((segment) => ({ segment })),
+    ...waiting.map((segment) => ({ segment, isWaiting: true })),
+  ]
+  return (
+    <Card title="Assignment" note="Readers save their positions about every 5 seconds">
+      <PagedTable
+        label="Assignment"
+        columns={SEGMENT_COLUMNS}
+        rows={rows}
+        rowKey={({ reader, segment }) => `${reader?.id} ${segment?.id}`}
+        empty={<Empty title="Nothing is left to read" />}
+      />
+    </Card>
+  )
+}
+
+type PartitionRow = Partial<GroupInfo['offsets'][number]> & { readonly member?: GroupInfo['members'][number] }
+
+const PARTITION_COLUMNS: readonly Column<PartitionRow>[] = [
+  {
+    label: 'Member',
+    cell: ({ member }) =>
+      member ? (
+        <span className="clipped" title={member.id}>
+          {member.instanceId ?? member.clientId} <span className="muted">{member.host}</span>
+        </span>
+      ) : (
+        <Badge tone="warning">Unassigned</Badge>
+      ),
+  },
+  { label: 'Partition', cell: ({ topic, partition }) => (topic ? `${topic}-${partition}` : 'None') },
+  { label: 'Committed', numeric: true, wide: true, cell: ({ offset }) => format.count(offset) },
+  { label: 'End', numeric: true, wide: true, cell: ({ end }) => format.count(end) },
+  { label: 'Lag', numeric: true, cell: ({ lag }) => format.count(lag) },
+]
+
+function Partitions({ group: { members, offsets } }: { group: GroupInfo }) {
+  const rows = new Map<string, PartitionRow>(offsets.map((one) => [`${one.topic}/${one.partition}`, one]))
+  for (const member of members) {
+    const owned = member.assignment.flatMap(({ topic, partitions }) =>
+      partitions.map((partition) => ({ topic, partition })),
+    )
+    if (owned.length === 0) rows.set(member.id, { member })
+    for (const one of owned) {
+      const key = `${one.topic}/${one.partition}`
+      rows.set(key, { ...rows.get(key), ...one, member })
+    }
+  }
+  return (
+    <Card title="Assignment">
+      <PagedTable
+        label="Assignment"
+        columns={PARTITION_COLUMNS}
+        rows={[...rows.values()]}
+        rowKey={({ member, topic, partition }) => `${member?.id} ${topic} ${partition}`}
+        empty={<Empty title="No members and no offsets" />}
+      />
+    </Card>
+  )
+}

@@ -1,0 +1,112 @@
+/** The list of reader groups and Kafka's groups. */
+import { useActivity } from '../../api/hooks.ts'
+import type { ActivityQuery, GroupActivity, StreamInfo } from '../../api/types.ts'
+import {
+  Badge,
+  Card,
+  type Column,
+  Empty,
+  format,
+  groupHref,
+  Loaded,
+  Page,
+  Pager,
+  Search,
+  Sparkline,
+  Table,
+  useParam,
+  useSettled,
+} from '../../ui/index.ts'
+import { GroupPage, StreamLinks } from './group.tsx'
+
+const LIMIT = 50
+
+/** `#/groups`, `#/groups/reader/SCOPE/NAME` or `#/groups/kafka/NAME`. */
+export function groupsPage([type, ...name]: readonly string[]) {
+  if (name.length > 0) return <GroupPage type={type === 'kafka' ? type : 'reader'} name={name.join('/')} />
+  return (
+    <Page title="Groups">
+      <GroupList />
+    </Page>
+  )
+}
+
+export const GroupsTab = ({ stream }: { stream: StreamInfo }) => <GroupList stream={stream.name} />
+
+const COLUMNS: readonly Column<GroupActivity>[] = [
+  {
+    label: 'Group',
+    sort: 'name',
+    cell: (group) => (
+      <div className="row">
+        <a href={groupHref(group)}>{group.name}</a>
+        {group.type === 'kafka' && <Badge>Kafka</Badge>}
+      </div>
+    ),
+  },
+  { label: 'Stream', wide: true, cell: ({ streams }) => <StreamLinks names={streams} /> },
+  {
+    label: 'Readers',
+    sort: 'readers',
+    numeric: true,
+    wide: true,
+    cell: ({ readers }) => format.count(readers),
+  },
+  {
+    label: 'Behind by',
+    sort: 'lagMs',
+    numeric: true,
+    wide: true,
+    cell: ({ lagMs }) => format.duration(lagMs),
+  },
+  { label: 'Lag', sort: 'lag', numeric: true, cell: ({ lag }) => format.count(lag) },
+  { label: 'Trend', numeric: true, cell: ({ recent }) => <Sparkline values={recent} /> },
+]
+
+function GroupList({ stream }: { stream?: string }) {
+  const [typed, setTyped] = useParam('filter', '')
+  const [groupSort, setSort] = useParam<NonNullable<ActivityQuery['groupSort']>>('sort', 'lag')
+  const [offset, setOffset] = useParam('offset', '0')
+  const filter = useSettled(typed)
+  const activity = useActivity({ stream, filter, groupSort, offset: Number(offset), limit: LIMIT })
+  const search = (text: string) => {
+    setTyped(text)
+    setOffset('0')
+  }
+  return (
+    <>
+      {stream === undefined && (
+        <div className="row">
+          <Search label="Filter by name" value={typed} onChange={search} />
+        </div>
+      )}
+      <Card>
+        <Loaded query={activity}>
+          {({ groups }) => (
+            <>
+              <Table
+                label="Groups"
+                columns={COLUMNS.filter(({ label }) => stream === undefined || label !== 'Stream')}
+                rows={groups.items}
+                rowKey={({ type, name }) => `${type} ${name}`}
+                sort={groupSort}
+                onSort={(sort) => setSort(sort as typeof groupSort)}
+                empty={
+                  <Empty title={filter ? 'No matches' : 'No groups'}>
+                    {!filter && "Reader groups and Kafka's consumer groups appear here, with their lag."}
+                  </Empty>
+                }
+              />
+              <Pager
+                offset={Number(offset)}
+                limit={LIMIT}
+                total={groups.total}
+                onChange={(next) => setOffset(String(next))}
+              />
+            </>
+          )}
+        </Loaded>
+      </Card>
+    </>
+  )
+}

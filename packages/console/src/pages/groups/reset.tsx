@@ -1,0 +1,77 @@
+import { useQuery } from '@tanstack/react-query'
+import { useState } from 'react'
+import { call } from '../../api/http.ts'
+import type { GroupInfo, ResetPreview } from '../../api/types.ts'
+import { ActionDialog, Choice, Facts, Field, format, Loaded, TimeInput, useSettled } from '../../ui/index.ts'
+
+interface ResetProps {
+  name: string
+  /** The group's path in the API. */
+  path: string
+  kafka?: GroupInfo
+  onClose(): void
+}
+
+export function ResetDialog({ name, path, kafka, onClose }: ResetProps) {
+  const [to, setTo] = useState('head')
+  const [topic, setTopic] = useState('')
+  const settled = useSettled(to)
+  const topics = [...new Set(kafka?.offsets.map((one) => one.topic))]
+  const hasMembers = kafka !== undefined && kafka.members.length > 0
+  const json = { to: settled, topic: topic || undefined }
+  const preview = useQuery({
+    queryKey: ['reset', path, json],
+    queryFn: ({ signal }) =>
+      call<ResetPreview>('POST', `${path}/reset`, { query: { dryRun: true }, json, signal }),
+    enabled: !hasMembers,
+    refetchInterval: 3000,
+    gcTime: 0,
+  })
+  const isTime = to !== 'head' && to !== 'tail'
+  const amount = (count: number) => format.plural(count, kafka ? 'record' : 'event')
+  return (
+    <ActionDialog
+      title={`Reset ${name}`}
+      action="Reset"
+      danger={(preview.data?.skipped ?? 0) > 0}
+      disabled={hasMembers || !preview.isSuccess || settled !== to}
+      run={() => call('POST', `${path}/reset`, { json }).then(() => `${name} is reset.`)}
+      onClose={onClose}
+      preview={
+        hasMembers ? (
+          <p>Only a group without members can be reset. Stop its consumers first.</p>
+        ) : (
+          <Loaded query={preview}>
+            {({ skipped, repeated, lag }) => (
+              <Facts
+                of={{ 'Read again': amount(repeated), Skipped: amount(skipped), 'Lag after': amount(lag) }}
+              />
+            )}
+          </Loaded>
+        )
+      }
+    >
+      <Choice
+        label="Position"
+        options={{ head: 'To the start', time: 'To a time', tail: 'To the end' }}
+        value={isTime ? 'time' : to}
+        onChange={(next) => setTo(next === 'time' ? new Date(Date.now() - 300_000).toISOString() : next)}
+      />
+      {isTime && (
+        <Field label="Time">
+          <TimeInput value={to} onChange={setTo} />
+        </Field>
+      )}
+      {topics.length > 1 && (
+        <Field label="Topic">
+          <select value={topic} onChange={(event) => setTopic(event.target.value)}>
+            <option value="">All topics</option>
+            {topics.map((one) => (
+              <option key={one}>{one}</option>
+            ))}
+          </select>
+        </Field>
+      )}
+    </ActionDialog>
+  )
+}
