@@ -60,7 +60,7 @@ export interface ListenOptions {
   readonly controllerPort?: number | undefined
   /** The port for event data, which clients learn from the controller. The default is 12345; 0 picks a free port. */
   readonly segmentStorePort?: number | undefined
-  /** The port of the HTTP API, the metrics and the probes. By default there is none; 0 picks a free port. */
+  /** The port of the console, the HTTP API, the metrics and the probes. By default there is none; 0 picks a free port. */
   readonly httpPort?: number | undefined
   /** Web origins that may call the HTTP API, such as `https://shop.example`. */
   readonly httpOrigins?: readonly string[] | undefined

@@ -26,6 +26,8 @@ export interface OpenLogins extends Logins {
   refresh(): Promise<void>
   /** The user or API token of this name, as the users file has it now. */
   find(name: string): Login | undefined
+  /** With the rights that the user's groups have now. Undefined, or absent, without an OIDC provider. */
+  findOidcUser?(user: OidcUser): Identity | undefined
   /** Does not reveal whether the user exists. Absent if no user can have a SCRAM verifier. */
   scramKeys?(mechanism: ScramMechanism, name: string): ScramKeys
   /** The users of the users file, without API tokens and OIDC groups. */

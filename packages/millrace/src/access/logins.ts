@@ -1,7 +1,7 @@
 /** Authenticates clients against the users file and, if configured, an OIDC provider. */
 import type { Address, Host } from '../base/host.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
-import type { IdentityProvider, Identity, Login, OpenLogins, Refusal } from './identity.ts'
+import type { IdentityProvider, Identity, Login, OidcUser, OpenLogins, Refusal } from './identity.ts'
 import { type BasicCredentials, PasswordChecks } from './password-checks.ts'
 import { NO_PASSWORD } from './password-hash.ts'
 import { SCRAM_MECHANISMS, type ScramKeys, scramKeysOf, type ScramMechanism } from './scram.ts'
@@ -132,6 +132,10 @@ class FileLogins implements OpenLogins {
     const owner = byName.get(ownerOf(name) ?? '')
     if (token === undefined || owner === undefined) return undefined
     return { identity: identityOfToken(token, owner), credential: showTokenKey(token.key) }
+  }
+
+  findOidcUser(user: OidcUser): Identity | undefined {
+    return this.#options.provider && identityOfOidcUser(user, this.#users)
   }
 
   scramKeys(mechanism: ScramMechanism, name: string): ScramKeys {

@@ -59,6 +59,7 @@ export interface NodeServices extends ControllerHost {
   readonly addresses: Pick<Member, 'controller' | 'store'>
   takeFrontend(connection: Connection): void
   serveBroker(request: object): Promise<object>
+  serveActivity(part: 'vitals' | 'lists'): Promise<object>
   /** Called after containers have left this node. */
   onUnloaded(): void
   state(): ServerState
@@ -257,6 +258,20 @@ export class ClusterNode {
       isMember: this.self !== undefined,
       ask: (id, signal) => this.peers.call(id, 'health', {}, { signal }),
     })
+  }
+
+  /** What `serveActivity` returns on the other members. Those that do not answer within the time are left out. */
+  async activityOfPeers(part: 'vitals' | 'lists', msMax: number): Promise<object[]> {
+    const shares: object[] = []
+    const reachable = this.peers.all.filter(({ problem }) => problem === undefined)
+    await within(this.#host.clock, msMax, (signal) =>
+      Promise.allSettled(
+        reachable.map(async ({ member }) =>
+          shares.push((await this.peers.call(member.id, 'activity', { part }, { signal })).share),
+        ),
+      ),
+    )
+    return [...shares]
   }
 
   /** Makes `controller` usable. Its calls wait until `join` has found one. */

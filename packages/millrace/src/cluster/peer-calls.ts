@@ -21,6 +21,8 @@ export interface PeerCalls {
   dialBack(request: Destination): Promise<{ problem?: string; time?: { record: string; lastMs: number } }>
   /** For `millrace cluster status`. */
   health(request: object): Promise<NodeHealth>
+  /** The node's share of `GET /api/activity`. */
+  activity(request: { part: 'vitals' | 'lists' }): Promise<{ share: object }>
   /** Without `caller`, the call has all rights. */
   controller(
     request: { rpc: RpcName; request: object; metadata: CallContext['metadata']; caller?: Caller },

@@ -22,6 +22,11 @@ export interface Backend {
   readonly controller: ControllerService
   readonly identify: Identify
   readonly requiresLogin: () => boolean
+  /**
+   * Issues a token that `identify` accepts on every node, with the current rights of this user or API token. It ends after
+   * 12 hours, with the identity, or when its password is replaced. Call it right after `identify`.
+   */
+  readonly openSession: (identity: Identity) => Promise<{ token: string; untilMs: number }>
   /** Does not reveal whether the user exists. Undefined on a server without users. */
   readonly scramKeys: (mechanism: ScramMechanism, name: string) => ScramKeys | undefined
   /** The listener gets the principals whose entries have changed. It is also called when authentication is turned on. */

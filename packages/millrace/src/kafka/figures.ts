@@ -40,7 +40,7 @@ export async function figuresOf(broker: Broker): Promise<KafkaFigures> {
   }
 }
 
-async function groupFigures(broker: Broker): Promise<Pick<KafkaFigures, 'members' | 'lags'>> {
+export async function groupFigures(broker: Broker): Promise<Pick<KafkaFigures, 'members' | 'lags'>> {
   // Groups with members come first, because the time may not suffice for all.
   const groups = broker.localGroups().toSorted((a, b) => b.memberCount - a.memberCount)
   const lags: [string[], number][] = []

@@ -1,6 +1,5 @@
 /** What a broker counts for the metrics. It counts per request and per batch. */
 import { Histogram } from '../base/histogram.ts'
-import { headerOf } from '../protocol/kafka/batch.ts'
 import type { ApiName } from '../protocol/kafka/codec.ts'
 
 /** Of the partitions that this node leads. Bytes are those of batches, compressed as the producer has sent them. */
@@ -15,11 +14,9 @@ export class TopicTraffic {
     this.writtenBytes += bytes
   }
 
-  read(batches: readonly Buffer[]): void {
-    for (const batch of batches) {
-      this.readRecords += headerOf(batch).count
-      this.readBytes += batch.length
-    }
+  read(records: number, bytes: number): void {
+    this.readRecords += records
+    this.readBytes += bytes
   }
 }
 

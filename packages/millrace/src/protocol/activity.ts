@@ -1,5 +1,13 @@
 /** The bodies of `/api/activity`, `/api/session` and `/api/permissions`. The console and `millrace top` show them. */
 
+/** Metadata key: `getControllerServerList` also returns `activity`, as JSON. The value is from `encodeActivityQuery`. */
+export const ACTIVITY_CALL = 'millrace-activity'
+
+export function encodeActivityQuery(query: ActivityQuery): string {
+  return encodeURIComponent(JSON.stringify(query))
+}
+
+export const ROWS_MAX = 1000
 export const STREAM_SORTS = ['written', 'read', 'bytes', 'events', 'segments', 'name'] as const
 export const GROUP_SORTS = ['lag', 'lagMs', 'readers', 'name'] as const
 
@@ -59,7 +67,7 @@ export interface Problem {
   readonly group?: Pick<GroupActivity, 'type' | 'name'> | undefined
 }
 
-/** Per second. */
+/** Per second, over the last 2 seconds. */
 export interface Throughput {
   readonly writtenEvents: number
   readonly writtenBytes: number
@@ -105,21 +113,21 @@ export interface StreamActivity extends Throughput {
   readonly events: number
   /** Open segments. */
   readonly segments: number
-  /** Up to 30 values of `writtenEvents`, one per interval, the oldest first. They start when somebody first asks. */
+  /** Up to 30 values of `writtenEvents`, one per interval, the oldest first. They start with the first request. */
   readonly recent: readonly number[]
 }
 
 export interface GroupActivity {
   /** A reader group, or a consumer group of Kafka. */
   readonly type: 'reader' | 'kafka'
-  /** `scope/group`, or Kafka's group id. */
+  /** `scope/group`. For Kafka, `group` is the group id, which may contain any character. */
   readonly name: string
   /** `scope/stream`, also for topics. */
   readonly streams: readonly string[]
   readonly readers: number
   /** Unread events. */
   readonly lag: number
-  /** The age of the oldest unread event. Null if it is unknown. */
+  /** The age of the oldest unread event. Null for a group of Kafka that has unread events. */
   readonly lagMs: number | null
   /** Up to 30 values of `lag`, like `StreamActivity.recent`. */
   readonly recent: readonly number[]

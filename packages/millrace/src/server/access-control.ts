@@ -9,9 +9,9 @@ import type { ScramKeys, ScramMechanism } from '../access/scram.ts'
 import type { Connection, Host, Timer } from '../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../protocol/access/claims.ts'
 import { watchDeletions } from '../protocol/access/deletions.ts'
-import { isOidcUser } from '../protocol/access/identity.ts'
+import { type Identity, isOidcUser } from '../protocol/access/identity.ts'
 import { includes, type Right, streamResource } from '../protocol/access/resources.ts'
-import { ExpiredTokenError, parseStreamToken } from '../protocol/access/stream-token.ts'
+import { ExpiredTokenError, parseSessionToken, parseStreamToken } from '../protocol/access/stream-token.ts'
 import {
   type Admit,
   type CallContext,
@@ -122,8 +122,10 @@ export class AccessControl {
     const logins = this.#loaded?.logins
     if (logins?.isAuthEnabled !== true) return undefined
     const [authorization = '', from] = call
-    const token = parseStreamToken(BEARER.exec(authorization)?.[1] ?? '')
+    const bearer = BEARER.exec(authorization)?.[1] ?? ''
+    const [token, session] = [parseStreamToken(bearer), parseSessionToken(bearer)]
     try {
+      if (session !== undefined) return await this.#options.streamTokens.identifySession(session, logins, from)
       return await (token === undefined
         ? logins.identify(...call)
         : this.#options.streamTokens.identify(token, logins, from))
@@ -148,6 +150,11 @@ export class AccessControl {
     if (isOidcUser(identity)) return { name, account, untilMs }
     // If the user was removed during the call, no login will ever match the token.
     return { name, account, untilMs, credential: logins.find(name)?.credential ?? '' }
+  }
+
+  /** See `Backend.openSession`. */
+  openSession(identity: Identity): Promise<{ token: string; untilMs: number }> {
+    return this.#options.streamTokens.openSession(identity, this.#loaded?.logins.find(identity.name)?.credential)
   }
 
   /** Audits and throws unless a client of the network ports has the right. Without `right`, any user passes. */

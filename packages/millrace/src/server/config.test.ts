@@ -19,7 +19,7 @@ test('config: by default a server listens on loopback, on the ports of Pravega',
     host: '127.0.0.1',
     controllerPort: 9090,
     segmentStorePort: 12345,
-    httpPort: undefined,
+    httpPort: [],
     httpOrigins: [],
     kafkaPort: undefined,
     kafkaAdvertisePort: undefined,
@@ -89,7 +89,7 @@ test('config: sizes, ports and addresses are parsed in their usual forms', () =>
     strictEqual(read({ memoryBytes: text }).memoryBytes, bytes)
   deepStrictEqual(read({ advertise: 'store.example' }).advertise, { host: 'store.example', port: undefined })
   deepStrictEqual(read({ advertise: '[::1]:7' }).advertise, { host: '::1', port: 7 })
-  strictEqual(read({ httpPort: '0' }).httpPort, 0)
+  deepStrictEqual(read({ httpPort: '0,8080' }).httpPort, [0, 8080])
   strictEqual(read({ mergeHoldOffMs: '30s' }).mergeHoldOffMs, 30_000)
   strictEqual(read({ mergeHoldOffMs: '0s' }).mergeHoldOffMs, 0)
   strictEqual(read({ mergeColdMs: '1.5m' }).mergeColdMs, 90_000)

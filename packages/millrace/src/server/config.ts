@@ -19,8 +19,8 @@ export interface ServerConfig extends ClusterConfig {
   readonly host: string
   readonly controllerPort: number
   readonly segmentStorePort: number
-  /** Undefined: no HTTP server. */
-  readonly httpPort: number | undefined
+  /** Empty: no HTTP server. */
+  readonly httpPort: readonly number[]
   /** Web origins that may call the HTTP API. */
   readonly httpOrigins: readonly string[]
   /** Undefined: no Kafka port. */
@@ -163,9 +163,10 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_HTTP_PORT',
     key: 'httpPort',
     argument: 'N',
-    help: 'port of the HTTP API, the metrics and the probes; off by default',
-    fallback: undefined,
-    parse: parsePort,
+    help: 'port of the console, the HTTP API, the metrics and the probes; off by default; can be repeated',
+    fallback: [],
+    isList: true,
+    parse: (text) => text.split(',').map(parsePort),
   },
   httpOrigins: {
     flag: '--http-origin',

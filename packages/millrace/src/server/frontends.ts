@@ -44,6 +44,8 @@ export async function openBackend(parts: {
     controller,
     identify: access?.identify ?? (async () => undefined),
     requiresLogin,
+    // Only `access` returns identities.
+    openSession: (identity) => access!.openSession(identity),
     scramKeys: (mechanism, name) => access?.scramKeys(mechanism, name),
     watchUsers: (listener) => access?.watchUsers(listener),
     audit: (caller, request) => access?.audit(caller, request),

@@ -7,7 +7,8 @@ import type { BrokerAddress, Cluster, Site } from '../kafka/site.ts'
 import { javaHashCode } from '../protocol/hash.ts'
 import { CRC_LOADED } from '../protocol/kafka/batch.ts'
 
-export { figuresOf } from '../kafka/figures.ts'
+export { figuresOf, groupFigures } from '../kafka/figures.ts'
+export { groupResource } from '../kafka/groups/names.ts'
 export { listenForKafka, settingsOf } from '../kafka/listener.ts'
 export { topicService } from '../kafka/service.ts'
 

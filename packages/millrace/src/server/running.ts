@@ -25,6 +25,8 @@ export interface Server extends Measures {
   readonly controllerAddress: Address | undefined
   readonly segmentStoreAddress: Address | undefined
   readonly httpAddress: Address | undefined
+  /** All HTTP ports. The first is `httpAddress`. */
+  readonly httpAddresses: readonly Address[]
   readonly kafkaAddress: Address | undefined
   /** Topics, groups and transactions as Kafka has them. Without a Kafka port, it is loaded by the first call. */
   broker(): Promise<Broker>

@@ -27,6 +27,8 @@ import type { ArchiveOptions } from '../segment-store/archive/archive.ts'
 import { openSegmentStore, type SegmentStoreOptions } from '../segment-store/open-store.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import { type SegmentServer, startSegmentServer } from '../segment-store/wire/segment-server.ts'
+import type { ActivityService } from './activity/service.ts'
+import { withActivity } from './activity/calls.ts'
 import { withKafkaCalls } from './kafka-calls.ts'
 import { withClusterStatus } from './cluster-status.ts'
 import { closeController, type ControllerSettings, siteOf, startController } from './controller.ts'
@@ -36,6 +38,7 @@ import { shareFiles } from './held-files.ts'
 import type { AccessControl, LoginSource } from './access-control.ts'
 import type { HttpOptions } from '../frontends/http/context.ts'
 import type { Caller } from '../frontends/backend.ts'
+import type { Activity, ActivityQuery } from '../protocol/activity.ts'
 import type { TopicService } from '../protocol/kafka/service.ts'
 import type { Broker } from '../kafka/broker.ts'
 import type { KafkaListener, KafkaOptions } from '../kafka/listener.ts'
@@ -79,7 +82,7 @@ export interface ServerOptions extends ControllerSettings {
     /** The port for appends and reads. Port 0 picks a free one. */
     readonly segmentStore: Address
     /** The HTTP port, and the web origins that may call it. Default: none. */
-    readonly http?: Pick<HttpOptions, 'address' | 'origins'> | undefined
+    readonly http?: Pick<HttpOptions, 'address' | 'otherPorts' | 'origins' | 'consoleDirectory'> | undefined
     /** The Kafka port. Default: none. */
     readonly kafka?: KafkaOptions | undefined
     /** The segment store address to give to clients. Default: the host that they connected to. */
@@ -141,6 +144,8 @@ async function start(options: ServerOptions): Promise<Server> {
   const storeFailed = deferred<void>()
   const started = deferred<SegmentStore>()
   started.promise.catch(() => undefined)
+  const running = deferred<Server>()
+  running.promise.catch(() => undefined)
   const onEvent = (event: ServerEvent): void => {
     if (event.kind === 'store-failed') storeFailed.resolve()
     counts.add(event)
@@ -165,6 +170,7 @@ async function start(options: ServerOptions): Promise<Server> {
   let http: HttpServer | undefined
   let kafka: KafkaListener | undefined
   let broker: Promise<Broker> | undefined
+  let activity: Promise<ActivityService> | undefined
   let reporters: Reporters | undefined
   let node: ClusterNode | undefined
   let interrupt = (): void => undefined
@@ -247,6 +253,22 @@ async function start(options: ServerOptions): Promise<Server> {
   const reporting = (options.report ?? []).length === 0 ? undefined : await import('./reporters/reporters.ts')
   const receivers = await reporting?.loadReceivers(real.clock, options.report ?? [])
   const monitor = (listen?.http ?? reporting) && (await import('./monitoring/metrics.ts'))
+  const activityModule = listen?.http && (await import('./activity/service.ts'))
+  const loadActivity = (): Promise<ActivityService> =>
+    (activity ??= (async () => {
+      const { ActivityService } = activityModule ?? (await import('./activity/service.ts'))
+      const server = await running.promise
+      if (closed !== undefined) throw new ControllerError('unavailable', 'The server is stopping')
+      const service = new ActivityService(server, { keepsHistory: listen?.http !== undefined })
+      closing.push(() => service.close())
+      return service
+    })())
+  /** Without `guard`, the caller has all rights. */
+  const activityFor = async (query: ActivityQuery, caller: Caller, guard?: AccessControl): Promise<Activity> => {
+    guard?.authorize(caller, 'activity')
+    const viewer = guard && caller.identity && { identity: caller.identity, usersDigest: guard.usersDigest }
+    return (await loadActivity()).query(query, viewer)
+  }
   try {
     const storeOptions = storeOptionsOf({ ...options, host, onEvent }, onHeld)
     if (options.cluster !== undefined) {
@@ -293,7 +315,7 @@ async function start(options: ServerOptions): Promise<Server> {
     }
     const httpUrl = (): string | undefined =>
       http &&
-      `${listen!.tls === undefined ? 'http' : 'https'}://${showAddress({ ...http.address, host: advertisedHost(listen!) })}`
+      `${listen!.tls === undefined ? 'http' : 'https'}://${showAddress({ ...http.addresses[0]!, host: advertisedHost(listen!) })}`
     const kafkaAddress = (): Address | undefined =>
       kafka && { host: advertisedHost(listen!), port: listen!.kafka!.advertisedPort ?? kafka.address.port }
     const loadBroker = (): Promise<Broker> =>
@@ -332,6 +354,7 @@ async function start(options: ServerOptions): Promise<Server> {
       takeFrontend: (connection) => (access ?? segmentServer).take(connection, { isFrontend: true }),
       onUnloaded: () => readers.forgetGroups((log) => store.containerOf(log).failure?.code === 'moved'),
       serveBroker: async (request) => (await loadBroker()).serve(request),
+      serveActivity: async (part) => (await loadActivity()).own[part](),
       state: () => ({
         http: httpUrl(),
         kafka: kafkaAddress(),
@@ -349,7 +372,7 @@ async function start(options: ServerOptions): Promise<Server> {
     closing.push(() =>
       own === undefined ? node!.close() : closeController({ clock: host.clock, store, segments, ...own }),
     )
-    const forCommands = withKafkaCalls(forLocal, (caller) => topicsOf(caller, undefined))
+    const forCommands = withKafkaCalls(withActivity(forLocal, activityFor), (caller) => topicsOf(caller, undefined))
     const local = await startLocalServer({ host, service: forCommands, address: CONTROLLER_ADDRESS })
     closing.push(() => local.close())
     // A failed store no longer answers.
@@ -363,7 +386,7 @@ async function start(options: ServerOptions): Promise<Server> {
     if (acls !== undefined) access?.watchReaders((readersOf) => acls.follow(readersOf))
     listeners?.serve({
       controller: withKafkaCalls(
-        node === undefined ? forNetwork : withClusterStatus(forNetwork, node, access),
+        withActivity(node === undefined ? forNetwork : withClusterStatus(forNetwork, node, access), (query, caller) => activityFor(query, caller, access)),
         (caller) => topicsOf(caller, access),
       ),
       takeConnection: (connection) => (access ?? segmentServer).take(connection),
@@ -409,18 +432,21 @@ async function start(options: ServerOptions): Promise<Server> {
       },
       requiresLogin: () => access?.requiresLogin() ?? false,
       listeners,
-      httpAddress: () => http?.address,
+      httpAddresses: () => http?.addresses ?? [],
       kafkaAddress: kafka?.address,
       broker: loadBroker,
       loadedBroker: () => broker,
       exportCounts: () => reporters?.counts ?? [],
       close,
     })
+    running.resolve(server)
     if (monitor === undefined) return server
     const metrics = new monitor.Metrics(server)
     closing.push(() => metrics.close())
     if (frontends !== undefined && backend !== undefined && listen?.http !== undefined) {
+      await loadActivity()
       const monitoring = {
+        activity: (query: ActivityQuery, caller: Caller) => activityFor(query, caller, access),
         failure: () => store.failure,
         unreadiness: () => node?.unreadiness,
         page: () => metrics.page(),
@@ -441,6 +467,7 @@ async function start(options: ServerOptions): Promise<Server> {
     return server
   } catch (error) {
     started.reject(error)
+    running.reject(error)
     secret.reject(new ControllerError('unavailable', 'The server could not start'))
     await close().catch(() => undefined)
     throw error
@@ -511,7 +538,7 @@ function serverOf(parts: {
   measures: Measures
   requiresLogin: () => boolean
   listeners: Listeners | undefined
-  httpAddress: () => Address | undefined
+  httpAddresses: () => readonly Address[]
   kafkaAddress: Address | undefined
   broker: Server['broker']
   loadedBroker: Server['loadedBroker']
@@ -533,7 +560,10 @@ function serverOf(parts: {
     broker: parts.broker,
     loadedBroker: parts.loadedBroker,
     get httpAddress(): Address | undefined {
-      return parts.httpAddress()
+      return parts.httpAddresses()[0]
+    },
+    get httpAddresses(): readonly Address[] {
+      return parts.httpAddresses()
     },
     get connections(): number {
       return segmentServer.stats().connections

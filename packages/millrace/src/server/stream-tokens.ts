@@ -1,6 +1,6 @@
 /**
- * Issues and verifies the tokens of `store.token()`. A token is its claims in JSON, and their HMAC-SHA256. The server
- * keeps no list of tokens, so issuing one costs no memory and no write.
+ * Issues and verifies the tokens of `store.token()` and of the console's sessions. A token is its claims in JSON, and their
+ * HMAC-SHA256. The server keeps no list of tokens, so issuing one costs no memory and no write.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import type { Login, OpenLogins } from '../access/identity.ts'
@@ -10,6 +10,8 @@ import type { Identity } from '../protocol/access/identity.ts'
 import { includes, type Right, shorthandOf, streamResource } from '../protocol/access/resources.ts'
 import {
   ExpiredTokenError,
+  parseSessionToken,
+  showSessionToken,
   showStreamToken,
   type SignedToken,
   termsProblem,
@@ -36,6 +38,11 @@ interface Claims extends Right {
   /** Identifies the issuer's password or API token, so that replacing it ends the token. */
   readonly login?: string | undefined
 }
+
+/** A session has the current rights of its user or API token, so it has none in its claims. */
+interface SessionClaims extends Pick<Identity, 'name' | 'oidc'>, Pick<Claims, 'untilMs' | 'login'> {}
+
+const SESSION_MS = 12 * 3_600_000
 
 export class StreamTokens {
   readonly #clock: Clock
@@ -78,10 +85,8 @@ export class StreamTokens {
   /** Rejects like `Logins.identify`. */
   async identify(token: SignedToken, logins: OpenLogins, from: Address | undefined): Promise<Identity> {
     const secret = await (await this.#secret).find()
-    const { payload, signature } = token
-    if (secret === undefined || !timingSafeEqual(Buffer.from(signature), Buffer.from(sign(secret, payload))))
-      return logins.refuse({ user: undefined, from, reason: 'wrong' })
-    const claims = JSON.parse(Buffer.from(payload, 'base64url').toString()) as Claims
+    const claims = secret && claimsOf<Claims>(token, sign(secret, token.payload))
+    if (!claims) return logins.refuse({ user: undefined, from, reason: 'wrong' })
     const { resource, permission, untilMs, name, account, login } = claims
     const isIssuerEntitled = (issuer: Login | undefined): boolean =>
       issuer !== undefined &&
@@ -104,6 +109,35 @@ export class StreamTokens {
     }
   }
 
+  /** Rejects like `Logins.identify`. */
+  async identifySession(token: SignedToken, logins: OpenLogins, from: Address | undefined): Promise<Identity> {
+    const secret = await (await this.#secret).find()
+    const claims = secret && claimsOf<SessionClaims>(token, signSession(secret, token.payload))
+    if (!claims) return logins.refuse({ user: undefined, from, reason: 'wrong' })
+    const { name, oidc, login, untilMs } = claims
+    const known = logins.find(name)
+    const isSame = known !== undefined && fingerprintOf(secret, known.credential) === login
+    const identity = oidc ? logins.findOidcUser?.({ ...oidc, untilMs }) : isSame ? known.identity : undefined
+    if (identity === undefined || this.#clock.now() >= untilMs)
+      throw new ExpiredTokenError('unauthenticated', 'The session has ended. Log in again')
+    // Its own variant, so that its reads and writes never continue with credentials that last longer.
+    return { ...identity, untilMs, variant: token.signature }
+  }
+
+  /** `credential` is absent for an OIDC user. */
+  async openSession(identity: Identity, credential: string | undefined): Promise<{ token: string; untilMs: number }> {
+    if (identity.isStreamToken === true)
+      throw new ControllerError('permission-denied', 'A stream token cannot log in. Use a password or an API token')
+    const secret = await (await this.#secret).findOrCreate()
+    const untilMs = Math.min(this.#clock.now() + SESSION_MS, identity.untilMs ?? Infinity)
+    const login = credential && fingerprintOf(secret, credential)
+    const claims: SessionClaims = { name: identity.name, oidc: identity.oidc, login, untilMs }
+    const payload = Buffer.from(JSON.stringify(claims)).toString('base64url')
+    const token = showSessionToken({ payload, signature: signSession(secret, payload) })
+    if (parseSessionToken(token) !== undefined) return { token, untilMs }
+    throw new ControllerError('invalid-argument', 'The token has too many groups for a cookie. Have the provider list fewer')
+  }
+
   async #issue(right: Right, issuer: Issuer | undefined, ttlMs: number): Promise<string> {
     const secret = await (await this.#secret).findOrCreate()
     const claims: Claims = {
@@ -120,6 +154,17 @@ export class StreamTokens {
 
 function sign(secret: string, text: string): string {
   return createHmac('sha256', secret).update(text).digest('base64url')
+}
+
+/** No payload has a space, so a stream token never passes as a session, nor the reverse. */
+function signSession(secret: string, payload: string): string {
+  return sign(secret, `session ${payload}`)
+}
+
+/** Undefined unless the token has the expected signature. */
+function claimsOf<T>({ payload, signature }: SignedToken, expected: string): T | undefined {
+  if (!timingSafeEqual(Buffer.from(signature), Buffer.from(expected))) return undefined
+  return JSON.parse(Buffer.from(payload, 'base64url').toString()) as T
 }
 
 /** Keyed, because browsers can read the claims. No payload has a space, so this is never a token's signature. */

@@ -7,9 +7,13 @@ import { isLoopback } from '../../base/host.ts'
 import { peerOf } from '../../base/node/tls.ts'
 import { accountOf } from '../../protocol/access/identity.ts'
 import { parseStreamToken } from '../../protocol/access/stream-token.ts'
+import type { Caller } from '../backend.ts'
 import { whenUnblocked } from './bodies.ts'
 import { type HttpOptions, transportOf } from './context.ts'
 import { HttpError } from './problems.ts'
+
+export const COOKIE = 'millrace_session'
+const COOKIE_VALUE = new RegExp(`(?:^|;) *${COOKIE}=(millrace_session_[\\w.-]+)`)
 
 const PREFLIGHT = {
   'access-control-allow-methods': 'GET, HEAD, POST, PUT, PATCH, DELETE',
@@ -19,12 +23,14 @@ const PREFLIGHT = {
 
 export function addAccessHooks(app: FastifyInstance, options: HttpOptions): void {
   const checkSite = siteCheck(options)
-  const authenticate = authentication(options)
   app.addHook('onRequest', async (request, reply) => {
     checkSite(request, reply)
     if (request.method === 'OPTIONS' && request.headers['access-control-request-method'] !== undefined)
       return reply.code(204).headers(PREFLIGHT).send()
-    if (request.routeOptions.config.isPublic !== true) await authenticate(request)
+    const { config, url } = request.routeOptions
+    if (config.isPublic === true) return undefined
+    request.caller = await authenticate(options, request, takeAuthorization(request) ?? sessionOf(request))
+    if (request.caller.identity === undefined) options.backend.authorize(request.caller, `${request.method} ${url}`)
     return undefined
   })
 }
@@ -80,10 +86,30 @@ function takeAuthorization(request: FastifyRequest): string | undefined {
   )
 }
 
-/** Sets `request.caller`, charges the connection to the caller, and waits until admission control lets it continue. */
-function authentication({ backend, tls }: HttpOptions): (request: FastifyRequest) => Promise<void> {
-  const peers = new WeakMap<object, string | undefined>()
-  return async (request) => {
+/**
+ * Whether the request comes from a page of this server, from the address bar, or from a program. `SameSite` is not enough,
+ * because a site includes other ports and subdomains. Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback.
+ */
+export function isSameOrigin({ headers: { origin, host, 'sec-fetch-site': site } }: FastifyRequest): boolean {
+  if (site !== undefined) return site === 'same-origin' || site === 'none'
+  return origin === undefined || URL.parse(origin)?.host === host
+}
+
+/** The session's cookie as an `Authorization` header. Other origins cannot use it, not even those of `--http-origin`. */
+export function sessionOf(request: FastifyRequest): string | undefined {
+  const token = COOKIE_VALUE.exec(request.headers.cookie ?? '')?.[1]
+  return token !== undefined && isSameOrigin(request) ? `Bearer ${token}` : undefined
+}
+
+/** The names in client certificates, by socket. */
+const peers = new WeakMap<object, string | undefined>()
+
+/** Identifies the caller, charges the connection to it, and waits until admission control lets it continue. */
+export async function authenticate(
+  { backend, tls }: HttpOptions,
+  request: FastifyRequest,
+  authorization: string | undefined,
+): Promise<Caller> {
     const transport = transportOf(request)
     const { flow, remote: remoteAddress } = transport
     const socket = transport.socket as TLSSocket
@@ -91,7 +117,6 @@ function authentication({ backend, tls }: HttpOptions): (request: FastifyRequest
       throw new HttpError(403, 'This server requires a client certificate signed by its CA', 'unauthorized')
     if (socket.authorized && !peers.has(socket)) peers.set(socket, peerOf(socket))
     const peer = peers.get(socket)
-    const authorization = takeAuthorization(request)
     const identify = (): ReturnType<typeof backend.identify> =>
       backend.identify(authorization, remoteAddress, peer)
     let identity = await identify()
@@ -101,8 +126,5 @@ function authentication({ backend, tls }: HttpOptions): (request: FastifyRequest
       // Authenticates again after a wait: a principal that has lost its rights meanwhile must not use them.
       if (flow.isBlocked) identity = await whenUnblocked(transport).then(identify)
     }
-    request.caller = { identity, authorization, peer, remoteAddress }
-    if (identity === undefined)
-      backend.authorize(request.caller, `${request.method} ${request.routeOptions.url}`)
-  }
+  return { identity, authorization, peer, remoteAddress }
 }

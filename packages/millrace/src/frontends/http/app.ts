@@ -11,6 +11,7 @@ import { DISCONNECTED, type HttpOptions, type RouteContext, transportOf } from '
 import { addOpenApi, EXPECTED } from './openapi.ts'
 import { pravegaRoutes, withoutTrailingSlash } from './pravega/routes.ts'
 import { HttpError, PROBLEM_TYPE, problemOf } from './problems.ts'
+import { activityRoutes } from './routes/activity.ts'
 import { chunkRoutes } from './routes/chunks.ts'
 import { clusterRoutes } from './routes/cluster.ts'
 import { eventRoutes } from './routes/events.ts'
@@ -18,6 +19,7 @@ import { groupRoutes } from './routes/groups.ts'
 import { historyRoutes } from './routes/history.ts'
 import { monitoringRoutes } from './routes/monitoring.ts'
 import { scopeRoutes } from './routes/scopes.ts'
+import { sessionRoutes } from './routes/session.ts'
 import { streamRoutes } from './routes/streams.ts'
 import { tableRoutes } from './routes/tables.ts'
 import { tokenRoutes } from './routes/tokens.ts'
@@ -36,6 +38,8 @@ const ROUTES: readonly ((app: FastifyInstance, context: RouteContext) => void)[]
   topicRoutes,
   monitoringRoutes,
   clusterRoutes,
+  activityRoutes,
+  sessionRoutes,
   tokenRoutes,
   pravegaRoutes,
 ]

@@ -2,6 +2,7 @@
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
 import type { Address, ServerTls } from '../../base/host.ts'
+import type { Activity, ActivityQuery } from '../../protocol/activity.ts'
 import type { ClusterStatus } from '../../protocol/cluster-status.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
 import type { Backend, Caller } from '../backend.ts'
@@ -16,6 +17,10 @@ export interface HttpOptions {
   /** The first call loads the Kafka broker. */
   readonly topics: (caller: Caller) => Promise<TopicService>
   readonly address: Address
+  /** Further ports on the same host. All ports serve the same. */
+  readonly otherPorts?: readonly number[] | undefined
+  /** For tests. The default is the console that came with the package. */
+  readonly consoleDirectory?: string | undefined
   /** Web origins that may call the API, such as `https://shop.example`. The server's own origin always may. */
   readonly origins: readonly string[]
   /** See `Network.listen`. */
@@ -29,6 +34,8 @@ export interface Monitoring {
   unreadiness(): string | undefined
   /** The metrics in the Prometheus text format. */
   page(): Promise<Buffer>
+  /** Shows only what the caller may see. */
+  activity(query: ActivityQuery, caller: Caller): Promise<Activity>
   /** Absent on a single server. */
   readonly cluster?: (() => Promise<ClusterStatus>) | undefined
   readonly requests: {

@@ -1,9 +1,10 @@
-/** The HTTP port. The routes, and fastify with them, are loaded at the first request. */
+/** The HTTP ports. The routes, and fastify with them, are loaded at the first request. */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { type FlowSocket, listenForFlows } from '../../admission/flow-socket.ts'
+import { type FlowListener, type FlowSocket, listenForFlows } from '../../admission/flow-socket.ts'
 import type { Address } from '../../base/host.ts'
 import type { App } from './app.ts'
+import { serveConsole } from './console-files.ts'
 import { type HttpOptions, IDLE_MS } from './context.ts'
 import { rawProblem } from './problems.ts'
 
@@ -16,25 +17,35 @@ const HEADER_BYTES_MAX = 32 * 1024
 const REQUEST_BYTES = 16 * 1024
 /** How long the responses in flight may take after the routes have closed. */
 const GRACE_MS = 1000
+/** Loading the routes blocks the event loop. A browser gets this long to fetch the console's files first. */
+const LOAD_DELAY_MS = 50
 
 export interface HttpServer {
-  /** With the actual port, even if port 0 was requested. */
-  readonly address: Address
-  /** Finishes the writes in flight, ends all reads, and closes the port. */
+  /** With the actual ports, even if port 0 was requested. */
+  readonly addresses: readonly Address[]
+  /** Finishes the writes in flight, ends all reads, and closes the ports. */
   close(): Promise<void>
 }
 
-/** Rejects with `NetworkError` `in-use` if the port is taken. */
+/** Rejects with `NetworkError` `in-use` if a port is taken. */
 export async function startHttpServer(options: HttpOptions): Promise<HttpServer> {
-  const { backend, address, tls } = options
+  const { backend, address, otherPorts = [], tls } = options
   const connections = new Map<Duplex, Connection>()
   let app: App | undefined
   let loading: Promise<App> | undefined
   let isClosing = false
   const load = async (): Promise<App> => (app = await (await import('./app.ts')).createApp(options))
+  const preload = (): void => {
+    // The next request tries again, and reports the failure.
+    if (!isClosing) (loading ??= load()).catch(() => (loading = undefined))
+  }
   const serve = (request: IncomingMessage, response: ServerResponse): void => {
     if (isClosing) return void request.socket.destroy()
     connections.get(request.socket)?.track(response)
+    if (serveConsole(options, request, response)) {
+      if (loading === undefined) setTimeout(preload, LOAD_DELAY_MS).unref()
+      return
+    }
     if (app !== undefined) return app.serve(request, response)
     ;(loading ??= load()).then(
       (loaded) => loaded.serve(request, response),
@@ -53,23 +64,28 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
       socket.end(rawProblem(431, `The URL and the headers exceed ${HEADER_BYTES_MAX} bytes`))
     else socket.end(rawProblem(400, `The request is not valid HTTP/1.1. ${error.message}`))
   })
-  const listener = await listenForFlows(
-    { admission: backend.admission, address, tls, protocol: 'http/1.1' },
-    (transport) => {
-      connections.set(transport, new Connection(transport))
-      transport.once('close', () => connections.delete(transport))
-      http.emit('connection', transport)
-    },
-  )
-  return {
-    address: listener.address,
-    async close() {
-      isClosing = true
-      await (await loading?.catch(() => undefined))?.close()
-      for (const connection of connections.values()) connection.close()
-      await listener.close(GRACE_MS)
-    },
+  const accept = (transport: FlowSocket): void => {
+    connections.set(transport, new Connection(transport))
+    transport.once('close', () => connections.delete(transport))
+    http.emit('connection', transport)
   }
+  const listeners: FlowListener[] = []
+  const close = async (): Promise<void> => {
+    isClosing = true
+    await (await loading?.catch(() => undefined))?.close()
+    for (const connection of connections.values()) connection.close()
+    await Promise.all(listeners.map((listener) => listener.close(GRACE_MS)))
+  }
+  try {
+    for (const port of [address.port, ...otherPorts]) {
+      const own = { admission: backend.admission, address: { ...address, port }, tls }
+      listeners.push(await listenForFlows({ ...own, protocol: 'http/1.1' }, accept))
+    }
+  } catch (error) {
+    await close()
+    throw error
+  }
+  return { addresses: listeners.map((listener) => listener.address), close }
 }
 
 /** Closes a connection that has had no request in progress for a while, also if its headers arrive too slowly. */

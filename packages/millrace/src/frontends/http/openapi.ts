@@ -70,10 +70,11 @@ export async function addOpenApi(app: FastifyInstance): Promise<void> {
           token: { type: 'http', scheme: 'bearer' },
           password: { type: 'http', scheme: 'basic' },
           streamToken: { type: 'apiKey', in: 'query', name: 'access_token' },
+          session: { type: 'apiKey', in: 'cookie', name: 'millrace_session' },
         },
       },
       // The empty alternative is for a server without users.
-      security: [{ token: [] }, { password: [] }, { streamToken: [] }, {}],
+      security: [{ token: [] }, { password: [] }, { streamToken: [] }, { session: [] }, {}],
     },
     refResolver: { buildLocalReference: ({ $id }) => $id as string },
     transform: ({ schema, url, route }) => ({

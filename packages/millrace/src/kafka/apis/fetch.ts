@@ -182,7 +182,7 @@ async function readInto(
     // The stream's head has moved, and the log start may have to follow it.
     if (read.isTruncated) await cleaner.trim().then(requireInRange)
     for (const batch of read.batches) fetch.batches.push(batch)
-    fetch.partition!.traffic.read(read.batches)
+    fetch.partition!.countRead(read.batches)
     fetch.next = read.end
     fetch.bytesLeft -= read.bytes
     return read.bytes

@@ -133,9 +133,21 @@ export class Partition {
         )
       const appended = this.#append(batch, header, number)
       this.traffic.written(header.count, batch.length)
+      // Events are counted when they reach the stream.
+      if (!log.limits.hasEvents) log.site.store.loads.traffic.recent?.written(log.nameOf('log'), header.count, batch.length)
       return appended
     } finally {
       this.#waiting.delete(waiting)
+    }
+  }
+
+  /** Counts batches that a consumer gets. */
+  countRead(batches: readonly Buffer[]): void {
+    const { log } = this
+    for (const batch of batches) {
+      const { count } = headerOf(batch)
+      this.traffic.read(count, batch.length)
+      log.site.store.loads.traffic.recent?.read(log.nameOf('log'), count, batch.length)
     }
   }
 

@@ -122,6 +122,6 @@ async function readCommitted(
   // The cleaner may have forgotten aborted transactions that these batches belong to.
   if (state.base !== base || state.start !== start) return readCommitted(partition, from, bytesMax)
   const committed = read.batches.filter((batch) => state.isCommitted(headerOf(batch)))
-  partition.traffic.read(committed)
+  partition.countRead(committed)
   return { batches: committed.map((batch) => batch.toString('base64')), next: read.end, stable }
 }

@@ -17,6 +17,8 @@ export interface Identity {
   readonly isShared?: boolean | undefined
   /** The caller presented a token of `store.token()`. `name` and `account` are those of its issuer. */
   readonly isStreamToken?: boolean | undefined
+  /** What an OIDC provider has said about the caller. */
+  readonly oidc?: { readonly name: string; readonly subject: string; readonly groups: readonly string[] }
   /** Explains, for error messages, why the caller has few or no permissions. */
   readonly hint?: string | undefined
   /** The patterns of the access lists that `permissionOn` consults, for listings of rights. */

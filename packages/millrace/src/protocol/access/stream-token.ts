@@ -5,6 +5,10 @@ import { ControllerError } from '../controller/service.ts'
 const PREFIX = 'millrace_stream_'
 const TOKEN = new RegExp(`^${PREFIX}([\\w-]{1,4000})\\.([\\w-]{43})$`)
 
+/** A session's token has the same form. It is the value of the console's cookie. */
+const SESSION_PREFIX = 'millrace_session_'
+const SESSION = new RegExp(`^${SESSION_PREFIX}([\\w-]{1,3900})\\.([\\w-]{43})$`)
+
 export const TOKEN_TTL_MS_MAX: number = 24 * 3_600_000
 
 export interface SignedToken {
@@ -20,6 +24,16 @@ export function showStreamToken({ payload, signature }: SignedToken): string {
 /** Undefined for any other text. Does not verify the signature. */
 export function parseStreamToken(text: string): SignedToken | undefined {
   const [, payload, signature] = TOKEN.exec(text) ?? []
+  return payload === undefined || signature === undefined ? undefined : { payload, signature }
+}
+
+export function showSessionToken({ payload, signature }: SignedToken): string {
+  return `${SESSION_PREFIX}${payload}.${signature}`
+}
+
+/** Like `parseStreamToken`. Also undefined if the token is too long for a cookie. */
+export function parseSessionToken(text: string): SignedToken | undefined {
+  const [, payload, signature] = SESSION.exec(text) ?? []
   return payload === undefined || signature === undefined ? undefined : { payload, signature }
 }
 

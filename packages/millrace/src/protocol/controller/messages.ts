@@ -90,6 +90,8 @@ export interface ServerResponse {
   readonly clusterStatus?: string
   /** See `KAFKA_CALL`. */
   readonly kafka?: string
+  /** See `ACTIVITY_CALL`. */
+  readonly activity?: string
 }
 
 // Streams

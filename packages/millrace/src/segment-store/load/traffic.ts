@@ -1,6 +1,6 @@
 /**
  * Per-stream counters of events written and read, for metrics. Up to `STREAMS_MAX` streams have their own counters. All
- * other streams share one set.
+ * other streams share one set. The console needs the busiest streams whatever their number, so `takeRecent` has no limit.
  */
 import { userStreamOf } from '../../protocol/names.ts'
 import { eventsBefore } from '../state/segment-index.ts'
@@ -9,12 +9,15 @@ import type { Segment } from '../state/segment.ts'
 export const STREAMS_MAX = 1000
 
 /** Monotonic counters. Bytes include event headers. */
-export interface Traffic {
+export interface Volumes {
   writtenEvents: number
   writtenBytes: number
   /** Approximate, since a reply may end in the middle of an event. */
   readEvents: number
   readBytes: number
+}
+
+export interface Traffic extends Volumes {
   retries: number
   scales: number
 }
@@ -26,12 +29,14 @@ export class StreamTraffic {
   readonly #scaledMs = new WeakMap<Traffic, number>()
   /** Cache, so that names are parsed only once. */
   #bySegment = new WeakMap<Segment, Traffic>()
+  #recent: RecentTraffic | undefined
 
   /** Counts events before they are added to a segment. */
   appended(segment: Segment, events: number, bytes: number): void {
     const traffic = this.#bySegment.get(segment) ?? this.#find(segment)
     traffic.writtenEvents += events
     traffic.writtenBytes += bytes
+    if (traffic !== INTERNAL) this.#recent?.written(segment.name, events, bytes)
   }
 
   /** Counts a reply to a reader. */
@@ -39,8 +44,26 @@ export class StreamTraffic {
     if (bytes === 0) return
     const traffic = this.#bySegment.get(segment) ?? this.#find(segment)
     if (traffic === INTERNAL) return
-    traffic.readEvents += Math.max(0, eventsBefore(segment, offset + bytes) - eventsBefore(segment, offset))
+    const events = Math.max(0, eventsBefore(segment, offset + bytes) - eventsBefore(segment, offset))
+    traffic.readEvents += events
     traffic.readBytes += bytes
+    this.#recent?.read(segment.name, events, bytes)
+  }
+
+  /** Kafka's partitions add what does not go through `appended` and `read`. Undefined before `takeRecent`. */
+  get recent(): RecentTraffic | undefined {
+    return this.#recent
+  }
+
+  /** The traffic since the previous call. The first call starts the counting. */
+  takeRecent(): RecentTraffic {
+    const recent = this.#recent ?? new RecentTraffic()
+    this.#recent = new RecentTraffic()
+    return recent
+  }
+
+  stopRecent(): void {
+    this.#recent = undefined
   }
 
   retried(segment: Segment): void {
@@ -95,6 +118,35 @@ export class StreamTraffic {
     const traffic = noTraffic()
     this.#byStream.set(stream, traffic)
     return traffic
+  }
+}
+
+/** The traffic of a short period. */
+export class RecentTraffic {
+  readonly total: Volumes = noTraffic()
+  /** By the name of a segment, which begins with `scope/stream/`. */
+  readonly bySegment: Map<string, Volumes> = new Map()
+
+  written(segment: string, events: number, bytes: number): void {
+    const own = this.#of(segment)
+    own.writtenEvents += events
+    own.writtenBytes += bytes
+    this.total.writtenEvents += events
+    this.total.writtenBytes += bytes
+  }
+
+  read(segment: string, events: number, bytes: number): void {
+    const own = this.#of(segment)
+    own.readEvents += events
+    own.readBytes += bytes
+    this.total.readEvents += events
+    this.total.readBytes += bytes
+  }
+
+  #of(segment: string): Volumes {
+    let own = this.bySegment.get(segment)
+    if (own === undefined) this.bySegment.set(segment, (own = noTraffic()))
+    return own
   }
 }
 

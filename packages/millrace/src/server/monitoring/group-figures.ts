@@ -28,6 +28,8 @@ export interface ReaderFigures {
 }
 
 export interface GroupFigures extends ReaderFigures {
+  /** `scope/stream` */
+  readonly streams: readonly string[]
   readonly readerCount: number
   readonly unassigned: number
   /** Absent if there is no memory for it. `read` then stands still. */
@@ -97,7 +99,8 @@ export async function figuresOf(
       }
   const unassigned = state.unassigned.size
   const segments = owners.size + unassigned
-  return { ...lagOf(unread), segments, unassigned, readerCount: state.readers.length, read, detail }
+  const streams = [...state.config.startingStreamCuts.keys()]
+  return { ...lagOf(unread), streams, segments, unassigned, readerCount: state.readers.length, read, detail }
 }
 
 /** Misses a segment that was both created and finished in between. */

@@ -133,7 +133,8 @@ async function kafkaFiguresOf(server: Server): Promise<KafkaFigures | undefined>
   return broker && (await import('../kafka.ts')).figuresOf(broker)
 }
 
-function expiryOf(server: Server): number | undefined {
+/** When the TLS certificate expires, in milliseconds since 1970. */
+export function expiryOf(server: Server): number | undefined {
   try {
     const pem = server.certificate()
     return pem === undefined ? undefined : Date.parse(new X509Certificate(pem).validTo)

@@ -48,12 +48,18 @@ export interface Survey {
   readonly groups: readonly GroupName[]
 }
 
-export async function surveyOf(store: SegmentStore): Promise<Survey> {
-  const { clock } = store.host
+interface Scan extends Pick<Survey, 'groups' | 'groupCount'> {
+  /** Of all streams with a segment on this node, by name. */
+  readonly sizes: Map<string, StreamSize>
+  readonly markCount: number
+  /** The time for which the scan has used the event loop. */
+  readonly busyMs: number
+}
+
+export async function scan(store: SegmentStore): Promise<Scan> {
   const sizes = new Map<string, StreamSize>()
-  const others = nothing()
   const groups = new Highest<GroupName>(GROUPS_MAX)
-  let [groupCount, markCount] = [0, 0]
+  let [groupCount, markCount, busyMs] = [0, 0, 0]
   const visit = (segment: Segment): void => {
     const { name, type, lastModifiedMs } = segment
     if (type !== 'stream') return
@@ -71,7 +77,14 @@ export async function surveyOf(store: SegmentStore): Promise<Survey> {
     groupCount++
     groups.add({ group, segment: name }, lastModifiedMs)
   }
-  for (const { segments } of store.containers) await visitInSlices(clock, segments, visit)
+  for (const { segments } of store.containers) busyMs += await visitInSlices(store.host.clock, segments, visit)
+  return { sizes, groups: groups.take(), groupCount, markCount, busyMs }
+}
+
+export async function surveyOf(store: SegmentStore): Promise<Survey> {
+  const { clock } = store.host
+  const { sizes, groups, groupCount, markCount } = await scan(store)
+  const others = nothing()
   // The controller counts the scales, also of streams that have no segment on its node.
   if (store.isNode)
     for (const stream of store.loads.traffic.scaledSince(clock.monotonicMs() - SCALED_MS))
@@ -88,7 +101,7 @@ export async function surveyOf(store: SegmentStore): Promise<Survey> {
     streams: new Map(largest.take()),
     others,
     groupCount,
-    groups: groups.take(),
+    groups,
   }
 }
 

@@ -23,6 +23,7 @@ export interface HttpTestOptions
   /** Also opens a Kafka port. */
   readonly kafka?: Partial<KafkaOptions>
   readonly origins?: readonly string[]
+  readonly consoleDirectory?: string
   readonly tls?: () => ServerTls
 }
 
@@ -48,7 +49,7 @@ export interface ServedHttp {
 
 /** The server closes when the test ends. The test fails if a request has failed through the server's fault. */
 export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): Promise<ServedHttp> {
-  const { users, origins = [], tls, kafka, ...limits } = options
+  const { users, origins = [], tls, kafka, consoleDirectory, ...limits } = options
   const data = await mkdtemp(join(tmpdir(), 'millrace-http-'))
   const [host, file] = [nodeHost(), join(data, 'users')]
   const writeUsers = async (all: Users): Promise<void> => {
@@ -70,7 +71,7 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
       controller: address,
       segmentStore: address,
       transport: 'local',
-      http: { address, origins },
+      http: { address, origins, consoleDirectory },
       kafka: kafka && { address, ...kafka },
       tls,
       logins: { open: async (given) => (logins = await openLogins({ host, file, ...given })) },

@@ -2,6 +2,7 @@
 import { resolve } from 'node:path'
 import { showAddress } from '../../../base/host.ts'
 import type { ServerConfig } from '../../../server/config.ts'
+import { consoleUrlOf } from '../../../server/console-url.ts'
 import type { Server, ServerEvent } from '../../../server/server.ts'
 import { showBytes, showCount } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
@@ -27,6 +28,8 @@ interface Facts {
   readonly controller: string
   readonly segmentStore: string
   readonly http?: string
+  /** Absent if browsers refuse every HTTP port. */
+  readonly console?: string
   /** `HOST:PORT` */
   readonly kafka?: string
   readonly data: string
@@ -60,6 +63,7 @@ export async function announce(started: Started): Promise<void> {
 
 function factsOf({ config, server }: Started): Facts {
   const http = server.httpAddress
+  const consoleUrl = consoleUrlOf(server.httpAddresses, config.tlsCert !== undefined)
   const archive = server.store.archive?.objects.store.url
   const { self, roster } = server.node ?? {}
   const cluster = self && {
@@ -74,6 +78,7 @@ function factsOf({ config, server }: Started): Facts {
     controller: `${scheme}://${showAddress(server.controllerAddress!)}`,
     segmentStore: `${scheme}://${showAddress(server.segmentStoreAddress!)}`,
     ...(http === undefined ? {} : { http: `${web}://${showAddress(http)}` }),
+    ...(consoleUrl === undefined ? {} : { console: consoleUrl }),
     ...(server.kafkaAddress === undefined ? {} : { kafka: showAddress(server.kafkaAddress) }),
     data: resolve(config.data),
     ...(archive === undefined ? {} : { archive }),
@@ -90,10 +95,12 @@ function banner({ config, recovery, server }: Started, facts: Facts): string {
   const { http, kafka, archive, cluster } = facts
   const localSize = config.localSize === undefined ? '' : `, local size ${showBytes(config.localSize)}`
   const mode = server.store.archive?.stats().isReadOnly === true ? ', read-only until --take-over' : localSize
+  const noConsole = `browsers refuse port ${server.httpAddress?.port}; add another, such as --http-port 10081`
   return [
     `Millrace is ready after ${facts.readyMs} ms.`,
     `  clients           ${facts.controller}  (segment store ${facts.segmentStore})`,
     ...(http === undefined ? [] : [`  HTTP              ${http}  (/api/openapi.json, /metrics, /readyz)`]),
+    ...(http === undefined ? [] : [`  console           ${facts.console ?? noConsole}`]),
     ...(kafka === undefined ? [] : [`  Kafka             ${kafka}`]),
     `  security          TLS ${facts.tls}, authentication ${facts.authentication}`,
     ...(cluster === undefined

@@ -136,7 +136,8 @@ async function start(
   { tls, logins }: Pick<NonNullable<ServerOptions['listen']>, 'tls' | 'logins'>,
   onEvent: (event: ServerEvent) => void,
 ): Promise<Server> {
-  const { host, httpPort, httpOrigins: origins, kafkaPort } = config
+  const { host, httpOrigins: origins, kafkaPort } = config
+  const [httpPort, ...otherPorts] = config.httpPort
   return startServer({
     host: nodeHost(),
     data: config.data,
@@ -159,7 +160,7 @@ async function start(
     listen: {
       controller: { host, port: config.controllerPort },
       segmentStore: { host, port: config.segmentStorePort },
-      http: httpPort === undefined ? undefined : { address: { host, port: httpPort }, origins },
+      http: httpPort === undefined ? undefined : { address: { host, port: httpPort }, otherPorts, origins },
       kafka:
         kafkaPort === undefined
           ? undefined
@@ -185,7 +186,7 @@ const PORTS = ['controllerPort', 'segmentStorePort', 'httpPort', 'kafkaPort', 'p
 
 function nameThePort(error: unknown, config: ServerConfig): unknown {
   if (!(error instanceof NetworkError) || error.code !== 'in-use') return error
-  const taken = PORTS.find((key) => new RegExp(`(Port |:)${config[key]}\\b`).test(error.message))
+  const taken = PORTS.find((key) => [config[key]].flat().some((port) => new RegExp(`(Port |:)${port}\\b`).test(error.message)))
   if (taken === undefined) return error
   return new CommandError(
     Exit.failed,

@@ -318,6 +318,13 @@ export declare type ServerResponse = Message<"io.pravega.controller.stream.api.g
    * @generated from field: string kafka = 1001;
    */
   kafka: string;
+
+  /**
+   * Millrace only: rates, lags and problems as JSON, if the call's metadata has a query for them.
+   *
+   * @generated from field: string activity = 1002;
+   */
+  activity: string;
 };
 
 /**

@@ -1,0 +1,89 @@
+/** Serves the console's files. It does without fastify, whose loading would delay the first paint. */
+import { readFileSync } from 'node:fs'
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { extname, join } from 'node:path'
+import type { FlowSocket } from '../../admission/flow-socket.ts'
+import type { HttpOptions } from './context.ts'
+
+/** It cannot match a path outside the directory. */
+const FILE = /^\/((?:assets\/)?[\w-][\w.-]*\.\w+)?(?:\?|$)/
+const TYPES: Readonly<Record<string, string>> = {
+  '.html': 'text/html; charset=utf-8',
+  '.js': 'text/javascript; charset=utf-8',
+  '.css': 'text/css; charset=utf-8',
+  '.svg': 'image/svg+xml',
+  '.png': 'image/png',
+  '.ico': 'image/x-icon',
+}
+/** The best first. The build writes these files beside the plain one. */
+const ENCODINGS = [
+  { name: 'br', suffix: '.br' },
+  { name: 'gzip', suffix: '.gz' },
+] as const
+
+const HEADERS = {
+  'content-security-policy':
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; " +
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+  'cross-origin-opener-policy': 'same-origin',
+  'referrer-policy': 'same-origin',
+  'x-content-type-options': 'nosniff',
+  vary: 'accept-encoding',
+}
+
+const NOT_BUILT = Buffer.from(`<!doctype html>
+<html lang="en"><title>Millrace</title>
+<h1>The console is not built</h1>
+<p>In a checkout, run <code>npm run build:console</code> and reload this page. In an application, leave the package
+<code>millrace</code> out of the bundle.</p>
+<p>The <a href="api/openapi.json">HTTP API</a> works without the console.</p></html>
+`)
+
+/** Returns false, and sends nothing, unless the request is for the console. The files are public: they contain no data. */
+export function serveConsole(options: HttpOptions, request: IncomingMessage, response: ServerResponse): boolean {
+  const { method = '', url = '', headers } = request
+  const match = method === 'GET' || method === 'HEAD' ? FILE.exec(url) : null
+  const name = match?.[1] ?? 'index.html'
+  const type = TYPES[extname(name)]
+  if (match === null || type === undefined) return false
+  const directory = options.consoleDirectory ?? builtConsole()
+  const file = directory === undefined ? undefined : read(join(directory, name), headers['accept-encoding'])
+  if (file === undefined && name !== 'index.html') return false
+  const { body, encoding } = file ?? { body: NOT_BUILT }
+  const status = file === undefined ? 404 : 200
+  const { flow } = request.socket as unknown as FlowSocket
+  flow.charge('session', body.length)
+  response.once('close', () => flow.charge('session', -body.length))
+  response.writeHead(status, {
+    ...HEADERS,
+    'content-type': type,
+    'content-length': body.length,
+    // The names of assets contain a hash of their contents.
+    'cache-control': name.startsWith('assets/') ? 'public, max-age=31536000, immutable' : 'no-cache',
+    ...(encoding === undefined ? {} : { 'content-encoding': encoding }),
+  })
+  response.end(body)
+  options.monitoring.requests.count(method, '/', status, undefined)
+  return true
+}
+
+/** Synchronous, so that pipelined requests cannot hold descriptors, and the time is charged to their connection. */
+function read(path: string, accepted = ''): { body: Buffer; encoding?: string | undefined } | undefined {
+  const names = accepted.split(',').filter((one) => !/; *q=0(\.0*)? *$/.test(one))
+  const encodings = ENCODINGS.filter(({ name }) => names.some((one) => one.split(';')[0]!.trim() === name))
+  for (const { name, suffix } of [...encodings, { name: undefined, suffix: '' }])
+    try {
+      return { body: readFileSync(path + suffix), encoding: name }
+    } catch {
+      // The build has not written this file.
+    }
+  return undefined
+}
+
+/** Undefined inside an application's bundle, whose neighbours are not ours to serve. */
+function builtConsole(): string | undefined {
+  const dirname = (import.meta.dirname as string | undefined) ?? ''
+  if (/[\\/]src[\\/]frontends[\\/]http$/.test(dirname)) return join(dirname, '../../../../console/dist')
+  const packed = /^(.*[\\/]dist)(?:[\\/]cjs)?[\\/]code$/.exec(dirname)?.[1]
+  return packed && join(packed, 'console')
+}

@@ -1,0 +1,89 @@
+/** `GET /api/activity`: what the console's live views and `millrace top` show. */
+import type { FastifyInstance } from 'fastify'
+import { type ActivityQuery, GROUP_SORTS, ROWS_MAX, STREAM_SORTS } from '../../../protocol/activity.ts'
+import type { RouteContext } from '../context.ts'
+import { object, response, type Schema, TEXT } from '../openapi.ts'
+
+const NUMBER: Schema = { type: 'number' }
+const OR_NULL: Schema = { type: ['number', 'null'] }
+const arrayOf = (items: Schema): Schema => ({ type: 'array', items })
+const pageOf = (item: Schema): Schema => object({ total: NUMBER, items: arrayOf(item) })
+const numbers = (...names: string[]): Record<string, Schema> => Object.fromEntries(names.map((name) => [name, NUMBER]))
+
+const QUERY = {
+  filter: { ...TEXT, description: 'Text that the name must contain, in any case' },
+  scope: TEXT,
+  stream: { ...TEXT, description: '`scope/stream`: only this stream, and the groups that read it' },
+  group: { ...TEXT, description: '`scope/group`: only this group, and the streams that it reads' },
+  sort: { ...TEXT, enum: STREAM_SORTS, description: 'The order of the streams. The default is `written`' },
+  groupSort: { ...TEXT, enum: GROUP_SORTS, description: 'The order of the groups. The default is `lag`' },
+  limit: { type: 'integer', minimum: 0, maximum: ROWS_MAX, description: 'Rows per list. The default is 20' },
+  offset: { type: 'integer', minimum: 0 },
+  since: { ...NUMBER, description: '`history` has only samples after this `timeMs`' },
+}
+
+const RATES = numbers('writtenEvents', 'writtenBytes', 'readEvents', 'readBytes')
+const SAMPLE = {
+  ...RATES,
+  ...numbers('timeMs', 'diskUsedBytes', 'memoryBytes', 'connections'),
+  appendP50Ms: OR_NULL,
+  appendP99Ms: OR_NULL,
+  diskFreeBytes: OR_NULL,
+  archiveWaitingBytes: OR_NULL,
+}
+const GROUP_NAME = { type: { ...TEXT, enum: ['reader', 'kafka'] }, name: TEXT }
+const PROBLEM = {
+  code: TEXT,
+  severity: { ...TEXT, enum: ['critical', 'warning'] },
+  summary: TEXT,
+  remedy: TEXT,
+  node: TEXT,
+  group: object(GROUP_NAME),
+}
+
+const ACTIVITY = object(
+  {
+    timeMs: { ...NUMBER, description: 'When the lists were computed, in milliseconds since 1970' },
+    intervalMs: { ...NUMBER, description: 'How often the lists are computed' },
+    problems: arrayOf(object(PROBLEM, ['node', 'group'])),
+    totals: object({ ...SAMPLE, ...numbers('streams', 'groups', 'segments', 'storedBytes', 'nodes') }),
+    history: { ...arrayOf(object(SAMPLE)), description: 'One sample per 2 seconds, for up to 5 minutes' },
+    streams: pageOf(
+      object({
+        name: TEXT,
+        ...RATES,
+        ...numbers('bytes', 'localBytes', 'archivedBytes', 'events', 'segments'),
+        recent: { ...arrayOf(NUMBER), description: 'Up to 30 values of `writtenEvents`' },
+      }),
+    ),
+    groups: pageOf(
+      object({
+        ...GROUP_NAME,
+        streams: arrayOf(TEXT),
+        readers: NUMBER,
+        lag: { ...NUMBER, description: 'Unread events' },
+        lagMs: { ...OR_NULL, description: 'The age of the oldest unread event, if it is known' },
+        recent: { ...arrayOf(NUMBER), description: 'Up to 30 values of `lag`' },
+      }),
+    ),
+  },
+  ['totals'],
+)
+
+export function activityRoutes(app: FastifyInstance, { monitoring }: RouteContext): void {
+  app.get<{ Querystring: ActivityQuery }>(
+    '/api/activity',
+    {
+      schema: {
+        operationId: 'getActivity',
+        tags: ['monitoring'],
+        summary: 'Problems, totals, and the rates and lags of streams and groups',
+        description:
+          "Lists what the caller has any permission on. Totals and the server's problems need permission to read everything.",
+        querystring: object(QUERY, Object.keys(QUERY)),
+        response: { 200: response('Of the whole cluster. Rates are per second', ACTIVITY) },
+      },
+    },
+    ({ query, caller }) => monitoring.activity(query, caller),
+  )
+}

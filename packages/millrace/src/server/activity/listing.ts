@@ -1,0 +1,151 @@
+/** The streams and groups of the whole cluster at one time. All viewers share it, and each sees a part. */
+import type { Clock } from '../../base/host.ts'
+import { visitInSlices } from '../../base/slices.ts'
+import type { Identity } from '../../protocol/access/identity.ts'
+import { streamResource } from '../../protocol/access/resources.ts'
+import type { Activity, ActivityQuery, GroupActivity, Problem, StreamActivity, Totals } from '../../protocol/activity.ts'
+import { type Lists, type OwnGroup, rounded } from './own.ts'
+import { problemOfGroup } from './problems.ts'
+
+const RECENT_MAX = 30
+const GROUP_PROBLEMS_MAX = 5
+const STREAM_KEYS = { written: 'writtenEvents', read: 'readEvents', bytes: 'bytes', events: 'events', segments: 'segments' } as const
+
+export interface Viewer {
+  readonly identity: Identity
+  /** Changes when any rights change. */
+  readonly usersDigest: string | undefined
+}
+
+type StreamRow = { -readonly [K in keyof StreamActivity]: StreamActivity[K] }
+type GroupRow = OwnGroup & GroupActivity
+
+export class Listing {
+  readonly counts: Pick<Totals, 'streams' | 'groups'> & { segments: number; storedBytes: number } = { streams: 0, groups: 0, segments: 0, storedBytes: 0 }
+  /** The CPU time that it has taken so far, on all nodes. */
+  costMs = 0
+  readonly #clock: Clock
+  readonly #streams = new Map<string, StreamRow>()
+  readonly #groups = new Map<string, GroupRow>()
+  /** The `recent` of all streams without recent writes. */
+  #zeros: readonly number[] = []
+  /** Lists by viewer and order. A poll then only takes its page. */
+  readonly #views = new Map<string, Promise<readonly unknown[]>>()
+
+  /** `before` continues the recent values. */
+  static async of(clock: Clock, shares: readonly Lists[], before: Listing | undefined): Promise<Listing> {
+    const listing = new Listing(clock)
+    listing.#zeros = extended(before && before.#zeros, 0)
+    for (const share of shares) await listing.#addSizes(share)
+    for (const share of shares) await listing.#addRates(share)
+    await listing.#visit(listing.#streams.values(), (row) => {
+      const recent = before && before.#streams.get(row.name)?.recent
+      if (row.writtenEvents === 0 && (recent === undefined || recent === before!.#zeros)) return
+      const next = extended(recent, row.writtenEvents)
+      if (next.some((value) => value > 0)) row.recent = next
+    })
+    for (const group of shares.flatMap(({ groups }) => groups)) {
+      const key = `${group.type} ${group.name}`
+      listing.#groups.set(key, { ...group, recent: extended(before && before.#groups.get(key)?.recent, group.lag) })
+    }
+    Object.assign(listing.counts, { streams: listing.#streams.size, groups: listing.#groups.size })
+    return listing
+  }
+
+  private constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Without `viewer`, everything is visible. The problems are those of groups, whatever the filters. */
+  async select(query: ActivityQuery, viewer: Viewer | undefined): Promise<Pick<Activity, 'streams' | 'groups' | 'problems'>> {
+    const { scope, stream, group, sort = 'written', groupSort = 'lag', limit = 20, offset = 0 } = query
+    const maySee = (resource: string | undefined): boolean =>
+      viewer === undefined || (resource !== undefined && viewer.identity.permissionOn(resource) !== undefined)
+    const maySeeStream = (name: string): boolean =>
+      viewer === undefined || maySee(streamResource(...(name.split('/') as [string, string])))
+    const { name, account, variant } = viewer?.identity ?? {}
+    const who = JSON.stringify([name, account, variant, viewer?.usersDigest])
+    const streams = await this.#view(`streams ${sort} ${who}`, this.#streams.values(), (row) => maySeeStream(row.name), (row) => (sort === 'name' ? 0 : row[STREAM_KEYS[sort]]))
+    const groups = await this.#view(`groups ${groupSort} ${who}`, this.#groups.values(), (row) => maySee(row.resource), (row) => (groupSort === 'name' ? 0 : (row[groupSort] ?? this.#behindMs(row))))
+
+    const filter = query.filter?.toLowerCase() ?? ''
+    const prefix = scope === undefined ? '' : `${scope}/`
+    const matches = (row: { name: string }): boolean =>
+      row.name.startsWith(prefix) && (filter === '' || row.name.toLowerCase().includes(filter))
+    const named = group === undefined ? groups : groups.filter((row) => row.name === group)
+    const read = group === undefined ? undefined : new Set(named.flatMap((row) => row.streams))
+    const isAll = prefix === '' && filter === '' && (stream ?? group) === undefined
+    const someStreams = isAll ? streams : streams.filter((row) => (stream ?? row.name) === row.name && read?.has(row.name) !== false && matches(row))
+    const someGroups = named.filter((row) => matches(row) && (stream === undefined || (row.streams.includes(stream) && maySeeStream(stream))))
+    return {
+      problems: groups.flatMap((row): Problem[] | Problem => problemOfGroup(row, this.#behindMs(row)) ?? []).slice(0, GROUP_PROBLEMS_MAX),
+      streams: { total: someStreams.length, items: someStreams.slice(offset, offset + limit) },
+      groups: {
+        total: someGroups.length,
+        items: someGroups.slice(offset, offset + limit).map(({ resource: _, ...row }) => ({ ...row, streams: row.streams.filter(maySeeStream) })),
+      },
+    }
+  }
+
+  /** Kafka's offsets have no time, so this is how long the streams take to get as many events. */
+  #behindMs({ lag, lagMs, streams }: GroupRow): number {
+    if (lagMs !== null) return lagMs
+    const rate = streams.reduce((sum, name) => sum + Math.max(0, ...(this.#streams.get(name)?.recent ?? [])), 0)
+    return rate === 0 ? 0 : (1000 * lag) / rate
+  }
+
+  /** The visible rows, the highest rank first, and then by name. */
+  #view<T extends { name: string }>(key: string, rows: Iterable<T>, isVisible: (row: T) => boolean, rankOf: (row: T) => number): Promise<readonly T[]> {
+    const make = async (): Promise<T[]> => {
+      const visible: T[] = []
+      await this.#visit(rows, (row) => isVisible(row) && visible.push(row))
+      const startMs = this.#clock.monotonicMs()
+      visible.sort((one, other) => rankOf(other) - rankOf(one) || (one.name < other.name ? -1 : 1))
+      this.costMs += this.#clock.monotonicMs() - startMs
+      return visible
+    }
+    if (!this.#views.has(key)) this.#views.set(key, make())
+    return this.#views.get(key) as Promise<readonly T[]>
+  }
+
+  #addSizes({ sizes, costMs }: Lists): Promise<void> {
+    this.costMs += costMs
+    return this.#visit(sizes, ([name, bytes, localBytes, archivedBytes, events, segments]) => {
+      let row = this.#streams.get(name)
+      if (row === undefined) this.#streams.set(name, (row = emptyRow(name, this.#zeros)))
+      row.bytes += bytes
+      row.localBytes += localBytes
+      row.archivedBytes += archivedBytes
+      row.events += events
+      row.segments += segments
+      this.counts.segments += segments
+      this.counts.storedBytes += bytes
+    })
+  }
+
+  #addRates({ rates }: Lists): Promise<void> {
+    return this.#visit(rates, ({ name, writtenEvents, writtenBytes, readEvents, readBytes }) => {
+      const row = this.#streams.get(name)
+      // The stream has been deleted since.
+      if (row === undefined) return
+      row.writtenEvents = rounded(row.writtenEvents + writtenEvents)
+      row.writtenBytes += writtenBytes
+      row.readEvents = rounded(row.readEvents + readEvents)
+      row.readBytes += readBytes
+    })
+  }
+
+  async #visit<T>(items: Iterable<T>, visit: (item: T) => void): Promise<void> {
+    const busyMs = await visitInSlices(this.#clock, items, visit)
+    this.costMs += busyMs
+  }
+}
+
+function emptyRow(name: string, recent: readonly number[]): StreamRow {
+  // biome-ignore format: all zero
+  return { name, writtenEvents: 0, writtenBytes: 0, readEvents: 0, readBytes: 0, bytes: 0, localBytes: 0, archivedBytes: 0, events: 0, segments: 0, recent }
+}
+
+function extended(recent: readonly number[] = [], value: number): number[] {
+  return [...recent.slice(1 - RECENT_MAX), value]
+}

@@ -1,0 +1,84 @@
+/** The conditions of deploy/prometheus-alerts.yaml that a server can see by itself. */
+import type { GroupActivity, Problem } from '../../protocol/activity.ts'
+import { expiryOf } from '../monitoring/sources.ts'
+import { showVolume, type Volume } from '../monitoring/volume-watch.ts'
+import type { Server } from '../running.ts'
+
+const MINUTE_MS = 60_000
+const HOUR_MS = 60 * MINUTE_MS
+const DAY_MS = 24 * HOUR_MS
+const RESTORE = 'Run "millrace verify", and restore the files that it lists from a backup.'
+
+function critical(code: string, summary: string, remedy: string): Problem {
+  return { code, severity: 'critical', summary, remedy }
+}
+
+function warning(code: string, summary: string, remedy: string): Problem {
+  return { code, severity: 'warning', summary, remedy }
+}
+
+// biome-ignore format: one condition and one problem per pair of lines
+export function* problemsOfServer(server: Server, volume: Volume | undefined): Generator<Problem> {
+  const { store, corruption } = server
+  const archive = store.archive?.stats()
+  const memory = store.stateMemory.bytes / store.stateMemory.bytesMax
+  const certificateMs = (expiryOf(server) ?? Infinity) - server.host.clock.now()
+  if (store.failure !== undefined)
+    yield critical('store-failed', 'The store has failed, and accepts nothing.', "Read the server's log, check the disk, and restart the server.")
+  // The status of a cluster reports these for its nodes.
+  if (!store.isNode) {
+    const shut = store.containers.filter(({ failure }) => failure !== undefined).map(({ id }) => id)
+    if (store.isDiskFull)
+      yield critical('disk-full', 'The disk is full, and writes are rejected.', 'Enlarge the volume, or truncate or delete streams.')
+    if (shut.length > 0 && store.failure === undefined)
+      yield critical('containers-quarantined', `These containers are corrupt, and reject writes: ${shut.join(', ')}.`, RESTORE)
+    if (archive?.isFailing === true)
+      yield warning('archive-failing', 'Requests to the archive fail, so the disk fills.', "Read the cause in the server's log, and check the storage and the credentials.")
+  }
+  if (volume !== undefined && !store.isDiskFull) {
+    // A node fills its directory only up to --local-size.
+    const isFilling = !store.isNode && (volume.fullInMs ?? Infinity) < DAY_MS
+    if (isFilling || volume.freeBytes < 0.1 * volume.bytes)
+      yield warning('disk-filling', `${showVolume(volume).replace('the', 'The')}.`, 'Enlarge the volume, or shorten the retention of the largest streams.')
+  }
+  if (corruption.reads > 0)
+    yield critical('corrupt-events', 'A read has found corrupt events.', RESTORE)
+  if (corruption.repairs > 0)
+    yield warning('corruption-repaired', 'A corrupt file was repaired, and nothing was lost.', 'Check the disk, run "millrace verify", and restart the server.')
+  if (archive?.isReadOnly === true)
+    yield critical('archive-read-only', 'The server runs on a restored backup or an old copy, and archives nothing.', 'If this is the copy to keep, restart the server with --take-over.')
+  if (archive !== undefined && archive.waitingMs > 2 * HOUR_MS)
+    yield warning('archive-behind', `Events have waited ${showSpan(archive.waitingMs)} to be archived.`, 'Search the log for "archiv", and check the bandwidth to the storage.')
+  if (memory > 0.7)
+    yield warning('state-memory-high', `Metadata and tables use ${Math.floor(100 * memory)}% of their memory.`, 'Delete unused streams and table entries, or raise --max-old-space-size.')
+  if (certificateMs < 14 * DAY_MS) {
+    const remedy = 'Replace its files; the server reloads them.'
+    yield certificateMs > 0
+      ? warning('certificate-expiring', `The TLS certificate expires in ${showSpan(certificateMs)}.`, remedy)
+      : critical('certificate-expired', 'The TLS certificate has expired.', remedy)
+  }
+}
+
+/** `text` is one of `ClusterStatus.problems`. Its second sentence, if any, says what to do. */
+export function problemOfCluster(text: string): Problem {
+  const [summary, remedy = 'Run "millrace cluster status", and read the logs of the nodes'] = text.split(/\. (?=[^.]*$)/)
+  const make = /^The (clock|users|nodes differ)/.test(text) ? warning : critical
+  return make('cluster', `${summary}.`, `${remedy}.`)
+}
+
+/** `behindMs` is the group's lag in time, or an estimate of it. */
+export function problemOfGroup({ type, name, readers, lag }: GroupActivity, behindMs: number): Problem | undefined {
+  if (lag === 0 || behindMs <= (readers === 0 ? 1 : 5) * MINUTE_MS) return undefined
+  const behind = `is ${showSpan(behindMs)} behind`
+  const problem =
+    readers === 0
+      ? warning('group-without-readers', `The group ${name} has no reader, and ${behind}.`, 'Start its readers, or delete the group if it is abandoned.')
+      : warning('group-lagging', `The group ${name} ${behind}.`, 'Check its readers, or add more.')
+  return { ...problem, group: { type, name } }
+}
+
+function showSpan(ms: number): string {
+  if (ms >= 2 * DAY_MS) return `${Math.floor(ms / DAY_MS)} days`
+  if (ms >= 2 * HOUR_MS) return `${Math.floor(ms / HOUR_MS)} hours`
+  return ms >= 2 * MINUTE_MS ? `${Math.floor(ms / MINUTE_MS)} minutes` : `${Math.floor(ms / 1000)} seconds`
+}

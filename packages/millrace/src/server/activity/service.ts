@@ -1,0 +1,114 @@
+/**
+ * Answers `GET /api/activity` and `millrace top`. It adds up the shares of all nodes once per interval, for all viewers,
+ * and only on request.
+ */
+import { EVERYTHING, includes } from '../../protocol/access/resources.ts'
+import type { Activity, ActivityQuery, Sample } from '../../protocol/activity.ts'
+import type { Server } from '../running.ts'
+import { Listing, type Viewer } from './listing.ts'
+import { IDLE_MS, type Lists, OwnActivity, rounded, TICK_MS, tickOf, type Vitals } from './own.ts'
+import { problemOfCluster } from './problems.ts'
+
+/** The share of a core that the lists may take. The requests themselves and garbage collection take about as much again. */
+const CPU_SHARE = 0.004
+const INTERVAL_MS_MAX = 60_000
+/** The lowest of this many costs counts, because a cold start or a busy machine inflates some. */
+const COSTS_KEPT = 3
+/** A node needs up to a second for the lag of its groups. */
+const PEER_MS_MAX = { vitals: 1000, lists: 3000 }
+
+/** Computes a value at most once per interval, and never twice at the same time. */
+class Periodic<T> {
+  intervalMs: number = TICK_MS
+  readonly #compute: (before: T | undefined) => Promise<T>
+  #last: { readonly tickMs: number; readonly value: T } | undefined
+  #running: Promise<T> | undefined
+
+  constructor(compute: (before: T | undefined) => Promise<T>) {
+    this.#compute = compute
+  }
+
+  async get(nowMs: number): Promise<T> {
+    const tickMs = tickOf(nowMs)
+    const ageMs = Math.abs(tickMs - (this.#last?.tickMs ?? Infinity))
+    if (ageMs < this.intervalMs) return this.#last!.value
+    return (this.#running ??= this.#compute(ageMs < IDLE_MS ? this.#last?.value : undefined)
+      .then((value) => (this.#last = { tickMs, value }).value)
+      .finally(() => (this.#running = undefined)))
+  }
+}
+
+export class ActivityService {
+  readonly own: OwnActivity
+  readonly #server: Server
+  readonly #vitals = new Periodic<Vitals>(() => this.#gatherVitals())
+  readonly #lists = new Periodic<{ timeMs: number; listing: Listing }>((before) => this.#gatherLists(before?.listing))
+  #costsMs: number[] = []
+
+  /** With `keepsHistory`, the totals are sampled from now on. Otherwise only while there are requests. */
+  constructor(server: Server, { keepsHistory }: { readonly keepsHistory: boolean }) {
+    this.#server = server
+    this.own = new OwnActivity(server, keepsHistory)
+  }
+
+  /** Without `viewer`, everything is visible. */
+  async query(query: ActivityQuery, viewer: Viewer | undefined): Promise<Activity> {
+    const { host, node } = this.#server
+    // The same right as for the metrics.
+    const isOperator = viewer === undefined || includes(viewer.identity.permissionOn(EVERYTHING), 'read')
+    const nowMs = host.clock.now()
+    const [{ timeMs, listing }, vitals] = await Promise.all([this.#lists.get(nowMs), isOperator ? this.#vitals.get(nowMs) : undefined])
+    const { problems, ...lists } = await listing.select(query, viewer)
+    const latest = vitals?.history.at(-1)
+    return {
+      timeMs,
+      intervalMs: this.#lists.intervalMs,
+      problems: [...(vitals?.problems ?? []), ...problems],
+      totals: latest && { ...latest, ...listing.counts, nodes: node?.roster.members.length ?? 1 },
+      history: vitals?.history.filter((sample) => sample.timeMs > (query.since ?? 0)) ?? [],
+      ...lists,
+    }
+  }
+
+  close(): Promise<void> {
+    return this.own.close()
+  }
+
+  /** A node that does not answer is left out. The status of the cluster reports it. */
+  async #shares<T>(part: 'vitals' | 'lists'): Promise<T[]> {
+    const [own, others = []] = await Promise.all([this.own[part](), this.#server.node?.activityOfPeers(part, PEER_MS_MAX[part])])
+    return [own, ...others] as T[]
+  }
+
+  async #gatherVitals(): Promise<Vitals> {
+    const [shares, status] = await Promise.all([this.#shares<Vitals>('vitals'), this.#server.node?.status()])
+    const problems = [...(status?.problems.map(problemOfCluster) ?? []), ...shares.flatMap((share) => share.problems)]
+    // A sample that some nodes have yet to take would show as a dip.
+    const completeMs = Math.min(...shares.map(({ history }) => history.at(-1)?.timeMs ?? Infinity))
+    const samples = shares.flatMap(({ history }) => history.filter(({ timeMs }) => timeMs <= completeMs))
+    return {
+      problems: problems.toSorted((one, other) => one.severity.localeCompare(other.severity)),
+      history: Array.from(Map.groupBy(samples, ({ timeMs }) => timeMs).values(), (some) => some.reduce(added)).toSorted((one, other) => one.timeMs - other.timeMs),
+    }
+  }
+
+  async #gatherLists(before: Listing | undefined): Promise<{ timeMs: number; listing: Listing }> {
+    const { clock } = this.#server.host
+    const listing = await Listing.of(clock, await this.#shares<Lists>('lists'), before)
+    if (before !== undefined) this.#costsMs = [...this.#costsMs, before.costMs].slice(-COSTS_KEPT)
+    if (this.#costsMs.length > 1) {
+      const ticks = Math.max(1, Math.round(Math.min(...this.#costsMs) / CPU_SHARE / TICK_MS))
+      this.#lists.intervalMs = Math.min(ticks * TICK_MS, INTERVAL_MS_MAX)
+    }
+    return { timeMs: clock.now(), listing }
+  }
+}
+
+function added(one: Sample, other: Sample): Sample {
+  const entries = Object.entries(one).map(([key, value]: [string, number | null]) => {
+    const more = other[key as keyof Sample]
+    if (value === null || more === null) return [key, value ?? more]
+    return [key, key.endsWith('Ms') ? Math.max(value, more) : rounded(value + more)]
+  })
+  return Object.fromEntries(entries) as unknown as Sample
+}
