@@ -288,6 +288,7 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'P12', name: 'ready with a log of 1 GiB', bar: 5000 },
   { part: 'crash', name: 'kill -9 under load until acks flow again', bar: 2000 },
   { part: 'memory', name: 'resident above --memory, P4 with 50 stalled readers', bar: 190 },
+  { part: 'console', name: 'of a core for an open console', bar: 1 },
   { part: 'idle', name: 'resident before anyone came, packed', bar: 90 },
   { part: 'idle', name: 'resident, packed', bar: 90 },
   { part: 'idle', name: 'of a core, packed', bar: 0.5 },

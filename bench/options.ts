@@ -26,6 +26,7 @@ const PARTS = [
   'scale-out',
   'http',
   'kafka',
+  'console',
   'start',
   'open',
   'verify',

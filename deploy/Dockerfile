@@ -15,8 +15,9 @@ COPY --from=build /app /app
 RUN mkdir /data && chown node:node /data
 USER node
 VOLUME /data
-ENV MILLRACE_DATA=/data MILLRACE_HOST=0.0.0.0 MILLRACE_HTTP_PORT=10080 MILLRACE_KAFKA_PORT=9092
-EXPOSE 9090 12345 10080 9092
+# Both HTTP ports serve the same. Browsers refuse 10080, so they open the console on 10081.
+ENV MILLRACE_DATA=/data MILLRACE_HOST=0.0.0.0 MILLRACE_HTTP_PORT=10080,10081 MILLRACE_KAFKA_PORT=9092
+EXPOSE 9090 12345 10080 10081 9092
 # `fetch` blocks port 10080. With TLS, the certificate need not be valid for 127.0.0.1, so it is not verified.
 HEALTHCHECK --start-period=5m CMD ["node", "-e", "require(process.env.MILLRACE_TLS_CERT ? 'https' : 'http').get({ host: '127.0.0.1', port: 10080, path: '/healthz', rejectUnauthorized: false }, (r) => process.exit(r.statusCode === 200 ? 0 : 1)).on('error', () => process.exit(1))"]
 ENTRYPOINT ["node", "/app/node_modules/millrace/bin/millrace.js"]

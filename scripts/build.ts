@@ -6,7 +6,8 @@ import { spawnSync } from 'node:child_process'
 import { cpSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, isAbsolute, join, posix } from 'node:path'
 import { build as rolldown } from 'rolldown'
-import { licences } from './licences.ts'
+import { buildConsole, CONSOLE } from './build-console.ts'
+import { consoleLicences, licences } from './licences.ts'
 import { webBundle } from './web-bundle.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -73,6 +74,8 @@ export async function build(): Promise<void> {
     const target = posix.relative(posix.dirname(name), `cjs/${name}.js`)
     writeFileSync(join(PACKAGE, `dist/${name}.d.ts`), `export * from "./${target}"\n`)
   }
+  buildConsole()
+  cpSync(CONSOLE, join(PACKAGE, 'dist/console'), { recursive: true })
   mkdirSync(join(PACKAGE, 'bin'))
   const command = readFileSync(join(SOURCE, 'bin/millrace.js'), 'utf8')
   writeFileSync(
@@ -94,7 +97,7 @@ export async function build(): Promise<void> {
     'README.md',
   ))
     writeFileSync(join(PACKAGE, file), forUsers(readFileSync(join(ROOT, file), 'utf8')))
-  writeFileSync(join(PACKAGE, 'LICENSES.md'), licences(ROOT, 'millrace'))
+  writeFileSync(join(PACKAGE, 'LICENSES.md'), licences(ROOT, 'millrace') + consoleLicences(ROOT))
   writeFileSync(join(PACKAGE, 'package.json'), `${JSON.stringify(publishedManifest(), undefined, 2)}\n`)
   for (const { folder, built } of OPTIONAL_PACKAGES) await buildOptional(folder, built)
 }

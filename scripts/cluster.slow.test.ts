@@ -40,7 +40,7 @@ test('npm run cluster: its instructions work, and a signal stops all nodes', () 
       const server = ['--server', /MILLRACE_SERVER=(\S+)/.exec(output)![1]!]
       await millrace(['write', 'demo/orders', ...server], { input: 'tea\n' })
       match((await millrace(['cluster', 'status', ...server])).stdout, /^3 nodes, 16 containers/)
-      await checkRecords(output.match(/http:\/\/\S+/g)!)
+      await checkRecords(output.match(/http:\/\/\S+(?= +Kafka)/g)!)
       process.kill(Number(/kill -9 (\d+)/.exec(output)![1]), 'SIGKILL')
       strictEqual((await millrace(['read', 'demo/orders', ...server])).stdout, 'tea\n')
     } finally {

@@ -15,6 +15,7 @@ const UNSHOWN_FIELDS = new Set(['level', 'time', 'msg', 'node'])
 interface Ready {
   readonly controller: string
   readonly http: string
+  readonly console: string
   readonly kafka: string
 }
 
@@ -46,7 +47,8 @@ async function keepRunning(name: string, nth: number): Promise<void> {
     'controller-port': port(9090),
     'segment-store-port': port(12_345),
     'peer-port': port(12_346),
-    'http-port': port(10_080),
+    // Browsers refuse port 10080.
+    'http-port': nth === 0 ? `${port(10_080)},${port(10_081)}` : port(10_080),
     'kafka-port': port(9092),
     'drain-time': '1s',
   }
@@ -96,6 +98,8 @@ function showHelp(): void {
   console.log(`
 The cluster is ready. Its data is in ${values.directory}.
 ${nodes.map(({ name, controller, http, kafka, pid }) => `  ${name}  ${controller}  ${http}  Kafka ${kafka}  pid ${pid}`).join('\n')}
+
+The console is at ${nodes[0]!.console}, and on the HTTP ports of the other nodes.
 
 In another terminal:
   export MILLRACE_SERVER=tcp://${nodes.map(({ controller }) => controller.slice('tcp://'.length)).join(',')}

@@ -81,6 +81,7 @@ function pack(directory: string): string {
     'dist/cjs/index.js',
     'dist/testing/index.js',
     'dist/web/index.js',
+    'dist/console/index.html.br',
   ])
     if (!paths.includes(path)) throw new Error(`The package lacks ${path}`)
   const dead = deadLinks(PACKAGE, ['**/*.md'])
@@ -182,11 +183,12 @@ async function runOn(node: string, directory: string): Promise<void> {
   checkTestStore(node, directory)
   checkRequire(node, directory)
   checkKafka(node, directory)
+  checkConsole(node, directory)
   const page = run(node, ['--input-type=module', '--eval', WEB_PROGRAM], { cwd: directory })
   expect(page.trim(), 'default/orders', 'output of millrace/web')
   await checkCommands(node, directory)
   console.log(
-    `ok   Node ${version}: imports, the README's program twice, a test store, Kafka, serve, write, read`,
+    `ok   Node ${version}: imports, the README's program twice, a test store, Kafka, the console, serve, write, read`,
   )
 }
 
@@ -232,6 +234,31 @@ function checkKafka(node: string, directory: string): void {
   for (const folder of ['dist', 'dist/cjs']) {
     const args = ['--no-warnings', '--input-type=commonjs', '--eval', program(folder)]
     expect(run(node, args, { cwd: directory }).trim(), '42', `event from Kafka's producer, with ${folder}`)
+  }
+}
+
+/** Both builds find the console's files, and load the routes that it calls. */
+function checkConsole(node: string, directory: string): void {
+  const program = (folder: string): string => `(async () => {
+    const probe = require('node:net').createServer().listen(0)
+    const httpPort = probe.address().port
+    await new Promise((resolve) => probe.close(resolve))
+    const { open } = require('./node_modules/millrace/${folder}/index.js')
+    const listen = { controllerPort: 0, segmentStorePort: 0, httpPort }
+    const store = await open(require('node:fs').mkdtempSync('console-'), { listen })
+    const get = (path) => fetch(new URL(path, 'http://127.0.0.1:' + httpPort))
+    const [, script] = /src="([^"]+)"/.exec(await (await get('/')).text())
+    const { totals } = await (await get('/api/activity')).json()
+    console.log((await get(script)).headers.get('content-encoding'), totals.nodes)
+    await store.close()
+  })()`
+  for (const folder of ['dist', 'dist/cjs']) {
+    const args = ['--no-warnings', '--input-type=commonjs', '--eval', program(folder)]
+    expect(
+      run(node, args, { cwd: directory }).trim(),
+      'gzip 1',
+      `script and activity of the console, with ${folder}`,
+    )
   }
 }
 

@@ -151,7 +151,10 @@ export class ClusterController {
     connection.onClosed(() => signal.removeEventListener('abort', onEnded))
   }
 
-  readonly calls: Omit<PeerCalls, 'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'arrivals' | 'broker'> = {
+  readonly calls: Omit<
+    PeerCalls,
+    'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'arrivals' | 'broker' | 'activity'
+  > = {
     controller: async ({ rpc, request, metadata, caller }, { signal }) => {
       const active = await this.#ready(signal)
       if (active === undefined) return { isElsewhere: true }

@@ -573,8 +573,10 @@ export class ClusterNode {
 
   readonly #ownCalls: Pick<
     PeerCalls,
-    'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'arrivals' | 'broker'
+    'heartbeat' | 'dialBack' | 'health' | 'chunks' | 'arrivals' | 'broker' | 'activity'
   > = {
+    activity: async ({ part }) => ({ share: await this.#started!.services.serveActivity(part) }),
+
     broker: async ({ request }) => ({ response: await this.#started!.services.serveBroker(request) }),
 
     health: async () => this.#vitals.health(this.store, this.peers.all, this.dependencies()),

@@ -125,7 +125,8 @@ export class AccessControl {
     const bearer = BEARER.exec(authorization)?.[1] ?? ''
     const [token, session] = [parseStreamToken(bearer), parseSessionToken(bearer)]
     try {
-      if (session !== undefined) return await this.#options.streamTokens.identifySession(session, logins, from)
+      if (session !== undefined)
+        return await this.#options.streamTokens.identifySession(session, logins, from)
       return await (token === undefined
         ? logins.identify(...call)
         : this.#options.streamTokens.identify(token, logins, from))
@@ -154,7 +155,10 @@ export class AccessControl {
 
   /** See `Backend.openSession`. */
   openSession(identity: Identity): Promise<{ token: string; untilMs: number }> {
-    return this.#options.streamTokens.openSession(identity, this.#loaded?.logins.find(identity.name)?.credential)
+    return this.#options.streamTokens.openSession(
+      identity,
+      this.#loaded?.logins.find(identity.name)?.credential,
+    )
   }
 
   /** Audits and throws unless a client of the network ports has the right. Without `right`, any user passes. */

@@ -264,7 +264,11 @@ async function start(options: ServerOptions): Promise<Server> {
       return service
     })())
   /** Without `guard`, the caller has all rights. */
-  const activityFor = async (query: ActivityQuery, caller: Caller, guard?: AccessControl): Promise<Activity> => {
+  const activityFor = async (
+    query: ActivityQuery,
+    caller: Caller,
+    guard?: AccessControl,
+  ): Promise<Activity> => {
     guard?.authorize(caller, 'activity')
     const viewer = guard && caller.identity && { identity: caller.identity, usersDigest: guard.usersDigest }
     return (await loadActivity()).query(query, viewer)
@@ -372,7 +376,9 @@ async function start(options: ServerOptions): Promise<Server> {
     closing.push(() =>
       own === undefined ? node!.close() : closeController({ clock: host.clock, store, segments, ...own }),
     )
-    const forCommands = withKafkaCalls(withActivity(forLocal, activityFor), (caller) => topicsOf(caller, undefined))
+    const forCommands = withKafkaCalls(withActivity(forLocal, activityFor), (caller) =>
+      topicsOf(caller, undefined),
+    )
     const local = await startLocalServer({ host, service: forCommands, address: CONTROLLER_ADDRESS })
     closing.push(() => local.close())
     // A failed store no longer answers.
@@ -386,7 +392,10 @@ async function start(options: ServerOptions): Promise<Server> {
     if (acls !== undefined) access?.watchReaders((readersOf) => acls.follow(readersOf))
     listeners?.serve({
       controller: withKafkaCalls(
-        withActivity(node === undefined ? forNetwork : withClusterStatus(forNetwork, node, access), (query, caller) => activityFor(query, caller, access)),
+        withActivity(
+          node === undefined ? forNetwork : withClusterStatus(forNetwork, node, access),
+          (query, caller) => activityFor(query, caller, access),
+        ),
         (caller) => topicsOf(caller, access),
       ),
       takeConnection: (connection) => (access ?? segmentServer).take(connection),

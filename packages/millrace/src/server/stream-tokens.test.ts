@@ -8,12 +8,14 @@ import type { Stream } from '../client/stream.ts'
 import type { TokenOptions } from '../client/token.ts'
 import { type Credentials, withCredentials } from '../client/wire/credentials.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
+import { parseSessionToken } from '../protocol/access/stream-token.ts'
 import { STREAM_TOKEN } from '../protocol/controller/service.ts'
 import { CONTROLLER, SEGMENT_STORE } from '../testing/harness/secured-server.ts'
 import { userLine } from '../testing/harness/users.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
 import { type Server, startServer } from './server.ts'
+import { StreamTokens } from './stream-tokens.ts'
 
 const MINUTE = 60_000
 const FULL = 'prn::*,READ_UPDATE'
@@ -281,3 +283,29 @@ test(
     await rejects(store.token(READ), { code: 'unsupported' })
   }),
 )
+
+test('session tokens: last 12 hours or as long as an OIDC token, and survive a restart', async () => {
+  await simulate('session tokens', async (world) => {
+    const { host } = world.node('server')
+    const secret = { find: async () => 'secret', findOrCreate: async () => 'secret' }
+    // Each call has its own instance, as after a restart.
+    const tokens = (): StreamTokens => new StreamTokens(host.clock, Promise.resolve(secret))
+    const user = { name: 'ada', subject: '1', groups: ['ops'], untilMs: host.clock.now() + 3_600_000 }
+    const provider = { find: async () => user, close: () => undefined }
+    const logins = await openLogins({ host, file: 'users', provider })
+    const identity = (await logins.identify('Bearer a.b.c', undefined))!
+    const sessions = [identity, { ...identity, untilMs: undefined }].map((one) =>
+      tokens().openSession(one, undefined),
+    )
+    const [brief, long] = (await Promise.all(sessions)).map(({ token }) => parseSessionToken(token)!)
+    const { name, account, oidc } = await tokens().identifySession(brief!, logins, undefined)
+    deepStrictEqual([name, account, oidc?.groups], ['oidc:ada', 'oidc:1', ['ops']])
+    await rejects(tokens().identify(brief!, logins, undefined), /Invalid/)
+    logins.close()
+    await world.sleep(61 * MINUTE)
+    await rejects(tokens().identifySession(brief!, logins, undefined), /session has ended/)
+    await tokens().identifySession(long!, logins, undefined)
+    await world.sleep(11 * 60 * MINUTE)
+    await rejects(tokens().identifySession(long!, logins, undefined), /session has ended/)
+  })
+})

@@ -110,7 +110,11 @@ export class StreamTokens {
   }
 
   /** Rejects like `Logins.identify`. */
-  async identifySession(token: SignedToken, logins: OpenLogins, from: Address | undefined): Promise<Identity> {
+  async identifySession(
+    token: SignedToken,
+    logins: OpenLogins,
+    from: Address | undefined,
+  ): Promise<Identity> {
     const secret = await (await this.#secret).find()
     const claims = secret && claimsOf<SessionClaims>(token, signSession(secret, token.payload))
     if (!claims) return logins.refuse({ user: undefined, from, reason: 'wrong' })
@@ -125,9 +129,15 @@ export class StreamTokens {
   }
 
   /** `credential` is absent for an OIDC user. */
-  async openSession(identity: Identity, credential: string | undefined): Promise<{ token: string; untilMs: number }> {
+  async openSession(
+    identity: Identity,
+    credential: string | undefined,
+  ): Promise<{ token: string; untilMs: number }> {
     if (identity.isStreamToken === true)
-      throw new ControllerError('permission-denied', 'A stream token cannot log in. Use a password or an API token')
+      throw new ControllerError(
+        'permission-denied',
+        'A stream token cannot log in. Use a password or an API token',
+      )
     const secret = await (await this.#secret).findOrCreate()
     const untilMs = Math.min(this.#clock.now() + SESSION_MS, identity.untilMs ?? Infinity)
     const login = credential && fingerprintOf(secret, credential)
@@ -135,7 +145,10 @@ export class StreamTokens {
     const payload = Buffer.from(JSON.stringify(claims)).toString('base64url')
     const token = showSessionToken({ payload, signature: signSession(secret, payload) })
     if (parseSessionToken(token) !== undefined) return { token, untilMs }
-    throw new ControllerError('invalid-argument', 'The token has too many groups for a cookie. Have the provider list fewer')
+    throw new ControllerError(
+      'invalid-argument',
+      'The token has too many groups for a cookie. Have the provider list fewer',
+    )
   }
 
   async #issue(right: Right, issuer: Issuer | undefined, ttlMs: number): Promise<string> {

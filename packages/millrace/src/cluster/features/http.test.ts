@@ -13,10 +13,11 @@ import { connect } from '../../index.ts'
 import type { StreamHistory } from '../../protocol/stream-history.ts'
 import { type Server, startServer } from '../../server/server.ts'
 import { AUTHORITY, clientCertificate, serverCertificate } from '../../testing/harness/certificates.ts'
+import { userLine } from '../../testing/harness/users.ts'
 
 test('cluster: HTTP and gRPC work on any node with client certificates, also while the controller drains', async (t) => {
   const root = await mkdtemp(`${tmpdir()}/millrace-cluster-`)
-  await writeFile(`${root}/users`, 'alice:$certificate:prn::*,READ_UPDATE\n')
+  await writeFile(`${root}/users`, `alice:$certificate:prn::*,READ_UPDATE\n${userLine('bob', 'secret')}`)
   const [host, any] = [nodeHost(), { host: '127.0.0.1', port: 0 }]
   const serverTls = { ...serverCertificate(), clientCa: AUTHORITY.cert }
   const tls = { ...clientCertificate('alice'), ca: AUTHORITY.cert }
@@ -91,6 +92,37 @@ test('cluster: HTTP and gRPC work on any node with client certificates, also whi
       strictEqual(items[0]!.id, transaction.id)
     }
     await transaction.abort()
+  })
+
+  await t.test('a session is valid on every node, and the activity covers all nodes', async () => {
+    type Name = { name: string }
+    type Activity = {
+      totals: { nodes: number }
+      streams: { items: (Name & { segments: number })[] }
+      groups: { items: Name[] }
+    }
+    for (const to of servers) {
+      const { totals, streams, groups } = await call<Activity>(to, '/api/activity?stream=shop/orders')
+      deepStrictEqual(
+        [totals.nodes, streams.items[0]!.segments, groups.items[0]!.name],
+        [3, 8, 'shop/billing'],
+      )
+    }
+    const login = await send(b, '/api/session', { user: 'bob', password: 'secret' })
+    const cookie = login.resume().headers['set-cookie']![0]!
+    match(cookie, /; Secure$/)
+    for (const to of servers) {
+      const path = `${events}?until=tail`
+      const as = (url: string): Promise<string> =>
+        new Promise<IncomingMessage>((resolve) => {
+          request(
+            { ...to.httpAddress, path: url, agent, headers: { cookie: cookie.split(';')[0]! } },
+            resolve,
+          ).end()
+        }).then(text)
+      match(await as('/api/session'), /"user":"bob"/)
+      match(await as(path), /^\{"value":0,/)
+    }
   })
 
   let count = 1

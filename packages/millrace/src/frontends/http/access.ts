@@ -30,7 +30,8 @@ export function addAccessHooks(app: FastifyInstance, options: HttpOptions): void
     const { config, url } = request.routeOptions
     if (config.isPublic === true) return undefined
     request.caller = await authenticate(options, request, takeAuthorization(request) ?? sessionOf(request))
-    if (request.caller.identity === undefined) options.backend.authorize(request.caller, `${request.method} ${url}`)
+    if (request.caller.identity === undefined)
+      options.backend.authorize(request.caller, `${request.method} ${url}`)
     return undefined
   })
 }
@@ -110,21 +111,21 @@ export async function authenticate(
   request: FastifyRequest,
   authorization: string | undefined,
 ): Promise<Caller> {
-    const transport = transportOf(request)
-    const { flow, remote: remoteAddress } = transport
-    const socket = transport.socket as TLSSocket
-    if (tls?.().clientCa !== undefined && !socket.authorized)
-      throw new HttpError(403, 'This server requires a client certificate signed by its CA', 'unauthorized')
-    if (socket.authorized && !peers.has(socket)) peers.set(socket, peerOf(socket))
-    const peer = peers.get(socket)
-    const identify = (): ReturnType<typeof backend.identify> =>
-      backend.identify(authorization, remoteAddress, peer)
-    let identity = await identify()
-    if (identity !== undefined || !backend.requiresLogin()) {
-      const tooMany = flow.assign(accountOf(identity) ?? EVERYONE)
-      if (tooMany !== undefined) throw new HttpError(429, tooMany.message, 'unavailable')
-      // Authenticates again after a wait: a principal that has lost its rights meanwhile must not use them.
-      if (flow.isBlocked) identity = await whenUnblocked(transport).then(identify)
-    }
+  const transport = transportOf(request)
+  const { flow, remote: remoteAddress } = transport
+  const socket = transport.socket as TLSSocket
+  if (tls?.().clientCa !== undefined && !socket.authorized)
+    throw new HttpError(403, 'This server requires a client certificate signed by its CA', 'unauthorized')
+  if (socket.authorized && !peers.has(socket)) peers.set(socket, peerOf(socket))
+  const peer = peers.get(socket)
+  const identify = (): ReturnType<typeof backend.identify> =>
+    backend.identify(authorization, remoteAddress, peer)
+  let identity = await identify()
+  if (identity !== undefined || !backend.requiresLogin()) {
+    const tooMany = flow.assign(accountOf(identity) ?? EVERYONE)
+    if (tooMany !== undefined) throw new HttpError(429, tooMany.message, 'unavailable')
+    // Authenticates again after a wait: a principal that has lost its rights meanwhile must not use them.
+    if (flow.isBlocked) identity = await whenUnblocked(transport).then(identify)
+  }
   return { identity, authorization, peer, remoteAddress }
 }

@@ -40,7 +40,11 @@ const NOT_BUILT = Buffer.from(`<!doctype html>
 `)
 
 /** Returns false, and sends nothing, unless the request is for the console. The files are public: they contain no data. */
-export function serveConsole(options: HttpOptions, request: IncomingMessage, response: ServerResponse): boolean {
+export function serveConsole(
+  options: HttpOptions,
+  request: IncomingMessage,
+  response: ServerResponse,
+): boolean {
   const { method = '', url = '', headers } = request
   const match = method === 'GET' || method === 'HEAD' ? FILE.exec(url) : null
   const name = match?.[1] ?? 'index.html'

@@ -134,7 +134,8 @@ export class Partition {
       const appended = this.#append(batch, header, number)
       this.traffic.written(header.count, batch.length)
       // Events are counted when they reach the stream.
-      if (!log.limits.hasEvents) log.site.store.loads.traffic.recent?.written(log.nameOf('log'), header.count, batch.length)
+      if (!log.limits.hasEvents)
+        log.site.store.loads.traffic.recent?.written(log.nameOf('log'), header.count, batch.length)
       return appended
     } finally {
       this.#waiting.delete(waiting)

@@ -18,7 +18,9 @@ export interface Identity {
   /** The caller presented a token of `store.token()`. `name` and `account` are those of its issuer. */
   readonly isStreamToken?: boolean | undefined
   /** What an OIDC provider has said about the caller. */
-  readonly oidc?: { readonly name: string; readonly subject: string; readonly groups: readonly string[] }
+  readonly oidc?:
+    | { readonly name: string; readonly subject: string; readonly groups: readonly string[] }
+    | undefined
   /** Explains, for error messages, why the caller has few or no permissions. */
   readonly hint?: string | undefined
   /** The patterns of the access lists that `permissionOn` consults, for listings of rights. */

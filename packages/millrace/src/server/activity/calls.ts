@@ -1,6 +1,13 @@
 /** Answers `millrace top` on the controller's port. */
 import type { Caller } from '../../frontends/backend.ts'
-import { type Activity, ACTIVITY_CALL, type ActivityQuery, GROUP_SORTS, ROWS_MAX, STREAM_SORTS } from '../../protocol/activity.ts'
+import {
+  type Activity,
+  ACTIVITY_CALL,
+  type ActivityQuery,
+  GROUP_SORTS,
+  ROWS_MAX,
+  STREAM_SORTS,
+} from '../../protocol/activity.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 
 export function withActivity(
@@ -34,5 +41,8 @@ function parseQuery(text: string): ActivityQuery {
   } catch {
     // It is refused below.
   }
-  throw new ControllerError('invalid-argument', `${ACTIVITY_CALL} is not a valid query of up to ${ROWS_MAX} rows`)
+  throw new ControllerError(
+    'invalid-argument',
+    `${ACTIVITY_CALL} is not a valid query of up to ${ROWS_MAX} rows`,
+  )
 }

@@ -3,13 +3,26 @@ import type { Clock } from '../../base/host.ts'
 import { visitInSlices } from '../../base/slices.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
 import { streamResource } from '../../protocol/access/resources.ts'
-import type { Activity, ActivityQuery, GroupActivity, Problem, StreamActivity, Totals } from '../../protocol/activity.ts'
+import type {
+  Activity,
+  ActivityQuery,
+  GroupActivity,
+  Problem,
+  StreamActivity,
+  Totals,
+} from '../../protocol/activity.ts'
 import { type Lists, type OwnGroup, rounded } from './own.ts'
 import { problemOfGroup } from './problems.ts'
 
 const RECENT_MAX = 30
 const GROUP_PROBLEMS_MAX = 5
-const STREAM_KEYS = { written: 'writtenEvents', read: 'readEvents', bytes: 'bytes', events: 'events', segments: 'segments' } as const
+const STREAM_KEYS = {
+  written: 'writtenEvents',
+  read: 'readEvents',
+  bytes: 'bytes',
+  events: 'events',
+  segments: 'segments',
+} as const
 
 export interface Viewer {
   readonly identity: Identity
@@ -21,7 +34,12 @@ type StreamRow = { -readonly [K in keyof StreamActivity]: StreamActivity[K] }
 type GroupRow = OwnGroup & GroupActivity
 
 export class Listing {
-  readonly counts: Pick<Totals, 'streams' | 'groups'> & { segments: number; storedBytes: number } = { streams: 0, groups: 0, segments: 0, storedBytes: 0 }
+  readonly counts: Pick<Totals, 'streams' | 'groups'> & { segments: number; storedBytes: number } = {
+    streams: 0,
+    groups: 0,
+    segments: 0,
+    storedBytes: 0,
+  }
   /** The CPU time that it has taken so far, on all nodes. */
   costMs = 0
   readonly #clock: Clock
@@ -46,7 +64,10 @@ export class Listing {
     })
     for (const group of shares.flatMap(({ groups }) => groups)) {
       const key = `${group.type} ${group.name}`
-      listing.#groups.set(key, { ...group, recent: extended(before && before.#groups.get(key)?.recent, group.lag) })
+      listing.#groups.set(key, {
+        ...group,
+        recent: extended(before && before.#groups.get(key)?.recent, group.lag),
+      })
     }
     Object.assign(listing.counts, { streams: listing.#streams.size, groups: listing.#groups.size })
     return listing
@@ -57,7 +78,10 @@ export class Listing {
   }
 
   /** Without `viewer`, everything is visible. The problems are those of groups, whatever the filters. */
-  async select(query: ActivityQuery, viewer: Viewer | undefined): Promise<Pick<Activity, 'streams' | 'groups' | 'problems'>> {
+  async select(
+    query: ActivityQuery,
+    viewer: Viewer | undefined,
+  ): Promise<Pick<Activity, 'streams' | 'groups' | 'problems'>> {
     const { scope, stream, group, sort = 'written', groupSort = 'lag', limit = 20, offset = 0 } = query
     const maySee = (resource: string | undefined): boolean =>
       viewer === undefined || (resource !== undefined && viewer.identity.permissionOn(resource) !== undefined)
@@ -65,8 +89,18 @@ export class Listing {
       viewer === undefined || maySee(streamResource(...(name.split('/') as [string, string])))
     const { name, account, variant } = viewer?.identity ?? {}
     const who = JSON.stringify([name, account, variant, viewer?.usersDigest])
-    const streams = await this.#view(`streams ${sort} ${who}`, this.#streams.values(), (row) => maySeeStream(row.name), (row) => (sort === 'name' ? 0 : row[STREAM_KEYS[sort]]))
-    const groups = await this.#view(`groups ${groupSort} ${who}`, this.#groups.values(), (row) => maySee(row.resource), (row) => (groupSort === 'name' ? 0 : (row[groupSort] ?? this.#behindMs(row))))
+    const streams = await this.#view(
+      `streams ${sort} ${who}`,
+      this.#streams.values(),
+      (row) => maySeeStream(row.name),
+      (row) => (sort === 'name' ? 0 : row[STREAM_KEYS[sort]]),
+    )
+    const groups = await this.#view(
+      `groups ${groupSort} ${who}`,
+      this.#groups.values(),
+      (row) => maySee(row.resource),
+      (row) => (groupSort === 'name' ? 0 : (row[groupSort] ?? this.#behindMs(row))),
+    )
 
     const filter = query.filter?.toLowerCase() ?? ''
     const prefix = scope === undefined ? '' : `${scope}/`
@@ -75,14 +109,25 @@ export class Listing {
     const named = group === undefined ? groups : groups.filter((row) => row.name === group)
     const read = group === undefined ? undefined : new Set(named.flatMap((row) => row.streams))
     const isAll = prefix === '' && filter === '' && (stream ?? group) === undefined
-    const someStreams = isAll ? streams : streams.filter((row) => (stream ?? row.name) === row.name && read?.has(row.name) !== false && matches(row))
-    const someGroups = named.filter((row) => matches(row) && (stream === undefined || (row.streams.includes(stream) && maySeeStream(stream))))
+    const someStreams = isAll
+      ? streams
+      : streams.filter(
+          (row) => (stream ?? row.name) === row.name && read?.has(row.name) !== false && matches(row),
+        )
+    const someGroups = named.filter(
+      (row) =>
+        matches(row) && (stream === undefined || (row.streams.includes(stream) && maySeeStream(stream))),
+    )
     return {
-      problems: groups.flatMap((row): Problem[] | Problem => problemOfGroup(row, this.#behindMs(row)) ?? []).slice(0, GROUP_PROBLEMS_MAX),
+      problems: groups
+        .flatMap((row): Problem[] | Problem => problemOfGroup(row, this.#behindMs(row)) ?? [])
+        .slice(0, GROUP_PROBLEMS_MAX),
       streams: { total: someStreams.length, items: someStreams.slice(offset, offset + limit) },
       groups: {
         total: someGroups.length,
-        items: someGroups.slice(offset, offset + limit).map(({ resource: _, ...row }) => ({ ...row, streams: row.streams.filter(maySeeStream) })),
+        items: someGroups
+          .slice(offset, offset + limit)
+          .map(({ resource: _, ...row }) => ({ ...row, streams: row.streams.filter(maySeeStream) })),
       },
     }
   }
@@ -90,12 +135,20 @@ export class Listing {
   /** Kafka's offsets have no time, so this is how long the streams take to get as many events. */
   #behindMs({ lag, lagMs, streams }: GroupRow): number {
     if (lagMs !== null) return lagMs
-    const rate = streams.reduce((sum, name) => sum + Math.max(0, ...(this.#streams.get(name)?.recent ?? [])), 0)
+    const rate = streams.reduce(
+      (sum, name) => sum + Math.max(0, ...(this.#streams.get(name)?.recent ?? [])),
+      0,
+    )
     return rate === 0 ? 0 : (1000 * lag) / rate
   }
 
   /** The visible rows, the highest rank first, and then by name. */
-  #view<T extends { name: string }>(key: string, rows: Iterable<T>, isVisible: (row: T) => boolean, rankOf: (row: T) => number): Promise<readonly T[]> {
+  #view<T extends { name: string }>(
+    key: string,
+    rows: Iterable<T>,
+    isVisible: (row: T) => boolean,
+    rankOf: (row: T) => number,
+  ): Promise<readonly T[]> {
     const make = async (): Promise<T[]> => {
       const visible: T[] = []
       await this.#visit(rows, (row) => isVisible(row) && visible.push(row))

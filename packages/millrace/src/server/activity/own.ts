@@ -38,7 +38,14 @@ export interface OwnGroup extends Omit<GroupActivity, 'recent'> {
 
 export interface Lists {
   /** A tuple is a third of the size of an object in JSON. */
-  readonly sizes: readonly (readonly [name: string, bytes: number, local: number, archived: number, events: number, segments: number])[]
+  readonly sizes: readonly (readonly [
+    name: string,
+    bytes: number,
+    local: number,
+    archived: number,
+    events: number,
+    segments: number,
+  ])[]
   /** By segment, and only those with traffic. */
   readonly rates: readonly (Throughput & Pick<StreamActivity, 'name'>)[]
   readonly groups: readonly OwnGroup[]
@@ -77,7 +84,10 @@ export class OwnActivity {
   async vitals(): Promise<Vitals> {
     await this.#asked()
     const node = this.#server.node?.self?.name
-    const problems = Array.from(problemsOfServer(this.#server, this.#volume.volume), (one) => ({ ...one, node }))
+    const problems = Array.from(problemsOfServer(this.#server, this.#volume.volume), (one) => ({
+      ...one,
+      node,
+    }))
     return { history: this.#history, problems }
   }
 
@@ -124,8 +134,10 @@ export class OwnActivity {
     const traffic = store.loads.traffic.takeRecent()
     const appends = [...store.appendDurations.counts]
     const latest = new Histogram()
-    for (const [bucket, count] of appends.entries()) latest.counts[bucket] = count - (this.#last?.appends[bucket] ?? 0)
-    const quantile = (of: number): number | null => (latest.count === 0 ? null : rounded(latest.quantileMs(of, 10_000)))
+    for (const [bucket, count] of appends.entries())
+      latest.counts[bucket] = count - (this.#last?.appends[bucket] ?? 0)
+    const quantile = (of: number): number | null =>
+      latest.count === 0 ? null : rounded(latest.quantileMs(of, 10_000))
     this.#last = { atMs, seconds, traffic, appends }
     const sample = {
       timeMs,
@@ -156,9 +168,20 @@ export class OwnActivity {
       rates.push({ name: segment.slice(0, segment.lastIndexOf('/')), ...perSecond(volumes, seconds) }),
     )
     const [lags, kafkaGroups] = await Promise.all([this.#lags.of(scanned.groups), this.#kafkaGroups()])
-    const groups = Array.from(lags, ([name, { streams, readerCount: readers, events: lag, ms }]): OwnGroup => {
-      return { type: 'reader', name, resource: subscriberResource(name), streams, readers, lag, lagMs: Math.round(ms) }
-    }).concat(kafkaGroups)
+    const groups = Array.from(
+      lags,
+      ([name, { streams, readerCount: readers, events: lag, ms }]): OwnGroup => {
+        return {
+          type: 'reader',
+          name,
+          resource: subscriberResource(name),
+          streams,
+          readers,
+          lag,
+          lagMs: Math.round(ms),
+        }
+      },
+    ).concat(kafkaGroups)
     return { sizes, rates, groups, costMs: costMs + groups.length * GROUP_MS }
   }
 
@@ -174,7 +197,15 @@ export class OwnActivity {
       const topics = lagsOf.get(name) ?? []
       const streams = topics.map(([[, topic]]) => `${scope}/${streamOfTopic(topic!)}`)
       const lag = topics.reduce((sum, [, records]) => sum + records, 0)
-      return { type: 'kafka', name, resource: groupResource(scope!, id!), streams, readers, lag, lagMs: lag === 0 ? 0 : null }
+      return {
+        type: 'kafka',
+        name,
+        resource: groupResource(scope!, id!),
+        streams,
+        readers,
+        lag,
+        lagMs: lag === 0 ? 0 : null,
+      }
     })
   }
 }

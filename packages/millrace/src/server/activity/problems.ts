@@ -61,18 +61,26 @@ export function* problemsOfServer(server: Server, volume: Volume | undefined): G
 
 /** `text` is one of `ClusterStatus.problems`. Its second sentence, if any, says what to do. */
 export function problemOfCluster(text: string): Problem {
-  const [summary, remedy = 'Run "millrace cluster status", and read the logs of the nodes'] = text.split(/\. (?=[^.]*$)/)
+  const [summary, remedy = 'Run "millrace cluster status", and read the logs of the nodes'] =
+    text.split(/\. (?=[^.]*$)/)
   const make = /^The (clock|users|nodes differ)/.test(text) ? warning : critical
   return make('cluster', `${summary}.`, `${remedy}.`)
 }
 
 /** `behindMs` is the group's lag in time, or an estimate of it. */
-export function problemOfGroup({ type, name, readers, lag }: GroupActivity, behindMs: number): Problem | undefined {
+export function problemOfGroup(
+  { type, name, readers, lag }: GroupActivity,
+  behindMs: number,
+): Problem | undefined {
   if (lag === 0 || behindMs <= (readers === 0 ? 1 : 5) * MINUTE_MS) return undefined
   const behind = `is ${showSpan(behindMs)} behind`
   const problem =
     readers === 0
-      ? warning('group-without-readers', `The group ${name} has no reader, and ${behind}.`, 'Start its readers, or delete the group if it is abandoned.')
+      ? warning(
+          'group-without-readers',
+          `The group ${name} has no reader, and ${behind}.`,
+          'Start its readers, or delete the group if it is abandoned.',
+        )
       : warning('group-lagging', `The group ${name} ${behind}.`, 'Check its readers, or add more.')
   return { ...problem, group: { type, name } }
 }

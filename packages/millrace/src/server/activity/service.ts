@@ -42,7 +42,9 @@ export class ActivityService {
   readonly own: OwnActivity
   readonly #server: Server
   readonly #vitals = new Periodic<Vitals>(() => this.#gatherVitals())
-  readonly #lists = new Periodic<{ timeMs: number; listing: Listing }>((before) => this.#gatherLists(before?.listing))
+  readonly #lists = new Periodic<{ timeMs: number; listing: Listing }>((before) =>
+    this.#gatherLists(before?.listing),
+  )
   #costsMs: number[] = []
 
   /** With `keepsHistory`, the totals are sampled from now on. Otherwise only while there are requests. */
@@ -57,7 +59,10 @@ export class ActivityService {
     // The same right as for the metrics.
     const isOperator = viewer === undefined || includes(viewer.identity.permissionOn(EVERYTHING), 'read')
     const nowMs = host.clock.now()
-    const [{ timeMs, listing }, vitals] = await Promise.all([this.#lists.get(nowMs), isOperator ? this.#vitals.get(nowMs) : undefined])
+    const [{ timeMs, listing }, vitals] = await Promise.all([
+      this.#lists.get(nowMs),
+      isOperator ? this.#vitals.get(nowMs) : undefined,
+    ])
     const { problems, ...lists } = await listing.select(query, viewer)
     const latest = vitals?.history.at(-1)
     return {
@@ -76,19 +81,27 @@ export class ActivityService {
 
   /** A node that does not answer is left out. The status of the cluster reports it. */
   async #shares<T>(part: 'vitals' | 'lists'): Promise<T[]> {
-    const [own, others = []] = await Promise.all([this.own[part](), this.#server.node?.activityOfPeers(part, PEER_MS_MAX[part])])
+    const [own, others = []] = await Promise.all([
+      this.own[part](),
+      this.#server.node?.activityOfPeers(part, PEER_MS_MAX[part]),
+    ])
     return [own, ...others] as T[]
   }
 
   async #gatherVitals(): Promise<Vitals> {
     const [shares, status] = await Promise.all([this.#shares<Vitals>('vitals'), this.#server.node?.status()])
-    const problems = [...(status?.problems.map(problemOfCluster) ?? []), ...shares.flatMap((share) => share.problems)]
+    const problems = [
+      ...(status?.problems.map(problemOfCluster) ?? []),
+      ...shares.flatMap((share) => share.problems),
+    ]
     // A sample that some nodes have yet to take would show as a dip.
     const completeMs = Math.min(...shares.map(({ history }) => history.at(-1)?.timeMs ?? Infinity))
     const samples = shares.flatMap(({ history }) => history.filter(({ timeMs }) => timeMs <= completeMs))
     return {
       problems: problems.toSorted((one, other) => one.severity.localeCompare(other.severity)),
-      history: Array.from(Map.groupBy(samples, ({ timeMs }) => timeMs).values(), (some) => some.reduce(added)).toSorted((one, other) => one.timeMs - other.timeMs),
+      history: Array.from(Map.groupBy(samples, ({ timeMs }) => timeMs).values(), (some) =>
+        some.reduce(added),
+      ).toSorted((one, other) => one.timeMs - other.timeMs),
     }
   }
 

@@ -77,7 +77,8 @@ export async function scan(store: SegmentStore): Promise<Scan> {
     groupCount++
     groups.add({ group, segment: name }, lastModifiedMs)
   }
-  for (const { segments } of store.containers) busyMs += await visitInSlices(store.host.clock, segments, visit)
+  for (const { segments } of store.containers)
+    busyMs += await visitInSlices(store.host.clock, segments, visit)
   return { sizes, groups: groups.take(), groupCount, markCount, busyMs }
 }
 

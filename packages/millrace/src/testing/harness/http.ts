@@ -43,6 +43,8 @@ export interface ServedHttp {
   readonly port: number
   readonly events: readonly ServerEvent[]
   readonly call: (path: string, call?: Call) => Promise<Response>
+  /** Replaces the text of the users file, and resolves when the change is in effect. */
+  readonly setUsersFile: (text: string) => Promise<void>
   /** Replaces all users, and resolves when the change is in effect. */
   readonly setUsers: (users: Users) => Promise<void>
 }
@@ -52,11 +54,16 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
   const { users, origins = [], tls, kafka, consoleDirectory, ...limits } = options
   const data = await mkdtemp(join(tmpdir(), 'millrace-http-'))
   const [host, file] = [nodeHost(), join(data, 'users')]
-  const writeUsers = async (all: Users): Promise<void> => {
-    const lines = Object.entries(all).map(([name, access]) => `${userLine(name, name, access)}\n`)
-    await writeFile(`${file}.next`, lines.join(''))
+  const writeText = async (text: string): Promise<void> => {
+    await writeFile(`${file}.next`, text)
     await rename(`${file}.next`, file)
   }
+  const writeUsers = (all: Users): Promise<void> =>
+    writeText(
+      Object.entries(all)
+        .map(([name, access]) => `${userLine(name, name, access)}\n`)
+        .join(''),
+    )
   if (users !== undefined) await writeUsers(users)
   let logins: Awaited<ReturnType<typeof openLogins>> | undefined
   const address = { host: '127.0.0.1', port: 0 }
@@ -102,6 +109,7 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
           ...headers,
         },
       }),
+    setUsersFile: (text) => writeText(text).then(() => logins!.refresh()),
     setUsers: (all) => writeUsers(all).then(() => logins!.refresh()),
   }
 }

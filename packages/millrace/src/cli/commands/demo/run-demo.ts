@@ -1,4 +1,5 @@
 /** Runs the demo's server in a temporary directory, and reports how its streams scale. */
+import { spawnSync } from 'node:child_process'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -33,6 +34,9 @@ const RETENTION = { ageMs: 30 * 60_000 }
 const AUTO_SCALING = { holdOffMs: 15_000, coldMs: 15_000 }
 
 export async function runDemo(terminal: Terminal, options: DemoOptions): Promise<void> {
+  // The package contains the console, but a checkout must build it. If that fails, the page says what to do.
+  if (import.meta.filename.endsWith('.ts'))
+    spawnSync(process.execPath, [join(import.meta.dirname, '../../../../../../scripts/build-console.ts')])
   const host = nodeHost()
   const ended = new AbortController()
   const signal = anyOf(terminal.stopSignal(), terminal.outputClosed, ended.signal)

@@ -186,7 +186,9 @@ const PORTS = ['controllerPort', 'segmentStorePort', 'httpPort', 'kafkaPort', 'p
 
 function nameThePort(error: unknown, config: ServerConfig): unknown {
   if (!(error instanceof NetworkError) || error.code !== 'in-use') return error
-  const taken = PORTS.find((key) => [config[key]].flat().some((port) => new RegExp(`(Port |:)${port}\\b`).test(error.message)))
+  const taken = PORTS.find((key) =>
+    [config[key]].flat().some((port) => new RegExp(`(Port |:)${port}\\b`).test(error.message)),
+  )
   if (taken === undefined) return error
   return new CommandError(
     Exit.failed,

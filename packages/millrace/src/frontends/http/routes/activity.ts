@@ -8,7 +8,8 @@ const NUMBER: Schema = { type: 'number' }
 const OR_NULL: Schema = { type: ['number', 'null'] }
 const arrayOf = (items: Schema): Schema => ({ type: 'array', items })
 const pageOf = (item: Schema): Schema => object({ total: NUMBER, items: arrayOf(item) })
-const numbers = (...names: string[]): Record<string, Schema> => Object.fromEntries(names.map((name) => [name, NUMBER]))
+const numbers = (...names: string[]): Record<string, Schema> =>
+  Object.fromEntries(names.map((name) => [name, NUMBER]))
 
 const QUERY = {
   filter: { ...TEXT, description: 'Text that the name must contain, in any case' },

@@ -49,20 +49,25 @@ export function sessionRoutes(app: FastifyInstance, context: RouteContext): void
     schema: { operationId, tags: ['sessions'], summary, response: { 200: SESSION }, ...more },
   })
 
-  app.get('/api/session', route('getSession', 'Whether a login is needed, and who is logged in'), async (request) => {
-    try {
-      const authorization = request.headers.authorization ?? sessionOf(request)
-      return infoOf((await authenticate(context, request, authorization)).identity)
-    } catch (error) {
-      if (error instanceof ControllerError && error.code === 'unauthenticated') return infoOf()
-      throw error
-    }
-  })
+  app.get(
+    '/api/session',
+    route('getSession', 'Whether a login is needed, and who is logged in'),
+    async (request) => {
+      try {
+        const authorization = request.headers.authorization ?? sessionOf(request)
+        return infoOf((await authenticate(context, request, authorization)).identity)
+      } catch (error) {
+        if (error instanceof ControllerError && error.code === 'unauthenticated') return infoOf()
+        throw error
+      }
+    },
+  )
 
   app.post<{ Body: Login }>(
     '/api/session',
     route('logIn', 'Log in with a password, an API token or an OIDC token', {
-      description: 'Sets a cookie that lasts 12 hours, and no longer than the token. Only pages of this server can use it.',
+      description:
+        'Sets a cookie that lasts 12 hours, and no longer than the token. Only pages of this server can use it.',
       body: { anyOf: [object({ user: TEXT, password: TEXT }), object({ token: TEXT })] },
     }),
     async (request, reply) => {
@@ -101,7 +106,8 @@ export function sessionRoutes(app: FastifyInstance, context: RouteContext): void
             type: 'array',
             items: { ...TEXT, maxLength: 1000 },
             maxItems: 100,
-            description: '`*`, `scope`, `scope/stream`, `scope/group:name` or `scope/table:name`. It need not exist',
+            description:
+              '`*`, `scope`, `scope/stream`, `scope/group:name` or `scope/table:name`. It need not exist',
           },
         }),
         response: {

@@ -1,0 +1,114 @@
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { createStore, type Store } from '../../client/store.ts'
+import {
+  type Activity,
+  ACTIVITY_CALL,
+  type ActivityQuery,
+  encodeActivityQuery,
+} from '../../protocol/activity.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
+import { type Server, startServer } from '../server.ts'
+import { problemOfCluster, problemsOfServer } from './problems.ts'
+
+interface Site {
+  readonly world: World
+  readonly server: Server
+  readonly store: Store
+  readonly ask: (query?: ActivityQuery) => Promise<Activity>
+}
+
+function withSite(scenario: (site: Site) => Promise<void>): () => Promise<void> {
+  return async () => {
+    await simulate('activity', async (world) => {
+      const server = await startServer({ host: world.node('server').host, data: 'data', containers: 2 })
+      const controller = server.connectController()
+      const store = createStore({ host: server.host, controller })
+      const ask = async (query: ActivityQuery = {}): Promise<Activity> => {
+        const metadata = { [ACTIVITY_CALL]: encodeActivityQuery(query) }
+        return JSON.parse((await controller.getControllerServerList({}, { metadata })).activity!) as Activity
+      }
+      await scenario({ world, server, store, ask })
+      await store.close()
+      await server.close()
+    })
+  }
+}
+
+const namesOf = ({ items }: Activity['streams' | 'groups']): string[] => items.map(({ name }) => name)
+
+test(
+  'activity: has the rates, sizes and lags, sorted, filtered and paged',
+  withSite(async ({ world, store, ask }) => {
+    const [busy, calm, large] = ['shop/busy', 'shop/calm', 'logs/large'].map((name) =>
+      store.stream<string>(name, { key: null }),
+    )
+    await large!.write('x'.repeat(100_000))
+    await busy!.create()
+    await busy!.group('billing').create()
+    const first = await ask()
+    for (let second = 0; second < 10; second++) {
+      const writes = [busy!.writeAll(Array.from({ length: 50 }, () => 'a')), calm!.write('a')]
+      await Promise.all([...writes, world.sleep(1000)])
+      await ask()
+    }
+    const { streams, groups, totals, history, intervalMs } = await ask()
+    deepStrictEqual(namesOf(streams), ['shop/busy', 'shop/calm', 'logs/large'])
+    const { writtenEvents, events, recent } = streams.items[0]!
+    deepStrictEqual(
+      [Math.round(writtenEvents), recent.at(-1), Math.round(totals!.writtenEvents)],
+      [50, writtenEvents, 51],
+    )
+    ok(events >= 400 && recent.length >= 5 && totals!.appendP99Ms! >= totals!.appendP50Ms!)
+    deepStrictEqual([totals!.streams, totals!.groups, intervalMs], [3, 1, 2000])
+    const { lag, lagMs, recent: lags, ...group } = groups.items[0]!
+    deepStrictEqual(group, { type: 'reader', name: 'shop/billing', streams: ['shop/busy'], readers: 0 })
+    ok(lag >= 400 && lagMs! > 5000 && lags[0] === 0 && lags.at(-1) === lag)
+    strictEqual((await ask({ since: first.totals!.timeMs })).history.length, history.length - 1)
+
+    deepStrictEqual(namesOf((await ask({ sort: 'bytes', limit: 1 })).streams), ['logs/large'])
+    const page = (await ask({ scope: 'shop', sort: 'name', offset: 1 })).streams
+    deepStrictEqual([page.total, namesOf(page)], [2, ['shop/calm']])
+    deepStrictEqual(namesOf((await ask({ filter: 'CAL' })).streams), ['shop/calm'])
+    deepStrictEqual(namesOf((await ask({ group: 'shop/billing' })).streams), ['shop/busy'])
+    strictEqual((await ask({ stream: 'shop/calm' })).groups.total, 0)
+    await rejects(ask({ limit: -1 }), { code: 'invalid-argument' })
+  }),
+)
+
+test(
+  'activity: reports an abandoned group, and stops counting when nobody asks',
+  withSite(async ({ world, server, store, ask }) => {
+    const orders = store.stream<number>('shop/orders', { key: null })
+    await orders.write(1)
+    await orders.group('billing').create()
+    deepStrictEqual((await ask()).problems, [])
+    await world.sleep(150_000)
+    strictEqual(server.store.loads.traffic.recent, undefined)
+    const [problem] = (await ask()).problems
+    deepStrictEqual(
+      [problem?.code, problem?.group],
+      ['group-without-readers', { type: 'reader', name: 'shop/billing' }],
+    )
+    strictEqual(problem!.summary, 'The group shop/billing has no reader, and is 2 minutes behind.')
+  }),
+)
+
+test(
+  'activity: reports a filling disk, corruption, and the problems of a cluster',
+  withSite(async ({ server }) => {
+    const volume = { bytes: 100, freeBytes: 50, fullInMs: 3 * 3_600_000 }
+    const problems = [...problemsOfServer({ ...server, corruption: { reads: 1, repairs: 0 } }, volume)]
+    deepStrictEqual(
+      problems.map(({ code }) => code),
+      ['disk-filling', 'corrupt-events'],
+    )
+    match(problems[0]!.summary, /^The volume is 50% full, and will be full in 3 hours/)
+    const { severity, remedy } = problemOfCluster(
+      'The users differ: a on x; b on y. Copy one users file to all nodes',
+    )
+    deepStrictEqual([severity, remedy], ['warning', 'Copy one users file to all nodes.'])
+    strictEqual(problemOfCluster('b does not answer a at 10.0.0.2:1').severity, 'critical')
+  }),
+)
