@@ -288,8 +288,10 @@ test('session tokens: last 12 hours or as long as an OIDC token, and survive a r
   await simulate('session tokens', async (world) => {
     const { host } = world.node('server')
     const secret = { find: async () => 'secret', findOrCreate: async () => 'secret' }
+    let nowMs = host.clock.now()
+    const clock = { ...host.clock, now: () => nowMs }
     // Each call has its own instance, as after a restart.
-    const tokens = (): StreamTokens => new StreamTokens(host.clock, Promise.resolve(secret))
+    const tokens = (): StreamTokens => new StreamTokens(clock, Promise.resolve(secret))
     const user = { name: 'ada', subject: '1', groups: ['ops'], untilMs: host.clock.now() + 3_600_000 }
     const provider = { find: async () => user, close: () => undefined }
     const logins = await openLogins({ host, file: 'users', provider })
@@ -302,10 +304,10 @@ test('session tokens: last 12 hours or as long as an OIDC token, and survive a r
     deepStrictEqual([name, account, oidc?.groups], ['oidc:ada', 'oidc:1', ['ops']])
     await rejects(tokens().identify(brief!, logins, undefined), /Invalid/)
     logins.close()
-    await world.sleep(61 * MINUTE)
+    nowMs += 61 * MINUTE
     await rejects(tokens().identifySession(brief!, logins, undefined), /session has ended/)
     await tokens().identifySession(long!, logins, undefined)
-    await world.sleep(11 * 60 * MINUTE)
+    nowMs += 11 * 60 * MINUTE
     await rejects(tokens().identifySession(long!, logins, undefined), /session has ended/)
   })
 })
