@@ -2,7 +2,7 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { withServer } from '../../testing/harness/command-line.ts'
 import { testStore } from '../../testing/index.ts'
-import { lastEvents } from '../../client/read/last-events.ts'
+import { lastEvents } from './last-events.ts'
 
 test('read --last: finds the newest events across segments and scales, and reads few others', async () => {
   const store = await testStore({ start: new Date(Date.now() - 3_600_000) })
@@ -13,9 +13,7 @@ test('read --last: finds the newest events across segments and scales, and reads
     create: { scaling: { segments: 1 } },
   })
   const last = async (count: number): Promise<number[]> =>
-    (await lastEvents(numbers, count, { nowMs: Date.now() })).events
-      .map(({ value }) => value)
-      .toSorted((a, b) => a - b)
+    (await lastEvents(numbers, count, {})).events.map(({ value }) => value).toSorted((a, b) => a - b)
   await numbers.create()
   deepStrictEqual(await last(3), [])
   await numbers.writeAll(Array.from({ length: 1000 }, (_, n) => n))

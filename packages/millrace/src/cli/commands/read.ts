@@ -8,7 +8,7 @@ import type { Reader } from '../../client/read/reader.ts'
 import type { Store } from '../../client/store.ts'
 import { withClientNotes } from '../client-notes.ts'
 import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
-import { lastEvents } from '../../client/read/last-events.ts'
+import { lastEvents } from './last-events.ts'
 import { parseName } from '../names.ts'
 import { contentOf, handle } from './raw-events.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
@@ -85,10 +85,7 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
   async function* batches(): AsyncIterable<readonly Event<Uint8Array>[]> {
     let start = {}
     if (options.last !== undefined) {
-      const { events, end } = await lastEvents(handle(store, stream), options.last, {
-        signal,
-        nowMs: Date.now(),
-      })
+      const { events, end } = await lastEvents(handle(store, stream), options.last, { signal })
       for (let at = 0; at < events.length && !signal.aborted; at += LAST_BATCH_EVENTS)
         yield events.slice(at, at + LAST_BATCH_EVENTS)
       if (options.follow !== true) return

@@ -2,7 +2,6 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { anyOf, pause } from '../../../base/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
-import { lastEventsRange } from '../../../client/read/last-events.ts'
 import { streamResource } from '../../../protocol/access/resources.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { DISCONNECTED, type RouteContext, signalOf } from '../context.ts'
@@ -18,6 +17,7 @@ import {
 } from '../event-bodies.ts'
 import { EVENT_BYTES_MAX_QUERY, EventText, type Range, Sender } from '../event-text.ts'
 import { Feeds } from '../feeds.ts'
+import { lastEvents } from '../last-events.ts'
 import { object, STREAM_PARAMS, type StreamParams } from '../openapi.ts'
 import { isFuture, POSITION, positionOf } from '../positions.ts'
 import { HttpError, problemOf } from '../problems.ts'
@@ -139,17 +139,19 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
     if (query.last !== undefined && (query.from ?? query.until) !== undefined)
       throw new HttpError(400, 'last cannot be combined with from or until')
     const resumed = headers['last-event-id']
-    const nowMs = context.backend.host.clock.now()
     const last =
       query.last === undefined || resumed
         ? undefined
-        : await lastEventsRange(streamOf(request, params), query.last, { nowMs, signal: signalOf(reply) })
+        : await lastEvents(context.backend, streamOf(request, params), {
+            count: query.last,
+            signal: signalOf(reply),
+          })
     const until = query.until ?? (format === 'sse' ? undefined : (last?.until ?? 'tail'))
     const from = positionOf(stream, resumed || (last?.from ?? query.from ?? 'head'))
     const range: Range = {
       stream,
       // The clock of a browser may be ahead of ours.
-      from: isFuture(from, nowMs) ? 'tail' : from,
+      from: isFuture(from, context.backend.host.clock.now()) ? 'tail' : from,
       until: until === undefined ? undefined : positionOf(stream, until),
       limit: query.limit,
       encoding: query.encoding,
