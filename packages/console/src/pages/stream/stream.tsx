@@ -47,7 +47,7 @@ export function StreamPage({ name, tab }: { name: string; tab?: string }) {
                 tone="bad"
                 title={`Corruption affects ${format.plural(stream.damaged.length, 'segment')}.`}
               >
-                They accept no writes. Run <code>millrace check</code> on the server.
+                They accept no writes. Run <code>millrace verify</code> on the server.
               </Notice>
             )}
             <Content stream={stream} />
