@@ -113,6 +113,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['chromium'],
     steps: [['interop/web/run.ts']],
   },
+  console: {
+    about: 'every page and dialog of the console in Chromium, with axe-core',
+    peers: ['chromium'],
+    steps: [['interop/console/run.ts']],
+  },
   monitoring: {
     about:
       'Prometheus with the dashboard and the alert rules, statsd_exporter and an OpenTelemetry Collector',

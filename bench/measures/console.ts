@@ -3,8 +3,10 @@ import { setTimeout } from 'node:timers/promises'
 import { connect } from 'millrace'
 import { inParallel } from '../../packages/millrace/src/base/queues.ts'
 import type { Activity } from '../../packages/millrace/src/protocol/activity.ts'
+import { buildConsole } from '../../scripts/build-console.ts'
 import type { Results } from '../results.ts'
 import { MillraceServer } from '../servers/millrace.ts'
+import { measurePages } from './console-page.ts'
 
 const STREAMS = 10_000
 const ACTIVE = 100
@@ -15,6 +17,7 @@ const WARMUP_MS = 20_000
 const WATCH_MS = 60_000
 
 export async function measureConsole(results: Results): Promise<void> {
+  buildConsole()
   await using server = await MillraceServer.start()
   await using store = await connect(server.uri)
   const streams = Array.from({ length: STREAMS }, (_, nth) =>
@@ -48,4 +51,5 @@ export async function measureConsole(results: Results): Promise<void> {
     results.add({ record: 'figure', part: 'console', name, unit, value, ...details })
   figure('of a core for an open console', '%', open - closed, { open, closed })
   figure('interval of the lists', 'ms', activity!.intervalMs)
+  await measurePages(results, `${server.http}`, store)
 }

@@ -12,11 +12,45 @@ const UNPACKED = join(import.meta.dirname, 'target/chromium')
 /** The parts of Playwright's types that the tests use. */
 export interface Browser {
   version(): string
-  newPage(): Promise<Page>
+  newPage(options?: { viewport?: Viewport; deviceScaleFactor?: number }): Promise<Page>
+  startTracing(page: Page, options: { categories: string[] }): Promise<void>
+  stopTracing(): Promise<Buffer>
   close(): Promise<void>
 }
 
-export interface Page {
+export interface Viewport {
+  readonly width: number
+  readonly height: number
+}
+
+export interface Locator {
+  getByRole(role: string, options?: { name?: string | RegExp; exact?: boolean }): Locator
+  getByLabel(text: string, options?: { exact: boolean }): Locator
+  getByText(text: string | RegExp): Locator
+  locator(selector: string): Locator
+  first(): Locator
+  click(): Promise<void>
+  hover(options: { position: { x: number; y: number } }): Promise<void>
+  focus(): Promise<void>
+  fill(text: string): Promise<void>
+  count(): Promise<number>
+  allInnerTexts(): Promise<string[]>
+  waitFor(options?: { state: 'detached' }): Promise<void>
+}
+
+export interface Page extends Pick<Locator, 'getByRole' | 'getByLabel' | 'getByText' | 'locator'> {
+  readonly keyboard: { press(key: string): Promise<void>; type(text: string): Promise<void> }
+  on(event: 'console', listener: (message: { type(): string; text(): string }) => void): void
+  on(event: 'pageerror', listener: (error: Error) => void): void
+  on(event: 'request', listener: (request: { url(): string }) => void): void
+  context(): { clearCookies(): Promise<void> }
+  url(): string
+  setDefaultTimeout(ms: number): void
+  setViewportSize(size: Viewport): Promise<void>
+  emulateMedia(options: { colorScheme: 'light' | 'dark' }): Promise<void>
+  screenshot(options: { path: string; fullPage?: boolean }): Promise<unknown>
+  addInitScript(source: string): Promise<unknown>
+  evaluate<R>(expression: string): Promise<R>
   goto(url: string): Promise<unknown>
   close(): Promise<void>
   /** Runs the function's source text in the page, so it cannot use the variables around it. */

@@ -1,0 +1,109 @@
+/**
+ * Walks through the console in Chromium, on a server under load.
+ *
+ * `node interop/console/run.ts [--short] [--pictures DIR] [CASE...]` runs the cases whose names start with a CASE.
+ * `--pictures` saves every audited page in light, dark and on a phone. `--screenshots` instead renews the guide's images.
+ */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
+import { parseArgs } from 'node:util'
+import { connect } from 'millrace'
+import { basic, userLine } from '../../packages/millrace/src/testing/harness/users.ts'
+import { buildConsole } from '../../scripts/build-console.ts'
+import { endOnSignals, within } from '../child.ts'
+import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { type Browser, launchChromium } from '../web/chromium.ts'
+import { LONG, type Scene, SHORT } from './cases.ts'
+import { takeScreenshots } from './screenshots.ts'
+import { Tab } from './tab.ts'
+
+const CASE_MS_MAX = 240_000
+
+const { values, positionals } = parseArgs({
+  options: { short: { type: 'boolean' }, screenshots: { type: 'boolean' }, pictures: { type: 'string' } },
+  allowPositionals: true,
+})
+const cases = Object.entries({ ...SHORT, ...(values.short !== true && LONG) }).filter(
+  ([name]) => positionals.length === 0 || positionals.some((start) => name.startsWith(start)),
+)
+if (cases.length === 0) throw new Error(`No case starts with ${positionals.join(' or ')}`)
+
+async function runCases(browser: Browser, directory: string): Promise<void> {
+  const [controllerPort, segmentStorePort, httpPort] = (await freePorts(3)) as [number, number, number]
+  const [url, users] = [`http://127.0.0.1:${httpPort}`, join(directory, 'users')]
+  writeFileSync(
+    users,
+    userLine('ada', 'secret', 'prn::*,READ_UPDATE') +
+      userLine('ben', 'secret', 'prn::/scope:shop/stream:orders,READ'),
+  )
+  const args = ['--http-port', `${httpPort}`, '--users', users, '--archive', join(directory, 'archive')]
+  const start = (): ServerProcess =>
+    new ServerProcess({ data: join(directory, 'store'), controllerPort, segmentStorePort, args })
+  let server = start()
+  await using store = await connect(await server.ready, { credentials: { user: 'ada', password: 'secret' } })
+
+  const orders = store.stream<{ customer: string; cents: number }>('shop/orders', {
+    key: ({ customer }) => customer,
+  })
+  await orders.create({ scaling: { segments: 2 }, tags: { team: 'checkout' } })
+  await orders.group('billing').create()
+  await store.table('shop/stock').put('kettle', { available: 12 })
+  const write = async (): Promise<void> => {
+    await orders.writeAll(
+      Array.from({ length: 20 }, (_, n) => ({ customer: `customer-${n}`, cents: 100 * n })),
+    )
+    await setTimeout(500)
+  }
+  for (const count of [4, 3]) await write().then(() => orders.scale(count))
+  const ended = new AbortController()
+  const load = (async () => {
+    while (!ended.signal.aborted) await write()
+  })()
+
+  const scene: Omit<Scene, 'tab'> = {
+    store,
+    directory,
+    open: (origin) => Tab.open(browser, origin, values.pictures),
+    async api(method, path, json) {
+      const headers = { authorization: basic('ada', 'secret'), 'content-type': 'application/json' }
+      const response = await fetch(`${url}/api/${path}`, { method, headers, body: JSON.stringify(json) })
+      if (!response.ok) throw new Error(`${response.status} ${await response.text()}`)
+      return response.json()
+    },
+    async restart(meanwhile) {
+      await server.child.kill()
+      await meanwhile().finally(() => (server = start()).ready)
+    },
+  }
+  for (const [name, run] of cases) {
+    const [tab, startMs] = [await scene.open(url), performance.now()]
+    const failures: unknown[] = []
+    await within(CASE_MS_MAX, name, run({ ...scene, tab })).catch(async (error: unknown) => {
+      failures.push(
+        error,
+        `The page shows: ${await tab.page.evaluate<string>('document.body.innerText.slice(0, 1500)')}`,
+      )
+    })
+    await tab.close().catch((error: Error) => failures.push(error.message))
+    console.log(
+      `${failures.length === 0 ? 'ok  ' : 'FAIL'} ${name} (${Math.round((performance.now() - startMs) / 1000)} s)`,
+    )
+    for (const failure of failures) console.error(failure)
+    if (failures.length > 0) process.exitCode = 1
+  }
+  ended.abort()
+  await load
+  await server.stop()
+}
+
+endOnSignals()
+buildConsole()
+const browser = await launchChromium()
+try {
+  await (values.screenshots === true
+    ? takeScreenshots(browser)
+    : withDirectory((directory) => runCases(browser, directory)))
+} finally {
+  await browser.close()
+}
