@@ -28,6 +28,10 @@ const COMMANDS: Readonly<Record<string, Entry>> = {
     summary: 'print the events of a stream',
     load: async () => (await import('./commands/read.ts')).readCommand,
   },
+  top: {
+    summary: 'show streams and groups by rate and lag, live',
+    load: async () => (await import('./commands/top/top.ts')).topCommand,
+  },
   stream: {
     summary: 'create, list, describe, seal and delete streams',
     load: async () => (await import('./commands/stream.ts')).streamCommand,

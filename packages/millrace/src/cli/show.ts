@@ -58,6 +58,11 @@ export function showSafely(text: string): string {
   return text.replace(UNSAFE, escaped)
 }
 
+/** Like `showSafely`, and also escapes tabs and newlines. */
+export function showInLine(text: string): string {
+  return showSafely(text).replace(/[\t\n]/g, escaped)
+}
+
 function escaped(character: string): string {
   return `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
 }
@@ -68,7 +73,7 @@ export function showTable(
   options: { indent?: string; right?: readonly number[] } = {},
 ): string {
   const { indent = '', right = [] } = options
-  const rows = texts.map((row) => row.map((cell) => showSafely(cell).replace(/[\t\n]/g, escaped)))
+  const rows = texts.map((row) => row.map(showInLine))
   const widths: number[] = []
   for (const row of rows)
     for (const [column, cell] of row.entries()) widths[column] = Math.max(widths[column] ?? 0, cell.length)

@@ -1,6 +1,7 @@
 /** A command's standard streams. Results go to stdout. Progress, notices and errors go to stderr. */
 import { createInterface } from 'node:readline/promises'
 import { type Readable, Writable } from 'node:stream'
+import type { ReadStream, WriteStream } from 'node:tty'
 import { CommandError, codeOf, Exit } from './exit.ts'
 import { showSafely } from './show.ts'
 
@@ -12,6 +13,11 @@ export interface Streams {
   readonly stdin: Readable & MaybeTerminal
   readonly stdout: Writable & MaybeTerminal
   readonly stderr: Writable & MaybeTerminal
+}
+
+export interface Tty {
+  readonly stdin: ReadStream
+  readonly stdout: WriteStream
 }
 
 export class Terminal {
@@ -45,6 +51,12 @@ export class Terminal {
 
   get stdin(): Streams['stdin'] {
     return this.#streams.stdin
+  }
+
+  /** For a command that draws the whole screen, and escapes its text itself. Undefined unless both are terminals. */
+  get tty(): Tty | undefined {
+    const { stdin, stdout } = this.#streams
+    return stdin.isTTY === true && stdout.isTTY === true ? ({ stdin, stdout } as Tty) : undefined
   }
 
   /** Aborted on SIGINT, SIGTERM and the like. Call this only in commands that then shut down by themselves. */

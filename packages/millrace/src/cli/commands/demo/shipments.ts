@@ -6,8 +6,10 @@ import { CYCLE_MS, demandAt, every, type Jobs, type Parts, SCOPE } from './shop.
 
 const NAME = 'shipments'
 const PARTITIONS = [0, 1, 2]
-/** For each partition and second. It is more than the mean rate, and less than the peak. */
-const NOTIFIED_BYTES = 2200
+/** Records per partition and second. It is more than the mean rate, and less than the peak. */
+const NOTIFIED = 16
+/** About the size of a record. */
+const RECORD_BYTES = 150
 const STATES = ['label-printed', 'picked-up', 'in-transit', 'delivered']
 const CARRIERS = ['post', 'courier', 'freight']
 
@@ -49,16 +51,17 @@ export async function openShipments(server: Server, parts: Parts): Promise<Jobs>
     )
   }
 
-  /** Reads on from the committed offsets, and commits. A generation of -1 is that of a client that is not a member. */
-  const consume = async (group: string, bytesMax: number, memberId = '', generation = -1): Promise<void> => {
+  /** Reads and commits up to `count` more records of each partition. A generation of -1 is that of a client that is not a member. */
+  const consume = async (group: string, count: number, memberId = '', generation = -1): Promise<void> => {
     const coordinator = broker.groups.of(SCOPE, group)
     const committed = await coordinator.offsets(group)
     const commits = await Promise.all(
       PARTITIONS.map(async (partition) => {
         const from = committed.find((one) => one.partition === partition)?.offset ?? 'head'
-        const read = { ...name, partition, from, bytesMax, waitMs: 0 } as const
-        const { next } = await broker.call(leaderOf(partition), 'readCommitted', read)
-        return { topic: NAME, topicId: topic.id, partition, offset: next, leaderEpoch: -1, metadata: '' }
+        const read = { ...name, partition, from, bytesMax: count * RECORD_BYTES, waitMs: 0 } as const
+        const got = await broker.call(leaderOf(partition), 'readCommitted', read)
+        const offset = Math.min(got.next, got.from + count)
+        return { topic: NAME, topicId: topic.id, partition, offset, leaderEpoch: -1, metadata: '' }
       }),
     )
     await coordinator.commit(group, { memberId, instanceId: null, generation }, commits)
@@ -81,13 +84,13 @@ export async function openShipments(server: Server, parts: Parts): Promise<Jobs>
       owned: epoch === 0 ? [] : null,
     })
     epoch = beat.memberEpoch
-    await consume('notifications', NOTIFIED_BYTES, beat.memberId, epoch)
+    await consume('notifications', NOTIFIED, beat.memberId, epoch)
   }
 
   return {
     carriers: () => every(1000, parts, produce),
     notifications: () => every(1000, parts, notify),
     // A batch job. Its group has no members, so a visitor can reset it.
-    export: () => every(CYCLE_MS, parts, () => consume('export', 1024 ** 2)),
+    export: () => every(CYCLE_MS, parts, () => consume('export', 10_000)),
   }
 }
