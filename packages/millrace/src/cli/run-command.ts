@@ -12,13 +12,13 @@ interface Entry {
 
 /** Only the requested command is loaded, because loading takes most of the time of a short command. */
 const COMMANDS: Readonly<Record<string, Entry>> = {
-  serve: {
-    summary: 'run a server for Millrace and Pravega clients',
-    load: async () => (await import('./commands/serve/serve.ts')).serveCommand,
-  },
   demo: {
     summary: 'run a temporary server with sample load, to explore in the console',
     load: async () => (await import('./commands/demo/demo.ts')).demoCommand,
+  },
+  serve: {
+    summary: 'run a server for Millrace and Pravega clients',
+    load: async () => (await import('./commands/serve/serve.ts')).serveCommand,
   },
   write: {
     summary: 'write each line of stdin to a stream',
