@@ -8,7 +8,7 @@ const NAME = 'shipments'
 const PARTITIONS = [0, 1, 2]
 /** Records per partition and second. It is more than the mean rate, and less than the peak. */
 const NOTIFIED = 16
-/** About the size of a record. */
+/** More than the size of a record. */
 const RECORD_BYTES = 150
 const STATES = ['label-printed', 'picked-up', 'in-transit', 'delivered']
 const CARRIERS = ['post', 'courier', 'freight']
