@@ -98,7 +98,8 @@ export async function runDemo(terminal: Terminal, options: DemoOptions): Promise
       await store.close()
     }
   } finally {
-    await Promise.resolve(server?.close()).finally(() => rm(data, { recursive: true, force: true }))
+    await server?.close().catch(fail)
+    await rm(data, { recursive: true, force: true })
   }
   if (failure !== undefined) throw failure
 }
