@@ -15,6 +15,7 @@ import { endOnSignals, within } from '../child.ts'
 import { freePorts, ServerProcess, withDirectory } from '../server.ts'
 import { type Browser, launchChromium } from '../web/chromium.ts'
 import { LONG, type Scene, SHORT } from './cases.ts'
+import { DATA } from './data-cases.ts'
 import { takeScreenshots } from './screenshots.ts'
 import { Tab } from './tab.ts'
 
@@ -24,7 +25,7 @@ const { values, positionals } = parseArgs({
   options: { short: { type: 'boolean' }, screenshots: { type: 'boolean' }, pictures: { type: 'string' } },
   allowPositionals: true,
 })
-const cases = Object.entries({ ...SHORT, ...(values.short !== true && LONG) }).filter(
+const cases = Object.entries({ ...SHORT, ...(values.short !== true && { ...LONG, ...DATA }) }).filter(
   ([name]) => positionals.length === 0 || positionals.some((start) => name.startsWith(start)),
 )
 if (cases.length === 0) throw new Error(`No case starts with ${positionals.join(' or ')}`)

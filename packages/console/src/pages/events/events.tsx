@@ -25,7 +25,7 @@ import {
 } from '../../ui/index.ts'
 import { summaryOf } from './bytes.ts'
 import { type Feed, useFeed } from './feed.ts'
-import { eventSource, type Item, recordSource, type Source, tailRate } from './sources.ts'
+import { eventSource, type Item, recordSource, type Source } from './sources.ts'
 import { SHOWN_BYTES, ValueButton, ValueView } from './value.tsx'
 import { WriteDialog } from './write.tsx'
 
@@ -188,7 +188,7 @@ function Progress({
         <Badge tone={isSampled ? 'warning' : 'good'}>{isSampled ? 'Sampling' : 'Live'}</Badge>
       )}{' '}
       {isFiltered ? `${counted}.` : 'Newest first.'}{' '}
-      {isSampled && `Beyond ${format.count(tailRate(isFiltered))} a second, ${noun}s are skipped.`}
+      {isSampled && `Too many arrive to show all, so some ${noun}s are skipped.`}
     </>
   )
 }

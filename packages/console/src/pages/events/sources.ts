@@ -39,7 +39,7 @@ export const PAGE = 100
 /** What a row holds of its value. */
 export const PREVIEW_BYTES = 2048
 /** The most items that a tail reads per second. A filter needs more, and needs them whole. */
-export const tailRate = (isWhole: boolean) => (isWhole ? 10 * PAGE : PAGE)
+const tailRate = (isWhole: boolean) => (isWhole ? 10 * PAGE : PAGE)
 
 export const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 

@@ -96,7 +96,6 @@ function TablePage({ name }: { name: string }) {
                       <ValueButton bytes={fromBase64(base64.slice(0, 320))} onClick={() => select(key)} />
                     ),
                   },
-                  { label: 'Version', numeric: true, wide: true, cell: ({ version }) => version },
                   { label: 'Size', numeric: true, cell: ({ base64 }) => format.bytes(sizeOf(base64)) },
                 ]}
                 rows={items}
