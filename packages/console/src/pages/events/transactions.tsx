@@ -24,9 +24,7 @@ export function TransactionsTab({ stream: { name } }: { stream: StreamInfo }) {
       label: 'Transaction',
       cell: ({ id, type, status }) => (
         <div className="row">
-          <span className="mono clipped" title={id}>
-            {id}
-          </span>
+          <span className="mono wrapped">{id}</span>
           {type === 'kafka' && <Badge>Kafka</Badge>}
           {status !== 'open' && (
             <Badge tone="warning">{status === 'aborting' ? 'Aborting' : 'Committing'}</Badge>

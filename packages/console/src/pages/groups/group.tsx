@@ -142,7 +142,7 @@ export function GroupPage({ type, name }: Group) {
 
 export const StreamLinks = ({ names }: { names: readonly string[] }) =>
   names.map((name, nth) => (
-    <span key={name} className="stream-link">
+    <span key={name} className="wrapped">
       {nth > 0 && ', '}
       <a href={streamHref(name)}>{name}</a>
     </span>
