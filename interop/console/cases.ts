@@ -106,7 +106,7 @@ export const LONG: Cases = {
     store,
   }) {
     const name = 'made/here'
-    const stream = store.stream<unknown>(name, { key: null, create: false })
+    const stream = store.stream<number>(name, { key: null, create: false })
     await enter(tab, 'streams')
     await tab.click('Create stream')
     await tab.fill({ Scope: 'made', Name: 'here', Tags: 'team=web' })

@@ -74,7 +74,11 @@ async function runCases(browser: Browser, directory: string): Promise<void> {
     },
     async restart(meanwhile) {
       await server.child.kill()
-      await meanwhile().finally(() => (server = start()).ready)
+      try {
+        await meanwhile()
+      } finally {
+        await (server = start()).ready
+      }
     },
   }
   for (const [name, run] of cases) {

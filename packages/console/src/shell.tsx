@@ -1,5 +1,5 @@
 /** What surrounds every page: navigation, the login, and the state of the connection. */
-import { Fragment, useEffect, useRef, useState } from 'react'
+import { Component, type ReactNode, useEffect, useRef, useState } from 'react'
 import { useMay, useSession } from './api/hooks.ts'
 import { call, useAwaySince } from './api/http.ts'
 import type { SessionInfo } from './api/types.ts'
@@ -97,17 +97,32 @@ function Frame({ session, onLogOut }: { session: SessionInfo; onLogOut(): void }
       <main ref={main} tabIndex={-1}>
         <Away />
         {/* The tabs of one resource share its state, and another resource gets its own. */}
-        <Fragment key={path.slice(0, first === 'streams' ? 3 : undefined).join('/')}>
+        <Guard key={path.slice(0, first === 'streams' ? 3 : undefined).join('/')}>
           {section?.page(rest) ?? (
             <Page title="Not found">
               <Empty title="The console has no such page" />
             </Page>
           )}
-        </Fragment>
+        </Guard>
       </main>
       <div id="toasts" role="status" />
     </div>
   )
+}
+
+/** Without it, an exception in a page would also remove the navigation. */
+class Guard extends Component<{ children: ReactNode }, { error?: Error }> {
+  override state: { error?: Error } = {}
+  static getDerivedStateFromError = (error: Error) => ({ error })
+
+  override render() {
+    if (this.state.error === undefined) return this.props.children
+    return (
+      <Notice tone="bad" title="This page has failed. Reload it to try again.">
+        {this.state.error.message}
+      </Notice>
+    )
+  }
 }
 
 function Brand() {

@@ -62,7 +62,7 @@ function Cluster({ cluster }: { cluster: ClusterStatus }) {
       label: 'Node',
       cell: ({ name, controller }) => (
         <>
-          <strong>{name}</strong>
+          <strong className="nowrap">{name}</strong>
           <div className="muted mono wide">{controller}</div>
         </>
       ),
@@ -78,7 +78,12 @@ function Cluster({ cluster }: { cluster: ClusterStatus }) {
       ),
     },
     { label: 'Containers', cell: (node) => <Containers node={node} count={containers} /> },
-    { label: 'Written', numeric: true, cell: ({ health }) => format.byteRate(health?.bytesPerSecond) },
+    {
+      label: 'Written',
+      numeric: true,
+      wide: true,
+      cell: ({ health }) => format.byteRate(health?.bytesPerSecond),
+    },
     {
       label: 'Not archived',
       numeric: true,

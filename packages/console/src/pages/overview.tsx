@@ -1,9 +1,9 @@
 import { useQuery } from '@tanstack/react-query'
+import { useSession } from '../api/hooks.ts'
 import { call } from '../api/http.ts'
-import type { Activity, GroupActivity, Problem, Sample, Totals } from '../api/types.ts'
+import type { Activity, Problem, Sample, Totals } from '../api/types.ts'
 import {
   Card,
-  type Column,
   Empty,
   format,
   groupHref,
@@ -11,11 +11,11 @@ import {
   Notice,
   Page,
   Plot,
-  Sparkline,
   Stat,
   Stats,
   Table,
 } from '../ui/index.ts'
+import { GROUP_COLUMNS } from './groups/groups.tsx'
 import { CreateStream, STREAM_COLUMNS } from './streams.tsx'
 
 const HISTORY_MS = 5 * 60_000
@@ -48,7 +48,7 @@ export function OverviewPage() {
             )}
             {streams.total === 0 && <FirstRun />}
             {totals && <Numbers totals={totals} />}
-            {totals && <Plots history={history} />}
+            {totals && streams.total > 0 && <Plots history={history} />}
             {streams.total > 0 && (
               <div className="columns">
                 <Card
@@ -95,17 +95,7 @@ const BUSIEST = STREAM_COLUMNS.filter(({ label }) =>
   ['Stream', 'Trend', 'Written', 'Segments'].includes(label),
 )
 
-const LAGGING: readonly Column<GroupActivity>[] = [
-  { label: 'Group', cell: (group) => <a href={groupHref(group)}>{group.name}</a> },
-  {
-    label: 'Trend',
-    numeric: true,
-    wide: true,
-    cell: ({ recent }) => <Sparkline values={recent} tone="warning" />,
-  },
-  { label: 'Lag', numeric: true, cell: ({ lag }) => format.count(lag) },
-  { label: 'Behind by', numeric: true, cell: ({ lag, lagMs }) => format.duration(lag > 0 ? lagMs : null) },
-]
+const LAGGING = GROUP_COLUMNS.filter(({ label }) => !['Stream', 'Readers'].includes(label))
 
 function ProblemNotice({ problem: { severity, summary, remedy, node, group } }: { problem: Problem }) {
   return (
@@ -118,12 +108,13 @@ function ProblemNotice({ problem: { severity, summary, remedy, node, group } }: 
 }
 
 function FirstRun() {
+  const user = useSession().data?.user
   const url = new URL('api/streams/shop/orders/events?key=/customer', location.href)
   return (
     <Card>
       <Empty title="No streams yet">
         <p>A stream is created with its first event. Write one, and it appears here:</p>
-        <pre>{`curl '${url}' \\\n  --json '{"customer": "ada", "total": 42}'`}</pre>
+        <pre>{`curl '${url}' \\\n  ${user ? `-u '${user}' ` : ''}--json '{"customer": "ada", "total": 42}'`}</pre>
         <p>
           To look around a busy store first, run <code>npx millrace demo</code>.
         </p>

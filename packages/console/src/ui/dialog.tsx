@@ -96,15 +96,22 @@ export function ActionDialog(props: ActionDialogProps) {
 interface OpenerProps {
   label: string
   kind?: ComponentProps<typeof Button>['kind']
+  onOpen?(): void
   children(close: () => void): ReactNode
 }
 
 /** A button that opens a dialog. */
-export function Opener({ label, kind, children }: OpenerProps) {
+export function Opener({ label, kind, onOpen, children }: OpenerProps) {
   const [isOpen, setOpen] = useState(false)
   return (
     <>
-      <Button kind={kind} onClick={() => setOpen(true)}>
+      <Button
+        kind={kind}
+        onClick={() => {
+          onOpen?.()
+          setOpen(true)
+        }}
+      >
         {label}
       </Button>
       {isOpen && children(() => setOpen(false))}

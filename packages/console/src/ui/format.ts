@@ -67,7 +67,3 @@ export function ago(when: number | string): string {
 /** `0.25–0.5` */
 export const keyRange = ({ low, high }: { low: number; high: number }) =>
   `${Number(low.toFixed(4))}–${Number(high.toFixed(4))}`
-
-/** The value of an `<input type="datetime-local">`. */
-export const localInput = (ms: number) =>
-  new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19)

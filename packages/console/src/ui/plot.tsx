@@ -5,16 +5,16 @@ import { clock } from './format.ts'
 import { token, useTheme } from './theme.ts'
 
 /** A trend without axes, from 0 to the largest value. The number beside it says the same to screen readers. */
-export function Sparkline({ values, tone }: { values: readonly number[]; tone?: 'warning' }) {
-  const top = Math.max(...values, 1e-9)
+export function Sparkline({ values }: { values: readonly number[] }) {
+  const top = Math.max(...values, 0)
   const step = 80 / Math.max(values.length - 1, 1)
-  const shown = values.length > 1 ? values : [values[0] ?? 0, values[0] ?? 0]
-  const line = shown
-    .map((value, index) => `${(index * step).toFixed(1)},${(19 - (value / top) * 17).toFixed(1)}`)
+  const line = values
+    .map((value, index) => `${(index * step).toFixed(1)},${(19 - (value / (top || 1)) * 17).toFixed(1)}`)
     .join(' ')
   return (
-    <svg className={`sparkline ${top > 1e-9 ? (tone ?? '') : 'idle'}`} viewBox="0 0 80 20" aria-hidden>
-      <polygon points={`0,20 ${line} 80,20`} />
+    <svg className={`sparkline ${top > 0 ? '' : 'idle'}`} viewBox="0 0 80 20" aria-hidden>
+      <path d="M0 19H80" />
+      {values.length > 1 && <polygon points={`0,19 ${line} 80,19`} />}
       <polyline points={line} />
     </svg>
   )
@@ -32,6 +32,7 @@ interface PlotProps {
 }
 
 const HEIGHT = 150
+const AXIS = 64
 const BINARY_STEPS = Array.from({ length: 54 }, (_, power) => 2 ** power)
 
 /** Lines over time. The legend has the latest values, or those under the pointer. */
@@ -61,15 +62,20 @@ export function Plot({ label, timesMs, series, format, binary }: PlotProps) {
           {
             ...axis,
             size: 24,
-            space: 90,
+            space: 76,
             grid: { show: false },
             incrs: [5, 10, 15, 30, 60, 120, 300, 900, 3600].map((seconds) => seconds * 1000),
-            values: (_, ticks, __, ___, step) =>
-              ticks.map((tick) => clock(tick).slice(0, step < 60_000 ? 8 : 5)),
+            // A label at the right edge would be cut off.
+            values: (self, ticks, _, __, step) =>
+              ticks.map((tick) =>
+                self.valToPos(tick, 'x') > self.width - AXIS - 26
+                  ? null
+                  : clock(tick).slice(0, step < 60_000 ? 8 : 5),
+              ),
           },
           {
             ...axis,
-            size: 68,
+            size: AXIS,
             space: 32,
             grid: { stroke: token('line'), width: 1 },
             ...(binary && { incrs: BINARY_STEPS }),
@@ -96,13 +102,13 @@ export function Plot({ label, timesMs, series, format, binary }: PlotProps) {
   return (
     <div className="plot">
       <div className="legend">
+        {at === pointed && timesMs[at] !== undefined && <time>{clock(timesMs[at])}</time>}
         {series.map((one, index) => (
           <span key={one.label}>
             <i className={`series-${index}`} />
             {one.label} <b>{format(one.values[at])}</b>
           </span>
         ))}
-        {at === pointed && timesMs[at] !== undefined && <time>{clock(timesMs[at])}</time>}
       </div>
       <div ref={ref} role="img" aria-label={`${label} over time`} />
     </div>

@@ -95,8 +95,7 @@ export function Pager({ offset, limit, total, onChange }: PagerProps) {
 }
 
 /** A table that has all its rows, and shows 50 at a time. */
-export function PagedTable<Row>({ rows, ...rest }: TableProps<Row>) {
-  const limit = 50
+export function PagedTable<Row>({ rows, limit = 50, ...rest }: TableProps<Row> & { limit?: number }) {
   const [wanted, setOffset] = useState(0)
   const offset = wanted < rows.length ? wanted : 0
   return (

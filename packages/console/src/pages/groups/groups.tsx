@@ -24,16 +24,26 @@ const LIMIT = 50
 /** `#/groups`, `#/groups/reader/SCOPE/NAME` or `#/groups/kafka/NAME`. */
 export function groupsPage([type, ...name]: readonly string[]) {
   if (name.length > 0) return <GroupPage type={type === 'kafka' ? type : 'reader'} name={name.join('/')} />
+  return <Groups />
+}
+
+function Groups() {
+  const [filter, setFilter] = useParam('filter', '')
+  const [, setOffset] = useParam('offset', '0')
+  const search = (text: string) => {
+    setFilter(text)
+    setOffset('0')
+  }
   return (
-    <Page title="Groups">
-      <GroupList />
+    <Page title="Groups" actions={<Search label="Search groups" value={filter} onChange={search} />}>
+      <GroupList filter={useSettled(filter)} />
     </Page>
   )
 }
 
 export const GroupsTab = ({ stream }: { stream: StreamInfo }) => <GroupList stream={stream.name} />
 
-const COLUMNS: readonly Column<GroupActivity>[] = [
+export const GROUP_COLUMNS: readonly Column<GroupActivity>[] = [
   {
     label: 'Group',
     sort: 'name',
@@ -52,61 +62,47 @@ const COLUMNS: readonly Column<GroupActivity>[] = [
     wide: true,
     cell: ({ readers }) => format.count(readers),
   },
+  { label: 'Trend', numeric: true, wide: true, cell: ({ recent }) => <Sparkline values={recent} /> },
+  { label: 'Lag', sort: 'lag', numeric: true, cell: ({ lag }) => format.count(lag) },
   {
     label: 'Behind by',
     sort: 'lagMs',
     numeric: true,
-    wide: true,
-    cell: ({ lagMs }) => format.duration(lagMs),
+    cell: ({ lag, lagMs }) => format.duration(lag > 0 ? lagMs : null),
   },
-  { label: 'Lag', sort: 'lag', numeric: true, cell: ({ lag }) => format.count(lag) },
-  { label: 'Trend', numeric: true, cell: ({ recent }) => <Sparkline values={recent} /> },
 ]
 
-function GroupList({ stream }: { stream?: string }) {
-  const [typed, setTyped] = useParam('filter', '')
+function GroupList({ stream, filter }: { stream?: string; filter?: string }) {
   const [groupSort, setSort] = useParam<NonNullable<ActivityQuery['groupSort']>>('sort', 'lag')
   const [offset, setOffset] = useParam('offset', '0')
-  const filter = useSettled(typed)
   const activity = useActivity({ stream, filter, groupSort, offset: Number(offset), limit: LIMIT })
-  const search = (text: string) => {
-    setTyped(text)
-    setOffset('0')
-  }
   return (
-    <>
-      {stream === undefined && (
-        <div className="row">
-          <Search label="Filter by name" value={typed} onChange={search} />
-        </div>
-      )}
-      <Card>
-        <Loaded query={activity}>
-          {({ groups }) => (
-            <>
-              <Table
-                label="Groups"
-                columns={COLUMNS.filter(({ label }) => stream === undefined || label !== 'Stream')}
-                rows={groups.items}
-                rowKey={({ type, name }) => `${type} ${name}`}
-                sort={groupSort}
-                onSort={(sort) => setSort(sort as typeof groupSort)}
-                empty={
-                  <Empty title={filter ? 'No matches' : 'No groups'}>
-                    {!filter && "Reader groups and Kafka's consumer groups appear here, with their lag."}
-                  </Empty>
-                }
-              />
-              <Pager
-                offset={Number(offset)}
-                limit={LIMIT}
-                total={groups.total}
-                onChange={(next) => setOffset(String(next))}
-              />
-            </>
-          )}
-        </Loaded>
-      </Card>
-    </>
+    <Card>
+      <Loaded query={activity}>
+        {({ groups }) => (
+          <>
+            <Table
+              label="Groups"
+              columns={GROUP_COLUMNS.filter(({ label }) => stream === undefined || label !== 'Stream')}
+              rows={groups.items}
+              rowKey={({ type, name }) => `${type} ${name}`}
+              sort={groupSort}
+              onSort={(sort) => setSort(sort as typeof groupSort)}
+              empty={
+                <Empty title={filter ? 'No matches' : 'No groups'}>
+                  {!filter && "Reader groups and Kafka's consumer groups appear here, with their lag."}
+                </Empty>
+              }
+            />
+            <Pager
+              offset={Number(offset)}
+              limit={LIMIT}
+              total={groups.total}
+              onChange={(next) => setOffset(String(next))}
+            />
+          </>
+        )}
+      </Loaded>
+    </Card>
   )
 }

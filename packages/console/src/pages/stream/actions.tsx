@@ -14,6 +14,7 @@ import {
   navigate,
   Notice,
   Opener,
+  TimeInput,
   useSettled,
 } from '../../ui/index.ts'
 import { describePolicy, usePolicyForm } from './policy.tsx'
@@ -23,10 +24,11 @@ interface Props {
   onClose(): void
 }
 
-export function StreamActions({ stream }: { stream: StreamInfo }) {
+/** `onOpen` loads the stream again, so that a preview starts from its current state. */
+export function StreamActions({ stream, onOpen }: { stream: StreamInfo; onOpen(): void }) {
   const dialogs = stream.sealed ? { Edit, Truncate, Delete } : { Edit, Scale, Truncate, Seal, Delete }
   return Object.entries(dialogs).map(([label, Content]) => (
-    <Opener key={label} label={label}>
+    <Opener key={label} label={label} onOpen={onOpen}>
       {(close) => <Content stream={stream} onClose={close} />}
     </Opener>
   ))
@@ -230,18 +232,19 @@ function Loss({ name, before }: { name: string; before: string }) {
 
 function Truncate({ stream: { name, oldest }, onClose }: Props) {
   const [mode, setMode] = useState<'time' | 'all'>('time')
-  const [local, setLocal] = useState(() =>
-    format.localInput((Date.parse(oldest ?? '') + Date.now()) / 2 || Date.now()),
-  )
-  const before = mode === 'all' ? 'tail' : (new Date(local).toJSON() ?? undefined)
+  const [time, setTime] = useState(() => {
+    const middleMs = (Date.parse(oldest ?? '') + Date.now()) / 2 || Date.now()
+    return new Date(middleMs - (middleMs % 1000)).toISOString()
+  })
+  const before = mode === 'all' ? 'tail' : time
   const previewed = useSettled(before)
   return (
     <ActionDialog
       title={`Truncate ${name}`}
       action="Truncate"
       danger
-      disabled={!before || before !== previewed}
-      preview={previewed && <Loss name={name} before={previewed} />}
+      disabled={before !== previewed}
+      preview={<Loss name={name} before={previewed} />}
       run={() => change('Truncated', 'POST', name, '/truncate', { before })}
       onClose={onClose}
     >
@@ -256,13 +259,7 @@ function Truncate({ stream: { name, oldest }, onClose }: Props) {
           label="Delete the events before"
           hint={oldest && `The oldest event arrived at ${format.time(oldest)}.`}
         >
-          <input
-            type="datetime-local"
-            step={1}
-            required
-            value={local}
-            onChange={({ target }) => setLocal(target.value)}
-          />
+          <TimeInput value={time} onChange={setTime} />
         </Field>
       )}
     </ActionDialog>

@@ -44,7 +44,7 @@ function shadesOf(): { fill: string; ink: string }[] {
     const [red = 0, green = 0, blue = 0] = a.map((part, index) =>
       Math.round(part + (b[index]! - part) * (at % 1)),
     )
-    const isLight = 0.3 * red + 0.59 * green + 0.11 * blue > 125
+    const isLight = 0.3 * red + 0.59 * green + 0.11 * blue > 135
     return { fill: `rgb(${red} ${green} ${blue})`, ink: isLight ? '#0b2527' : '#f2fbfa' }
   })
 }
@@ -105,9 +105,16 @@ function drawTotal(pen: CanvasRenderingContext2D, picture: Picture, { x }: Scale
   pen.fillStyle = `${colour}1c`
   pen.fill(line)
   if (peak === 0) return
-  const at = x(from + totals.indexOf(peak) * bucketMs)
-  Object.assign(pen, { fillStyle: token('muted'), textAlign: 'center' })
-  pen.fillText(`Peak ${show(peak)}`, Math.min(Math.max(at, LEFT + 50), x(until) - 50), Y.totalBottom - 9)
+  // At the end of the strip where the line is lower.
+  const isLeft =
+    Math.max(...totals.slice(0, totals.length / 6)) < Math.max(...totals.slice(-totals.length / 6))
+  const edge = isLeft ? totals[0]! : totals.at(-1)!
+  Object.assign(pen, { fillStyle: token('muted'), textAlign: isLeft ? 'left' : 'right' })
+  pen.fillText(
+    `Peak ${show(peak)}`,
+    isLeft ? LEFT + 6 : x(until) - 6,
+    edge > peak / 2 ? Y.totalBottom - 9 : Y.totalTop + 4,
+  )
 }
 
 function drawTiles(pen: CanvasRenderingContext2D, picture: Picture, { x, box }: Scales, show: Show): void {
@@ -145,13 +152,9 @@ function drawTiles(pen: CanvasRenderingContext2D, picture: Picture, { x, box }: 
       )
       pen.fillRect(start!, top + height - 3, end! - start!, 3)
     }
-    if (width < 64 || height < 20) continue
+    if (width < (gap ? 80 : 56) || height < 20) continue
     pen.fillStyle = gap ? muted : shadeOf(middle).ink
-    pen.fillText(
-      gap ?? show(rates.reduce((sum, rate) => sum + rate, 0) / (rates.length || 1)),
-      left + width / 2,
-      top + height / 2 + 1,
-    )
+    pen.fillText(gap ?? show(tile.mean), left + width / 2, top + height / 2 + 1)
   }
 }
 

@@ -13,6 +13,7 @@ export interface Tile {
   /** One per bucket, of which the first starts at `ratesFrom`. */
   readonly rates: readonly number[]
   readonly ratesFrom: number
+  readonly mean: number
 }
 
 /** An epoch, with the number of segments that it has sealed and created. */
@@ -44,23 +45,28 @@ export function pictureOf(history: StreamHistory, measure: Measure, target: numb
   const until = Math.max(Date.parse(history.until), from + 1)
   const first = Math.floor(from / bucketMs)
   const totals = Array.from({ length: Math.ceil(until / bucketMs) - first }, () => 0)
+  /** For how long a bucket overlaps a period. */
+  const overlap = (bucket: number, start: number, end: number) =>
+    Math.max(0, Math.min(end, (bucket + 1) * bucketMs) - Math.max(start, bucket * bucketMs))
+  const spans = totals.map((_, index) => overlap(first + index, from, until))
   let peak = 0
   const tiles = history.segments.map((segment): Tile => {
     const start = Math.max(from, Date.parse(segment.startedAt))
     const end = segment.endedAt ? Date.parse(segment.endedAt) : until
-    const [rates, ratesFrom] = [segment.rates[measure], Date.parse(segment.rates.from)]
-    for (const [index, rate] of rates.entries()) {
-      // A segment counts for the part of the bucket in which it was open.
-      const at = ratesFrom + index * bucketMs
-      const share =
-        (Math.min(end, at + bucketMs) - Math.max(start, at)) /
-        (Math.min(until, at + bucketMs) - Math.max(from, at))
-      if (!(share > 0)) continue
-      totals[Math.round(at / bucketMs) - first]! += rate * share
-      // One batch in a sliver of a bucket is a high rate, which would make all other colours pale.
-      if (share > 0.5 || rates.length === 1) peak = Math.max(peak, rate)
+    const [measured, ratesFrom] = [segment.rates[measure], Date.parse(segment.rates.from)]
+    const bucket = Math.round(ratesFrom / bucketMs)
+    const weights = measured.map((_, index) => overlap(bucket + index, start, end))
+    let sum = 0
+    for (const [index, weight] of weights.entries()) {
+      if (weight === 0) continue
+      const at = bucket + index - first
+      totals[at]! += (measured[index]! * weight) / spans[at]!
+      sum += measured[index]! * weight
     }
-    return { segment, ...segment.range, start, end, rates, ratesFrom }
+    const rates = smoothed(measured, weights)
+    // One batch in a short life is a high rate, which would make all other colours pale.
+    if (end - start >= bucketMs / 2 || !segment.endedAt) peak = Math.max(peak, ...rates)
+    return { segment, ...segment.range, start, end, rates, ratesFrom, mean: sum / (end - start || 1) }
   })
   const created = Map.groupBy(history.segments, ({ epoch }) => epoch)
   const sealed = Map.groupBy(history.segments, ({ endEpoch }) => endEpoch)
@@ -86,10 +92,23 @@ export function pictureOf(history: StreamHistory, measure: Measure, target: numb
     bucketMs,
     tiles,
     changes,
-    totals,
+    totals: smoothed(totals, spans),
     target: isNear ? target : undefined,
     top: isNear ? target * 1.5 : peak || 1,
   }
+}
+
+/** A moving average over five buckets, weighted by their lengths. Without it, single batches show as stripes. */
+function smoothed(rates: readonly number[], weights: readonly number[]): number[] {
+  return rates.map((_, index) => {
+    let [sum, total] = [0, 0]
+    for (let near = -2; near <= 2; near++) {
+      const weight = (weights[index + near] ?? 0) * (3 - Math.abs(near))
+      sum += weight * (rates[index + near] ?? 0)
+      total += weight
+    }
+    return sum / (total || 1)
+  })
 }
 
 export function rateAt({ rates, ratesFrom }: Tile, time: number, bucketMs: number): number {

@@ -69,6 +69,8 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean) {
       .map((line) => line.trim().split('='))
     edit({ tags: Object.fromEntries(pairs.map(([name, ...value]) => [name, value.join('=')])) })
   }
+  // A new stream gets the server's `--retention`.
+  const unlimited = initial.scaling ? 'No limit' : 'Default'
   const isNever = tiering?.archiveAfterMs === 'never'
   const fields = (
     <>
@@ -98,14 +100,14 @@ export function usePolicyForm(initial: StreamPolicy, hasArchive: boolean) {
       <div className="fields">
         <Amount
           label="Keep events for"
-          blank="No limit"
+          blank={unlimited}
           units={TIMES}
           value={retention?.ageMs}
           onChange={(ageMs) => retain({ ageMs })}
         />
         <Amount
           label="Keep up to"
-          blank="No limit"
+          blank={unlimited}
           units={SIZES}
           value={retention?.bytes}
           onChange={(bytes) => retain({ bytes })}

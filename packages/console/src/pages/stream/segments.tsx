@@ -10,8 +10,7 @@ import {
   Facts,
   format,
   Loaded,
-  Pager,
-  Table,
+  PagedTable,
   useParam,
   useTheme,
 } from '../../ui/index.ts'
@@ -31,7 +30,6 @@ import {
 
 const SPANS = { 300: '5 min', 3600: '1 h', 86400: '24 h', 604800: '7 days', all: 'All' }
 const MEASURES = { eventsPerSecond: 'Events', bytesPerSecond: 'Bytes' }
-const ROWS = 5
 
 export function Segments({ stream: { name, policy, topology } }: { stream: StreamInfo }) {
   const [span, setSpan] = useParam('span', 'all')
@@ -77,7 +75,17 @@ export function Segments({ stream: { name, policy, topology } }: { stream: Strea
           <Loaded query={history}>{() => picture && <Canvas picture={picture} show={show} />}</Loaded>
         </div>
       </Card>
-      {picture && <Changes key={span} changes={picture.changes} />}
+      {picture && (
+        <Card key={span} title="Splits and merges">
+          <PagedTable
+            label="Splits and merges"
+            columns={COLUMNS}
+            rows={picture.changes.toReversed()}
+            rowKey={({ epoch }) => epoch}
+            limit={5}
+          />
+        </Card>
+      )}
     </>
   )
 }
@@ -200,7 +208,7 @@ function TileFacts({ picture, show, tile, time }: CanvasProps & { tile: Tile; ti
           Keys: format.keyRange(range),
           Rate: unavailable
             ? 'Unavailable'
-            : `${show(rateAt(tile, time, picture.bucketMs))} at ${format.clock(time)}`,
+            : `${show(rateAt(tile, time, picture.bucketMs))} around ${format.clock(time)}`,
           Open: endedAt
             ? `${format.time(startedAt)}, for ${format.duration(Date.parse(endedAt) - Date.parse(startedAt))}`
             : `Since ${format.time(startedAt)}`,
@@ -231,6 +239,7 @@ const COLUMNS: readonly Column<Change>[] = [
   { label: 'Time', cell: ({ time }) => <span className="nowrap">{format.time(time)}</span> },
   {
     label: 'Change',
+    wide: true,
     cell: (change) => (
       <span className="nowrap">
         {change.kind}{' '}
@@ -241,14 +250,3 @@ const COLUMNS: readonly Column<Change>[] = [
   { label: 'Reason', cell: reasonOf },
   { label: 'Epoch', numeric: true, wide: true, cell: ({ epoch }) => epoch },
 ]
-
-function Changes({ changes }: { changes: readonly Change[] }) {
-  const [offset, setOffset] = useState(0)
-  const rows = changes.toReversed().slice(offset, offset + ROWS)
-  return (
-    <Card title="Splits and merges">
-      <Table label="Splits and merges" columns={COLUMNS} rows={rows} rowKey={({ epoch }) => epoch} />
-      <Pager offset={offset} limit={ROWS} total={changes.length} onChange={setOffset} />
-    </Card>
-  )
-}

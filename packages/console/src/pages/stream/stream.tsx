@@ -1,6 +1,5 @@
-import { useState } from 'react'
 import { useActivity, useGet, useMay } from '../../api/hooks.ts'
-import type { StreamInfo } from '../../api/types.ts'
+import type { StreamInfo, TopicInfo } from '../../api/types.ts'
 import {
   Badge,
   Card,
@@ -10,11 +9,10 @@ import {
   Loaded,
   Notice,
   Page,
-  Pager,
+  PagedTable,
   Stat,
   Stats,
   streamHref,
-  Table,
   Tabs,
 } from '../../ui/index.ts'
 import { StreamActions } from './actions.tsx'
@@ -33,7 +31,9 @@ export function StreamPage({ name, tab }: { name: string; tab?: string }) {
       title={name}
       parent={{ label: 'Streams', href: '#/streams' }}
       badges={info.data?.sealed && <Badge>Sealed</Badge>}
-      actions={may.update && info.data && <StreamActions stream={info.data} />}
+      actions={
+        may.update && info.data && <StreamActions stream={info.data} onOpen={() => void info.refetch()} />
+      }
     >
       <Loaded query={info}>
         {(stream) => (
@@ -122,14 +122,7 @@ function Summary({ stream }: { stream: StreamInfo }) {
   )
 }
 
-interface Partition {
-  readonly partition: number
-  readonly start: number
-  readonly stable: number
-  readonly end: number
-}
-
-const PARTITIONS: readonly Column<Partition>[] = [
+const PARTITIONS: readonly Column<TopicInfo['partitions'][number]>[] = [
   { label: 'Partition', cell: ({ partition }) => partition },
   { label: 'Start offset', numeric: true, cell: ({ start }) => format.count(start) },
   { label: 'Stable offset', numeric: true, wide: true, cell: ({ stable }) => format.count(stable) },
@@ -138,23 +131,16 @@ const PARTITIONS: readonly Column<Partition>[] = [
 
 /** Shows nothing unless Kafka's clients have used the stream. */
 function Partitions({ name }: { name: string }) {
-  const [offset, setOffset] = useState(0)
-  const { topic } =
-    useGet<{ topic?: { topic: string; partitions: Partition[] } }>(
-      `streams/${name}/topic`,
-      {},
-      { everyMs: 10_000 },
-    ).data ?? {}
+  const { topic } = useGet<{ topic?: TopicInfo }>(`streams/${name}/topic`, {}, { everyMs: 10_000 }).data ?? {}
   if (topic === undefined) return null
   return (
     <Card title="Kafka partitions" note={`Topic ${topic.topic}`}>
-      <Table
+      <PagedTable
         label="Kafka partitions"
         columns={PARTITIONS}
-        rows={topic.partitions.slice(offset, offset + 10)}
+        rows={topic.partitions}
         rowKey={({ partition }) => partition}
       />
-      <Pager offset={offset} limit={10} total={topic.partitions.length} onChange={setOffset} />
     </Card>
   )
 }
