@@ -60,8 +60,10 @@ def aim(case, choice):
                 continue
             if name in NAMES and re.fullmatch(r"[A-Za-z0-9.-]{1,255}", value):
                 values[name] = NAMES[name]
-            elif name in ("from", "until", "before", "to") and "/tables/" not in case.path and choice % 3:
+            elif name in ("from", "until", "before", "to") and not re.search("/tables/|/history$", case.path) and choice % 3:
                 values[name] = ("head", "tail", EPOCH)[choice // 3 % 3]
+            elif name == "pointer":
+                values[name] = send("GET", STREAM + "/events?limit=1&details=true")["pointer"]
             elif name == "receipt":
                 send("POST", STREAM + "/events", 1)
                 values[name] = send("POST", API + "/groups/shop/billing/readers/one/poll", {})["receipt"]

@@ -13,6 +13,8 @@ import { needSchemathesis, SCHEMATHESIS } from './schemathesis.ts'
 
 const MILLRACE = join(import.meta.dirname, '../../packages/millrace/bin/millrace.js')
 const RUN_MS_MAX = 1_200_000
+/** Only a Kafka client can create the groups and transactions that these operations act on. */
+const NEEDS_KAFKA_CLIENT = /\{(groupId|transactionalId)\}/
 const CHECKS = [
   'not_a_server_error',
   'status_code_conformance',
@@ -51,7 +53,7 @@ async function neverSucceeded(url: string, succeeded: string): Promise<string[]>
   return Object.entries(paths)
     .filter(([path]) => path.startsWith('/api/') && new RegExp(options.paths).test(path))
     .flatMap(([path, methods]) => Object.keys(methods).map((method) => `${method.toUpperCase()} ${path}`))
-    .filter((operation) => !seen.has(operation))
+    .filter((operation) => !seen.has(operation) && !NEEDS_KAFKA_CLIENT.test(operation))
 }
 
 async function check(as: string, cwd: string): Promise<void> {

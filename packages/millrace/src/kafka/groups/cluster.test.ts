@@ -4,6 +4,8 @@ import { Code } from '../../protocol/kafka/errors.ts'
 import { SimCluster } from '../../testing/cluster/sim-cluster.ts'
 import { KafkaClient, succeeded } from '../../testing/kafka/client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { settingsOf } from '../listener.ts'
+import { type Client, topicService } from '../service.ts'
 
 const PORT = 9092
 const groupId = 'g'
@@ -56,5 +58,55 @@ test('groups in a cluster: any node describes a group, and its member outlives t
     await check(other)
     await world.sleep(10_000)
     strictEqual(await beat(), Code.UNKNOWN_MEMBER_ID)
+  })
+})
+
+test('groups in a cluster: any node resets a group, and lists and aborts a transaction', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new SimCluster(world, { containers: 6 })
+    const clients: KafkaClient[] = []
+    for (const host of ['a', 'b']) {
+      await cluster.start(host, { listen: { kafka: { address: { host, port: PORT } } } })
+      clients.push(await KafkaClient.connect(world.node('client').host, { host, port: PORT }))
+    }
+    await world.sleep(20_000)
+    await clients[0]!.request('Metadata', 12, { topics: [{ name: 't' }], allowAutoTopicCreation: true })
+    // Only the leader or the coordinator accepts each request.
+    for (const client of clients) await client.produce('t', ['x', 'y', 'z'])
+    const backend = { authorize() {}, audit() {}, requiresLogin: () => false }
+    const [scope, transactionalId] = ['default', 'loader']
+    for (const server of cluster.servers.values()) {
+      for (const client of clients) {
+        await client.request('OffsetCommit', 7, {
+          groupId,
+          topics: [{ name: 't', partitions: [{ committedOffset: 1 }] }],
+        })
+        const producer = await client.request('InitProducerId', 4, {
+          transactionalId,
+          transactionTimeoutMs: 60_000,
+        })
+        await client.request('AddPartitionsToTxn', 3, {
+          v3AndBelowTransactionalId: transactionalId,
+          v3AndBelowProducerId: producer.producerId,
+          v3AndBelowProducerEpoch: producer.producerEpoch,
+          v3AndBelowTopics: [{ name: 't', partitions: [0] }],
+        })
+      }
+      const service = topicService(await server.broker(), {
+        backend,
+        settings: settingsOf(undefined),
+      } as unknown as Client)
+      const reset = await service.resetGroup({
+        scope,
+        group: groupId,
+        to: 'head',
+        topic: 't',
+        isDryRun: false,
+      })
+      strictEqual(reset?.repeated, 1)
+      strictEqual((await service.describeGroup({ scope, group: groupId }))?.offsets[0]?.offset, 0)
+      ok(await service.abortTransaction({ scope, topic: 't', id: transactionalId }))
+      deepStrictEqual(await service.listTransactions({ scope, stream: 't' }), [])
+    }
   })
 })
