@@ -12,8 +12,8 @@ const STREAMS = 10_000
 const ACTIVE = 100
 const GROUPS = 10
 const POLL_MS = 2000
-/** The interval needs a few rounds to settle. */
-const WARMUP_MS = 20_000
+/** After the streams are created, V8 compacts its heap once within two minutes, with or without a console. */
+const WARMUP_MS = 120_000
 const WATCH_MS = 60_000
 
 export async function measureConsole(results: Results): Promise<void> {

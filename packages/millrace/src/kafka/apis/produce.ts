@@ -31,9 +31,11 @@ type Outcome = { readonly topic: string; readonly index: number; readonly batch:
 export const PRODUCE_APIS: Handlers = {
   async Produce(request, call) {
     const { acks, timeoutMs, topicData } = request
+    const { host, store } = call.broker.site
+    const receivedMs = host.clock.monotonicMs()
     const over = new AbortController()
     const ms = Math.min(Math.max(timeoutMs, WAIT_MS.min), WAIT_MS.max)
-    const timer = call.broker.site.host.clock.setTimer(ms, () =>
+    const timer = host.clock.setTimer(ms, () =>
       over.abort(new KafkaError(Code.REQUEST_TIMED_OUT, `The partition was not ready within ${ms} ms`)),
     )
     const outcomes = await Promise.all(
@@ -48,6 +50,7 @@ export const PRODUCE_APIS: Handlers = {
     const respond = async (): Promise<Reply<'Produce'> | undefined> => {
       const replies = await Promise.all(outcomes.map((outcome) => replyOf(call, outcome)))
       const failed = replies.find(({ errorCode }) => errorCode !== undefined)
+      if (failed === undefined) store.appendDurations.record(host.clock.monotonicMs() - receivedMs)
       // A closed connection is the only way to tell such a producer.
       if (acks === 0 && failed !== undefined)
         throw new KafkaError(failed.errorCode as Code, failed.errorMessage!)

@@ -127,7 +127,7 @@ export class Listing {
         total: someGroups.length,
         items: someGroups
           .slice(offset, offset + limit)
-          .map(({ resource: _, ...row }) => ({ ...row, streams: row.streams.filter(maySeeStream) })),
+          .map((row) => ({ ...row, resource: undefined, streams: row.streams.filter(maySeeStream) })),
       },
     }
   }
