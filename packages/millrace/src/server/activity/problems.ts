@@ -69,11 +69,11 @@ export function problemOfCluster(text: string): Problem {
 
 /** `behindMs` is the group's lag in time, or an estimate of it. */
 export function problemOfGroup(
-  { type, name, readers, lag }: GroupActivity,
+  { type, name, readers, lag, lagMs }: GroupActivity,
   behindMs: number,
 ): Problem | undefined {
   if (lag === 0 || behindMs <= (readers === 0 ? 1 : 5) * MINUTE_MS) return undefined
-  const behind = `is ${showSpan(behindMs)} behind`
+  const behind = `is ${lagMs === null ? `${lag.toLocaleString('en')} events` : showSpan(lagMs)} behind`
   const problem =
     readers === 0
       ? warning(
