@@ -1,6 +1,7 @@
 /** Measures the console in Chromium: its size, its first paint, and its longest task on the largest pages. */
 import { setTimeout } from 'node:timers/promises'
 import type { Store } from 'millrace'
+import { within } from '../../interop/child.ts'
 import { type Browser, launchChromium, type Page } from '../../interop/web/chromium.ts'
 import type { Results } from '../results.ts'
 
@@ -9,11 +10,11 @@ const LOADS = 5
 const SCALES = Array.from({ length: 40 }, (_, nth) => 24 + (nth % 5))
 const VIEWPORT = { width: 1280, height: 800 }
 /** Notes the time of the first frame that has the overview's numbers. */
-const WATCH_PAINT = `new MutationObserver((_, observer) => {
+const WATCH_PAINT = `window.paintedMs = new Promise((resolve) => new MutationObserver((_, observer) => {
   if (!document.querySelector('.stats')) return
   observer.disconnect()
-  requestAnimationFrame(() => setTimeout(() => (window.paintedMs = performance.now())))
-}).observe(document, { childList: true, subtree: true })`
+  requestAnimationFrame(() => setTimeout(() => resolve(performance.now())))
+}).observe(document, { childList: true, subtree: true }))`
 const DOWNLOADED = `performance.getEntries().filter(({ name, encodedBodySize }) => encodedBodySize && !name.includes('/api/'))
   .reduce((sum, { encodedBodySize }) => sum + encodedBodySize, 0)`
 
@@ -37,7 +38,7 @@ export async function measurePages(results: Results, url: string, store: Store):
       const page = await browser.newPage({ viewport: VIEWPORT })
       await page.addInitScript(WATCH_PAINT)
       await page.goto(url)
-      await page.waitForFunction('window.paintedMs', undefined, { timeout: 30_000 })
+      await within(30_000, 'the first paint', page.evaluate('paintedMs'))
       return page
     }
     const values: number[] = []

@@ -15,7 +15,7 @@ export async function takeScreenshots(browser: Browser): Promise<void> {
   const demo = new Child({ name: 'the demo', command: process.execPath, args })
   try {
     const { http } = await demo.event('ready', 60_000)
-    const page = await browser.newPage({ viewport: { width: 1200, height: 744 }, deviceScaleFactor: 1.5 })
+    const page = await browser.newPage({ viewport: { width: 1200, height: 752 }, deviceScaleFactor: 1.5 })
     const tab = new Tab(page, String(http))
     await tab.go('', 'Busiest streams')
     console.log(`     watching the demo for ${AGE_MS / 1000} s`)
@@ -27,8 +27,6 @@ export async function takeScreenshots(browser: Browser): Promise<void> {
       console.log(`ok   console-${name}.png`)
     }
     await shoot('overview')
-    await tab.go('streams/shop/shipments/events', 'Newest first')
-    await shoot('events')
     await tab.useTheme('dark')
     await tab.go('streams/shop/orders', 'Above the target')
     await shoot('stream')

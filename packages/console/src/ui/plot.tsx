@@ -76,7 +76,7 @@ export function Plot({ label, timesMs, series, format, binary }: PlotProps) {
           {
             ...axis,
             size: AXIS,
-            space: 32,
+            space: 26,
             grid: { stroke: token('line'), width: 1 },
             ...(binary && { incrs: BINARY_STEPS }),
             values: (_, ticks) => ticks.map(format),
