@@ -2,20 +2,20 @@ import { keepPreviousData, useQuery } from '@tanstack/react-query'
 import { call, type Query, useAwaySince } from './http.ts'
 import type { Activity, ActivityQuery, Permissions, SessionInfo } from './types.ts'
 
-interface GetOptions {
+interface GetOptions<T> {
   /** Repeats the request at this interval, while the tab is visible. */
-  readonly everyMs?: number
+  readonly everyMs?: number | ((latest: T | undefined) => number)
   readonly enabled?: boolean
   /** Shows the previous answer while that for a changed path or query is loading. */
   readonly keep?: boolean
 }
 
 /** `GET /api/PATH`. A successful `ActionDialog` loads it again. */
-export function useGet<T>(path: string, query: Query = {}, { everyMs, enabled, keep }: GetOptions = {}) {
+export function useGet<T>(path: string, query: Query = {}, { everyMs, enabled, keep }: GetOptions<T> = {}) {
   return useQuery<T>({
     queryKey: [path, query],
     queryFn: ({ signal }) => call<T>('GET', path, { query, signal }),
-    refetchInterval: everyMs,
+    refetchInterval: typeof everyMs === 'function' ? ({ state }) => everyMs(state.data) : everyMs,
     enabled,
     placeholderData: keep ? keepPreviousData : undefined,
   })
@@ -26,7 +26,7 @@ export function useActivity(query: ActivityQuery = {}) {
   return useGet<Activity>(
     'activity',
     { since: Number.MAX_SAFE_INTEGER, ...query },
-    { everyMs: 2000, keep: true },
+    { everyMs: (latest) => Math.max(2000, (latest?.intervalMs ?? 0) / 2), keep: true },
   )
 }
 

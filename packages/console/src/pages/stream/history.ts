@@ -84,7 +84,8 @@ export function pictureOf(history: StreamHistory, measure: Measure, target: numb
               : 'Rearranged'
     return { ...epoch, time: Date.parse(epoch.startedAt), sealed: before, created: after, kind }
   })
-  // A target far above all rates would leave the picture blank.
+  peak ||= Math.max(0, ...tiles.map(({ mean }) => mean))
+  // A target far above all rates would leave the picture blank. The strongest colours are only for rates near a target.
   const isNear = target !== undefined && peak > target / 4
   return {
     from,
@@ -94,7 +95,7 @@ export function pictureOf(history: StreamHistory, measure: Measure, target: numb
     changes,
     totals: smoothed(totals, spans),
     target: isNear ? target : undefined,
-    top: isNear ? target * 1.5 : peak || 1,
+    top: isNear ? target * 1.5 : 2 * peak || 1,
   }
 }
 

@@ -22,7 +22,9 @@ import { TABS } from './tabs.tsx'
 import './stream.css'
 
 export function StreamPage({ name, tab }: { name: string; tab?: string }) {
-  const info = useGet<StreamInfo>(`streams/${name}`, {}, { everyMs: 10_000 })
+  // The server visits every retained segment for it, so a long history is polled less often.
+  const everyMs = (latest?: StreamInfo) => Math.min(10_000 + 500 * (latest?.topology.epoch ?? 0), 60_000)
+  const info = useGet<StreamInfo>(`streams/${name}`, {}, { everyMs })
   const may = useMay(name)
   const Content = TABS.find(({ path }) => path === tab)?.Content ?? Summary
   const tabs = [{ label: 'Overview', path: undefined }, ...TABS.filter(({ needs }) => may[needs])]
