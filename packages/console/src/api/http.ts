@@ -47,8 +47,15 @@ export function urlOf(path: string, query: Query = {}): string {
 /** Returns a successful response. Throws `ApiError`. */
 export async function send(method: string, path: string, options: Options = {}): Promise<Response> {
   const { query, json, signal } = options
+  // Any site can link to a route, and its parts must not lead to another resource.
+  if (/(^|\/)(\.|%2e){1,2}(\/|$)|[\\?#\s]/i.test(path))
+    throw new ApiError(400, 'invalid-argument', 'The name is not valid.')
   const body = json === undefined ? options.body : JSON.stringify(json)
-  const headers = { ...(json !== undefined && { 'Content-Type': 'application/json' }), ...options.headers }
+  const headers = {
+    'X-Requested-With': 'console',
+    ...(json !== undefined && { 'Content-Type': 'application/json' }),
+    ...options.headers,
+  }
   const response = await fetch(urlOf(path, query), { method, headers, body, signal }).catch(() => undefined)
   signal?.throwIfAborted()
   const problem: { code?: string; detail?: string } =

@@ -17,6 +17,8 @@ export interface Backend {
    * control. The front end charges the flows of its own clients instead.
    */
   readonly host: Host
+  /** Public, in hexadecimal. All nodes of a cluster have the same. */
+  readonly storeId: string
   readonly admission: AdmissionControl
   /** Authorizes and audits each call by the `identity` of its context. */
   readonly controller: ControllerService

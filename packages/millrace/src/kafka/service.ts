@@ -212,7 +212,8 @@ class Service implements TopicService {
     for (const name of new Set(names.toSorted())) {
       this.#require(call, 'read', topicResource({ scope, topic: name }))
       const topic = (await broker.topics.describe(scope, [name])).get(name)
-      if (topic === undefined) throw unknownTopic(name)
+      // Finding offsets would fix the partitions of a plain stream, even in a dry run.
+      if (topic?.isUsed !== true) throw unknownTopic(name)
       const found = await mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, async (partition) => {
         const { id: leader } = broker.partitions.containerOf(topic, partition)
         const place = { topic: name, partition }

@@ -40,6 +40,7 @@ export async function openBackend(parts: {
   const requiresLogin = (): boolean => access?.requiresLogin() ?? false
   return {
     host: { ...host, network },
+    storeId: store.publicId,
     admission,
     controller,
     identify: access?.identify ?? (async () => undefined),

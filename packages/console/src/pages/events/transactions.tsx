@@ -1,5 +1,5 @@
 import { useState } from 'react'
-import { useGet, useMay } from '../../api/hooks.ts'
+import { useGet } from '../../api/hooks.ts'
 import { call } from '../../api/http.ts'
 import type { Listed, OpenTransaction, StreamInfo } from '../../api/types.ts'
 import {
@@ -16,7 +16,6 @@ import {
 
 export function TransactionsTab({ stream: { name } }: { stream: StreamInfo }) {
   const list = useGet<Listed<OpenTransaction>>(`streams/${name}/transactions`, {}, { everyMs: 2000 })
-  const may = useMay(name)
   // Not in the row, which disappears when the transaction ends.
   const [chosen, choose] = useState<OpenTransaction>()
   const columns: Column<OpenTransaction>[] = [
@@ -40,13 +39,12 @@ export function TransactionsTab({ stream: { name } }: { stream: StreamInfo }) {
       wide: true,
       cell: ({ expiresInMs }) => format.duration(expiresInMs),
     },
-  ]
-  if (may.write)
-    columns.push({
+    {
       label: 'Action',
       numeric: true,
       cell: (one) => one.status === 'open' && <Button onClick={() => choose(one)}>Abort</Button>,
-    })
+    },
+  ]
   const abort = async ({ id, topics }: OpenTransaction) => {
     const owner = topics ? `topics/${name.split('/')[0]}/${topics[0]}` : `streams/${name}`
     await call('POST', `${owner}/transactions/${encodeURIComponent(id)}/abort`)

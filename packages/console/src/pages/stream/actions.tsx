@@ -206,6 +206,8 @@ function Loss({ name, before }: { name: string; before: string }) {
       }),
     gcTime: 0,
   })
+  const readers = useActivity({ stream: name }).data?.groups.items ?? []
+  const lagging = readers.filter(({ type, lag }) => type === 'kafka' && (lag ?? 0) > 0)
   return (
     <Loaded query={loss}>
       {({ events, bytes, groups }) => (
@@ -224,6 +226,13 @@ function Loss({ name, before }: { name: string; before: string }) {
               The group {one.group} has not read {format.count(one.events)} of them.
             </Notice>
           ))}
+          {events > 0 &&
+            lagging.map((one) => (
+              <Notice key={one.name} tone="warning">
+                The Kafka group {one.name} has not read {format.plural(one.lag ?? 0, 'record')}, and may lose
+                them.
+              </Notice>
+            ))}
         </>
       )}
     </Loaded>

@@ -17,5 +17,5 @@ interface Tab {
 export const TABS: readonly Tab[] = [
   { path: 'events', label: 'Events', needs: 'read', Content: EventsTab },
   { path: 'groups', label: 'Groups', needs: 'describe', Content: GroupsTab },
-  { path: 'transactions', label: 'Transactions', needs: 'describe', Content: TransactionsTab },
+  { path: 'transactions', label: 'Transactions', needs: 'update', Content: TransactionsTab },
 ]

@@ -116,7 +116,12 @@ test('cluster: HTTP and gRPC work on any node with client certificates, also whi
       const as = (url: string): Promise<string> =>
         new Promise<IncomingMessage>((resolve) => {
           request(
-            { ...to.httpAddress, path: url, agent, headers: { cookie: cookie.split(';')[0]! } },
+            {
+              ...to.httpAddress,
+              path: url,
+              agent,
+              headers: { cookie: cookie.split(';')[0]!, 'x-requested-with': 'test' },
+            },
             resolve,
           ).end()
         }).then(text)

@@ -12,9 +12,6 @@ import { whenUnblocked } from './bodies.ts'
 import { type HttpOptions, transportOf } from './context.ts'
 import { HttpError } from './problems.ts'
 
-export const COOKIE = 'millrace_session'
-const COOKIE_VALUE = new RegExp(`(?:^|;) *${COOKIE}=(millrace_session_[\\w.-]+)`)
-
 const PREFLIGHT = {
   'access-control-allow-methods': 'GET, HEAD, POST, PUT, PATCH, DELETE',
   'access-control-allow-headers': 'authorization, *',
@@ -29,7 +26,11 @@ export function addAccessHooks(app: FastifyInstance, options: HttpOptions): void
       return reply.code(204).headers(PREFLIGHT).send()
     const { config, url } = request.routeOptions
     if (config.isPublic === true) return undefined
-    request.caller = await authenticate(options, request, takeAuthorization(request) ?? sessionOf(request))
+    request.caller = await authenticate(
+      options,
+      request,
+      takeAuthorization(request) ?? sessionOf(options, request),
+    )
     if (request.caller.identity === undefined)
       options.backend.authorize(request.caller, `${request.method} ${url}`)
     return undefined
@@ -96,10 +97,18 @@ export function isSameOrigin({ headers: { origin, host, 'sec-fetch-site': site }
   return origin === undefined || URL.parse(origin)?.host === host
 }
 
+/** Browsers share cookies among the ports of a host, so each store has its own name. */
+export function cookieNameOf({ backend }: HttpOptions): string {
+  return `millrace_${backend.storeId.slice(0, 8)}`
+}
+
 /** The session's cookie as an `Authorization` header. Other origins cannot use it, not even those of `--http-origin`. */
-export function sessionOf(request: FastifyRequest): string | undefined {
-  const token = COOKIE_VALUE.exec(request.headers.cookie ?? '')?.[1]
-  return token !== undefined && isSameOrigin(request) ? `Bearer ${token}` : undefined
+export function sessionOf(options: HttpOptions, request: FastifyRequest): string | undefined {
+  const { cookie, 'sec-fetch-site': site, 'x-requested-with': script } = request.headers
+  // Over plain HTTP, a foreign page's <img> sends no header that names its origin. It cannot add a header either.
+  if (cookie === undefined || (site ?? script) === undefined || !isSameOrigin(request)) return undefined
+  const token = new RegExp(`(?:^|;) *${cookieNameOf(options)}=(millrace_session_[\\w.-]+)`).exec(cookie)?.[1]
+  return token && `Bearer ${token}`
 }
 
 /** The names in client certificates, by socket. */

@@ -5,7 +5,7 @@ import formats from 'ajv-formats'
 import fastify, { type FastifyInstance, type FastifyReply, type FastifySchemaCompiler } from 'fastify'
 import { storeClosed } from '../../client/errors.ts'
 import { Sessions } from '../sessions.ts'
-import { addAccessHooks } from './access.ts'
+import { addAccessHooks, cookieNameOf } from './access.ts'
 import { parseJson, readBody } from './bodies.ts'
 import { DISCONNECTED, type HttpOptions, type RouteContext, transportOf } from './context.ts'
 import { addOpenApi, EXPECTED } from './openapi.ts'
@@ -105,7 +105,7 @@ export async function createApp(options: HttpOptions): Promise<App> {
     done(null, payload)
   })
   const context = { ...options, closing: closing.signal }
-  await addOpenApi(app)
+  await addOpenApi(app, cookieNameOf(options))
   // Each in its own plugin, so that it can have its own body parsers and hooks.
   for (const routes of ROUTES) app.register(async (plugin) => routes(plugin, context))
   await app.ready()

@@ -54,7 +54,7 @@ const PROBLEM = object(
   ['written'],
 )
 
-export async function addOpenApi(app: FastifyInstance): Promise<void> {
+export async function addOpenApi(app: FastifyInstance, cookie: string): Promise<void> {
   const problem = { $ref: 'Problem#' }
   app.addSchema({ $id: 'Problem', ...PROBLEM })
   await app.register(swagger, {
@@ -70,7 +70,7 @@ export async function addOpenApi(app: FastifyInstance): Promise<void> {
           token: { type: 'http', scheme: 'bearer' },
           password: { type: 'http', scheme: 'basic' },
           streamToken: { type: 'apiKey', in: 'query', name: 'access_token' },
-          session: { type: 'apiKey', in: 'cookie', name: 'millrace_session' },
+          session: { type: 'apiKey', in: 'cookie', name: cookie },
         },
       },
       // The empty alternative is for a server without users.

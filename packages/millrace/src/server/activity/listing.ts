@@ -98,7 +98,8 @@ export class Listing {
     const groups = await this.#view(
       `groups ${groupSort} ${who}`,
       this.#groups.values(),
-      (row) => maySee(row.resource),
+      // A group's lag reveals the traffic of its streams.
+      (row) => maySee(row.resource) && row.streams.every(maySeeStream),
       (row) => (groupSort === 'name' ? 0 : (row[groupSort] ?? this.#behindMs(row))),
     )
 

@@ -265,7 +265,7 @@ test('inspection over HTTP: each route needs its right', async (t) => {
   await (await splitStream(http)).orders.group('billing').create()
   for (const [path, init, expected] of [
     [`${ORDERS}/history`, {}, [200, 200, 200, 403]],
-    [`${ORDERS}/transactions`, {}, [200, 200, 200, 403]],
+    [`${ORDERS}/transactions`, {}, [200, 403, 403, 403]],
     [`${ORDERS}/topic`, {}, [200, 200, 200, 403]],
     [`${ORDERS}/event?pointer=default/orders/0.%23epoch.0:0-9`, {}, [200, 200, 403, 403]],
     [`${ORDERS}/truncate?dryRun=true`, { json: { before: 'tail' } }, [200, 403, 403, 403]],

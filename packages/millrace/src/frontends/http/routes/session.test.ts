@@ -9,10 +9,13 @@ const ADMIN = 'prn::*,READ_UPDATE'
 const EVENTS = '/api/streams/shop/orders/events'
 const ALICE = { user: 'alice', password: 'alice' }
 
-async function logIn({ call }: ServedHttp, json: Login): Promise<{ cookie: string }> {
+async function logIn(
+  { call }: ServedHttp,
+  json: Login,
+): Promise<{ cookie: string; 'x-requested-with': string }> {
   const response = await call('/api/session', { json })
   strictEqual(response.status, 200, await response.text())
-  return { cookie: response.headers.get('set-cookie')!.split(';')[0]! }
+  return { cookie: response.headers.get('set-cookie')!.split(';')[0]!, 'x-requested-with': 'test' }
 }
 
 test('http session: a server without users needs no login, and allows everything', async (t) => {
@@ -36,14 +39,17 @@ test('http session: a cookie has the current rights, and ends with the password'
   const login = await call('/api/session', { json: ALICE })
   match(
     login.headers.get('set-cookie')!,
-    /^millrace_session=\S+; Max-Age=43\d\d\d; Path=\/; HttpOnly; SameSite=Strict$/,
+    /^millrace_\w{8}=\S+; Max-Age=43\d\d\d; Path=\/; HttpOnly; SameSite=Strict$/,
   )
   ok(events.some((one) => one.kind === 'audit' && one.event.call === 'login' && one.event.who === 'alice'))
   const headers = await logIn(served, ALICE)
   strictEqual((await answer<SessionInfo>(call('/api/session', { headers }))).user, 'alice')
   await answer(call(EVENTS, { headers, json: 1 }))
   const follower = await call(`${EVENTS}?from=head`, { headers: { ...headers, accept: 'text/event-stream' } })
-  await refusal(call(EVENTS, { headers: { cookie: headers.cookie.replace('_eyJ', '_eyK') } }), 401)
+  await refusal(
+    call(EVENTS, { headers: { ...headers, cookie: headers.cookie.replace('_eyJ', '_eyK') } }),
+    401,
+  )
   await refusal(call(`${EVENTS}?access_token=${headers.cookie.split('=')[1]}`), 401)
 
   await setUsersFile(line.replace(ADMIN, 'prn::/scope:shop/*,READ'))
@@ -62,7 +68,7 @@ test('http session: a cookie has the current rights, and ends with the password'
   match(await follower.text(), /"value":1,[^]*event: error/)
   match(
     (await call('/api/session', { method: 'DELETE' })).headers.get('set-cookie')!,
-    /^millrace_session=; Max-Age=0;/,
+    /^millrace_\w{8}=; Max-Age=0;/,
   )
 })
 
@@ -93,6 +99,8 @@ test('http session: no other origin can use the cookie, not even an allowed one'
   const write = (headers: Record<string, string>) =>
     call(EVENTS, { json: 1, headers: { ...cookie, ...headers } })
   await answer(write({ origin: url }))
+  // As a foreign <img> sends it over plain HTTP.
+  await refusal(call(EVENTS, { headers: { cookie: cookie.cookie } }), 401)
   await refusal(write({ origin: shop }), 401)
   await refusal(write({ origin: 'http://127.0.0.1:2' }), 403)
   for (const site of ['same-site', 'cross-site']) await refusal(write({ 'sec-fetch-site': site }), 401)

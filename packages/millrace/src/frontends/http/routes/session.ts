@@ -7,7 +7,7 @@ import { EVERYTHING, includes } from '../../../protocol/access/resources.ts'
 import type { Login, Permissions, SessionInfo } from '../../../protocol/activity.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { SYSTEM_SCOPE } from '../../../protocol/names.ts'
-import { authenticate, COOKIE, isSameOrigin, sessionOf } from '../access.ts'
+import { authenticate, cookieNameOf, isSameOrigin, sessionOf } from '../access.ts'
 import type { RouteContext } from '../context.ts'
 import { object, response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
@@ -40,7 +40,10 @@ export function sessionRoutes(app: FastifyInstance, context: RouteContext): void
   const setCookie = (reply: FastifyReply, token: string, ms: number): void => {
     const isSecure = tls !== undefined || reply.request.headers.origin?.startsWith('https:') === true
     const attributes = `Max-Age=${Math.ceil(ms / 1000)}; Path=/; HttpOnly; SameSite=Strict`
-    reply.header('set-cookie', `${COOKIE}=${token}; ${attributes}${isSecure ? '; Secure' : ''}`)
+    reply.header(
+      'set-cookie',
+      `${cookieNameOf(context)}=${token}; ${attributes}${isSecure ? '; Secure' : ''}`,
+    )
   }
   const route = (operationId: string, summary: string, more: object = {}): object => ({
     config: { isPublic: true },
@@ -54,7 +57,7 @@ export function sessionRoutes(app: FastifyInstance, context: RouteContext): void
     route('getSession', 'Whether a login is needed, and who is logged in'),
     async (request) => {
       try {
-        const authorization = request.headers.authorization ?? sessionOf(request)
+        const authorization = request.headers.authorization ?? sessionOf(context, request)
         return infoOf((await authenticate(context, request, authorization)).identity)
       } catch (error) {
         if (error instanceof ControllerError && error.code === 'unauthenticated') return infoOf()
@@ -67,7 +70,7 @@ export function sessionRoutes(app: FastifyInstance, context: RouteContext): void
     '/api/session',
     route('logIn', 'Log in with a password, an API token or an OIDC token', {
       description:
-        'Sets a cookie that lasts 12 hours, and no longer than the token. Only pages of this server can use it.',
+        'Sets a cookie that lasts 12 hours, and no longer than the token. Only pages of this server can use it, with the header `X-Requested-With`.',
       body: { anyOf: [object({ user: TEXT, password: TEXT }), object({ token: TEXT })] },
     }),
     async (request, reply) => {

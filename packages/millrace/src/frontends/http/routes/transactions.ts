@@ -14,6 +14,7 @@ import {
 } from '../../../client/transaction/calls.ts'
 import { appendToTransaction, LEASE_MS } from '../../../client/transaction/transaction.ts'
 import { PingTxnStatus } from '../../../protocol/controller/messages.ts'
+import { streamResource } from '../../../protocol/access/resources.ts'
 import { UNFINISHED } from '../../../protocol/controller/service.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { type RouteContext, signalOf } from '../context.ts'
@@ -65,10 +66,15 @@ export function transactionRoutes(app: FastifyInstance, { backend, topics }: Rou
     {
       operationId: 'listTransactions',
       summary: 'List the unfinished transactions of a stream',
-      description: 'A Kafka transaction is listed only if the caller has `update` on all its topics.',
+      description: 'Needs `update` on the stream, and for a Kafka transaction on all its topics.',
       response: ok('The oldest 1,000, oldest first', { items: arrayOf(UNFINISHED_TRANSACTION) }),
     },
     async ({ session, caller, params: { scope, stream } }) => {
+      // Any writer who knows an id can end that transaction.
+      backend.authorize(caller, 'listTransactions', {
+        permission: 'update',
+        resource: streamResource(scope, stream)!,
+      })
       const name = { scope, stream }
       const { unfinished = [] } = await session.controller.listCompletedTransactions(
         { streamInfo: name },
