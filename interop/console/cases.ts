@@ -289,6 +289,10 @@ export const LONG: Cases = {
       await nodes[2]!.child.kill()
       await tab.see(/^2 of [23]$/)
       await tab.audit('cluster-loss')
+      await tab.go('', 'The node node-c has failed')
+      tab.expected = /status of 503|net::ERR_/
+      nodes[0]!.child.signal('SIGSTOP')
+      await tab.see('The server has not answered')
       await tab.close()
     } finally {
       await Promise.all(nodes.map(({ child }) => child.kill()))

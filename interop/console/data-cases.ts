@@ -202,14 +202,11 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     await tab.see('"id": 12345678901234567891')
   },
 
-  async 'rights: a reader of a stream is offered neither writing nor aborting'({ tab, api }) {
-    const { id } = (await api('POST', 'streams/shop/orders/transactions', {})) as { id: string }
+  async 'rights: a reader of a stream is offered neither writing nor transactions'({ tab }) {
     await tab.go('streams/shop/orders/events')
     await tab.logIn('ben')
     await tab.see('"customer"')
     deepStrictEqual(await tab.page.locator('.card header button').allInnerTexts(), ['Pause'])
-    await tab.go('streams/shop/orders/transactions', id)
-    equal(await tab.page.locator('tbody button').count(), 0)
-    await api('POST', `streams/shop/orders/transactions/${id}/abort`, {})
+    equal(await tab.page.getByRole('link', { name: 'Transactions' }).count(), 0)
   },
 }

@@ -56,7 +56,10 @@ export async function send(method: string, path: string, options: Options = {}):
     ...(json !== undefined && { 'Content-Type': 'application/json' }),
     ...options.headers,
   }
+  // A hung server leaves requests open, but so does a long poll. The probe tells them apart.
+  const watch = setInterval(() => void probe(), PROBE_MS)
   const response = await fetch(urlOf(path, query), { method, headers, body, signal }).catch(() => undefined)
+  clearInterval(watch)
   signal?.throwIfAborted()
   const problem: { code?: string; detail?: string } =
     response?.ok === false ? await response.json().catch(() => ({})) : {}
@@ -75,6 +78,18 @@ export async function send(method: string, path: string, options: Options = {}):
 /** Returns the JSON of a successful response. Throws `ApiError`. */
 export async function call<T>(method: string, path: string, options?: Options): Promise<T> {
   return (await send(method, path, options)).json()
+}
+
+const PROBE_MS = 4000
+let probing: Promise<void> | undefined
+
+function probe(): Promise<void> {
+  return (probing ??= fetch('healthz', { signal: AbortSignal.timeout(PROBE_MS) })
+    .then(
+      () => setAway(false),
+      () => setAway(true),
+    )
+    .finally(() => (probing = undefined)))
 }
 
 let awaySince: number | undefined

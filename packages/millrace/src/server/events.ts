@@ -1,4 +1,5 @@
 /** What a server tells its operator, and the counts that its metrics keep of it. */
+import type { Incident } from './running.ts'
 import type { AuditEvent } from '../access/guarded-calls.ts'
 import type { ClusterEvent } from '../cluster/options.ts'
 import type { AutoScaleEvent } from '../controller/autoscale/auto-scaler.ts'
@@ -52,7 +53,10 @@ interface Totals {
   readonly retention: { truncations: number; failures: number }
   readonly corruption: { reads: number; repairs: number }
   readonly errors: Record<string, number>
+  readonly incidents: Map<string, Incident>
 }
+
+const INCIDENTS_MAX = 20
 
 export class EventCounts {
   readonly totals: Totals = {
@@ -60,9 +64,10 @@ export class EventCounts {
     retention: { truncations: 0, failures: 0 },
     corruption: { reads: 0, repairs: 0 },
     errors: Object.fromEntries(Object.keys(ERRORS).map((kind) => [kind, 0])),
+    incidents: new Map(),
   }
 
-  add(event: ServerEvent): void {
+  add(event: ServerEvent, nowMs: number): void {
     const { autoScales, retention, corruption, errors } = this.totals
     if (event.kind === 'corrupt-read') corruption.reads++
     if (event.kind === 'repaired') corruption.repairs++
@@ -70,10 +75,23 @@ export class EventCounts {
       if (event.event.kind === 'failed') autoScales.failures++
       if (event.event.kind === 'scaled') autoScales[event.event.direction === 'split' ? 'splits' : 'merges']++
     }
+    if (event.kind === 'auto-scaling' && event.event.kind === 'left-alone') {
+      const { scope, stream, detail } = event.event
+      this.#note({ kind: 'hot-segment', subject: `${scope}/${stream}`, detail, atMs: nowMs })
+    }
+    if (event.kind === 'cluster' && event.event.kind === 'evicted')
+      this.#note({ kind: 'node-failed', subject: event.event.node, detail: event.event.reason, atMs: nowMs })
     if (event.kind === 'retention') {
       if (event.event.kind === 'truncated') retention.truncations++
       if (event.event.kind === 'failed') retention.failures++
     }
     for (const [kind, matches] of Object.entries(ERRORS)) if (matches(event)) errors[kind]!++
+  }
+
+  #note(incident: Incident): void {
+    const { incidents } = this.totals
+    const key = `${incident.kind} ${incident.subject}`
+    incidents.delete(key)
+    if (incidents.set(key, incident).size > INCIDENTS_MAX) incidents.delete(incidents.keys().next().value!)
   }
 }

@@ -58,6 +58,8 @@ export interface Measures {
   readonly corruption: CorruptionCounts
   /** Counts the errors since the start, by the label in the metrics. */
   readonly errors: Readonly<Record<string, number>>
+  /** The latest of each subject. */
+  readonly incidents: ReadonlyMap<string, Incident>
   /** In milliseconds since 1970. */
   readonly startedMs: number
   /** Counts the credentials that were rejected since the start. */
@@ -67,6 +69,16 @@ export interface Measures {
   /** The writers that are set up on a segment. */
   writers(): Iterable<WriterSession>
   readonly loopDelay: LoopDelay
+}
+
+/** An event that leaves no state behind, but that an operator should hear of. */
+export interface Incident {
+  readonly kind: 'hot-segment' | 'node-failed'
+  /** The stream or the node. */
+  readonly subject: string
+  readonly detail: string
+  /** In milliseconds since 1970. */
+  readonly atMs: number
 }
 
 export type ServerStats = ConnectionStats & ControllerStats

@@ -148,7 +148,7 @@ async function start(options: ServerOptions): Promise<Server> {
   running.promise.catch(() => undefined)
   const onEvent = (event: ServerEvent): void => {
     if (event.kind === 'store-failed') storeFailed.resolve()
-    counts.add(event)
+    counts.add(event, options.host.clock.now())
     options.onEvent?.(event)
   }
   const real = options.host

@@ -112,7 +112,7 @@ function Summary({ stream }: { stream: StreamInfo }) {
           <Facts
             of={{
               'Local disk': share(tiers?.local ?? stream.bytes),
-              Archive: tiers ? share(tiers.archived) : 'The store has none',
+              Archive: tiers ? share(tiers.archived) : 'Not configured',
               'Not archived yet': tiers && share(tiers.waiting),
               'Oldest event': oldest ? `${format.time(oldest)} (${format.ago(oldest)})` : 'None',
             }}

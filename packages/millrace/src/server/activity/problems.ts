@@ -7,6 +7,8 @@ import type { Server } from '../running.ts'
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
 const DAY_MS = 24 * HOUR_MS
+/** How long an incident is reported. */
+const INCIDENT_MS = 15 * MINUTE_MS
 const RESTORE = 'Run "millrace verify", and restore the files that it lists from a backup.'
 
 function critical(code: string, summary: string, remedy: string): Problem {
@@ -51,6 +53,13 @@ export function* problemsOfServer(server: Server, volume: Volume | undefined): G
     yield warning('archive-behind', `Events have waited ${showSpan(archive.waitingMs)} to be archived.`, 'Search the log for "archiv", and check the bandwidth to the storage.')
   if (memory > 0.7)
     yield warning('state-memory-high', `Metadata and tables use ${Math.floor(100 * memory)}% of their memory.`, 'Delete unused streams and table entries, or raise --max-old-space-size.')
+  for (const { kind, subject, detail, atMs } of server.incidents.values()) {
+    if (server.host.clock.now() - atMs > INCIDENT_MS) continue
+    if (kind === 'hot-segment')
+      yield warning(kind, `The stream ${subject} has had a hot segment that was not split: ${detail}.`, 'If that lasts, use a routing key with more values, or raise the target rate or --segments-max.')
+    else if (server.node?.roster.members.some(({ name }) => name === subject) === false)
+      yield warning(kind, `The node ${subject} has failed, and the other nodes have taken over its containers.`, 'Read its log, and start it again or replace it.')
+  }
   if (certificateMs < 14 * DAY_MS) {
     const remedy = 'Replace its files; the server reloads them.'
     yield certificateMs > 0

@@ -90,10 +90,15 @@ export class ActivityService {
 
   async #gatherVitals(): Promise<Vitals> {
     const [shares, status] = await Promise.all([this.#shares<Vitals>('vitals'), this.#server.node?.status()])
-    const problems = [
+    const all = [
       ...(status?.problems.map(problemOfCluster) ?? []),
       ...shares.flatMap((share) => share.problems),
     ]
+    // Several nodes may have evicted the same one.
+    const problems = all.filter(
+      (one, nth) =>
+        one.code !== 'node-failed' || all.findIndex(({ summary }) => summary === one.summary) === nth,
+    )
     // A sample that some nodes have yet to take would show as a dip.
     const completeMs = Math.min(...shares.map(({ history }) => history.at(-1)?.timeMs ?? Infinity))
     const samples = shares.flatMap(({ history }) => history.filter(({ timeMs }) => timeMs <= completeMs))
