@@ -143,7 +143,9 @@ function* problemsOfCluster(
   if (groups.length > 1) yield `The users differ: ${groups.join('; ')}. Copy one users file to all nodes`
   const stated = members.filter(({ last }) => last?.settings !== undefined)
   for (const setting of Object.keys(stated[0]?.last!.settings ?? {})) {
-    const alike = [...Map.groupBy(stated, ({ last }) => last!.settings![setting]).values()]
+    // A node of an earlier release does not know a new setting.
+    const knowing = stated.filter(({ last }) => setting in last!.settings!)
+    const alike = [...Map.groupBy(knowing, ({ last }) => last!.settings![setting]).values()]
     if (alike.length > 1)
       yield `The nodes differ in ${setting}: ${alike.map((some) => some.map(({ name }) => name).join(', ')).join(' against ')}. The controller's node decides, so start all alike`
   }

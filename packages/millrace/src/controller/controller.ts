@@ -55,7 +55,7 @@ import { TABLE_CODEC } from './table/record.ts'
 import { Tables } from './table/tables.ts'
 import { topicCalls } from './topics.ts'
 import { transactionCalls } from './calls/transactions.ts'
-import { TRANSACTION_LIMITS, type TransactionLimits } from './transaction/lifecycle.ts'
+import { type TransactionLimits, transactionLimits } from './transaction/lifecycle.ts'
 import { Transactions } from './transaction/transactions.ts'
 import { watermarkCalls } from './calls/watermarks.ts'
 import { Watermarks } from './watermark/watermarks.ts'
@@ -423,7 +423,7 @@ function assemble(
   const segments = withReplication(throttled, { random, containers, stale, isReplicated: isSharedTable })
   const stored = { segments, random, containers }
   const cacheBytesMax = RECORD_CACHE_BYTES
-  const limits = { ...TRANSACTION_LIMITS, ...options.transactions }
+  const limits = transactionLimits(options.transactions)
   const findScope = (scope: string): Promise<ScopeTable | undefined> => scopes.find(scope)
   const onFailure = ({ rpc, error }: { rpc: RpcName; error: unknown }): void =>
     options.onFailure({ rpc, error: toControllerError(error) })

@@ -103,7 +103,13 @@ export class Broker {
     this.transactions = new Shards(
       site,
       'transactions',
-      (shard) => new TransactionCoordinator(shard, { host, time: store.time, send }),
+      (shard) =>
+        new TransactionCoordinator(shard, {
+          host,
+          time: store.time,
+          timeoutMsMax: site.transactionMsMax,
+          send,
+        }),
     )
     this.#tick()
     void this.#every(TICK_MS, async () => this.#tick())

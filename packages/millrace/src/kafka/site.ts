@@ -18,6 +18,8 @@ export interface Site {
   readonly topics: TopicCall
   /** Undefined on a single server. */
   readonly cluster: Cluster | undefined
+  /** Kafka's `transaction.max.timeout.ms`. */
+  readonly transactionMsMax: number
   /** Reports work that failed through no fault of a client. */
   readonly onFailure: (failure: { rpc: string; error: unknown }) => void
 }

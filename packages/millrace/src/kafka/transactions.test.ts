@@ -207,7 +207,7 @@ test(
     strictEqual((await broker.client.produce('t', plain, { version: 9 })).errorCode, Code.INVALID_TXN_STATE)
     await producer.end('commit')
     strictEqual(await producer.send('after the end', { adds: false }), Code.INVALID_TXN_STATE)
-    strictEqual(await new Producer(broker, 1).init(16 * 60_000), Code.INVALID_TRANSACTION_TIMEOUT)
+    strictEqual(await new Producer(broker, 1).init(13 * 3_600_000), Code.INVALID_TRANSACTION_TIMEOUT)
     await checkCommitted(broker, ['a'])
   }),
 )

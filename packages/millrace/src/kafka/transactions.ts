@@ -12,8 +12,7 @@ import type { StoreTime } from '../segment-store/store-time.ts'
 import type { Marker } from './partition/partition.ts'
 import type { Shard } from './shards.ts'
 
-/** Kafka's `transaction.max.timeout.ms` and `transactional.id.expiration.ms`. */
-export const TIMEOUT_MS_MAX: number = 15 * 60_000
+/** Kafka's `transactional.id.expiration.ms`. */
 const IDLE_MS_MAX = 7 * 24 * 3_600_000
 const EXPIRY_EVERY_MS = 10 * 60_000
 /** The marker of the last transaction needs one more. */
@@ -61,6 +60,7 @@ export interface TransactionRecord extends ProducerId {
 export interface TransactionParts {
   readonly host: Pick<Host, 'clock' | 'random'>
   readonly time: Pick<StoreTime, 'now' | 'ageOf'>
+  readonly timeoutMsMax: number
   /** Resolves when the participant has durably ended the transaction, or no longer exists. */
   send(scope: string, participant: Participant, marker: Marker, signal: AbortSignal): Promise<unknown>
 }
@@ -106,10 +106,11 @@ export class TransactionCoordinator {
     present: ProducerId,
     signal: AbortSignal,
   ): Promise<ProducerId> {
-    if (timeoutMs <= 0 || timeoutMs > TIMEOUT_MS_MAX)
+    const { timeoutMsMax } = this.#parts
+    if (timeoutMs <= 0 || timeoutMs > timeoutMsMax)
       throw new KafkaError(
         Code.INVALID_TRANSACTION_TIMEOUT,
-        `A transaction's timeout is at most ${TIMEOUT_MS_MAX} ms`,
+        `A transaction's timeout is at most ${timeoutMsMax} ms`,
       )
     return this.#change(name, signal, (record) => {
       this.#shard.requireCapacity({ grows: record === undefined })

@@ -50,6 +50,8 @@ test('config: by default a server listens on loopback, on the ports of Pravega',
     segmentsMax: 1000,
     retention: undefined,
     scopeSizes: new Map(),
+    transactionLeaseMaxMs: 12 * 3_600_000,
+    transactionRetentionMs: 24 * 3_600_000,
     tlsCert: undefined,
     tlsKey: undefined,
     tlsClientCa: undefined,
@@ -117,6 +119,8 @@ test('config: the error for a wrong setting says where it came from and what is 
   )
   wrong({ flags: {}, env: { MILLRACE_MEMORY: '1MiB' } }, /MILLRACE_MEMORY is '1MiB', but .* at least 16MiB/)
   wrong({ flags: { mergeColdMs: '500ms' }, env: {} }, /--merge-cold is '500ms', but .* from 1s to 1d/)
+  wrong({ flags: { transactionLeaseMaxMs: '8d' }, env: {} }, /--transaction-lease-max is '8d', but .* to 7d/)
+  wrong({ flags: {}, env: { MILLRACE_TRANSACTION_RETENTION: '1h' } }, /RETENTION is '1h', but .* such as 36h/)
   wrong({ flags: { mergeHoldOffMs: '10' }, env: {} }, /--merge-hold-off is '10', but .* such as 90s/)
   wrong({ flags: { segmentsMax: '0' }, env: {} }, /--segments-max is '0', but .* from 1 to 10000/)
   wrong({ flags: { retention: '7' }, env: {} }, /such as 7d or 10GiB/)

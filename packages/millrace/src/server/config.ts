@@ -7,6 +7,7 @@ import { MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN } from '../admission/budget.ts'
 import { textOfFile } from '../base/text.ts'
 import { readSize, readSpan } from '../base/units.ts'
 import type { Retention } from '../client/metadata/policy.ts'
+import { TRANSACTION_LIMITS } from '../controller/transaction/lifecycle.ts'
 import { userNameProblem } from '../protocol/names.ts'
 import { isLoopback } from '../base/host.ts'
 import { parseOrigin } from '../base/origin.ts'
@@ -55,6 +56,10 @@ export interface ServerConfig extends ClusterConfig {
   readonly retention: Retention | undefined
   /** Size limits in bytes, by scope. */
   readonly scopeSizes: ReadonlyMap<string, number>
+  /** The longest lease that a transaction may ask for. */
+  readonly transactionLeaseMaxMs: number
+  /** How long the outcome of a transaction is remembered. */
+  readonly transactionRetentionMs: number
   /** Files in PEM form. Without a certificate the ports do not speak TLS. */
   readonly tlsCert: string | undefined
   readonly tlsKey: string | undefined
@@ -454,6 +459,25 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     isList: true,
     parse: parseScopeSizes,
   },
+  transactionLeaseMaxMs: {
+    flag: '--transaction-lease-max',
+    env: 'MILLRACE_TRANSACTION_LEASE_MAX',
+    key: 'transactionLeaseMaxMs',
+    argument: 'DURATION',
+    help: "longest lease of a transaction, and longest transaction.timeout.ms of Kafka's producers",
+    fallback: TRANSACTION_LIMITS.leaseMsMax,
+    // The defaults of Pravega's clients need 10 minutes.
+    parse: (text) => parseSpan(text, 600_000, { days: 7 }),
+  },
+  transactionRetentionMs: {
+    flag: '--transaction-retention',
+    env: 'MILLRACE_TRANSACTION_RETENTION',
+    key: 'transactionRetentionMs',
+    argument: 'DURATION',
+    help: 'how long the server remembers whether a transaction was committed or aborted',
+    fallback: TRANSACTION_LIMITS.keptMs,
+    parse: (text) => parseSpan(text, DAY_MS, { days: 30 }),
+  },
   tlsCert: {
     flag: '--tls-cert',
     env: 'MILLRACE_TLS_CERT',
@@ -654,6 +678,8 @@ export function readConfig(sources: {
     segmentsMax: value('segmentsMax'),
     retention: value('retention'),
     scopeSizes: value('scopeSizes'),
+    transactionLeaseMaxMs: value('transactionLeaseMaxMs'),
+    transactionRetentionMs: value('transactionRetentionMs'),
     tlsCert,
     tlsKey,
     tlsClientCa,
@@ -782,7 +808,9 @@ const DAY_MS = 86_400_000
 function parseSpan(text: string, minMs: number, { days }: { days: number } = { days: 30 }): number {
   const span = readSpan(text)
   if (!(span >= minMs && span <= days * DAY_MS))
-    throw new Error(`must be a duration from ${minMs / 1000}s to ${days}d, such as 90s or 10m`)
+    throw new Error(
+      `must be a duration from ${minMs / 1000}s to ${days}d, such as ${minMs > 90_000 ? '36h or 2d' : '90s or 10m'}`,
+    )
   return span
 }
 

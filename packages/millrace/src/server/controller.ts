@@ -25,7 +25,7 @@ export interface ControllerSettings {
   readonly autoScaling?: Partial<AutoScaleSettings> | undefined
   /** For tests. */
   readonly history?: ControllerOptions['history']
-  /** For tests. */
+  /** Overrides the default limits of transactions. `leaseMsMax` also limits the timeout of Kafka's transactions. */
   readonly transactions?: ControllerOptions['transactions']
 }
 

@@ -29,6 +29,7 @@ import type { SegmentStore } from '../segment-store/segment-store.ts'
 import { type SegmentServer, startSegmentServer } from '../segment-store/wire/segment-server.ts'
 import type { ActivityService } from './activity/service.ts'
 import { withActivity } from './activity/calls.ts'
+import { transactionLimits } from '../controller/transaction/lifecycle.ts'
 import { withKafkaCalls } from './kafka-calls.ts'
 import { withClusterStatus } from './cluster-status.ts'
 import { closeController, type ControllerSettings, siteOf, startController } from './controller.ts'
@@ -326,7 +327,9 @@ async function start(options: ServerOptions): Promise<Server> {
       (broker ??= (async () => {
         const { openBroker } = kafkaModule ?? (await import('./kafka.ts'))
         if (closed !== undefined) throw new ControllerError('unavailable', 'The server is stopping')
-        return openBroker({ host, store, segments, topics: control.topics, onFailure }, node, kafkaAddress)
+        const transactionMsMax = transactionLimits(options.transactions).leaseMsMax
+        const site = { host, store, segments, topics: control.topics, transactionMsMax, onFailure }
+        return openBroker(site, node, kafkaAddress)
       })())
     /** Without `guard`, the caller has all rights. */
     const topicsOf = async (caller: Caller, guard: AccessControl | undefined): Promise<TopicService> => {
@@ -346,6 +349,7 @@ async function start(options: ServerOptions): Promise<Server> {
         '--scope-size': JSON.stringify(
           [...(options.scopeSizes ?? [])].toSorted(([a], [b]) => a.localeCompare(b)),
         ),
+        'the settings of transactions': JSON.stringify(options.transactions ?? {}),
         'the settings of auto-scaling': JSON.stringify(options.autoScaling ?? {}),
       },
     }

@@ -91,7 +91,7 @@ export interface Transaction<T> extends AsyncDisposable {
 export interface TransactionOptions extends Wait {
   /**
    * How long the server waits without a lease renewal before it aborts the transaction, in milliseconds. The default is
-   * 60,000, and values below 20,000 are raised to that. By default, servers accept at most 600,000.
+   * 60,000, and values below 20,000 are raised to that. By default, servers accept at most 12 hours.
    */
   readonly leaseMs?: number | undefined
 }

@@ -106,14 +106,8 @@ const PAGES = Math.ceil(FINISHED_LISTED_MAX / PAGE_TRANSACTIONS) + 1
 const SLICES_TABLE = '_system/_tables/finished-transactions'
 const LISTS = withFallbacks(SLICES_TABLE)
 
-/** Slices per retention period. */
-const SLICES = 4
-
-/**
- * The newest slices are kept regardless of age, because the clock may be wrongly ahead. After a single clock step they
- * still hold every outcome that must be kept.
- */
-const SLICES_KEPT = SLICES + 2
+/** Part of the stored format. It does not depend on the retention period, which can change with each start. */
+const SLICE_MS = 6 * 3_600_000
 
 /** Attempts to find a slice in a healthy container. */
 const SLICES_TRIED = 8
@@ -131,7 +125,7 @@ export class FinishedTransactions {
   readonly #segments: SegmentCalls
   readonly #time: Time
   readonly #keptMs: number
-  readonly #sliceMs: number
+  readonly #slicesPerPeriod: number
   #slices: Promise<Slices> | undefined
   /** Slices whose tables are in corrupt containers. */
   readonly #corrupt = new Set<number>()
@@ -144,7 +138,7 @@ export class FinishedTransactions {
     this.#segments = dependencies.segments
     this.#time = dependencies.time
     this.#keptMs = options.keptMs
-    this.#sliceMs = Math.ceil(options.keptMs / SLICES)
+    this.#slicesPerPeriod = Math.ceil(options.keptMs / SLICE_MS)
   }
 
   /** Idempotent, except that a repeat updates the time of the outcome. */
@@ -208,7 +202,9 @@ export class FinishedTransactions {
   /** Deletes expired slices. */
   async sweep(): Promise<void> {
     const slices = await this.#knownSlices()
-    const earlier = [...slices].toSorted(([a], [b]) => b - a).slice(SLICES_KEPT)
+    // The newest slices are kept regardless of age, because the clock may be wrongly ahead. After a single clock step
+    // they still hold every outcome that must be kept.
+    const earlier = [...slices].toSorted(([a], [b]) => b - a).slice(this.#slicesPerPeriod + 2)
     for (const [slice, list] of earlier.filter(([one]) => this.#isOld(one)))
       try {
         await this.#segments.deleteTable(sliceTable(slice))
@@ -234,7 +230,7 @@ export class FinishedTransactions {
     let tried = 0
     for (;;) {
       const endedAtMs = this.#time.now()
-      const slice = await this.#choose(Math.floor(endedAtMs / this.#sliceMs))
+      const slice = await this.#choose(Math.floor(endedAtMs / SLICE_MS))
       try {
         return await this.#writeInto(await this.#open(slice), ended, endedAtMs)
       } catch (error) {
@@ -355,7 +351,7 @@ export class FinishedTransactions {
   }
 
   #isOld(slice: number): boolean {
-    return this.#time.ageOf((slice + 1) * this.#sliceMs) >= this.#keptMs
+    return this.#time.ageOf((slice + 1) * SLICE_MS) >= this.#keptMs
   }
 
   async #read(slice: number, keys: readonly Buffer[]): Promise<TableEntry[]> {
@@ -379,8 +375,8 @@ export class FinishedTransactions {
           for (const { key } of entries) slices.set(Number(key.toString('utf8')), list)
       } catch (error) {
         if (!isSegmentError(error, 'data-loss')) throw error
-        const present = Math.floor(this.#time.now() / this.#sliceMs)
-        for (let slice = present - SLICES; slice <= present + SLICES; slice++)
+        const present = Math.floor(this.#time.now() / SLICE_MS)
+        for (let slice = present - this.#slicesPerPeriod; slice <= present + this.#slicesPerPeriod; slice++)
           if (!slices.has(slice)) slices.set(slice, undefined)
       }
     return slices

@@ -14,7 +14,7 @@ async function start(world: World, keysMax: number) {
     host,
     data: 'data',
     containers: 1,
-    transactions: { keysMax, keptMs: KEPT_MS },
+    transactions: { keysMax, keysKeptMs: KEPT_MS },
   })
   const store = createStore({ host: server.host, controller: server.connectController() })
   const log = store.stream<number>('shop/log', { key: null, create: {} })

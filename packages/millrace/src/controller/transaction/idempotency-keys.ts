@@ -144,7 +144,7 @@ export class IdempotencyKeys {
 
   #unlessOld(entry: TableEntry | undefined): StoredKey | undefined {
     const stored = entry && decode(KEY_CODEC, entry)
-    return stored !== undefined && this.#with.time.ageOf(stored.atMs) <= this.#limits.keptMs
+    return stored !== undefined && this.#with.time.ageOf(stored.atMs) <= this.#limits.keysKeptMs
       ? stored
       : undefined
   }

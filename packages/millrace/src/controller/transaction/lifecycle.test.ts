@@ -26,11 +26,11 @@ test('transaction lifecycle: the first commit or abort decides, and can be repea
 
 test('transaction lifecycle: leases outside the limits are refused', () => {
   strictEqual(leaseProblem(10_000, TRANSACTION_LIMITS), undefined)
-  strictEqual(leaseProblem(600_000, TRANSACTION_LIMITS), undefined)
-  for (const leaseMs of [9999, 600_001, 0, -1, Number.MAX_VALUE])
+  strictEqual(leaseProblem(43_200_000, TRANSACTION_LIMITS), undefined)
+  for (const leaseMs of [9999, 43_200_001, 0, -1, Number.MAX_VALUE])
     strictEqual(
       leaseProblem(leaseMs, TRANSACTION_LIMITS),
-      `The lease of a transaction is 10000 to 600000 ms, not ${leaseMs}`,
+      `The lease of a transaction is 10000 to 43200000 ms, not ${leaseMs}`,
     )
 })
 
@@ -39,7 +39,7 @@ test('transaction lifecycle: the response to a ping says why the transaction end
   const open = { state: 'open', executionLeftMs: 50_000 } as const
   strictEqual(answerPing(open, 50_000, limits), 'ok')
   strictEqual(answerPing(open, 50_001, limits), 'execution-exceeded')
-  strictEqual(answerPing(open, 600_001, limits), 'lease-too-large')
+  strictEqual(answerPing(open, 43_200_001, limits), 'lease-too-large')
   for (const [state, answer] of [
     ['committing', 'committed'],
     ['committed', 'committed'],

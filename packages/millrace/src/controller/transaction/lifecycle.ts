@@ -44,22 +44,34 @@ export interface TransactionLimits {
   readonly leaseMsMax: number
   /** Time from creation after which a transaction is aborted, even if it is pinged. */
   readonly executionMsMax: number
-  /** How long the outcome of a transaction is remembered, and its idempotency key. */
+  /** How long the outcome of a transaction is remembered. */
   readonly keptMs: number
+  /** How long the idempotency key of a transaction is remembered. */
+  readonly keysKeptMs: number
   /** Idempotency keys per stream. Beyond this, the oldest are forgotten early. */
   readonly keysMax: number
   /** Limit on unfinished transactions per stream. Each takes about 500 bytes of memory. */
   readonly unfinishedMax: number
 }
 
-/** Pravega's defaults, except `unfinishedMax` and `keysMax`: Pravega has no such limits. */
+/**
+ * Pravega's defaults, except that it has no idempotency keys and no `unfinishedMax`, and grants leases of 10 minutes at
+ * most. A stream processor needs a lease that outlasts its longest outage.
+ */
 export const TRANSACTION_LIMITS: TransactionLimits = {
   leaseMsMin: 10_000,
-  leaseMsMax: 600_000,
+  leaseMsMax: 12 * 3_600_000,
   executionMsMax: 24 * 3_600_000,
   keptMs: 24 * 3_600_000,
+  keysKeptMs: 24 * 3_600_000,
   keysMax: 100_000,
   unfinishedMax: 100_000,
+}
+
+/** Adds the defaults. A transaction may last for two of the longest leases, so that each lease can be renewed. */
+export function transactionLimits(given: Partial<TransactionLimits> = {}): TransactionLimits {
+  const { leaseMsMax, executionMsMax } = { ...TRANSACTION_LIMITS, ...given }
+  return { ...TRANSACTION_LIMITS, executionMsMax: Math.max(executionMsMax, 2 * leaseMsMax), ...given }
 }
 
 /** The reason why the lease is invalid, or undefined if it is valid. */

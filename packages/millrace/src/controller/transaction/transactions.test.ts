@@ -113,10 +113,10 @@ test('transactions: segments of transactions have the rollover size of the strea
 
 test('transactions: a lease out of bounds, a sealed stream and a missing stream are refused at once (pravega.md 38)', async () => {
   const fixture = await openOrders(1)
-  for (const leaseMs of [9_999, 600_001, 0, -5])
+  for (const leaseMs of [9_999, 43_200_001, 0, -5])
     await rejects(begin(fixture, { leaseMs }), {
       code: 'invalid-argument',
-      message: `The lease of a transaction is 10000 to 600000 ms, not ${leaseMs}`,
+      message: `The lease of a transaction is 10000 to 43200000 ms, not ${leaseMs}`,
     })
   await rejects(begin(fixture, { stream: 'none' }), { code: 'not-found' })
   const nowhere = { streamInfo: streamInfo('none/orders'), lease: 10_000n, scaleGracePeriod: 0n }
@@ -933,6 +933,51 @@ test('transactions: outcomes of transactions are kept for a day, then deleted wi
       strictEqual(tables(), 6)
     },
     { limitMs: 100 * 3_600_000 },
+  )
+})
+
+test('transactions: a lease of days can be renewed, and is not cut short by the lifetime of a day', async () => {
+  const day = 24 * 3_600_000
+  await simulate(
+    'days',
+    async (world) => {
+      const options = { host: world.node('a').host, transactions: { leaseMsMax: 3 * day } }
+      const fixture = await openOrders(1, openWith(new FakeSegments(), options))
+      const renewed = await begin(fixture, { leaseMs: 3 * day })
+      const abandoned = await begin(fixture, { leaseMs: 3 * day })
+      await world.sleep(2.9 * day)
+      strictEqual(await stateOf(fixture, abandoned), 'OPEN')
+      strictEqual(await ping(fixture, renewed, 3 * day), 'OK')
+      await world.sleep(day)
+      deepStrictEqual(
+        [await stateOf(fixture, renewed), await stateOf(fixture, abandoned)],
+        ['OPEN', 'ABORTED'],
+      )
+    },
+    { limitMs: 5 * day },
+  )
+})
+
+test('transactions: a longer retention keeps the earlier outcomes too, and they still expire', async () => {
+  const day = 24 * 3_600_000
+  await simulate(
+    'a week',
+    async (world) => {
+      const { host } = world.node('a')
+      const fake = new FakeSegments()
+      const before = await openOrders(1, openWith(fake, { host }))
+      const done = await begin(before)
+      await commit(before, done)
+      await world.sleep(1000)
+      const fixture = openWith(fake, { host, transactions: { keptMs: 7 * day } })
+      for (let days = 0.25; days <= 8; days += 0.25) {
+        await world.sleep(day / 4)
+        await commit(fixture, await begin(fixture))
+        if (days === 7) strictEqual(await stateOf(fixture, done), 'COMMITTED')
+      }
+      strictEqual(await stateOf(fixture, done), 'UNKNOWN')
+    },
+    { limitMs: 9 * day },
   )
 })
 

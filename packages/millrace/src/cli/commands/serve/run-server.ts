@@ -147,6 +147,7 @@ async function start(
     containers: config.containers,
     retention: config.retention,
     scopeSizes: config.scopeSizes,
+    transactions: { leaseMsMax: config.transactionLeaseMaxMs, keptMs: config.transactionRetentionMs },
     autoScaling: {
       holdOffMs: config.mergeHoldOffMs,
       coldMs: config.mergeColdMs,

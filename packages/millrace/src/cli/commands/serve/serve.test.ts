@@ -1,10 +1,11 @@
-import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
 import { resolve } from 'node:path'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
+import { connect } from '../../../index.ts'
 import { open } from '../../../open.ts'
 import { CommandProcess, inDirectory, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
 import { slowTest } from '../../../testing/size.ts'
@@ -31,6 +32,17 @@ test('serve: prints the addresses as text, with a command to try', () =>
     ok(server.stdout.includes(resolve(data)))
     match(server.stdout, /Try: seq 1 1000 \| npx millrace write demo\/orders --key-field 1 --server tcp:\/\//)
     strictEqual(await server.end('SIGINT'), 0)
+  }))
+
+test('serve: --transaction-lease-max sets the longest lease', () =>
+  inDirectory(async (data) => {
+    const { server, ready } = await serveProcess(data, ['--transaction-lease-max', '2d'])
+    await using _ = server
+    await using store = await connect(ready.controller)
+    const orders = store.stream<string>('shop/orders', { key: String })
+    await orders.create()
+    await (await orders.transaction({ leaseMs: 172_800_000 })).abort()
+    await rejects(orders.transaction({ leaseMs: 172_800_001 }), { code: 'invalid-argument' })
   }))
 
 test('serve: a first start that cannot listen creates no admin user', () =>

@@ -28,9 +28,10 @@ const LEASE = optional({
   leaseMs: {
     type: 'integer',
     minimum: 10_000,
-    maximum: 600_000,
+    maximum: 7 * 86_400_000,
     default: LEASE_MS,
-    description: 'Without a ping, commit or abort within this time, the transaction is aborted',
+    description:
+      'Without a ping, commit or abort within this time, the transaction is aborted. By default at most 12 hours',
   },
 })
 const transaction = (description: string): Schema =>
@@ -137,9 +138,11 @@ export function transactionRoutes(app: FastifyInstance, { backend, topics }: Rou
       if (status === PingTxnStatus.COMMITTED) throw txnCommitted(calls.name)
       if (status === PingTxnStatus.ABORTED) throw txnAborted(calls.name)
       if (status === PingTxnStatus.UNKNOWN) throw txnNotFound(calls.name)
+      if (status === PingTxnStatus.LEASE_TOO_LARGE)
+        throw new HttpError(400, "leaseMs exceeds the server's --transaction-lease-max", 'invalid-argument')
       throw new HttpError(
         409,
-        'A transaction lasts at most 24 hours. Commit it before its present lease ends',
+        'The lease would outlast the lifetime of the transaction. Commit it before its present lease ends',
         'conflict',
       )
     },

@@ -119,7 +119,7 @@ function describeBrokerConfigs({ session }: Call, id: string): DescribedConfig[]
     ['log.cleaner.enable', true, boolean],
     ['log.retention.hours', -1, int],
     ['offsets.retention.minutes', 10_080, int],
-    ['transaction.max.timeout.ms', 900_000, int],
+    ['transaction.max.timeout.ms', session.broker.site.transactionMsMax, int, ConfigSource.staticBroker],
   ]
   for (const { synonym, default: value, type } of TOPIC_CONFIGS.values())
     if (synonym !== undefined) rows.push([synonym, value, type])

@@ -103,13 +103,13 @@ final class TransactionEndCases {
     private static void leases(Fixture fixture) throws Exception {
         Stream stream = fixture.stream("stream", 2);
         Controller controller = fixture.controller();
-        for (long leaseMs : new long[] {-1, 0, 1, 9_999, 600_001, Long.MAX_VALUE}) {
+        for (long leaseMs : new long[] {-1, 0, 1, 9_999, 43_200_001, Long.MAX_VALUE}) {
             Expect.refused(Status.Code.INVALID_ARGUMENT, "a lease of " + leaseMs, () -> controller.createTransaction(stream, leaseMs).get());
         }
         for (long leaseMs : new long[] {10_000, 600_000}) {
             UUID id = controller.createTransaction(stream, leaseMs).join().getTxnId();
             Expect.equal(controller.pingTransaction(stream, id, 600_000).get(), Transaction.PingStatus.OPEN, "a ping");
-            Expect.fails(PingFailedException.class, "a ping for too long", () -> controller.pingTransaction(stream, id, 600_001).get());
+            Expect.fails(PingFailedException.class, "a ping for too long", () -> controller.pingTransaction(stream, id, 43_200_001).get());
             Expect.equal(controller.checkTransactionStatus(stream, id).join(), Transaction.Status.OPEN, "the status after that");
             controller.abortTransaction(stream, id).get();
         }
