@@ -14,11 +14,11 @@
   <properties>
     <!-- Many Hadoop clusters still run Java 8. -->
     <maven.compiler.release>8</maven.compiler.release>
-    <hadoop.version>3.4.2</hadoop.version>
   </properties>
 
   <dependencies>
     <dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-common</artifactId><version>${hadoop.version}</version><scope>provided</scope></dependency>
     <dependency><groupId>org.apache.hadoop</groupId><artifactId>hadoop-mapreduce-client-core</artifactId><version>${hadoop.version}</version><scope>provided</scope></dependency>
+    <dependency><groupId>junit</groupId><artifactId>junit</artifactId><version>4.13.2</version><scope>test</scope></dependency>
   </dependencies>
 </project>

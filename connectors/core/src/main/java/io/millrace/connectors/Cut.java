@@ -1,0 +1,84 @@
+package io.millrace.connectors;
+
+import io.pravega.client.segment.impl.Segment;
+import io.pravega.client.stream.Stream;
+import io.pravega.client.stream.StreamCut;
+import io.pravega.client.stream.impl.StreamCutImpl;
+import java.io.Serializable;
+import java.util.Collections;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.SortedMap;
+import java.util.TreeMap;
+
+/**
+ * A position in a stream: a byte offset in each of a set of segments that covers all keys. A finished segment stays in
+ * the cut until all its successors are in it. Immutable.
+ */
+public final class Cut implements Serializable {
+  /** The offset of a segment that was read to its end. */
+  public static final long END = -1;
+
+  private static final long serialVersionUID = 1;
+
+  private final String stream;
+  private final TreeMap<Long, Long> offsets;
+
+  /** Takes the stream as {@code scope/name}, and the offsets by segment id. */
+  public Cut(String stream, Map<Long, Long> offsets) {
+    this.stream = stream;
+    this.offsets = new TreeMap<>(offsets);
+  }
+
+  /**
+   * Parses the text that {@link #toString} and the {@code millrace} command print.
+   *
+   * @throws IllegalArgumentException if the text is not a stream cut
+   */
+  public static Cut parse(String text) {
+    try {
+      StreamCutImpl cut = (StreamCutImpl) StreamCut.from(text);
+      return of(cut.getStream().getScopedName(), cut.getPositions());
+    } catch (Exception error) { // The client also throws undeclared IOExceptions.
+      throw new IllegalArgumentException("Not a stream cut: " + text, error);
+    }
+  }
+
+  static Cut of(String stream, Map<Segment, Long> positions) {
+    Map<Long, Long> offsets = new TreeMap<>();
+    positions.forEach((segment, offset) -> offsets.put(segment.getSegmentId(), offset));
+    return new Cut(stream, offsets);
+  }
+
+  public String stream() {
+    return stream;
+  }
+
+  /** Offsets by segment id. A successor's id is greater than those of its predecessors. */
+  public SortedMap<Long, Long> offsets() {
+    return Collections.unmodifiableSortedMap(offsets);
+  }
+
+  StreamCut toPravega() {
+    Stream name = Stream.of(stream);
+    Map<Segment, Long> positions = new LinkedHashMap<>();
+    offsets.forEach((id, offset) -> positions.put(new Segment(name.getScope(), name.getStreamName(), id), offset));
+    return new StreamCutImpl(name, positions);
+  }
+
+  @Override
+  public boolean equals(Object other) {
+    return other instanceof Cut && stream.equals(((Cut) other).stream) && offsets.equals(((Cut) other).offsets);
+  }
+
+  @Override
+  public int hashCode() {
+    return offsets.hashCode();
+  }
+
+  /** The cut as base64 text. Equal cuts have the same text. */
+  @Override
+  public String toString() {
+    return toPravega().asText();
+  }
+}

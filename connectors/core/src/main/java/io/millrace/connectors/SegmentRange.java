@@ -1,0 +1,68 @@
+package io.millrace.connectors;
+
+import java.io.Serializable;
+import java.util.List;
+import java.util.Objects;
+
+/** The events of one segment that begin at or after {@code start} and before {@code end}, in bytes. Immutable. */
+public final class SegmentRange implements Serializable {
+  /** The end of a range that lasts until its segment is sealed. */
+  public static final long UNBOUNDED = Long.MAX_VALUE;
+
+  private static final long serialVersionUID = 1;
+
+  private final long segment;
+  private final long start;
+  private final long end;
+  private final List<Long> predecessors;
+
+  /** An event must begin at {@code start}, unless the segment ends there. */
+  public SegmentRange(long segment, long start, long end) {
+    this(segment, start, end, List.of());
+  }
+
+  SegmentRange(long segment, long start, long end, List<Long> predecessors) {
+    this.segment = segment;
+    this.start = start;
+    this.end = end;
+    this.predecessors = List.copyOf(predecessors);
+  }
+
+  public long segment() {
+    return segment;
+  }
+
+  public long start() {
+    return start;
+  }
+
+  public long end() {
+    return end;
+  }
+
+  public long bytes() {
+    return end - start;
+  }
+
+  /** In a result of {@link StreamClient#ranges}: the segments of that result that directly precede this one. */
+  public List<Long> predecessors() {
+    return predecessors;
+  }
+
+  @Override
+  public boolean equals(Object other) {
+    if (!(other instanceof SegmentRange)) return false;
+    SegmentRange range = (SegmentRange) other;
+    return segment == range.segment && start == range.start && end == range.end;
+  }
+
+  @Override
+  public int hashCode() {
+    return Objects.hash(segment, start, end);
+  }
+
+  @Override
+  public String toString() {
+    return "segment " + segment + " [" + start + ", " + (end == UNBOUNDED ? "end" : end) + ")";
+  }
+}
